@@ -116,3 +116,28 @@ def test_offset_headers_in_a_queue_leave_no_notes(near, far, name, source):
     until(lambda: near.notes(name) == 0)
     near.api("DELETE", f"parameters/shovel/%2F/{name}")
     until(lambda: name not in str(near.api("GET", "sessions")))
+
+
+def hold(channel, queue):
+    """Takes the queue's first message as a lost connection does: it is never acknowledged."""
+    channel.basic_qos(prefetch_count=1)
+    next(channel.consume(queue))
+
+
+def test_strict_order_waits_for_the_consumer_of_a_lost_connection(near, far, name):
+    far.fill(name, numbers(10))
+    with far.channel() as channel:
+        hold(channel, name)
+        near.bridge(name, src_uri=far.uri(), src_queue=name, dest_queue=name, order="strict")
+        until(lambda: "has another consumer" in near.log())
+        assert far.count(name) == 9
+    assert near.bodies(name, 10) == numbers(10)
+
+
+def test_strict_order_shares_a_queue_with_a_consumer_that_stays(near, far, name):
+    far.fill(name, numbers(10))
+    with far.channel() as channel:
+        hold(channel, name)
+        uri = f"{far.uri()}?heartbeat=1"
+        near.bridge(name, src_uri=uri, src_queue=name, dest_queue=name, order="strict")
+        assert near.bodies(name, 9) == numbers(10)[1:]

@@ -6,6 +6,7 @@ use isthmus_amqp091::ReplyCode;
 use isthmus_amqp091::codec::frame;
 use isthmus_model::stream::MAX_AGE;
 use isthmus_model::{Table, Value};
+use tokio::time::{Instant, sleep};
 
 use super::decode::{Decoder, Event};
 use super::method::Argument::{self, Bits, Fields, Long, Name, Short, Text};
@@ -18,6 +19,10 @@ use crate::wire::Wire;
 
 const FRAME_BYTES_MAX: u32 = 128 << 10;
 const HEARTBEAT: [u8; 8] = [frame::HEARTBEAT, 0, 0, 0, 0, 0, 0, frame::END];
+
+/// Brokers close a silent connection after two or three heartbeat intervals.
+const LOST_AFTER_HEARTBEATS: u32 = 4;
+const CONSUMERS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Bits of `queue.declare`.
 const PASSIVE: u8 = 1;
@@ -43,6 +48,7 @@ pub(super) struct QueueKind {
 pub(super) struct Connection {
     pub(super) wire: Wire,
     decoder: Decoder,
+    heartbeat: Duration,
     /// The largest payload of a frame that may be sent.
     pub(super) payload_max: usize,
     /// Why the server blocks publishers.
@@ -58,8 +64,15 @@ impl Connection {
 
     async fn log_in(cx: &Context, wire: Wire, uri: &Uri) -> Result<Connection, Failure> {
         let decoder = Decoder::new(cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX));
-        let mut this =
-            Connection { wire, decoder, payload_max: 0, blocked: None, closed_with: None };
+        let heartbeat = Duration::from_secs(uri.heartbeat_s().into());
+        let mut this = Connection {
+            wire,
+            decoder,
+            heartbeat,
+            payload_max: 0,
+            blocked: None,
+            closed_with: None,
+        };
         this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
         this.expect(method::START).await?;
         let (mechanism, response) = cx.shared.config.sasl(&cx.vhost, uri)?;
@@ -82,7 +95,7 @@ impl Connection {
             method::TUNE_OK,
             &[Short(method::CHANNEL), Long(frame_max), Short(uri.heartbeat_s())],
         );
-        this.wire.keep_alive(&HEARTBEAT, Duration::from_secs(uri.heartbeat_s().into()));
+        this.wire.keep_alive(&HEARTBEAT, heartbeat);
         this.call(method::OPEN, &[Name(uri.vhost()), Name(""), Bits(0)]).await?;
         this.open_channel().await?;
         Ok(this)
@@ -188,6 +201,28 @@ impl Connection {
             &[TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)],
         )
         .await
+    }
+
+    /// Waits until `queue` has no consumer, at most until the server must have noticed a lost
+    /// connection. Returns how many messages it has then.
+    pub(super) async fn wait_for_lost_consumers(&mut self, queue: &str) -> Result<u32, Failure> {
+        let patience = self.heartbeat * LOST_AFTER_HEARTBEATS;
+        let (deadline, mut is_logged) = (Instant::now() + patience, false);
+        loop {
+            self.look_up(queue);
+            let messages = self.expect(method::DECLARE_OK).await?;
+            if self.decoder.consumers == 0 || Instant::now() >= deadline {
+                return Ok(messages);
+            }
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::info!(
+                    queue,
+                    seconds = patience.as_secs(),
+                    "the source queue has another consumer, which may be a lost connection; waiting for it to leave, to keep strict order"
+                );
+            }
+            sleep(CONSUMERS_CHECK_INTERVAL).await;
+        }
     }
 
     /// Finds out what an existing queue is. AMQP tells that only by refusing a declaration that differs.

@@ -51,6 +51,8 @@ pub(crate) struct Decoder {
     partial: Option<(Content, Option<u64>)>,
     /// From `connection.start`.
     pub(super) cluster_name: Option<String>,
+    /// From the last `queue.declare-ok`.
+    pub(super) consumers: u32,
 }
 
 impl From<Malformed> for Failure {
@@ -73,7 +75,7 @@ fn cluster_name(reader: &mut Reader<'_>) -> Option<String> {
 
 impl Decoder {
     pub(crate) fn new(body_bytes_max: u64) -> Decoder {
-        Decoder { body_bytes_max, partial: None, cluster_name: None }
+        Decoder { body_bytes_max, partial: None, cluster_name: None, consumers: 0 }
     }
 
     /// Takes the next event from `input`, if it is complete.
@@ -148,7 +150,9 @@ impl Decoder {
             }
             method::TUNE => Event::Method(method, r.u16().and_then(|_channels| r.u32())?),
             method::DECLARE_OK => {
-                Event::Method(method, r.short_string().and_then(|_name| r.u32())?)
+                let messages = r.short_string().and_then(|_name| r.u32())?;
+                self.consumers = r.u32()?;
+                Event::Method(method, messages)
             }
             _ => Event::Method(method, 0),
         }))

@@ -16,7 +16,7 @@ use super::decode::{Content, Event};
 use super::method::Argument::{Bits, Fields, Name};
 use super::method::{self, CHANNEL, TICKET};
 use crate::context::Context;
-use crate::definition::{Consuming, Uri, stream_argument};
+use crate::definition::{Consuming, Order, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Message, Receipt, Unread};
 use crate::stream::{self, OFFSET, Position};
@@ -68,7 +68,7 @@ pub(crate) async fn open(
     from: &Consuming,
 ) -> Result<Box<dyn Source>, Failure> {
     let (mut connection, from) = (Connection::open(cx, uris).await?, marked(cx, from));
-    let backlog = connection.ensure_queue(&from.queue, cx.is_test).await?;
+    let mut backlog = connection.ensure_queue(&from.queue, cx.is_test).await?;
     if let Some((exchange, key)) = from.binding.as_ref().filter(|_| !cx.is_test) {
         let none = Table::default();
         connection
@@ -87,6 +87,11 @@ pub(crate) async fn open(
     }
     let kind =
         if cx.is_test { QueueKind::default() } else { connection.kind_of(&from.queue).await? };
+    let is_stream = kind.is_stream || stream_argument(&from.arguments).is_some();
+    if cx.definition.order == Order::Strict && !is_stream && !cx.is_test {
+        // After a power failure, the previous consumer still holds the oldest messages.
+        backlog = connection.wait_for_lost_consumers(&from.queue.name).await?;
+    }
     let mut position = None;
     if !cx.is_test && (kind.may_be_stream || stream_argument(&from.arguments).is_some()) {
         position = Some(Position::load(cx, &from.queue.name, &from.arguments).await?);
