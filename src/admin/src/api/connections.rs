@@ -97,7 +97,6 @@ impl Listed {
         let connection = &self.connection;
         let (tls, said) = (connection.peer.tls.as_deref(), connection.description.as_deref());
         let address = connection.peer.address;
-        let server = || self.server().filter(|_| !is_internal(address));
         Some(match field {
             "name" => name(connection).into(),
             "client" => self.client().into(),
@@ -109,8 +108,8 @@ impl Listed {
             "protocol" => connection.protocol.into(),
             "peer_host" => host_name(address).into(),
             "peer_port" => address.port().into(),
-            "host" => server()?.ip().to_string().into(),
-            "port" => server()?.port().into(),
+            "host" => self.server()?.ip().to_string().into(),
+            "port" => self.server()?.port().into(),
             "connected_at" => unix_ms(connection.since).into(),
             "recv_oct" => connection.received_bytes.into(),
             "send_oct" => connection.sent_bytes.into(),
