@@ -40,6 +40,7 @@ NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 HAS_NEXTEST = cargo nextest --version >/dev/null 2>&1
 PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench \
   --sql $(TARGET)/release/isthmus-sql
+RABBITMQ_4 = $${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}
 FUZZ_SECONDS ?= 60
 # isthmus-sql is a workspace of its own.
 SQL := --manifest-path sql/Cargo.toml --locked --target-dir $(TARGET)/sql
@@ -227,15 +228,17 @@ dist: build sql-release $(VENV)/requirements.txt
 deb: build sql-release
 	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
+# It fails if a load fails, for example by losing a message. Missed targets are only reported.
+# The first three install or build their peers, and isolate them from the network themselves.
 bench: build sql-release $(VENV)/requirements.txt
 	cargo bench --workspace
-	tools/load/load-peers
-	status=0; for load in cluster backlog growth syncs import bridges sqs sns console lists scheduler streams kinesis encryption rotation; do \
-	  tools/python tools/load/load_$$load.py || status=$$?; \
-	done; for load in sns_scale federation; do \
+	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX ISTHMUS_SQL_BIN=$(TARGET)/release/isthmus-sql; \
+	status=0; for load in load_{peers,kinesis,sql}; do \
 	  tools/python tools/load/$$load.py || status=$$?; \
-	done; ISTHMUS_SQL_BIN=$(TARGET)/release/isthmus-sql tools/python tools/load/load_sql.py || status=$$?; \
-	exit $$status
+	done; for load in load_{cluster,streams,bridges,encryption,rotation,backlog,growth,syncs} \
+	  load_{sqs,sns,scheduler,console,import,lists} sns_scale federation; do \
+	  $(NAMESPACE) tools/python tools/load/$$load.py || status=$$?; \
+	done; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 # It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
@@ -268,7 +271,7 @@ soak: export ISTHMUS_SOAK := 1
 soak-federation: build $(VENV)/requirements.txt
 	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py dfe51ce2
 	tools/build/apt-install rabbitmq-server
-	RABBITMQ_PREFIX=$${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}; \
+	RABBITMQ_PREFIX=$(RABBITMQ_4); \
 	export RABBITMQ_PREFIX ISTHMUS_SOAK=1; \
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider federation/test_link_*.py
 

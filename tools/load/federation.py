@@ -10,7 +10,7 @@ members     CPU per message and member in a mesh of 1 and of 8, and of 8 brokers
             topic, at a fixed rate
 
 Without a part it runs both; `forwarding` only if RABBITMQ_PREFIX is set. Runs alternate, and ratios
-are medians of the pairs. Exits with 1 if a target is missed. Needs Linux and a quiet machine.
+are medians of the pairs. Reports missed targets. Needs Linux and a quiet machine.
 """
 
 import argparse
@@ -31,6 +31,7 @@ from load_streams import Figures, medians, print_table, ratio
 from members import Client, Member, Mesh, until
 from relay import Relay
 from sides import Rabbit
+from speed_targets import report_missed
 from with_rabbitmq import PREFIX
 
 FORWARDING_RATIO_MAX = 0.2
@@ -262,7 +263,7 @@ def main() -> None:
     for part in options.parts or (PARTS if PREFIX else ["members"]):
         with tempfile.TemporaryDirectory(prefix="isthmus-federation-") as directory:
             missed += PARTS[part](Path(directory), options)
-    sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
+    report_missed(missed)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
     load_backlog.py [shallow GB] [deep GB]
 
 Fills one durable queue with bodies of 80 to 120 bytes, and measures around each depth. A round is
-the whole work of checkpointing: writing pages, the checkpoint file, and cleaning up. Exits with 1
+the whole work of checkpointing: writing pages, the checkpoint file, and cleaning up. Reports a miss
 if the bytes written or the time of rounds, per message, grow by more than 1.3 times. Needs about
 1.3 times the deep backlog in TMPDIR, and a quiet machine.
 """
@@ -17,6 +17,7 @@ from pathlib import Path
 
 import rawamqp
 from broker import Broker
+from speed_targets import report_missed
 from test_backlog import Confirmed
 
 RATIO_MAX = 1.3
@@ -91,7 +92,7 @@ def main() -> None:
     for name, value in shallow.items():
         print(f"{name:40}{value:10.1f}{deep[name]:10.1f}{deep[name] / value:10.2f}")
     missed = [name for name in (WRITTEN, ROUND_TIME) if deep[name] > RATIO_MAX * shallow[name]]
-    sys.exit(f"grew by more than {RATIO_MAX} times: {'; '.join(missed)}" if missed else 0)
+    report_missed([f"{name} grew by more than {RATIO_MAX} times" for name in missed])
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from sites import KEY, Json, Site, aws_client
-from namespace import ALONE
+from namespace import enter
 
 PIECE = 10_000
 
@@ -57,9 +57,5 @@ def main(count: int) -> None:
 
 
 if __name__ == "__main__":
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    if "ISTHMUS_ALONE" not in os.environ:
-        os.execvpe(
-            ALONE[0], [*ALONE, sys.executable, *sys.argv], os.environ | {"ISTHMUS_ALONE": "1"}
-        )
+    enter()
     main(int(sys.argv[1]) if sys.argv[1:] else 200_000)

@@ -2,8 +2,8 @@
 
     load_cluster.py [repeats]
 
-Runs isthmus-bench against a cluster of the release build and against one of Debian's
-rabbitmq-server, if it is installed, in turns, and prints one line for each run. Figures mean
+Runs isthmus-bench against a cluster of the release build and against one of RabbitMQ
+(RABBITMQ_PREFIX, or Debian's if it is installed) in turns, and prints one line for each run. Figures mean
 something on a quiet machine only.
 """
 
@@ -19,7 +19,7 @@ from pathlib import Path
 from cluster import Cluster
 from host import stolen_s
 from load_peers import DURABLE, RATE, bench_binary
-from with_rabbitmq import RabbitMqCluster
+from with_rabbitmq import PREFIX, RabbitMqCluster
 
 # New nodes make their log segments, which is slower than reusing them as they do from then on.
 WARM_UP_S = 12
@@ -76,7 +76,7 @@ def rabbitmq(directory):
 def main():
     for _ in range(int(sys.argv[1]) if len(sys.argv) > 1 else 3):
         for cluster in (isthmus, rabbitmq):
-            if cluster is rabbitmq and not shutil.which("rabbitmq-server"):
+            if cluster is rabbitmq and not (PREFIX or shutil.which("rabbitmq-server")):
                 print("rabbitmq-server is not installed: left out")
                 continue
             with tempfile.TemporaryDirectory(prefix="isthmus-load-") as directory:

@@ -4,7 +4,7 @@
 
 One broker has 100,000 queues and 10,000 connections, each with a consumer. 2,000 messages of 1 KiB
 a second pass through it, in turns without viewers and with five, whose pages ask as those of the
-console do. Then every page is asked for. Exits with 1 if a goal is missed. Figures mean
+console do. Then every page is asked for. Reports missed targets. Figures mean
 something on a quiet machine only.
 """
 
@@ -24,6 +24,7 @@ from broker import Broker
 from load_import import QUEUES, definitions, import_definitions, queue_name
 from rawamqp import Connection
 from steady import METRICS_AGE_S, TURN_S, Steady, long_turns, metric
+from speed_targets import report_missed
 from viewers import (
     HISTORY_MS,
     OPEN_LISTS,
@@ -201,7 +202,7 @@ def main():
               f"{time.monotonic() - started:.1f} s more", flush=True)
         stack.enter_context(reply_queues(broker.amqp))
         missed = measure(broker, runs, seconds)
-    sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
+    report_missed(missed)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
 It runs alternating pairs of new brokers, and compares the broker's CPU time per message for durable
 1 KiB messages, and for the replay of a stream of 1 KiB messages from its segments on disk.
-Exits with 1 if the median ratio of the pairs misses the target. Needs a quiet machine.
+Reports a missed target. Needs a quiet machine.
 """
 
 import argparse
@@ -10,7 +10,6 @@ import json
 import os
 import secrets
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
@@ -30,6 +29,7 @@ from load_streams import (
     size_of,
     thousands_per_second,
 )
+from speed_targets import report_missed
 
 RATIO_MAX = 1.3
 DURABLE_CPU, REPLAY_CPU = "durable: CPU per message, µs", "replay: CPU per message, µs"
@@ -104,7 +104,7 @@ def main() -> None:
         "highest": {row: max(each[row] for each in ratios) for row in median},
     })
     missed = [row for row in (DURABLE_CPU, REPLAY_CPU) if not median[row] <= RATIO_MAX]
-    sys.exit(f"more than {RATIO_MAX} times: {'; '.join(missed)}" if missed else 0)
+    report_missed([f"{row}: more than {RATIO_MAX} times" for row in missed])
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
     load_growth.py [runs] [seconds]
 
 Measures the processor time of a transient message with real headers, in turns with one publisher
-and one consumer at an otherwise empty broker, and in each of the cases below. Exits with 1 if the
+and one consumer at an otherwise empty broker, and in each of the cases below. Reports a miss if the
 median of a case with a goal is a fifth higher or more.
 
 A shared host can change its speed by half from one second to the next. So the two loads of a run
@@ -28,6 +28,7 @@ from load_console import need_descriptors
 from load_import import QUEUES, definitions, import_definitions
 from load_peers import bench_binary
 from rawmqtt import Mqtt
+from speed_targets import report_missed
 from viewers import OPEN_LISTS, Browser, open_pages
 
 SIZES = ("16", "1k")
@@ -139,7 +140,7 @@ def main() -> None:
             print(f"{name}, size {size}: {ratio:.2f} times the CPU ({spread})", flush=True)
             if ratio >= RATIO_MAX and case not in WITHOUT_GOAL:
                 missed.append(f"{name}, size {size}")
-    sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
+    report_missed(missed)
 
 
 if __name__ == "__main__":

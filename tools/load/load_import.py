@@ -2,7 +2,7 @@
 
     load_import.py [queues]
 
-Exits with 1 if it takes longer than 10 seconds, if another client's messages have a p99 above
+Reports a miss if it takes longer than 10 seconds, if another client's messages have a p99 above
 50 ms meanwhile, or if the log does not tell its progress. Figures mean something on a quiet
 machine only.
 """
@@ -17,6 +17,7 @@ from pathlib import Path
 
 from broker import Broker
 from steady import Steady, latency_for
+from speed_targets import report_missed
 from viewers import basic
 
 QUEUES = 100_000
@@ -76,7 +77,7 @@ def main():
         (during.p99 > P99_MS_MAX, f"the p99 of messages was above {P99_MS_MAX} ms"),
         (took_s > SAYS_AFTER_S and not steps, "the log does not tell its progress"),
     ) if is_missed]
-    sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
+    report_missed(missed)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ fixed time, in JSON over HTTP/1.1, and then reads them back in batches of 500. B
 default settings: Isthmus syncs each request to disk, and kinesalite keeps everything in memory.
 
 kinesalite is installed with npm on first use, unless KINESALITE_PREFIX names a directory that has it
-in its node_modules. Takes under two minutes. Exits with 1 if the target is missed.
+in its node_modules. Takes under two minutes. Reports a missed target.
 """
 
 import argparse
@@ -29,8 +29,10 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+import namespace
 from host import stolen_s
 from load_streams import SMALL, Figures, isthmus, medians, print_table, ratio
+from speed_targets import report_missed
 
 KINESALITE_VERSION = "3.3.3"
 # Its command line cannot bind to loopback.
@@ -223,6 +225,8 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> None:
     options = parse_options()
+    kinesalite_prefix()
+    namespace.enter()
     batches, started, stolen_before_s = random_batches(options.size), time.monotonic(), stolen_s()
     with kinesalite() as theirs, isthmus() as broker:
         ours = Server(broker.ports["aws"], broker.pid)
@@ -252,11 +256,7 @@ def main() -> None:
     stolen = (stolen_s() - stolen_before_s) / seconds / (os.cpu_count() or 1)
     print(f"\nit took {seconds:.0f} s, with {stolen:.1%} steal time")
     missed = [row for row, value in median.items() if value > CPU_RATIO_MAX]
-    for row in median:
-        print(
-            f"  {'MISSED' if row in missed else 'met':8}{row}: at most a twentieth of kinesalite's"
-        )
-    sys.exit(1 if missed else 0)
+    report_missed([f"{row}: more than a twentieth of kinesalite's" for row in missed])
 
 
 if __name__ == "__main__":

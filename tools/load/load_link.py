@@ -10,14 +10,12 @@ time. The ratio is the bytes of the message bodies to the bytes that the link co
 
 import argparse
 import itertools
-import os
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-from namespace import ALONE
+from namespace import enter
 from sites import KEY, REGION, Json, Site, aws_client
 
 SIZES = {
@@ -123,9 +121,5 @@ if __name__ == "__main__":
     parser.add_argument("--sizes", type=numbers)
     parser.add_argument("--seconds", type=int, default=60)
     arguments = parser.parse_args()
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    if "ISTHMUS_ALONE" not in os.environ:
-        os.execvpe(
-            ALONE[0], [*ALONE, sys.executable, *sys.argv], os.environ | {"ISTHMUS_ALONE": "1"}
-        )
+    enter()
     main(arguments)

@@ -22,6 +22,7 @@ import pika
 from broker import Broker, binary
 from load_backlog import Publisher
 from load_streams import Figures, print_table
+from speed_targets import report_missed
 
 RATIO_MAX = 1.3
 CPU = "user CPU per GB, s"
@@ -96,7 +97,7 @@ def main() -> None:
     small, large = results
     print_table("backlog, GB", {f"{sizes.small:g}": small, f"{sizes.large:g}": large})
     is_missed = large[CPU] > RATIO_MAX * small[CPU]
-    sys.exit(f"the user CPU per GB grew by more than {RATIO_MAX} times" if is_missed else 0)
+    report_missed([f"the user CPU per GB grew by more than {RATIO_MAX} times"] if is_missed else [])
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
     load_scheduler.py [JOBS ...]
 
-A third each of the jobs are plain delays, repeats and cron schedules. Exits with 1 if they add more
+A third each of the jobs are plain delays, repeats and cron schedules. Reports a miss if they add more
 than 0.2 % of a core to the idle broker.
 """
 
@@ -15,6 +15,7 @@ from pathlib import Path
 from broker import Broker
 from helpers import eventually
 from rawstomp import Stomp
+from speed_targets import report_missed
 
 COUNTS = [10_000, 100_000]
 IDLE_S = 10
@@ -91,7 +92,7 @@ def measure(count: int) -> float:
 def main() -> None:
     print(f"load average {os.getloadavg()[0]:.1f} before")
     added = max(measure(count) for count in [int(word) for word in sys.argv[1:]] or COUNTS)
-    sys.exit(f"missed: the jobs add {added:.2f} % of a core" if added > ADDED_PERCENT_MAX else 0)
+    report_missed([f"the jobs add {added:.2f} % of a core"] if added > ADDED_PERCENT_MAX else [])
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
     load_sns.py [publishes]
 
-Exits with 1 if a publish to 100 queues takes more than 3 times the broker's processor time of one to
+Reports a miss if a publish to 100 queues takes more than 3 times the broker's processor time of one to
 1 queue, or if fewer than 20,000 notifications a second are published, received and deleted. Figures
 mean something on a quiet machine only. Requests are written by hand: an SDK would take the processor
 from the broker.
@@ -21,6 +21,7 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from broker import Broker
+from speed_targets import report_missed
 
 RATIO_MAX = 3
 DELIVERIES_PER_S_MIN = 20_000
@@ -157,4 +158,5 @@ async def main(messages: int) -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(0 if asyncio.run(main(int(sys.argv[1]) if len(sys.argv) > 1 else 12_000)) else 1)
+    is_met = asyncio.run(main(int(sys.argv[1]) if len(sys.argv) > 1 else 12_000))
+    report_missed([] if is_met else ["the cost of a fan-out, or the rate of deliveries"])

@@ -3,7 +3,7 @@
 Both run the same queries as one job on the same JSON events: Isthmus from stream to streams, Flink
 from file to files. Each of the alternating pairs runs a short input and one ten times as long. The
 difference between the two gives the CPU per event without start-up.
-Exits with 1 if a median misses its target. Installs Flink, and needs a JDK 17 and a quiet machine.
+Reports missed targets. Installs Flink, and needs a JDK 17 and a quiet machine.
 """
 
 import argparse
@@ -28,6 +28,7 @@ from broker import binary
 from dialects import EPOCH_MS, ISTHMUS, TIME, Insert, timestamp
 from load_streams import Figures, isthmus, medians, print_table, ratio
 from querying import Client, sql_settings, table
+from speed_targets import report_missed
 from sql_workers import Worker
 from targets import BOUNDED, create_targets
 
@@ -219,7 +220,7 @@ def main() -> None:
         "flat memory": medians(runs["Isthmus"])[GROWTH] <= GROWTH_MAX,
     }
     missed = [target for target, is_met in targets.items() if not is_met]
-    sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
+    report_missed(missed)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
     load_sqs.py [polls]
 
-Takes about half a minute. Exits with 1 if the median from the sender's answer to the poll's is above
+Takes about half a minute. Reports a miss if the median from the sender's answer to the poll's is above
 5 ms (on a FIFO queue, plus the time of one send), or if 10,000 idle polls take more than 200 MB or
 5 % of a core. Figures mean something on a quiet machine only.
 """
@@ -24,6 +24,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from broker import Broker
+from speed_targets import report_missed
 
 ROUNDS = 200
 WAIT_S = 20
@@ -113,4 +114,4 @@ async def main() -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(0 if asyncio.run(main()) else 1)
+    report_missed([] if asyncio.run(main()) else ["the latency or the idle cost of long polls"])

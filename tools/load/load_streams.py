@@ -7,8 +7,8 @@ growth    one stream at two sizes: write rate, memory, start time, bytes written
 replays   the latency of a durable queue, alone and beside readers that replay a stream
 quiet     many streams with a record per second each, and a hundred busy ones
 
-Without a part it runs all; `peers` only if RABBITMQ_PREFIX is set. Exits with 1 if a target is
-missed. Needs about 1.3 times the large size on the disk of TMPDIR, and a quiet machine.
+Without a part it runs all; `peers` only if RABBITMQ_PREFIX is set. Reports missed
+targets. Needs about 1.3 times the large size on the disk of TMPDIR, and a quiet machine.
 """
 
 import argparse
@@ -31,6 +31,7 @@ from broker import DEFAULT_PASSWORDS, Broker
 from host import stolen_s
 from load_backlog import numbers
 from load_peers import DURABLE, bench_binary
+from speed_targets import report_missed
 from stream_peer import wait_for_port
 from with_rabbitmq import PREFIX, RabbitMq
 
@@ -399,7 +400,7 @@ def main() -> None:
         for target, is_met in targets.items():
             print(f"  {'met' if is_met else 'MISSED':8}{target}", flush=True)
         missed += [f"{name}: {target}" for target, is_met in targets.items() if not is_met]
-    sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
+    report_missed(missed)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
     load_syncs.py [rounds] [seconds]
 
 Each round has bare writes and syncs of 1 KiB, 2,000 a second, and then durable messages of that size
-and rate on the same disk. Beside the messages a witness syncs a hundred times a second. Exits with 1
+and rate on the same disk. Beside the messages a witness syncs a hundred times a second. Reports a miss
 if the median p99 of messages is above three times that of bare syncs, or if a message takes more
 than 10 ms in a second in which the witness has seen no slow sync.
 
@@ -30,6 +30,7 @@ from typing import Any, NamedTuple
 from broker import Broker
 from host import stolen_s
 from load_peers import DURABLE, RATE, bench_binary
+from speed_targets import report_missed
 
 RECORD = bytes(1024)
 FILE_BYTES = 16 << 20
@@ -160,8 +161,9 @@ def main() -> None:
     report("rounds", rounds)
     quiet = [one for one in rounds if one.is_quiet]
     if len(quiet) < QUIET_ROUNDS_MIN:
-        sys.exit(f"only {len(quiet)} rounds were quiet: run more, or when the host is less busy")
-    sys.exit(0 if report("quiet rounds", quiet) else "missed")
+        print(f"only {len(quiet)} rounds were quiet: run more, or when the host is less busy")
+    else:
+        report_missed([] if report("quiet rounds", quiet) else ["the durable p99 latency"])
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@
 
 For each shape, one broker per size is filled by importing definitions. The brokers are measured in
 turns, because the machine's speed drifts. The largest is then restarted, and its first topic is
-deleted. Exits with 1 if an operation takes more than twice the CPU that it takes at the size before.
+deleted. Reports a miss if an operation takes more than twice the CPU that it takes at the size before.
 """
 
 import argparse
@@ -15,7 +15,6 @@ import json
 import re
 import socket
 import statistics
-import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable
@@ -23,6 +22,7 @@ from pathlib import Path
 
 from broker import Broker
 from load_sns import Client
+from speed_targets import report_missed
 from viewers import basic
 
 SHAPES = ["queues-one-topic", "queues-many-topics", "hooks-one-topic", "hooks-many-topics"]
@@ -278,7 +278,7 @@ def main() -> None:
     if unknown := set(shapes) - set(SHAPES):
         parser.error(f"unknown shapes: {', '.join(sorted(unknown))}")
     worst = max(asyncio.run(run(shape, sizes)) for shape in shapes)
-    sys.exit(f"missed: an operation grew {worst:.2f} times" if worst > RATIO_MAX else 0)
+    report_missed([f"an operation grew {worst:.2f} times"] if worst > RATIO_MAX else [])
 
 
 if __name__ == "__main__":

@@ -45,5 +45,16 @@ def main(command: list[str]) -> None:
     os.execvpe(command[0], command, environment())
 
 
+def is_entered() -> bool:
+    return "ISTHMUS_ALONE" in os.environ
+
+
+def enter() -> None:
+    """Restarts the running script in a namespace, unless that was done already."""
+    if not is_entered():
+        os.environ["ISTHMUS_ALONE"] = "1"
+        main([sys.executable, *sys.argv])
+
+
 if __name__ == "__main__":
     main(sys.argv[1:])

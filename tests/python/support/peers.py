@@ -10,7 +10,8 @@ from glob import glob
 from pathlib import Path
 
 from broker import DEFAULT_PASSWORDS, Broker, binary
-from with_rabbitmq import RabbitMq, free_ports
+from releases import release_binary
+from with_rabbitmq import PREFIX, RabbitMq, free_ports
 
 READY_WITHIN_S = 60
 STOPPED_WITHIN_S = 20
@@ -165,7 +166,7 @@ class Rabbit(Peer):
 
     @classmethod
     def is_installed(cls):
-        return bool(glob("/usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/rabbitmq-server"))
+        return bool(PREFIX or glob("/usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/rabbitmq-server"))
 
     def start(self):
         config = ("tcp_listen_options.nodelay = true\n"
@@ -198,6 +199,9 @@ class Rabbit(Peer):
 class Isthmus(Peer):
     """The release build, with its defaults."""
 
+    # The commit of an earlier release, whose binary runs instead.
+    release = None
+
     @classmethod
     def is_installed(cls):
         return True
@@ -206,8 +210,9 @@ class Isthmus(Peer):
         tls = {"listeners.amqps": "127.0.0.1:0", "listeners.https": "off",
                "tls.certificate": self.certificates() / "server.pem",
                "tls.key": self.certificates() / "server.key"}
-        self.broker = Broker(self.directory / "data", DEFAULT_PASSWORDS | tls).start()
-        self.ports = self.broker.ports
+        self.broker = Broker(self.directory / "data", DEFAULT_PASSWORDS | tls)
+        self.broker.program = self.release and release_binary(self.release)
+        self.ports = self.broker.start().ports
         return self
 
     def pid(self):
@@ -217,5 +222,9 @@ class Isthmus(Peer):
         self.broker.stop()
 
 
+class LastRelease(Isthmus):
+    release = "dfe51ce2"
+
+
 PEERS = {"isthmus": Isthmus, "rabbitmq": Rabbit, "mosquitto": Mosquitto, "nats": Nats,
-         "activemq": ActiveMq}
+         "activemq": ActiveMq, LastRelease.release: LastRelease}

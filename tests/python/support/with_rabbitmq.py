@@ -49,8 +49,9 @@ def installed(program, prefix=PREFIX):
 
 def start_port_mapper(port):
     """Started here, or the first server would leave one of its own behind."""
+    path = (f"{PREFIX}/bin:" if PREFIX else "") + os.environ["PATH"]
     return subprocess.Popen(
-        ["epmd", "-port", str(port), "-address", "127.0.0.1"],
+        ["epmd", "-port", str(port), "-address", "127.0.0.1"], env=os.environ | {"PATH": path},
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
