@@ -50,7 +50,7 @@ export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
 
 .PHONY: sql sql-release test-sql
 .PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
-.PHONY: check-macos bench soak soak-federation soak-kinesis soak-migrate sim fuzz build optimised dist deb
+.PHONY: check-macos bench soak soak-federation soak-kinesis soak-migrate soak-upgrade sim fuzz build optimised dist deb
 
 test: test-rust test-doc test-sql test-clients test-aws test-bridges
 
@@ -248,7 +248,7 @@ soak: build sql $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST) queries/suite_flink.py --timeout=900
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
-	$(MAKE) soak-federation soak-kinesis soak-migrate soak-whole
+	$(MAKE) soak-federation soak-kinesis soak-migrate soak-upgrade soak-whole
 	tools/build/conda-install opentofu terraform-provider-aws
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
 	command -v vault || tools/build/conda-install vault
@@ -286,6 +286,12 @@ soak-migrate: build $(VENV)/requirements.txt
 soak-whole: build sql $(VENV)/requirements.txt
 	tools/build/conda-install minio-server
 	cd $(PYTHON_TESTS)/whole && $(NAMESPACE) $(VENV)/bin/pytest --capture=no
+
+# Upgrades from the real binaries of earlier releases, which are built from git on first use.
+soak-upgrade: build $(VENV)/requirements.txt
+	tools/build/apt-install libactivemq-java default-jdk-headless
+	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py
+	cd $(PYTHON_TESTS)/upgrade && $(NAMESPACE) $(VENV)/bin/pytest -rP
 
 # Amazon's KCL on three nodes, and the lifetimes and memory of readers. Needs Java and a network
 # namespace. The jars come from LocalStack's package of KCL, and are used only by this test.
