@@ -102,17 +102,18 @@ class Workload:
     def _from_peer(self):
         flow = self._flow("returns", publishers.amqp, "amq.fanout",
                           endpoint=self.deployment.peer_endpoint)
-        for title, name, arguments in [
-            ("bridge from the peer", "returns", {}),
-            ("bridge as sole consumer", "returns-sole", {"x_single_active_consumer": True}),
+        for title, name, arguments, keys in [
+            ("bridge from the peer", "returns", {}, {}),
+            ("bridge as sole consumer", "returns-sole", {"x_single_active_consumer": True}, {}),
+            ("bridge in strict order", "returns-strict", {}, {"order": "strict"}),
         ]:
             self.peer.declare(name, **arguments)
             self.peer.bind(name, "amq.fanout")
             self._bridge(name, {"src-uri": self.deployment.peer_uri, "src-queue": name,
-                                "dest-queue": self.management.create_stream(name)})
-            # Otherwise the consumer of a frozen leader holds messages that its successor overtakes.
+                                "dest-queue": self.management.create_stream(name)} | keys)
+            # By default, a bridge overtakes the messages that a frozen leader's consumer holds.
             self.paths.append(Path(title, flow, Kind.STREAM, readers.stream(name),
-                                   is_ordered=bool(arguments), starts_at_peer=True))
+                                   is_ordered=bool(arguments or keys), starts_at_peer=True))
         self.peer.declare("shared.returns")
         self.peer.bind("shared.returns", "amq.fanout")
         until(lambda: self.management.request("GET", "queues/%2F/shared.returns")[0] == 200)
