@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use isthmus_model::{ConsumerId, Delivery, LeaseEpoch, Outcome, QueueId, Sequence, Settlement};
+use isthmus_model::{Delivery, LeaseEpoch, Outcome, QueueId, Sequence, Settlement};
 
 /// Unsettled deliveries in the order of their tags, kept in runs.
 ///
@@ -128,7 +128,6 @@ impl Runs {
 struct Run {
     tag: u64,
     len: u32,
-    consumer: ConsumerId,
     queue: QueueId,
     first: Sequence,
     epoch: LeaseEpoch,
@@ -173,7 +172,6 @@ impl Unacked {
         self.runs.push(Run {
             tag,
             len: delivery.len,
-            consumer: delivery.consumer,
             queue: delivery.queue,
             first: delivery.first,
             epoch: delivery.epoch,
@@ -295,7 +293,7 @@ pub fn push_merged(settlements: &mut Vec<Settlement>, next: Settlement) {
 mod tests {
     use std::sync::Arc;
 
-    use isthmus_model::{Batch, EncodingId, Time};
+    use isthmus_model::{Batch, ConsumerId, EncodingId, Time};
 
     use super::*;
 
