@@ -1,26 +1,17 @@
 //! The allocator and its settings.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub(crate) use isthmus_allocator::give_back;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 
-/// The interval at which freed pages are returned. A broker that writes a backlog to disk frees
-/// 200 MB/s, so they would soon be half of its memory.
-const ROUND: Duration = Duration::from_millis(200);
+/// How long freed pages stay resident. A broker that writes a backlog to disk frees 200 MB a second:
+/// if they stayed for a second, half of its memory was such pages.
+const KEPT_MS: u16 = 200;
 
-/// A busy broker keeps them for this long instead while it is smaller than [`KEPT_BELOW_BYTES`].
-/// Faulting them in again would take a fifth of the CPU of a stream or a federation link.
-const KEPT_MS: u16 = 5_000;
-const KEPT_BELOW_BYTES: u64 = 128 << 20;
-
-/// The same bound, lowered by the memory limit; 0 until that is known.
-static KEPT_BELOW: AtomicU64 = AtomicU64::new(0);
-
-/// CPU time within a [`ROUND`] from which the process is busy.
+/// CPU time within [`KEPT_MS`] from which the process is busy.
 const BUSY_MIN: Duration = Duration::from_millis(40);
 
 /// After so many such times without being busy it is idle, and not just waiting for its disk.
@@ -42,12 +33,6 @@ pub(crate) fn configure() {
     isthmus_allocator::keep_freed_pages_ms(KEPT_MS);
     // The allocator gives pages back only while it is called, so an idle process needs a thread.
     drop(std::thread::Builder::new().name("memory".to_owned()).spawn(give_back_regularly));
-}
-
-/// Lets a busy broker keep freed pages, but never so many that they could set the memory alarm.
-pub(crate) fn set_limit(limit_bytes: Option<u64>) {
-    let bound = limit_bytes.map_or(KEPT_BELOW_BYTES, |limit| KEPT_BELOW_BYTES.min(limit / 4));
-    KEPT_BELOW.store(bound, Ordering::Relaxed);
 }
 
 /// Gives back the unused memory of these workers, too.
@@ -73,12 +58,9 @@ fn give_back_regularly() {
     let mut quiet_rounds = 0_u32;
     for round in 1_u64.. {
         let before = used();
-        std::thread::sleep(ROUND);
+        std::thread::sleep(Duration::from_millis(KEPT_MS.into()));
         let is_busy = used().saturating_sub(before) >= BUSY_MIN;
-        let is_small = |bytes| bytes < KEPT_BELOW.load(Ordering::Relaxed);
-        if !(is_busy && resident_bytes().is_some_and(is_small)) {
-            give_back();
-        }
+        give_back();
         quiet_rounds = if is_busy { 0 } else { quiet_rounds.saturating_add(1) };
         // The first time just before the process counts as idle.
         if quiet_rounds % RELEASE_ROUNDS == IDLE_ROUNDS - 1 || round % BUSY_RELEASE_ROUNDS == 0 {

@@ -57,7 +57,6 @@ impl Alarms {
                 "no memory alarm: the system does not report how much memory it has; set alarms.memory to a size"
             );
         }
-        memory::set_limit(memory_limit);
         let state = State::new(memory_limit, VolumeSizes::of(config).disk_free.0);
         Self {
             state: Arc::new(Mutex::new(state)),
