@@ -183,7 +183,7 @@ class Rabbit(Peer):
         mqtt, stomp, amqps = self.server.more_ports
         self.ports = {"amqp": self.server.amqp_port, "amqps": amqps, "mqtt": mqtt, "stomp": stomp}
         deadline = time.monotonic() + READY_WITHIN_S
-        for port in (mqtt, stomp):
+        for port in (mqtt, stomp, amqps):
             while socket.socket().connect_ex(("127.0.0.1", port)) != 0:
                 assert time.monotonic() < deadline, "RabbitMQ's plugins do not listen"
                 time.sleep(0.1)
