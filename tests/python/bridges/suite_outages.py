@@ -141,3 +141,13 @@ def test_strict_order_shares_a_queue_with_a_consumer_that_stays(near, far, name)
         uri = f"{far.uri()}?heartbeat=1"
         near.bridge(name, src_uri=uri, src_queue=name, dest_queue=name, order="strict")
         assert near.bodies(name, 9) == numbers(10)[1:]
+
+
+def test_strict_order_does_not_let_an_auto_delete_queue_lose_its_last_consumer(near, far, name):
+    with far.channel() as channel:
+        channel.queue_declare(name, durable=True, auto_delete=True)
+        far.publish(name, numbers(10))
+        hold(channel, name)
+        near.bridge(name, src_uri=far.uri(), src_queue=name, dest_queue=name, order="strict")
+        near.wait(name, forwarded=9)
+    assert sorted(near.bodies(name, 10)) == sorted(numbers(10))

@@ -88,7 +88,9 @@ pub(crate) async fn open(
     let kind =
         if cx.is_test { QueueKind::default() } else { connection.kind_of(&from.queue).await? };
     let is_stream = kind.is_stream || stream_argument(&from.arguments).is_some();
-    if cx.definition.order == Order::Strict && !is_stream && !cx.is_test {
+    // An auto-delete queue would be deleted with its messages when the other consumer leaves.
+    let may_wait = !is_stream && !kind.may_auto_delete && !cx.is_test;
+    if cx.definition.order == Order::Strict && may_wait {
         // After a power failure, the previous consumer still holds the oldest messages.
         backlog = connection.wait_for_lost_consumers(&from.queue.name).await?;
     }
