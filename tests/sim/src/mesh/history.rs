@@ -1,6 +1,6 @@
 //! What the clients of a mesh were told, and the checks of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -141,14 +141,11 @@ impl History {
             if all().filter(|got| !got.redelivered).count() > 1 {
                 return Err(fault("came twice without the redelivered flag"));
             }
-            let unmarked = all().filter(|got| !got.is_marked && got.member != message.member);
-            let unmarked: BTreeSet<_> = unmarked.map(|got| (got.member, got.sequence)).collect();
             let has_crossed = u64::from(all().any(|got| got.member != message.member));
             tally.marked += u64::from(all().any(|got| got.is_marked));
+            // A queue's message may cross several links. If an acknowledgement is lost, the member
+            // that passed it on keeps an unmarked copy, which has only the redelivered flag.
             if !matches!(audience, Audience::Subscriber(_)) {
-                if unmarked.len() > 1 {
-                    return Err(fault("crossed two links without a mark"));
-                }
                 tally.moved += has_crossed;
                 continue;
             }
