@@ -8,7 +8,7 @@ use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
 use isthmus_contract::Description;
 use isthmus_front::origin::{self, is_loopback_host};
 use isthmus_iam::Role;
-use isthmus_model::{Table, Value};
+use isthmus_model::{CommandError, Table, Value};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -225,6 +225,9 @@ impl Connection {
             (Err(error), _) => Err(error),
             (Ok(_), None) => Err(unknown_key()),
         };
+        if caller.is_err() {
+            self.must_lead()?;
+        }
         caller.inspect_err(|error| {
             let host = head.headers.text("host");
             // It is ASCII, and as long as the client wants.
@@ -243,6 +246,16 @@ impl Connection {
             });
             self.shared.broker.logins().count(protocol, self.peer.address.ip(), user, false);
         })
+    }
+
+    /// Call it before refusing a caller: only the leader is sure to know the current users and keys,
+    /// and SDKs do not retry a failed authentication.
+    ///
+    /// # Errors
+    /// One that SDKs retry, if this node does not lead.
+    pub(crate) fn must_lead(&self) -> Result<(), Error> {
+        let leads = *self.shared.broker.leads().borrow();
+        if leads { Ok(()) } else { Err(CommandError::NotLeader.into()) }
     }
 
     /// Verifies a signature. Returns whether the client has sent its request to `aws.url`, where

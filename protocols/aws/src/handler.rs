@@ -225,7 +225,10 @@ async fn serve_unsigned(
     protocol: Protocol,
     service: &mut Option<&'static Service>,
 ) -> Result<Answer, Error> {
-    let caller = connection.anonymous(head).ok_or_else(unsigned)?;
+    let Some(caller) = connection.anonymous(head) else {
+        connection.must_lead()?;
+        return Err(unsigned());
+    };
     let bytes = read_small_body(body).await.map_err(|error| {
         let text = format!("The request is not signed. {}", error.message);
         Error::new(Code::MissingAuthenticationToken, text)

@@ -6,9 +6,11 @@ import time
 import pytest
 from botocore.exceptions import ClientError
 
-from anywhere import SHARED_SECRET, Anywhere
+from anywhere import SHARED_SECRET, Anywhere, wait_for_sqs
 from cluster import Cluster
 from helpers import eventually
+from test_mqtt import api
+from wire import connect, refused
 
 VISIBILITY_S = 3
 GROUPS = 6
@@ -114,3 +116,23 @@ def test_the_time_of_the_first_receive_outlives_the_leader(cluster):
     assert abs(first / 1000 - time.time()) < 30
     cluster.kill(cluster.leader().number)
     assert first_receive() == first
+
+
+def test_a_node_that_is_behind_does_not_call_a_new_key_invalid(tmp_path):
+    with Cluster(tmp_path, SHARED_SECRET | {"cluster.hold": "200ms"}) as cluster:
+        wait_for_sqs(cluster)
+        behind = cluster.standby()
+        cluster.kill(behind.number)
+        _, key = api(cluster.leader(), "POST", "access-keys", {"user": "guest"})
+        cluster.kill(*(node.number for node in cluster.running))
+        cluster.start_nodes(behind.number)
+
+        def list_queues(key_id=key["id"]):
+            url = f"http://127.0.0.1:{behind.ports['aws']}"
+            return connect(url, key_id, key["secret"]).list_queues()
+        assert refused(list_queues)[0] == "ServiceUnavailable"
+
+        cluster.heal()
+        wait_for_sqs(cluster)
+        list_queues()
+        assert refused(list_queues, "nobody")[0] == "InvalidClientTokenId"
