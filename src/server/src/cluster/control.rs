@@ -6,8 +6,16 @@ use isthmus_admin::{EncryptionOperation, EncryptionResult};
 use isthmus_broker::cluster::peer::{Dialer, Identity};
 use serde::{Deserialize, Serialize};
 
-/// The start of the reason with which every release refuses a question that it does not know.
+/// The start of the reason with which a node refuses a question that it does not know.
 pub(super) const MALFORMED: &str = "malformed request";
+
+/// The same in release 6153206.
+const MALFORMED_IN_FORMAT_2: &str = "a question that cannot be read";
+
+/// Whether a refusal says that the other node's release does not know the question.
+pub(super) fn is_unknown_question(reason: &str) -> bool {
+    reason.starts_with(MALFORMED) || reason.starts_with(MALFORMED_IN_FORMAT_2)
+}
 
 /// A request.
 #[derive(Clone, Debug, Serialize, Deserialize)]

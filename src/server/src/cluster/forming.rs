@@ -20,7 +20,7 @@ use isthmus_broker::storage::{Error as StorageError, SharedStorage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::control::{Answer, Hello, MALFORMED, Question, ask};
+use super::control::{Answer, Hello, Question, ask, is_unknown_question};
 use super::identity::{self, Kind, Known};
 use crate::config::{Config, NodeRole};
 
@@ -268,7 +268,7 @@ impl Forming {
                 self.decide(Known { identity, kind })?;
                 Ok(None)
             }
-            Ok(Answer::Refused { reason, .. }) if reason.starts_with(MALFORMED) => {
+            Ok(Answer::Refused { reason, .. }) if is_unknown_question(&reason) => {
                 Ok(Some(format!(
                     "{leader} runs a release without replicas: upgrade all nodes of the cluster first"
                 )))

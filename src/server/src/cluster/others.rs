@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::control::{Answer, MALFORMED, Question, ask};
+use super::control::{Answer, Question, ask, is_unknown_question};
 
 /// How long a node may take to answer. The console asks every two seconds, and waits meanwhile.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -122,7 +122,7 @@ impl OtherNodes for Others {
         Box::pin(async move {
             match self.ask_encryption(member, operation).await {
                 Ok(Answer::Encryption(result)) => result,
-                Ok(Answer::Refused { reason, .. }) if reason.starts_with(MALFORMED) => {
+                Ok(Answer::Refused { reason, .. }) if is_unknown_question(&reason) => {
                     Err(EncryptionFailure::Unsupported)
                 }
                 Ok(Answer::Refused { reason, .. }) | Err(reason) => {
