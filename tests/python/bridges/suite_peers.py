@@ -22,7 +22,11 @@ globals().update(
     if name.startswith("test_") and not any(word in name for word in NEED_ISTHMUS)
 )
 globals().update(item for item in vars(suite_amqp10).items() if item[0].startswith("test_amqp10_"))
-globals().update(item for item in vars(suite_outages).items() if item[0].startswith("test_remote_"))
+globals().update(
+    (name, test)
+    for name, test in vars(suite_outages).items()
+    if name.startswith(("test_remote_", "test_strict_order_"))
+)
 source = suite_outages.source
 
 
