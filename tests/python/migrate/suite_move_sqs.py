@@ -3,6 +3,7 @@
 import re
 import time
 from pathlib import Path
+from urllib.request import urlopen
 
 import boto3
 import pytest
@@ -23,7 +24,10 @@ def moto(monkeypatch):
         monkeypatch.setenv(f"AWS_{name}", value)
     server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
     server.start()
-    yield f"http://127.0.0.1:{server.get_host_and_port()[1]}"
+    url = f"http://127.0.0.1:{server.get_host_and_port()[1]}"
+    yield url
+    # All of moto's servers in a process share their queues.
+    urlopen(f"{url}/moto-api/reset", data=b"").close()
     server.stop()
 
 
