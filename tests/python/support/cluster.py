@@ -113,8 +113,11 @@ class Node(Broker):
 class Cluster:
     """Nodes 1 to `size`. With `is_proxied` peers reach each other by a proxy that can be cut."""
 
-    def __init__(self, directory, settings=None, size=3, is_proxied=False, own_settings=None):
+    def __init__(self, directory, settings=None, size=3, is_proxied=False, own_settings=None,
+                 program=None):
         self.directory = directory
+        # Another binary than the one under test.
+        self.program = program
         self.settings = {"cluster.tls": "off", "shutdown.drain_s": 1} | (settings or {})
         self.own_settings = own_settings or {}
         self.numbers = range(1, size + 1)
@@ -160,6 +163,7 @@ class Cluster:
             node = Node(number, self.directory / f"node-{number}", peer_port, amqp_port, http_port,
                         self.settings | self.own_settings.get(number, {}))
             node.settings["cluster.node"] = number
+            node.program = self.program
             self.nodes[number] = node
             if self.is_proxied:
                 node.settings["cluster.listen"] = f"127.0.0.1:{peer_port}"

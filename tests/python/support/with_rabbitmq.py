@@ -154,6 +154,8 @@ class RabbitMqCluster:
         self.port_mapper = start_port_mapper(self.port)
         names = [f"isthmus-{os.getpid()}-{number}@localhost" for number in range(size)]
         config = ("tcp_listen_options.nodelay = true\n"
+                  # The nodes start in turn, and RabbitMQ 4 would wait for the later ones.
+                  "cluster_formation.discovery_retry_limit = 1\n"
                   "cluster_formation.peer_discovery_backend = classic_config\n")
         config += "".join(f"cluster_formation.classic_config.nodes.{place} = {name}\n"
                           for place, name in enumerate(names, 1))
