@@ -8,6 +8,7 @@ the CPU and memory of all three nodes.
 """
 
 import contextlib
+import functools
 import json
 import os
 import re
@@ -18,6 +19,7 @@ import tempfile
 from pathlib import Path
 
 from cluster import Cluster
+from host import least_disturbed
 from load_peers import DURABLE, RATE, RELEASE, RELEASE_RATIO_MAX, bench_binary, cell, cpu_ratio
 from releases import release_binary
 from speed_targets import report_missed
@@ -55,9 +57,7 @@ def run(port, pids, *flags):
                    "--duration", f"{seconds}s", "--quiet", "--json", "-"]
         return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
-    load(["--size", "1k", *DURABLE], WARM_UP_S)
-    results = {}
-    for name, scenario in SCENARIOS.items():
+    def measure(scenario):
         for pid in pids:
             # Resets the peak.
             Path(f"/proc/{pid}/clear_refs").write_text("5")
@@ -65,8 +65,11 @@ def run(port, pids, *flags):
         result = load(scenario, 5)
         cpu = (cpu_seconds(pids) - before) / result["check"]["received"] * 1e6
         process = {"cpu_seconds_per_million": cpu, "peak_rss_bytes": peak_bytes(pids)}
-        results[name] = result | {"broker_process": process}
-    return results
+        return result | {"broker_process": process}
+
+    load(["--size", "1k", *DURABLE], WARM_UP_S)
+    return {name: least_disturbed(functools.partial(measure, scenario), attempts=2)[0]
+            for name, scenario in SCENARIOS.items()}
 
 
 def isthmus(directory, program=None):
