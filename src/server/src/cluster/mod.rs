@@ -14,6 +14,7 @@ mod control;
 mod forming;
 mod http;
 mod identity;
+mod logins;
 mod others;
 mod peers;
 mod replica;
@@ -26,7 +27,6 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use isthmus_admin::Api;
-use isthmus_broker::Broker;
 use isthmus_broker::cluster::SELF_ID;
 use isthmus_broker::cluster::peer::{
     Dialer, Identity, Local, Network, PeerOptions, PeerServer, Security, TcpDial, TcpListen,
@@ -34,6 +34,7 @@ use isthmus_broker::cluster::peer::{
 };
 use isthmus_broker::storage::verify::has_data;
 use isthmus_broker::storage::{Error as StorageError, SharedStorage};
+use isthmus_broker::{Authenticate, Broker};
 use tokio::sync::watch as watched;
 use tokio::task::JoinSet;
 
@@ -46,6 +47,8 @@ pub(crate) use self::certificates::Certificates;
 pub(crate) use self::clients::{Clients, Serve, Taken};
 use self::forming::Forming;
 pub(crate) use self::http::{LISTENER as HTTP, passing};
+pub(crate) use self::logins::LoginsOf;
+use self::logins::{Leadership, Logins};
 use self::others::Others;
 use self::peers::Handling;
 pub(crate) use self::replica::check_standalone;
@@ -124,6 +127,7 @@ pub(crate) struct Peers {
     handling: Arc<Handling>,
     forming: Arc<Forming>,
     certificates: Arc<Certificates>,
+    leadership: Arc<OnceLock<Leadership>>,
     /// Where consensus runs.
     runtime: Runtime,
     listening: JoinSet<()>,
@@ -189,8 +193,18 @@ impl Peers {
         listening.spawn(async move { match followed.reload_at_change().await {} });
         let runtime = Runtime::start()
             .map_err(|source| ClusterError::System { doing: "starting a thread", source })?;
-        let config = Arc::clone(config);
-        Ok(Peers { config, dialer, server, handling, forming, certificates, runtime, listening })
+        let (config, leadership) = (Arc::clone(config), Arc::default());
+        Ok(Peers {
+            config,
+            dialer,
+            server,
+            handling,
+            forming,
+            certificates,
+            leadership,
+            runtime,
+            listening,
+        })
     }
 
     /// Reloads the certificates for connections with peers.
@@ -206,6 +220,16 @@ impl Peers {
     /// Whether this node is a disaster-recovery replica.
     pub(crate) fn is_replica(&self) -> bool {
         self.forming.is_replica()
+    }
+
+    /// `backends`, with temporary errors for logins that this node cannot decide or serve.
+    pub(crate) fn logins(
+        &self,
+        of: LoginsOf,
+        backends: Arc<dyn Authenticate>,
+    ) -> Arc<dyn Authenticate> {
+        let (is_replica, leadership) = (self.is_replica(), Arc::clone(&self.leadership));
+        Arc::new(Logins { backends, of, is_replica, leadership })
     }
 
     /// How the cluster is formed or joined, for operators.
@@ -246,12 +270,7 @@ impl Peers {
         let replica_log_bytes = VolumeSizes::of(&self.config).replica_log.0;
         let options_of =
             isthmus_broker::ClusterOptions { member, log, hold: cluster.hold.0, replica_log_bytes };
-        let logins = Arc::new(replica::Logins {
-            backends: options.authenticate,
-            is_replica: self.is_replica(),
-            standing: OnceLock::new(),
-        });
-        options.authenticate = Arc::clone(&logins) as _;
+        options.authenticate = self.logins(LoginsOf::Clients, options.authenticate);
         let network = Network::new(self.dialer.clone());
         let (network, watch) = network.guard_pre_votes(cluster.election_timeout.0);
         self.runtime.handle().spawn(watch);
@@ -264,7 +283,8 @@ impl Peers {
             drive,
         )?;
         if let Some(membership) = broker.membership() {
-            logins.standing.get_or_init(|| membership.member().standing());
+            let (standing, leads) = (membership.member().standing(), broker.leads());
+            self.leadership.get_or_init(|| Leadership { standing, leads });
             self.server.set_raft(membership.member().raft().clone());
         }
         self.handling.set_broker(broker.clone());

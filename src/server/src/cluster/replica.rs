@@ -4,17 +4,12 @@
 //! converts the data before it starts the broker. So a crash at any point leaves either a replica
 //! or a node that finishes its promotion.
 
-use std::sync::{Arc, OnceLock};
-
 use futures_util::future::join_all;
-use isthmus_broker::cluster::member::{ClusterStatus, Drain, Standing};
+use isthmus_broker::cluster::member::{ClusterStatus, Drain};
 use isthmus_broker::cluster::raft::RaftLogOptions;
 use isthmus_broker::storage::{SharedStorage, Storage};
-use isthmus_broker::{Authenticate, Login, Peer, Promoted, RecoveryError};
-use isthmus_contract::Credentials;
-use isthmus_model::CommandError;
+use isthmus_broker::{Promoted, RecoveryError};
 use serde::Serialize;
-use tokio::sync::watch;
 
 use super::ClusterError;
 use super::control::{Answer, Hello, Question};
@@ -31,24 +26,6 @@ pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
         ),
         (false, Drain::Off) => None,
         (false, _) => Some("this cluster is drained for a switchover to another site"),
-    }
-}
-
-/// Refuses logins with the reason of [`refusal`], which each protocol passes on to its client.
-pub(super) struct Logins {
-    pub(super) backends: Arc<dyn Authenticate>,
-    pub(super) is_replica: bool,
-    /// Set once the broker has started.
-    pub(super) standing: OnceLock<watch::Receiver<Standing>>,
-}
-
-impl Authenticate for Logins {
-    fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
-        let drain = self.standing.get().map_or(Drain::Off, |standing| standing.borrow().drain);
-        match refusal(self.is_replica, drain) {
-            Some(reason) => Box::pin(async { Err(CommandError::Unavailable(reason.to_owned())) }),
-            None => self.backends.login(credentials, peer),
-        }
     }
 }
 

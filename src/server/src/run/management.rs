@@ -61,8 +61,12 @@ impl Management {
         };
         let figures = Arc::new(figures);
         let admin = Admin::new(Arc::clone(&status), figures.clone());
-        let (logins, directory) =
-            (Arc::new(users.logins.for_management()), Arc::clone(&users.directory));
+        let backends = Arc::new(users.logins.for_management());
+        let logins = match peers {
+            Some(peers) => peers.logins(cluster::LoginsOf::Operators, backends),
+            None => backends,
+        };
+        let directory = Arc::clone(&users.directory);
         let (hashing, access_keys) = (users.hashing.clone(), users.access_keys.clone());
         let api = Arc::new(Api::new(logins, directory, hashing, access_keys, status));
         if let Some(single_sign_on) = &users.single_sign_on {
