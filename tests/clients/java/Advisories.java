@@ -61,8 +61,11 @@ public class Advisories extends Jms {
         send(session, queue, "a");
         session.createConsumer(topic);
         TemporaryQueue early = session.createTemporaryQueue();
-        ActiveMQConnection connection = (ActiveMQConnection) connect("");
+        // On a started connection, the client may hold back an advisory that arrives while it sets
+        // the source's next listener.
+        ActiveMQConnection connection = (ActiveMQConnection) factory("").createConnection();
         DestinationSource source = connection.getDestinationSource();
+        started(connection);
         eventually(() -> source.getQueues().contains(queue) && source.getTopics().contains(topic));
         eventually(() -> source.getTemporaryQueues().contains(early));
 
