@@ -228,17 +228,24 @@ dist: build sql-release $(VENV)/requirements.txt
 deb: build sql-release
 	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
-# It fails if a load fails, for example by losing a message. Missed targets are only reported.
-# The first three install or build their peers, and isolate them from the network themselves.
-bench: build sql-release $(VENV)/requirements.txt
-	cargo bench --workspace
-	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX ISTHMUS_SQL_BIN=$(TARGET)/release/isthmus-sql; \
-	status=0; for load in load_{peers,kinesis,sql}; do \
-	  tools/python tools/load/$$load.py || status=$$?; \
-	done; for load in load_{cluster,streams,bridges,encryption,rotation,backlog,growth,syncs} \
-	  load_{sqs,sns,scheduler,console,import,lists} sns_scale federation; do \
-	  $(NAMESPACE) tools/python tools/load/$$load.py || status=$$?; \
-	done; exit $$status
+# It fails if a load fails, for example by losing a message. Missed targets are only reported. Each
+# part is a target. These install or build their peers, and isolate them from the network themselves:
+BENCH_INSTALLING := $(addprefix bench-,peers kinesis sql)
+BENCH_LOADS := $(BENCH_INSTALLING) $(addprefix bench-,cluster streams federation bridges encryption \
+  rotation backlog growth syncs sqs sns sns_scale scheduler console import lists)
+.PHONY: bench-micro $(BENCH_LOADS)
+bench:
+	$(MAKE) --jobs=1 --keep-going $(BENCH_LOADS) bench-micro
+
+bench-micro:
+	cargo bench --workspace --bench '*'
+
+bench-sql: sql-release
+bench-sql: export ISTHMUS_SQL_BIN := $(TARGET)/release/isthmus-sql
+$(BENCH_LOADS): bench-%: build $(VENV)/requirements.txt
+	$(if $(filter $*,peers cluster),$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py dfe51ce2)
+	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \
+	$(if $(filter $@,$(BENCH_INSTALLING)),,$(NAMESPACE)) tools/python $(wildcard tools/load/load_$*.py tools/load/$*.py)
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way. Each part
 # is a target, and `make --keep-going soak` runs the others after one has failed.
