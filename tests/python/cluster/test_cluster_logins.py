@@ -1,6 +1,7 @@
 """Logins on a node that may not know the newest users."""
 
 import base64
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pika
 import pytest
@@ -38,3 +39,20 @@ def test_a_node_that_is_behind_does_not_refuse_a_new_user(tmp_path, last_role):
         assert refusal(lambda: over_http("wrong"))[0] == 401
         with pytest.raises(pika.exceptions.AMQPConnectionError, match=r"\(403\)"):
             over_amqp("wrong")
+
+
+@pytest.mark.parametrize("last_role", [Cluster.standby, Cluster.leader])
+def test_a_node_that_has_just_started_holds_api_requests(tmp_path, last_role):
+    with Cluster(tmp_path, {"cluster.hold": "20s"}) as cluster, ThreadPoolExecutor() as pool:
+        behind = last_role(cluster)
+        cluster.kill(behind.number)
+        with cluster.leader().connect() as connection:
+            connection.channel().queue_declare("new", durable=True)
+        cluster.kill(*(node.number for node in cluster.running))
+        cluster.start_nodes(behind.number)
+
+        guest = "Basic " + base64.b64encode(b"guest:guest").decode()
+        queues = pool.submit(behind.api, "/api/queues", user=guest)
+        assert not wait([queues], timeout=0.3).done
+        cluster.heal()
+        assert [queue["name"] for queue in queues.result()] == ["new"]

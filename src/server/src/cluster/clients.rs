@@ -48,6 +48,7 @@ struct Way {
     dialer: Dialer,
     standing: watch::Receiver<Standing>,
     hold: Duration,
+    started: Instant,
     standby: StandbyClients,
     is_replica: bool,
 }
@@ -85,11 +86,10 @@ impl Clients {
         is_replica: bool,
     ) -> Clients {
         let standing = broker.membership().map(|membership| membership.member().standing());
-        Clients(
-            standing.map(|standing| {
-                Arc::new(Way { serves, dialer, standing, hold, standby, is_replica })
-            }),
-        )
+        let started = Instant::now();
+        Clients(standing.map(|standing| {
+            Arc::new(Way { serves, dialer, standing, hold, started, standby, is_replica })
+        }))
     }
 
     /// Whether this node serves clients itself.
@@ -100,6 +100,18 @@ impl Clients {
     /// Why this node refuses clients, if it is a replica or its cluster is drained.
     pub(super) fn refusal(&self) -> Option<&'static str> {
         self.0.as_ref()?.refusal()
+    }
+
+    /// Waits for a leader during the first `cluster.hold` after this node has started.
+    pub(super) async fn wait_for_first_leader(&self) {
+        let Some(way) = &self.0 else { return };
+        let until = way.started + way.hold;
+        while matches!(way.place(), Place::Nowhere)
+            && way.refusal().is_none()
+            && Instant::now() < until
+        {
+            tokio::time::sleep(RETRY).await;
+        }
     }
 
     /// Connects a client of `listener` to the leader; `None` if this node is to serve it.

@@ -62,10 +62,13 @@ async fn pass(
 ) -> Response {
     let clients = operations.clients().filter(|_| is_for_leader(request.uri().path()));
     let Some(clients) = clients else { return next.run(request).await };
-    if let Some(reason) = clients.refusal()
-        && !request.uri().path().starts_with("/api/cluster/")
-    {
-        return not_leader(reason);
+    if !request.uri().path().starts_with("/api/cluster/") {
+        // A node that has just started may lack users and queues. Later requests do not wait, so
+        // that the console stays responsive without a leader.
+        clients.wait_for_first_leader().await;
+        if let Some(reason) = clients.refusal() {
+            return not_leader(reason);
+        }
     }
     match clients.leader(LISTENER, &peer).await {
         None => next.run(request).await,
