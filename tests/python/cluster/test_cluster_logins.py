@@ -34,6 +34,7 @@ def test_a_node_that_is_behind_does_not_refuse_a_new_user(tmp_path, last_role):
             over_amqp("secret")
 
         cluster.heal()
+        cluster.wait_for_guest()
         assert over_http("secret")["name"] == "new"
         over_amqp("secret")
         assert refusal(lambda: over_http("wrong"))[0] == 401

@@ -102,18 +102,6 @@ impl Clients {
         self.0.as_ref()?.refusal()
     }
 
-    /// Waits for a leader during the first `cluster.hold` after this node has started.
-    pub(super) async fn wait_for_first_leader(&self) {
-        let Some(way) = &self.0 else { return };
-        let until = way.started + way.hold;
-        while matches!(way.place(), Place::Nowhere)
-            && way.refusal().is_none()
-            && Instant::now() < until
-        {
-            tokio::time::sleep(RETRY).await;
-        }
-    }
-
     /// Connects a client of `listener` to the leader; `None` if this node is to serve it.
     pub(super) async fn leader(
         &self,
@@ -125,6 +113,26 @@ impl Clients {
             Place::There(member, addr) => Some(way.dial(listener, "", member, &addr, peer).await),
             Place::Here | Place::Nowhere => None,
         }
+    }
+
+    /// Like [`Self::leader`], but waits for one during the first `cluster.hold` after this node has
+    /// started. `None` also if clients are refused.
+    pub(super) async fn leader_after_start(
+        &self,
+        listener: &str,
+        peer: &Peer,
+    ) -> Option<io::Result<impl PeerStream + use<>>> {
+        let way = self.0.as_ref()?;
+        while way.refusal().is_none() {
+            let has_expired = way.started.elapsed() >= way.hold;
+            match self.leader(listener, peer).await {
+                None if self.is_serving() => break,
+                // A restarted standby first tries the leader that it remembers.
+                None | Some(Err(_)) if !has_expired => tokio::time::sleep(RETRY).await,
+                leader => return leader,
+            }
+        }
+        None
     }
 
     /// Decides where a client of `listener` is served, and passes it through if that is the leader.

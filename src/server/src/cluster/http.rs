@@ -62,15 +62,25 @@ async fn pass(
 ) -> Response {
     let clients = operations.clients().filter(|_| is_for_leader(request.uri().path()));
     let Some(clients) = clients else { return next.run(request).await };
-    if !request.uri().path().starts_with("/api/cluster/") {
-        // A node that has just started may lack users and queues. Later requests do not wait, so
-        // that the console stays responsive without a leader.
-        clients.wait_for_first_leader().await;
-        if let Some(reason) = clients.refusal() {
-            return not_leader(reason);
-        }
+    if request.uri().path().starts_with("/api/cluster/") {
+        return answer(clients.leader(LISTENER, &peer).await, request, next).await;
     }
-    match clients.leader(LISTENER, &peer).await {
+    // A node that has just started may lack users and queues. Later requests do not wait, so that
+    // the console stays responsive without a leader.
+    let leader = clients.leader_after_start(LISTENER, &peer).await;
+    match clients.refusal() {
+        Some(reason) => not_leader(reason),
+        None => answer(leader, request, next).await,
+    }
+}
+
+/// Has `leader` answer, or this node if there is none.
+async fn answer(
+    leader: Option<io::Result<impl PeerStream + 'static>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match leader {
         None => next.run(request).await,
         Some(Ok(leader)) => forward(leader, request).await.unwrap_or_else(|error| failed(&error)),
         Some(Err(error)) => failed(&error),
