@@ -91,7 +91,7 @@ pub use environment::Environment;
 pub use federation::FederationNotices;
 pub use formats::FormatStatus;
 pub use isthmus_core::policy::Policy;
-pub use isthmus_core::{Definition, FORMAT_4, Federated, Settings};
+pub use isthmus_core::{Definition, FORMAT_4, FORMAT_5, Federated, Settings};
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use logins::{LoginCount, LoginCounts, LoginSource};
 pub use member::{ClusterOptions, HandOverError, Membership};

@@ -37,7 +37,7 @@ use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, R
 
 pub use self::catch_up::Omitted;
 pub(crate) use self::clients::client_bytes;
-pub use self::formats::{FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
+pub use self::formats::{FORMAT_4, FORMAT_5, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
 use self::restore::Restoring;
 pub use self::settings::Settings;
 pub use self::streams::StoredEnds;

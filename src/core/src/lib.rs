@@ -47,7 +47,7 @@ pub use dispatcher::{
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{
-    FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted, PagingScope,
-    QueueLedger, Settings, StoredEnds,
+    FORMAT_4, FORMAT_5, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted,
+    PagingScope, QueueLedger, Settings, StoredEnds,
 };
 pub use runs::{MessageRun, Part, RunMap};

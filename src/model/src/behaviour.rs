@@ -14,6 +14,8 @@ pub enum Behaviour {
     BridgePassthrough,
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
+    /// The author of a policy that redirects messages needs permissions on both ends.
+    PolicyPermissions,
     /// Only its owner may use the queue of a JMS subscription with a client id.
     PrivateSubscriptions,
     /// Requests to AWS follow the environment's proxy and endpoint variables.
@@ -24,6 +26,8 @@ pub enum Behaviour {
     SqsQueueSettings,
     /// Ordinary queues refuse the consumer arguments of streams, and names can carry them.
     StreamArguments,
+    /// A policy's retention overrides a stream's arguments, as in RabbitMQ.
+    StreamPolicyRetention,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
     /// Selectors compare values by their types, as ActiveMQ does.
@@ -38,11 +42,13 @@ impl Behaviour {
         Behaviour::BridgeEnvelopes,
         Behaviour::BridgePassthrough,
         Behaviour::JmsDeadLetters,
+        Behaviour::PolicyPermissions,
         Behaviour::PrivateSubscriptions,
         Behaviour::ProxyVariables,
         Behaviour::SignedEnvelopes,
         Behaviour::SqsQueueSettings,
         Behaviour::StreamArguments,
+        Behaviour::StreamPolicyRetention,
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
         Behaviour::VirtualTopicQueues,
@@ -54,11 +60,13 @@ impl Behaviour {
             Behaviour::BridgeEnvelopes => "bridge-envelopes",
             Behaviour::BridgePassthrough => "bridge-passthrough",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
+            Behaviour::PolicyPermissions => "policy-permissions",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::ProxyVariables => "proxy-variables",
             Behaviour::SignedEnvelopes => "signed-envelopes",
             Behaviour::SqsQueueSettings => "sqs-queue-settings",
             Behaviour::StreamArguments => "stream-arguments",
+            Behaviour::StreamPolicyRetention => "stream-policy-retention",
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
             Behaviour::VirtualTopicQueues => "virtual-topic-queues",
@@ -77,6 +85,9 @@ impl Behaviour {
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
             }
+            Behaviour::PolicyPermissions => {
+                "A policy redirects only messages that its author may read, to destinations that the author may write to"
+            }
             Behaviour::PrivateSubscriptions => {
                 "Other users cannot consume from, purge or delete a JMS subscription with a client id"
             }
@@ -91,6 +102,9 @@ impl Behaviour {
             }
             Behaviour::StreamArguments => {
                 "JMS queue names with ;offset= and MQTT filters with $replay/ read streams, and other queues refuse x-stream-offset"
+            }
+            Behaviour::StreamPolicyRetention => {
+                "A policy's max-age and max-length-bytes override a stream's arguments, as in RabbitMQ"
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"

@@ -29,6 +29,7 @@ RELEASES = {
     "6153206": Release(2, "ISTHMUS_OLD_BIN", is_optimised=False),
     # The benchmarks compare with this one.
     "dfe51ce2": Release(3, "ISTHMUS_OLD_BIN_3", is_optimised=True),
+    "b81cc1e0": Release(4, "ISTHMUS_OLD_BIN_4", is_optimised=True),
 }
 
 

@@ -22,8 +22,11 @@ pub const FORMAT_FIRST: u32 = 2;
 /// The format that introduced id salts and behaviour flags.
 pub const FORMAT_4: u32 = 4;
 
+/// The format of release 0.4.0.
+pub const FORMAT_5: u32 = 5;
+
 /// The newest format that this release reads and writes.
-pub const FORMAT_NEWEST: u32 = FORMAT_4;
+pub const FORMAT_NEWEST: u32 = FORMAT_5;
 
 /// The format of the log, and what is known of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
