@@ -11,8 +11,10 @@ use isthmus_outbound::Network;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::Instrument;
 
+use crate::aws::outbound::late_ids;
 use crate::config::Config;
 use crate::meter::{Meter, State};
 use crate::migration::survey::Surveys;
@@ -23,6 +25,9 @@ use crate::worker::Worker;
 
 /// How long a broker that stops waits for its bridges.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How often expired deduplication ids are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Gives the broker's own user of a name. One that does not exist has no tags and no permissions.
 pub type Users = Box<dyn Fn(&str) -> Arc<dyn User> + Send + Sync>;
@@ -81,8 +86,13 @@ impl LeaderService for Supervisor {
             let mut settings = self.0.shared.broker.settings();
             // If this fails, the next leader tries again.
             checkpoint::remove_orphans(&self.0.shared).await.ok();
+            let mut swept_at = Instant::now();
             loop {
                 self.0.reconcile(None);
+                if swept_at.elapsed() >= SWEEP_INTERVAL {
+                    late_ids::remove_expired(&self.0.shared).await.ok();
+                    swept_at = Instant::now();
+                }
                 // The directory of users may follow the settings a moment later.
                 let changed = tokio::time::timeout(Duration::from_secs(5), settings.changed());
                 if matches!(changed.await, Ok(Err(_))) {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::client::Client;
 use super::errors::Error;
-use super::outbound;
+use super::outbound::{self, late_ids};
 use super::shapes::{BatchResult, Entry, Form, send_batch};
 use crate::context::Context;
 use crate::definition::{Sending, Service};
@@ -39,6 +39,7 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Destination>, Failure> {
     let client = Client::new(cx, service)?;
     let told = client.attribute("MaximumMessageSize").await?;
+    late_ids::load(cx, service);
     let usual = if service.is_sns { SNS_BYTES_MAX } else { SQS_BYTES_MAX };
     let message_bytes_max = how.message_bytes_max.or(told).unwrap_or(usual) as usize;
     let how =
@@ -108,7 +109,15 @@ impl AwsDestination {
         if entries.is_empty() {
             return Ok(());
         }
-        let results = match self.request(&entries).await {
+        let (cx, service) = (&self.client.cx, &self.client.service);
+        late_ids::save(cx, service).await?;
+        let results = self.request(&entries).await;
+        for (entry, at) in entries.iter().zip(&places) {
+            outbound::record_sent(cx, &batch[*at], entry, &self.how);
+        }
+        // If this node no longer leads, nothing is settled, and the next leader records them.
+        late_ids::save(cx, service).await.ok();
+        let results = match results {
             Ok(results) => results,
             Err(error) => return error.apply(places.into_iter(), verdicts),
         };

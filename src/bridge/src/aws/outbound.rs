@@ -6,6 +6,7 @@
 mod content;
 mod fit;
 mod history;
+pub(crate) mod late_ids;
 
 use std::borrow::Cow;
 
@@ -80,15 +81,31 @@ pub(super) fn entry_to_send<'m>(
     {
         entry = build(message, service, how, pointer, Demands { path: true, ..demands })?;
     }
-    if let Some(head) = message.aws_head()
-        && let Some(id) = head.text(Field::DeduplicationId)
-        && entry.message_deduplication_id.as_deref() == Some(id)
-        && how.deduplication_id.is_none()
-        && !(passes && cx.meter.history.may_use_id(id, head.fixed.sent_ms, cx.env().now_ms()))
+    if let Some((id, sent_ms)) = senders_id(message, &entry, how)
+        && !(passes && cx.meter.history.may_use_id(id, sent_ms, cx.env().now_ms()))
     {
         entry.message_deduplication_id = Some(own_id(message));
     }
     Ok(entry)
+}
+
+/// Updates the history after a request, which may itself have made `entry` late.
+pub(super) fn record_sent(cx: &Context, message: &Message, entry: &Entry<'_>, how: &Sending) {
+    if let Some((id, sent_ms)) = senders_id(message, entry, how) {
+        cx.meter.history.record_if_late(id, sent_ms, cx.env().now_ms());
+    }
+}
+
+/// The deduplication id of `entry` and its send time, if it is that of an SQS or SNS sender.
+fn senders_id<'e>(
+    message: &Message,
+    entry: &'e Entry<'_>,
+    how: &Sending,
+) -> Option<(&'e str, u64)> {
+    let id =
+        entry.message_deduplication_id.as_deref().filter(|_| how.deduplication_id.is_none())?;
+    let head = message.aws_head()?;
+    (head.text(Field::DeduplicationId)? == id).then_some((id, head.fixed.sent_ms))
 }
 
 fn own_id(message: &Message) -> String {

@@ -1,7 +1,7 @@
-//! What a bridge remembers of the messages that it has sent to AWS. It is kept in memory, so it is
-//! lost in a restart or a failover.
+//! What a bridge remembers of the messages that it has sent to AWS. Only the
+//! [late ids](super::late_ids) outlive a restart or a failover.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use isthmus_model::Value;
@@ -21,6 +21,9 @@ const DEDUPLICATION_MS: u64 = 300_000;
 /// A message that is sent later than this shifts AWS's deduplication interval noticeably.
 const LATE_MS: u64 = 1_000;
 
+/// How long a late id matters after its sender sent it: its wait, AWS's interval, and a slow request.
+pub(super) const LATE_ID_MS: u64 = 2 * DEDUPLICATION_MS + 60_000;
+
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -29,6 +32,14 @@ pub(crate) struct History {
     unmarked: Mutex<Recent<Repeats>>,
     /// By their deduplication ids: when late messages were sent by their senders.
     late: Mutex<Recent<u64>>,
+    unsaved: Mutex<BTreeSet<LateId>>,
+}
+
+/// A deduplication id that reaches AWS late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LateId {
+    pub(super) hash: u64,
+    pub(super) sent_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +55,7 @@ impl Default for History {
         History {
             unmarked: Mutex::new(Recent::new(100_000, Duration::from_secs(3_600))),
             late: Mutex::new(Recent::new(400_000, interval)),
+            unsaved: Mutex::default(),
         }
     }
 }
@@ -82,18 +94,44 @@ impl History {
     /// Whether a message can go with its sender's deduplication id. A sender may use an id again after
     /// five minutes, but a backlog brings both messages to AWS at once, which would drop the second.
     ///
-    /// A message that has waited for that long never uses the id, so a long backlog is safe even if a
-    /// restart empties this history.
+    /// A message that has waited for that long never uses the id, which bounds this history.
     pub(super) fn may_use_id(&self, id: &str, sent_ms: u64, now_ms: u64) -> bool {
-        let age_ms = now_ms.saturating_sub(sent_ms);
-        if age_ms >= DEDUPLICATION_MS {
-            return false;
+        let first_ms = self.late.lock().get(hash(&[id.as_bytes()]) as u64);
+        now_ms.saturating_sub(sent_ms) < DEDUPLICATION_MS
+            && first_ms.is_none_or(|first_ms| first_ms.abs_diff(sent_ms) < DEDUPLICATION_MS)
+            && self.record_if_late(id, sent_ms, now_ms)
+    }
+
+    /// Records an id that reaches AWS at `now_ms`, if that is late. Returns false if there is no room.
+    pub(super) fn record_if_late(&self, id: &str, sent_ms: u64, now_ms: u64) -> bool {
+        if now_ms.saturating_sub(sent_ms) <= LATE_MS {
+            return true;
         }
-        let (key, mut late) = (hash(&[id.as_bytes()]) as u64, self.late.lock());
-        if late.get(key).is_some_and(|first_ms| first_ms.abs_diff(sent_ms) >= DEDUPLICATION_MS) {
-            return false;
+        let (hash, mut late) = (hash(&[id.as_bytes()]) as u64, self.late.lock());
+        let known_ms = late.get(hash);
+        // Several message groups can use the id. The earliest may reuse it first.
+        let has_room = late.put(hash, known_ms.map_or(sent_ms, |ms| ms.min(sent_ms)));
+        if has_room && known_ms != Some(sent_ms) {
+            self.unsaved.lock().insert(LateId { hash, sent_ms });
         }
-        age_ms <= LATE_MS || late.put(key, sent_ms)
+        has_room
+    }
+
+    pub(super) fn restore(&self, ids: impl Iterator<Item = LateId>) {
+        let mut late = self.late.lock();
+        for LateId { hash, sent_ms } in ids {
+            let first_ms = late.get(hash).map_or(sent_ms, |ms| ms.min(sent_ms));
+            // Also beyond the limit: AWS has them already.
+            late.entries.insert(hash, (Instant::now(), first_ms));
+        }
+    }
+
+    pub(super) fn unsaved(&self) -> BTreeSet<LateId> {
+        self.unsaved.lock().clone()
+    }
+
+    pub(super) fn mark_saved(&self, ids: &BTreeSet<LateId>) {
+        self.unsaved.lock().retain(|id| !ids.contains(id));
     }
 }
 
