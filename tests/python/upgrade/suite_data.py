@@ -15,7 +15,7 @@ import state_format_2
 import state_format_3
 from broker import binary
 from releases import RELEASES
-from versions import assert_kept, has_format_3, old_site
+from versions import assert_kept, enabled_flags, has_format_3, old_site
 from webhook import Webhook
 
 BACKLOG = backlog.bodies(20_000)
@@ -108,7 +108,7 @@ def test_clients_see_what_the_old_release_shows_them(tmp_path, subtests, commit,
     site = old_site(commit, tmp_path / "data", backlog.SETTINGS | sns)
     with Webhook() as site.webhook, site:
         site.kept_open = []
-        readers = store(site)
+        readers, flags = store(site), enabled_flags(site)
         directory = end(site, ending)
         open_copy(site, directory, "old")
         site.start()
@@ -117,7 +117,7 @@ def test_clients_see_what_the_old_release_shows_them(tmp_path, subtests, commit,
         site.program = None
         open_copy(site, directory, "new")
         site.start()
-        flags = site.api("GET", "behaviours")
+        assert enabled_flags(site) == flags
         views["new"] = read_all(readers)
         site.kill()
         # The state must also survive a checkpoint in the new format.
@@ -135,4 +135,3 @@ def test_clients_see_what_the_old_release_shows_them(tmp_path, subtests, commit,
                 if isinstance(view[name], BaseException):
                     raise view[name]
                 assert_kept(views["old"][name], view[name])
-    assert {flag["enabled"] for flag in flags} == {False}

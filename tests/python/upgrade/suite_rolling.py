@@ -1,4 +1,4 @@
-"""A dfe51ce2 cluster is upgraded as docs/guides/upgrading.md describes, under load."""
+"""A released cluster is upgraded as docs/guides/upgrading.md describes, under load."""
 
 import contextlib
 import re
@@ -8,22 +8,24 @@ import pytest
 import backlog
 from cluster import STABLE_LEADER, Cluster
 from load_clients import ActiveMq, Bridged, Paho, Pika, Proton, Sns, Sqs, StompPy, Transacted
-from releases import release_binary
+from releases import RELEASES, release_binary
 from sites import Client, until
 from traffic import Traffic
+from versions import enabled_flags
 
 BACKLOG = backlog.bodies(60_000)
 
 
-@pytest.fixture
-def cluster(tmp_path):
+@pytest.fixture(params=["dfe51ce2", "b81cc1e0"])
+def cluster(tmp_path, request):
     settings = (
         backlog.SETTINGS | STABLE_LEADER | {"cluster.token": "a token of sixteen bytes or more"}
     )
     with contextlib.closing(Cluster(tmp_path, settings)) as cluster:
+        cluster.commit = request.param
         cluster.lay_out()
         for node in cluster.nodes.values():
-            node.program = release_binary("dfe51ce2")
+            node.program = release_binary(cluster.commit)
             names = ("mqtt", "stomp", "any", "aws")
             for name, port in zip(names, cluster.ports.take(len(names)), strict=True):
                 node.settings[f"listeners.{name}"] = f"127.0.0.1:{port}"
@@ -89,12 +91,13 @@ def roll_back(cluster, traffic):
     cluster.transfer(standbys[0].number)
     traffic.wait_for_progress()
     for node in reversed(standbys):
-        restart_with(release_binary("dfe51ce2"), node, traffic)
+        restart_with(release_binary(cluster.commit), node, traffic)
 
 
 @pytest.mark.parametrize("rolls_back_first", [False, True], ids=["direct", "after_a_rollback"])
 def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
     backlog.fill(cluster.leader().admin, BACKLOG, [node.data_dir for node in cluster.running])
+    flags = enabled_flags(cluster.leader().admin)
     traffic, taken = start_traffic(cluster), []
     try:
         with traffic.running("consume"):
@@ -103,10 +106,10 @@ def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
                 if rolls_back_first:
                     roll_back(cluster, traffic)
                 for node in leader_last(cluster):
-                    assert formats(cluster) == {3}
+                    assert formats(cluster) == {RELEASES[cluster.commit].data_format}
                     taken += backlog.take(node.admin, len(BACKLOG) // 6)
                     restart_with(None, node, traffic)
-                until(lambda: formats(cluster), lambda seen: seen == {4})
+                until(lambda: formats(cluster), lambda seen: seen == {5})
                 traffic.wait_for_progress()
                 # Every node must have all the data in the new format.
                 for node in leader_last(cluster):
@@ -124,4 +127,4 @@ def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
     assert taken == BACKLOG
     admin = cluster.leader().admin
     assert admin.count("backlog") == 0
-    assert {flag["enabled"] for flag in admin.api("GET", "behaviours")} == {False}
+    assert enabled_flags(admin) == flags

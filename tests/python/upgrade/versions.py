@@ -20,6 +20,12 @@ def old_site(commit, directory, settings=None):
     return site
 
 
+def enabled_flags(site):
+    """Releases before format 4 have no behaviour flags."""
+    status, flags = site.ask("GET", "behaviours")
+    return set() if status == 404 else {flag["name"] for flag in flags if flag["enabled"]}
+
+
 def differences(old, new, path=""):
     """Where `new` has lost or changed something. It may have more keys."""
     if isinstance(old, dict) and isinstance(new, dict):
