@@ -1,4 +1,6 @@
-"""Watermarks of inputs whose partitions are idle, or change."""
+"""Inputs and targets whose partitions are idle, or change."""
+
+from concurrent.futures import ThreadPoolExecutor
 
 from dialects import EPOCH_MS, ISTHMUS, TIME, Insert, timestamp
 from querying import table
@@ -66,3 +68,27 @@ def test_a_kinesis_shard_is_split_during_a_query(sql, name):
         counts = wait_for_watermark(sql, query, 31)["counts"]
         assert (counts["read"], counts["late"]) == (48, 0)
         assert sql.read(f"{query}.counted") == [window(0, 8), window(10, 24), window(20, 8)]
+
+
+def test_no_result_is_lost_at_the_first_split_of_a_target(sql, name):
+    source = sql.create_stream(f"{name}.in")
+    sql.create_super_stream(name, 1)
+    tables = table("t", "n BIGINT", source) + table("copies", "n BIGINT", name)
+    sql.create(name, tables + "INSERT INTO copies SELECT n FROM t;")
+    sent = 0
+
+    def publish_until(is_done):
+        nonlocal sent
+        while not is_done():
+            sql.publish(source, [{"n": sent + n} for n in range(10)])
+            sent += 10
+
+    publish_until(lambda: sql.length(f"{name}-0"))
+    with ThreadPoolExecutor() as pool:
+        split = pool.submit(sql.api, "POST", f"data-streams/%2F/{name}/split", {"shard": 0})
+        publish_until(split.done)
+        split.result()
+    publish_until(lambda: sql.length(f"{name}-1") + sql.length(f"{name}-2"))
+    sql.wait(name, lambda query: query["counts"]["written"] >= sent, may_fail=True)
+    written = [row["n"] for shard in range(3) for row in sql.read(f"{name}-{shard}")]
+    assert sorted(written) == list(range(sent))
