@@ -34,6 +34,8 @@ pub enum Behaviour {
     TypedSelectors,
     /// The queue of a virtual topic is bound when it is created, not by its first consumer.
     VirtualTopicQueues,
+    /// A wildcard consumer collects the virtual topics that policies configure.
+    VirtualTopicWildcards,
 }
 
 impl Behaviour {
@@ -52,6 +54,7 @@ impl Behaviour {
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
         Behaviour::VirtualTopicQueues,
+        Behaviour::VirtualTopicWildcards,
     ];
 
     /// The name in the API, the CLI and the log. It never changes.
@@ -70,6 +73,7 @@ impl Behaviour {
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
             Behaviour::VirtualTopicQueues => "virtual-topic-queues",
+            Behaviour::VirtualTopicWildcards => "virtual-topic-wildcards",
         }
     }
 
@@ -115,6 +119,19 @@ impl Behaviour {
             Behaviour::VirtualTopicQueues => {
                 "A queue Consumer.X.VirtualTopic.T collects its topic from its creation"
             }
+            Behaviour::VirtualTopicWildcards => {
+                "A consumer of a wildcard queue such as Consumer.X.shop.> gets the matching topics of virtual-topic-prefix policies"
+            }
+        }
+    }
+
+    /// The data format from which on every member of a cluster knows the flag.
+    pub fn format(self) -> u32 {
+        match self {
+            Behaviour::PolicyPermissions
+            | Behaviour::StreamPolicyRetention
+            | Behaviour::VirtualTopicWildcards => 5,
+            _ => 4,
         }
     }
 

@@ -45,8 +45,15 @@ pub fn is_pattern(queue: &str) -> bool {
 /// The topic whose messages come into a queue of this name, which is one of ActiveMQ's virtual
 /// topics (<https://activemq.apache.org/components/classic/documentation/virtual-destinations>).
 pub fn virtual_topic(queue: &str) -> Option<&str> {
-    let (_consumer, topic) = queue.strip_prefix("Consumer.")?.split_once('.')?;
-    topic.starts_with("VirtualTopic.").then_some(topic)
+    after_prefix("Consumer.*", queue).filter(|topic| topic.starts_with("VirtualTopic."))
+}
+
+/// What follows the words of `prefix` in the queue name of a virtual topic. `*` stands for any word.
+pub fn after_prefix<'n>(prefix: &str, queue: &'n str) -> Option<&'n str> {
+    prefix.split('.').try_fold(queue, |rest, wanted| {
+        let (word, rest) = rest.split_once('.')?;
+        (wanted == "*" || wanted == word).then_some(rest)
+    })
 }
 
 /// Why a consumer of a JMS destination gives up on a message.

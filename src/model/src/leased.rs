@@ -173,6 +173,8 @@ pub mod attributes {
     /// message of a group while an earlier one is not visible) or `sticky` (a group stays with its
     /// consumer until that leaves).
     pub const GROUPS: &str = "groups";
+    /// When SQS created the queue: seconds since 1970, as text. Such a queue stores every message.
+    pub const CREATED: &str = "CreatedTimestamp";
     /// Milliseconds after which a message is deleted, and not dead-lettered, taken or not.
     pub const RETENTION_MS: &str = "retention_ms";
     /// The name of the queue that gets messages which were delivered too often.

@@ -93,6 +93,12 @@ pub enum TopologyChange {
         /// The queue's name.
         name: Arc<str>,
     },
+    /// Ask whether policies would bind a queue with this wildcard name to virtual topics. Fails with
+    /// [`CommandError::NotFound`](crate::CommandError::NotFound) if not.
+    LookUpVirtualTopics {
+        /// The queue's name.
+        name: Arc<str>,
+    },
     /// Find up to 1,000 queues by name, leaving out exclusive ones and those with reserved names. It
     /// needs no permission, so the names are not for the client to see. Answer:
     /// [`Reply::Names`](crate::Reply::Names).

@@ -189,6 +189,17 @@ impl StreamOptions {
         }
     }
 
+    /// Each setting of `self`, or else that of `other`.
+    #[must_use]
+    pub fn or(self, other: StreamOptions) -> StreamOptions {
+        StreamOptions {
+            age_ms_max: self.age_ms_max.or(other.age_ms_max),
+            bytes_max: self.bytes_max.or(other.bytes_max),
+            segment_bytes_max: self.segment_bytes_max.or(other.segment_bytes_max),
+            filter_bytes: self.filter_bytes.or(other.filter_bytes),
+        }
+    }
+
     /// The smaller of each setting.
     #[must_use]
     pub fn least(self, other: StreamOptions) -> StreamOptions {

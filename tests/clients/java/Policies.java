@@ -206,6 +206,19 @@ public class Policies extends Jms {
         }
     }
 
+    public void aWildcardConsumerCollectsOnlyVirtualTopics() throws Exception {
+        Session session = session();
+        for (String topics : List.of("events." + name + ".>", "*." + name + ".*")) {
+            Queue queue = queue("Group.W" + topics.length() + "." + topics);
+            session.createConsumer(queue).close();
+            send(session, session.createTopic("events." + name + ".a"), "offline");
+            MessageConsumer consumer = session.createConsumer(queue);
+            send(session, session.createTopic("plain." + name + ".a"), "not virtual");
+            send(session, session.createTopic("events." + name + ".b"), "online");
+            expect(consumer, "offline", "online");
+        }
+    }
+
     public void aCompositeQueueForwardsBySelector() throws Exception {
         Session session = session(), sending = session(Session.SESSION_TRANSACTED, "");
         Topic seen = session.createTopic("orders.seen");

@@ -289,9 +289,7 @@ impl Amqp10Session {
         plan.consumer.has_jms_dead_letters = (address.rules == Rules::Jms || self.peer.is_jms)
             && (is_queue || source.durable.is_some_and(|durability| durability > 0));
         match &address.nodes[..] {
-            [queue] if is_queue && !(address.rules == Rules::Jms && queue.is_queue_pattern()) => {
-                plan.queue(queue, &address, &source);
-            }
+            [queue] if is_queue => plan.queue(queue, &address, &source),
             _ if is_queue => {
                 let text =
                     format!("a link receives from one queue: attach one for each of '{text}'");

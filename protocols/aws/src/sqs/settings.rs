@@ -15,7 +15,7 @@ use crate::error::{Code, Error};
 pub(crate) const FIFO: &str = ".fifo";
 
 /// When a queue was made by SQS, in seconds since 1970.
-pub(crate) const CREATED: &str = "CreatedTimestamp";
+pub(crate) const CREATED: &str = attributes::CREATED;
 /// When its attributes were changed last.
 pub(crate) const MODIFIED: &str = "LastModifiedTimestamp";
 pub(crate) const POLICY: &str = "Policy";

@@ -179,7 +179,12 @@ impl OpenWireSession {
         for part in parts {
             match part.kind() {
                 Kind::Queue if part.is_queue_pattern() => {
-                    patterns.push(binding_key(&part.key).into())
+                    patterns.push(binding_key(&part.key).into());
+                    // As in ActiveMQ, a wildcard for virtual topics also has a queue of its own.
+                    if !info.browses {
+                        let setup = Setup::queue_consumer(&part.key).among(parts, Action::Read);
+                        setups.push_back((setup, Origin::Pattern));
+                    }
                 }
                 Kind::Queue => setups.push_back((
                     Setup::queue_consumer(&part.key).among(parts, Action::Read),
@@ -269,11 +274,25 @@ impl OpenWireSession {
     }
 
     /// Attaches an opening consumer to the queue that was set up for it.
-    pub(super) fn attach(&mut self, opening: Box<Opening>, queue: Result<Arc<str>, CommandError>) {
+    pub(super) fn attach(
+        &mut self,
+        mut opening: Box<Opening>,
+        queue: Result<Arc<str>, CommandError>,
+    ) {
+        if opening.origin == Origin::Pattern {
+            if matches!(queue, Err(CommandError::NotImplemented(_))) {
+                return self.go_on_opening(opening);
+            }
+            opening.origin = Origin::Queue;
+        }
         let (key, queue) = match (self.consumers.key_of(opening.id), queue) {
             (Some(key), Ok(queue)) => (key, queue),
             (_, result) => return self.attached(opening, result.map(|_| Reply::Ok)),
         };
+        // The periodic search may have been quicker.
+        if !opening.patterns.is_empty() && self.consumers.all[key].tried.contains(&queue) {
+            return self.go_on_opening(opening);
+        }
         let mut attach = self.add_source(key, &queue, opening.origin);
         for topic in opening.recalls.iter().filter(|_| opening.origin == Origin::Subscription) {
             // Retained messages do not pass the binding, so the selector must be applied here.

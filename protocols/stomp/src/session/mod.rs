@@ -194,7 +194,10 @@ impl StompSession {
         }
         let answered = self.pending.answered(token);
         match (answered, result) {
-            (Some((frame, Purpose::Ready)), Ok(_))
+            (Some((frame, Purpose::VirtualTopics)), _) => {
+                return self.open_wildcard(frame, result.is_ok());
+            }
+            (Some((frame, Purpose::Ready | Purpose::Pattern)), Ok(_))
             | (Some((frame, Purpose::Bound)), Ok(_) | Err(CommandError::Refused(_))) => {
                 self.consume_waiting(frame);
             }

@@ -25,7 +25,9 @@ pub(super) enum Purpose {
     /// The same for the queue of a virtual topic, whose user may have no right to bind it: somebody
     /// else may have done so.
     Bound,
-    /// A queue is consumed from whose name may be meant as a pattern.
+    /// Whether a wildcard in a queue's name selects virtual topics.
+    VirtualTopics,
+    /// It does not, and a queue with that literal name is looked up.
     Pattern,
 }
 

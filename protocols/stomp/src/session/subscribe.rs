@@ -4,7 +4,7 @@
 //! own, which is bound there and goes with the subscription; if it is durable, the queue stays and
 //! is found again by its name.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use isthmus_contract::jms::{TOPIC_EXCHANGE, binding_key, is_pattern, virtual_topic};
@@ -79,6 +79,8 @@ pub(super) struct Subscriptions {
     awaited: usize,
     /// What it asks for once all of them are there.
     waiting: Vec<(Attach, Option<Recall>)>,
+    /// Wildcard queues whose virtual topics are being looked up, with their declarations.
+    wildcards: VecDeque<(Arc<str>, TopologyChange)>,
     last_consumer: u64,
 }
 
@@ -143,7 +145,7 @@ struct Source {
     alone: bool,
     /// The queue is there for this subscription.
     is_own: bool,
-    /// The queue has the name of a pattern: it is consumed from if it is there, and not declared.
+    /// The queue has the name of a pattern: it is declared only if it collects virtual topics.
     is_pattern: bool,
     /// What the client itself publishes does not come to it.
     no_local: bool,
@@ -319,7 +321,8 @@ impl StompSession {
     }
 
     fn attach(&mut self, number: FrameNumber, source: Source, attach: Attach) {
-        let Source { queue, declare, bind, alone, is_own, is_pattern, no_local, recalls } = source;
+        let Source { queue, mut declare, bind, alone, is_own, is_pattern, no_local, recalls } =
+            source;
         // What the subscription does not want is dropped from a queue of its own.
         let has_selector =
             self.subscriptions.get(attach.consumer).is_some_and(|s| s.selector.is_some());
@@ -331,6 +334,11 @@ impl StompSession {
         // It consumes from an existing queue only once declaring and binding have succeeded:
         // messages that arrive before a refusal would be lost. A queue of its own is new and empty.
         let must_wait = matches!(declare, Some(TopologyChange::DeclareQueueFor { .. }));
+        if let Some(declare) = declare.take_if(|_| is_pattern) {
+            self.subscriptions.wildcards.push_back((Arc::clone(&queue), declare));
+            let change = TopologyChange::LookUpVirtualTopics { name: Arc::clone(&queue) };
+            self.ask_for(number, Purpose::VirtualTopics, |token| Ask::Topology { token, change });
+        }
         let mut left = usize::from(declare.is_some()) + usize::from(bind.is_some());
         for change in declare.into_iter().chain(bind.map(TopologyChange::Bind)) {
             left -= 1;
@@ -343,10 +351,6 @@ impl StompSession {
             self.ask_for(number, purpose, |token| Ask::Topology { token, change });
         }
         let attach = Attach { queue, exclusive, no_local, ..attach };
-        if is_pattern {
-            let purpose = Purpose::Pattern;
-            return self.ask_for(number, purpose, |token| Ask::Attach(Attach { token, ..attach }));
-        }
         self.subscriptions.awaited += usize::from(must_wait);
         if self.subscriptions.is_waiting() {
             self.subscriptions.waiting.push((attach, recalled));
@@ -360,6 +364,16 @@ impl StompSession {
         if let Some(recall) = recalled {
             self.ask(number, |token| Ask::Recall(Recall { token, ..recall }));
         }
+    }
+
+    /// Declares the next wildcard queue if it `has_topics`. Otherwise it must exist already.
+    pub(super) fn open_wildcard(&mut self, number: FrameNumber, has_topics: bool) {
+        let Some((name, declare)) = self.subscriptions.wildcards.pop_front() else { return };
+        let (purpose, change) = match has_topics {
+            true => (Purpose::Ready, declare),
+            false => (Purpose::Pattern, TopologyChange::LookUpQueue { name }),
+        };
+        self.ask_for(number, purpose, |token| Ask::Topology { token, change });
     }
 
     /// A queue that a subscription waits for is there. After the last one, what they have comes.
@@ -413,9 +427,7 @@ impl StompSession {
         match destination {
             Destination::Queue(name) => {
                 let topic = virtual_topic(name);
-                if topic.is_none() && is_pattern(name) {
-                    return Ok(Source { is_pattern: true, ..there((&**name).into()) });
-                }
+                let is_pattern = topic.is_none() && is_pattern(name);
                 let def = self.queue_def((&**name).into(), headers, true, false)?;
                 let declare = Some(TopologyChange::DeclareQueueFor { def, uses: Vec::new() });
                 let bind = topic.map(|topic| BindingDef {
@@ -424,7 +436,7 @@ impl StompSession {
                     routing_key: (&*binding_key(topic)).into(),
                     arguments: Table::default(),
                 });
-                Ok(Source { declare, bind, ..there((&**name).into()) })
+                Ok(Source { declare, bind, is_pattern, ..there((&**name).into()) })
             }
             Destination::Existing(name) | Destination::Reply(name) => Ok(there((&**name).into())),
             Destination::Temporary(name) => {

@@ -158,10 +158,7 @@ fn route(
     policies: &Effective,
     set: Option<&Table>,
 ) -> Option<(Arc<str>, Option<Arc<str>>)> {
-    if let Some(queue) = set.and_then(|set| set.get(attributes::DEAD_LETTER_QUEUE)?.as_str()) {
-        return Some(("".into(), Some(queue.into())));
-    }
-    let options = policies.options(def);
+    let options = policies.options_with(def, set);
     Some((options.dead_letter_exchange?, options.dead_letter_routing_key))
 }
 

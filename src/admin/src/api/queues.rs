@@ -193,6 +193,11 @@ impl Shared {
         shown["consumers"] = figures.consumers.into();
         shown["dead_letter_target"] = index.is_target(view, vhost, entry).into();
         queue_index::add_own(&mut shown, &entry.def, &policies, set);
+        match policies.options_with(&entry.def, set).delivery_limit {
+            Some(limit) => shown["delivery_limit"] = limit.into(),
+            None if shown["type"] == "quorum" => shown["delivery_limit"] = "unlimited".into(),
+            None => {}
+        }
         if entry.def.is_stream() {
             shown["leader"] = node.as_str().into();
             shown["members"] = json!(members);

@@ -165,6 +165,7 @@ pub(super) fn check_change(
         | TopologyChange::LookUpQueue { .. }
         | TopologyChange::ForgetSendTarget { .. }
         | TopologyChange::DescribeQueue { .. }
+        | TopologyChange::LookUpVirtualTopics { .. }
         | TopologyChange::FindQueues { .. }
         | TopologyChange::ListUses { .. }
         | TopologyChange::DeclareOwnQueue(_)

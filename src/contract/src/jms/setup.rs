@@ -51,6 +51,8 @@ enum Task {
     LookUp,
     /// The same for a producer, whose sends create the queue again after it was deleted.
     LookUpTarget,
+    /// Continues only if the wildcard in the queue's name selects virtual topics.
+    LookUpVirtualTopics,
     Declare,
     Change(TopologyChange),
     /// Binds the queue of a virtual topic. If the user may not, an operator may have done it.
@@ -116,10 +118,14 @@ impl Setup {
         Setup::by_use(to, Action::Write)
     }
 
-    /// For consuming from a queue: creates it likewise, and binds that of a virtual topic.
+    /// For consuming from a queue: creates it likewise, and binds that of a virtual topic. Any other
+    /// wildcard is not one queue, and fails with [`CommandError::NotImplemented`].
     pub fn queue_consumer(name: &str) -> Setup {
         let queue = Destination::queue(name);
         let mut setup = Setup::by_use(&queue, Action::Read);
+        if queue.is_queue_pattern() {
+            setup.tasks.push_front(Task::LookUpVirtualTopics);
+        }
         let topics = virtual_topic(name).map(Destination::topic).into_iter().collect();
         let bindings = Subscription { topics, ..Subscription::default() }.bindings(&queue.key);
         setup.tasks.extend(bindings.into_iter().map(TopologyChange::Bind).map(Task::BindIfAllowed));
@@ -245,6 +251,9 @@ impl Setup {
                 }
                 _ => TopologyChange::LookUpQueue { name },
             }),
+            Some(Task::LookUpVirtualTopics) => {
+                Step::Ask(TopologyChange::LookUpVirtualTopics { name })
+            }
             Some(Task::Declare) => match &self.declaration {
                 Some(declaration) => Step::Ask(declaration.clone()),
                 None => Step::Failed(CommandError::NotFound(format!(
@@ -271,6 +280,12 @@ impl Setup {
         match (self.tasks.pop_front(), result) {
             (Some(Task::LookUp | Task::LookUpTarget), Err(CommandError::NotFound(_))) => {
                 self.tasks.push_front(Task::Declare);
+            }
+            (Some(Task::LookUpVirtualTopics), Err(CommandError::NotFound(_))) => {
+                return Err(CommandError::NotImplemented(format!(
+                    "a consumer receives from one queue: attach one for each of '{}'",
+                    self.queue
+                )));
             }
             // Anybody may publish to another connection's exclusive queue.
             (Some(Task::LookUp | Task::LookUpTarget), Err(CommandError::Locked(_)))

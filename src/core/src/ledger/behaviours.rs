@@ -19,14 +19,15 @@ pub(super) fn mark_as_new() -> Fact {
     Fact::Setting { key: new_data_key(), value: Some(Arc::default()) }
 }
 
-/// Enables every flag, and removes the mark of [`mark_as_new`].
-pub(super) fn enable_all() -> impl Iterator<Item = Fact> {
+/// Enables every flag of `format`, and removes the mark of [`mark_as_new`].
+pub(super) fn enable_all(format: u32) -> impl Iterator<Item = Fact> {
     let enable = |flag: &Behaviour| Fact::Setting { key: flag.key(), value: Some(Arc::default()) };
-    Behaviour::ALL.iter().map(enable).chain([Fact::Setting { key: new_data_key(), value: None }])
+    let flags = Behaviour::ALL.iter().filter(move |flag| flag.format() <= format);
+    flags.map(enable).chain([Fact::Setting { key: new_data_key(), value: None }])
 }
 
 impl Settings {
-    /// Whether a behaviour flag is enabled. If so, the log is in format 4 or later.
+    /// Whether a behaviour flag is enabled. If so, the log has at least [`Behaviour::format`].
     pub fn is_enabled(&self, flag: Behaviour) -> bool {
         self.behaviours & (1 << flag as u32) != 0
     }

@@ -155,8 +155,9 @@ impl Ledger {
         let is_new = self.term == 0 && self.topology.vhosts().is_empty();
         let mut facts = vec![Fact::Term(term)];
         facts.extend(self.newest_format().filter(|_| is_single));
-        if is_single || self.format() >= FORMAT_4 {
-            facts.extend(format_4_facts(salt, is_new || self.settings.is_initialising()));
+        let format = if is_single { FORMAT_NEWEST } else { self.format() };
+        if format >= FORMAT_4 {
+            facts.extend(salt_and_flags(format, salt, is_new || self.settings.is_initialising()));
         } else if is_new {
             facts.push(behaviours::mark_as_new());
         }
@@ -168,7 +169,7 @@ impl Ledger {
         if self.format() < FORMAT_4 || self.salt != IdSalt::NONE {
             return Vec::new();
         }
-        format_4_facts(salt, self.settings.is_initialising())
+        salt_and_flags(self.format(), salt, self.settings.is_initialising())
     }
 
     /// What lets the log of a node that is alone go over to the newest format, if it is not there.
@@ -187,10 +188,10 @@ impl Ledger {
     }
 }
 
-fn format_4_facts(salt: IdSalt, is_new: bool) -> Vec<Fact> {
+fn salt_and_flags(format: u32, salt: IdSalt, is_new: bool) -> Vec<Fact> {
     let mut facts = vec![Fact::Salt(salt)];
     if is_new {
-        facts.extend(behaviours::enable_all());
+        facts.extend(behaviours::enable_all(format));
     }
     facts
 }

@@ -7,6 +7,7 @@
 //! | key | what holds |
 //! |---|---|
 //! | numbers | the smallest that is given |
+//! | settings of streams | the smaller of both policies', else the declaration's |
 //! | `delivery-limit` | the same; a negative one is no limit. The default of quorum queues counts only where none is given |
 //! | `overflow` | of a quorum queue the operator policy's, else the policy's, else the declaration's; of others the declaration's comes first |
 //! | `consumer-timeout`, `delayed-retry-type`, `-min`, `-max` | the declaration's, else the operator policy's, else the policy's, each by itself |
@@ -16,16 +17,23 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_model::jms::is_pattern;
 use isthmus_model::stream::StreamOptions;
-use isthmus_model::{Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value};
+use isthmus_model::{
+    Behaviour, Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value, attributes,
+};
+use isthmus_pattern::Pattern;
 
-use super::names::durable_queue;
+use super::names::{durable_queue, may_overlap};
 use super::retry::RETRY_MAX_MS;
 use super::{
     ApplyTo, CONSUMER_TIMEOUT, Definition, Policy, Retry, RetryType, UNLIMITED, is_quorum,
     milliseconds,
 };
 use crate::Settings;
+
+/// The argument that [`attributes::DELIVERY_LIMIT`] stands for.
+const DELIVERY_LIMIT_ARGUMENT: &str = "x-delivery-limit";
 
 /// A policy by its name.
 #[derive(Clone, Debug)]
@@ -50,11 +58,14 @@ pub struct Effective {
     pub policy: Option<Arc<NamedPolicy>>,
     /// Its operator policy.
     pub operator: Option<Arc<NamedPolicy>>,
+    /// Whether [`Behaviour::StreamPolicyRetention`] is enabled.
+    overrides_streams: bool,
 }
 
 impl Effective {
     /// None at all.
-    pub const NONE: Effective = Effective { policy: None, operator: None };
+    pub const NONE: Effective =
+        Effective { policy: None, operator: None, overrides_streams: false };
 
     /// Whether there is one.
     pub fn are_any(&self) -> bool {
@@ -69,6 +80,11 @@ impl Effective {
 
     fn of(&self, kind: SettingKind) -> Option<&Arc<NamedPolicy>> {
         if kind == SettingKind::OperatorPolicy { &self.operator } else { &self.policy }.as_ref()
+    }
+
+    /// The options of a queue that was declared as `def` and has `attributes`.
+    pub fn options_with(&self, def: &QueueDef, attributes: Option<&Table>) -> QueueOptions {
+        self.options(attributes.and_then(|set| with_attributes(def, set)).as_ref().unwrap_or(def))
     }
 
     /// What holds for a queue that was declared as `def`.
@@ -109,16 +125,15 @@ impl Effective {
         }
     }
 
-    /// The settings of a stream that was declared as `def`.
-    pub fn stream_options(&self, def: &QueueDef) -> StreamOptions {
-        self.limit_stream(StreamOptions::of(&def.arguments))
-    }
-
-    /// A stream's own settings, lowered by these policies.
-    pub(crate) fn limit_stream(&self, own: StreamOptions) -> StreamOptions {
-        self.definitions().fold(own, |options, d| {
+    /// The settings of a stream that was declared as `def`. `age_ms_max` is the retention that Kinesis
+    /// or a service has set, which policies can only lower.
+    pub fn stream_options(&self, def: &QueueDef, age_ms_max: Option<u64>) -> StreamOptions {
+        let set = StreamOptions { age_ms_max, ..StreamOptions::default() };
+        let limits = self.definitions().fold(set, |options, d| {
             options.least(StreamOptions { bytes_max: d.bytes_max, ..d.stream })
-        })
+        });
+        let own = set.or(StreamOptions::of(&def.arguments));
+        if self.overrides_streams { limits.or(own) } else { limits.least(own) }
     }
 
     /// What its policy says, without the operator policy.
@@ -179,6 +194,27 @@ impl Effective {
     }
 }
 
+/// The definition of a queue with what its attributes say beside it; `None` if they say nothing of that.
+/// What was set counts as declared.
+fn with_attributes(def: &QueueDef, set: &Table) -> Option<QueueDef> {
+    let dead_letters = set.get(attributes::DEAD_LETTER_QUEUE).and_then(Value::as_str);
+    let limit = set.get(attributes::DELIVERY_LIMIT).and_then(|n| u64::try_from(n.as_i64()?).ok());
+    if dead_letters.is_none() && limit.is_none() {
+        return None;
+    }
+    let mut def = def.clone();
+    if let Some(queue) = dead_letters {
+        def.options.dead_letter_exchange = Some("".into());
+        def.options.dead_letter_routing_key = Some(queue.into());
+    }
+    if let Some(limit) = limit {
+        def.options.delivery_limit = Some(limit);
+        def.arguments.0.retain(|(name, _)| name != DELIVERY_LIMIT_ARGUMENT);
+        def.arguments.0.push((DELIVERY_LIMIT_ARGUMENT.to_owned(), Value::Uint(limit)));
+    }
+    Some(def)
+}
+
 fn least(values: [Option<u64>; 3]) -> Option<u64> {
     values.into_iter().flatten().min()
 }
@@ -187,7 +223,7 @@ fn least(values: [Option<u64>; 3]) -> Option<u64> {
 /// default of quorum queues is among a queue's options as if it had been declared.
 fn declared_delivery_limit(def: &QueueDef) -> Option<u64> {
     let limit = def.options.delivery_limit;
-    match def.arguments.get("x-delivery-limit") {
+    match def.arguments.get(DELIVERY_LIMIT_ARGUMENT) {
         Some(_) => Some(limit.unwrap_or(UNLIMITED)),
         None => limit.filter(|_| !is_quorum(def)),
     }
@@ -211,6 +247,8 @@ pub struct Policies {
     /// Those that apply to topics, for the virtual hosts that have any.
     topics: HashMap<Arc<str>, Vec<Arc<NamedPolicy>>>,
     have_forwarded: bool,
+    overrides_streams: bool,
+    binds_wildcards: bool,
 }
 
 impl Policies {
@@ -222,7 +260,41 @@ impl Policies {
                 policies.set(key, Some(value));
             }
         }
+        policies.follow_flags(settings);
         policies
+    }
+
+    /// Reads the behaviour flags that change what policies do. Returns the affected virtual hosts.
+    pub(crate) fn follow_flags(&mut self, settings: &Settings) -> Vec<Arc<str>> {
+        let flags = [Behaviour::StreamPolicyRetention, Behaviour::VirtualTopicWildcards];
+        let enabled = flags.map(|flag| settings.is_enabled(flag));
+        if enabled == [self.overrides_streams, self.binds_wildcards] {
+            return Vec::new();
+        }
+        [self.overrides_streams, self.binds_wildcards] = enabled;
+        let mut vhosts: Vec<_> = self.vhosts.keys().cloned().collect();
+        vhosts.sort_unstable();
+        vhosts
+    }
+
+    /// For a queue with a wildcard in its name: the policies whose virtual topics it may collect, each
+    /// with the part of the name that selects the topics.
+    pub(crate) fn of_wildcard<'n>(
+        &self,
+        vhost: &str,
+        def: &'n QueueDef,
+    ) -> Vec<(&Pattern, &'n str)> {
+        let lists =
+            self.vhosts.get(vhost).filter(|_| self.binds_wildcards && is_pattern(&def.name));
+        let policies = lists.into_iter().flat_map(|[policies, _]| policies);
+        policies
+            .filter_map(|named| {
+                let Policy { pattern, apply_to, definition, .. } = &named.policy;
+                let topic = definition.virtual_topic_prefix.as_ref()?.topic_of(&def.name)?;
+                (apply_to.includes_queue(def) && may_overlap(pattern, &def.name))
+                    .then_some((pattern, topic))
+            })
+            .collect()
     }
 
     /// Whether the virtual host has none.
@@ -240,17 +312,19 @@ impl Policies {
         let policy = value.and_then(|value| Policy::parse(key.kind, value).ok());
         let lists = self.vhosts.entry(Arc::clone(&key.vhost)).or_default();
         let list = &mut lists[usize::from(key.kind == SettingKind::OperatorPolicy)];
-        let (mut of_exchanges, mut names_alternate) = (false, false);
+        let (mut of_exchanges, mut names_alternate, mut of_virtual_topics) = (false, false, false);
         list.retain(|other| {
             let same = other.name == key.name;
             of_exchanges |= same && other.policy.apply_to.includes_exchanges();
             names_alternate |= other.policy.definition.alternate_exchange.is_some();
+            of_virtual_topics |= same && other.policy.definition.virtual_topic_prefix.is_some();
             !same
         });
         let named = policy.map(|policy| {
             let named = Arc::new(NamedPolicy { name: Arc::clone(&key.name), policy });
             of_exchanges |= named.policy.apply_to.includes_exchanges();
             names_alternate |= named.policy.definition.alternate_exchange.is_some();
+            of_virtual_topics |= named.policy.definition.virtual_topic_prefix.is_some();
             let at = list.partition_point(|other| other.rank() < named.rank());
             list.insert(at, Arc::clone(&named));
             named
@@ -264,7 +338,12 @@ impl Policies {
         if lists.iter().all(Vec::is_empty) {
             self.vhosts.remove(&key.vhost);
         }
-        Changed { key: key.clone(), now: named, redirects: of_exchanges && names_alternate }
+        Changed {
+            key: key.clone(),
+            now: named,
+            redirects: of_exchanges && names_alternate,
+            of_virtual_topics,
+        }
     }
 
     /// Forgets the policies of a virtual host.
@@ -290,7 +369,11 @@ impl Policies {
             return Effective::default();
         };
         let first = |list: &[Arc<NamedPolicy>]| list.iter().find(|n| matches(&n.policy)).cloned();
-        Effective { policy: first(policies), operator: first(operator) }
+        Effective {
+            policy: first(policies),
+            operator: first(operator),
+            overrides_streams: self.overrides_streams,
+        }
     }
 
     /// How many policies of a virtual host have patterns that backtrack.
@@ -327,6 +410,8 @@ pub struct Changed {
     now: Option<Arc<NamedPolicy>>,
     /// Whether exchanges may have another alternate exchange than before.
     pub redirects: bool,
+    /// Whether it has or had `virtual-topic-prefix`.
+    of_virtual_topics: bool,
 }
 
 impl Changed {
@@ -344,7 +429,9 @@ impl Changed {
     /// changed policy only, so that it is cheap however many others there are.
     pub fn may_concern(&self, def: &QueueDef, before: &Effective) -> bool {
         let current = before.of(self.key.kind);
-        if current.is_some_and(|current| current.name == self.key.name) {
+        if current.is_some_and(|current| current.name == self.key.name)
+            || self.of_virtual_topics && is_pattern(&def.name)
+        {
             return true;
         }
         let Some(now) = &self.now else { return false };

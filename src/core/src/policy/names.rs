@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::{SUBSCRIBED_TOPICS, is_pattern};
+use isthmus_model::jms::{SUBSCRIBED_TOPICS, after_prefix};
 use isthmus_model::{Lifetime, QueueDef, SharedOptions, Table, Value};
-use isthmus_pattern::Names;
+use isthmus_pattern::{Names, Pattern};
 
 /// The longest name of a queue or topic, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -118,17 +118,9 @@ impl VirtualTopicPrefix {
         Some(VirtualTopicPrefix(words.into()))
     }
 
-    fn strip<'n>(&self, name: &'n str) -> Option<&'n str> {
-        self.0.split('.').try_fold(name, |rest, wanted| {
-            let (word, rest) = rest.split_once('.')?;
-            (wanted == "*" || wanted == word).then_some(rest)
-        })
-    }
-
-    /// The topic that a queue of this name collects. A wildcard would reach topics that the policy's
-    /// pattern leaves out.
+    /// The topic that a queue of this name collects. It may have wildcards.
     pub(crate) fn topic_of<'n>(&self, queue: &'n str) -> Option<&'n str> {
-        self.strip(queue).filter(|topic| !topic.is_empty() && !is_pattern(topic))
+        after_prefix(&self.0, queue).filter(|topic| !topic.is_empty())
     }
 
     /// All topics that the queues `queues` can collect.
@@ -136,8 +128,17 @@ impl VirtualTopicPrefix {
         Some(match queues {
             Names::Exactly(name) => Names::Exactly(self.topic_of(name)?.to_owned()),
             Names::StartingWith(start) => {
-                Names::StartingWith(self.strip(start).unwrap_or_default().to_owned())
+                Names::StartingWith(self.topic_of(start).unwrap_or_default().to_owned())
             }
         })
     }
+}
+
+/// False if `pattern` cannot match any name that `wildcard` stands for.
+pub(super) fn may_overlap(pattern: &Pattern, wildcard: &str) -> bool {
+    let fixed = wildcard.split(['*', '>', '#']).next().unwrap_or_default().trim_end_matches('.');
+    pattern.names().iter().any(|names| match names {
+        Names::Exactly(name) => name.starts_with(fixed),
+        Names::StartingWith(start) => start.starts_with(fixed) || fixed.starts_with(start),
+    })
 }

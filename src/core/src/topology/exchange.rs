@@ -263,7 +263,7 @@ impl Exchange {
         }
         if !reached.rules.is_empty() {
             for rule in std::mem::take(&mut reached.rules) {
-                if message.properties.follows(rule) {
+                if rule.covers(message.keys) && message.properties.follows(rule) {
                     reached.add(&rule.target);
                 }
             }

@@ -15,6 +15,7 @@
 //! | `exchange` | which structure each kind of exchange routes with |
 //! | `explain` | why a message goes where it goes |
 //! | `rule` | bindings with a filter or a mark |
+//! | `virtual_topics` | which topics the binding of a wildcard queue reaches |
 //! | `holding` | which messages are delayed, and where they wait |
 //! | `trie`, `headers`, `hash`, `slots`, `targets` | those structures |
 //! | `bindings`, `by_text`, `tree` | sets of bindings, maps by name, and the map that they and `targets` are made of |
@@ -38,6 +39,7 @@ mod tree;
 mod trie;
 mod values;
 mod vhost;
+mod virtual_topics;
 
 use std::sync::Arc;
 
@@ -54,6 +56,7 @@ pub(crate) use trie::KeyPattern;
 pub use trie::WORDS_MAX;
 pub(crate) use values::write_value;
 use vhost::{Declarer, VirtualHost};
+pub(crate) use virtual_topics::TopicScope;
 
 pub(crate) use holding::{HOLDING_PREFIX, NOT_IN_COLUMN, delay_ms, holding_queue, needs_scheduler};
 pub(crate) use vhost::check_client_queue_name;

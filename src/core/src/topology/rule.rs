@@ -8,6 +8,7 @@ use isthmus_model::{
     Annotations, BindingDef, BindingFilter, BindingFilters, ExchangeKind, QueueId, Value,
 };
 
+use super::TopicScope;
 use super::bindings::Binding;
 use super::targets::Target;
 
@@ -20,6 +21,7 @@ pub struct Rule {
     pub(super) target: Target,
     /// The annotations of new messages that follow it, if it has a mark.
     marked: Option<Arc<Annotations>>,
+    scope: Option<Box<TopicScope>>,
     /// Compiled at its first use, so that standbys and new leaders compile nothing.
     filter: OnceLock<Option<Arc<dyn BindingFilter>>>,
 }
@@ -37,11 +39,13 @@ impl Rule {
     pub(super) fn of(kind: ExchangeKind, binding: &Arc<Binding>, target: &Target) -> Option<Rule> {
         let mark = binding.def.arguments.get(MARK).and_then(Value::as_str);
         let marked = |mark: &str| Annotations { mark: Some(mark.into()), ..Annotations::default() };
-        (mark.is_some() || has_filter(&binding.def)).then(|| Rule {
+        let scope = TopicScope::of(&binding.def).map(Box::new);
+        (mark.is_some() || scope.is_some() || has_filter(&binding.def)).then(|| Rule {
             binding: Arc::clone(binding),
             kind,
             target: target.clone(),
             marked: mark.map(marked).map(Arc::new),
+            scope,
             filter: OnceLock::new(),
         })
     }
@@ -51,6 +55,11 @@ impl Rule {
     pub fn filter(&self, filters: BindingFilters) -> Option<&Arc<dyn BindingFilter>> {
         let compile = || filters.compile(self.kind, &self.binding.def.arguments).ok().flatten();
         self.filter.get_or_init(compile).as_ref()
+    }
+
+    /// Whether a message with these routing keys may follow it.
+    pub(super) fn covers(&self, keys: &[&str]) -> bool {
+        self.scope.as_ref().is_none_or(|scope| keys.iter().any(|key| scope.contains(key)))
     }
 
     pub(crate) fn is_marked(&self) -> bool {

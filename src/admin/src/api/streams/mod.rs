@@ -72,7 +72,7 @@ impl Row for Listed {
         let (policy, operator_policy) = policies.names();
         // Only the core knows the retention that Kinesis or a service has set.
         let held = self.reading.as_ref().map(|reading| reading.status.description);
-        let options = held.map_or_else(|| policies.stream_options(def), |held| held.options);
+        let options = held.map_or_else(|| policies.stream_options(def, None), |held| held.options);
         let super_stream = super_streams::of_partition(&self.view.topology, &self.vhost, &def.name);
         let mut shown = json!({
             "name": &*def.name,

@@ -62,7 +62,7 @@ impl ClientManager<'_> {
             return;
         }
         if let Some(queue) = self.queues.get_mut(id) {
-            queue.was_released = true;
+            queue.rare_mut().was_released = true;
         }
         self.queues.mark_used(self.turn, id);
         self.declarations().delete_if_abandoned(id);

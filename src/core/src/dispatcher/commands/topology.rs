@@ -136,6 +136,9 @@ impl Dispatcher {
                 self.sessions.add_send_target(id, def);
                 found
             }
+            TopologyChange::LookUpVirtualTopics { name } => {
+                self.catalog.look_up_virtual_topics(vhost, &name).map(|()| Reply::Ok)
+            }
             TopologyChange::ForgetSendTarget { name } => {
                 self.sessions.remove_send_target(id, &name);
                 Ok(Reply::Ok)

@@ -102,7 +102,7 @@ impl Deliverer<'_> {
                 let takes_along = queue
                     .filter(|queue| staying.rejecting.contains(queue))
                     .and_then(|queue| self.queues.get(queue))
-                    .is_some_and(|queue| queue.def.auto_delete || queue.was_released);
+                    .is_some_and(|queue| queue.def.auto_delete || queue.was_released());
                 !takes_along && !staying.attaching.contains(consumer)
             }
             _ => false,

@@ -1,7 +1,7 @@
 //! Announcements: what the broker publishes about itself.
 //!
-//! Each virtual host has a topic exchange for them. Neither the exchange nor its messages are in the
-//! log. The latest announcement of each key is retained once for all virtual hosts, so that whoever
+//! Each virtual host has a topic exchange for them. The exchange and its messages are
+//! transient. The latest announcement of each key is retained once for all virtual hosts, so that whoever
 //! subscribes later gets it at once.
 
 use std::sync::Arc;
@@ -35,9 +35,7 @@ impl Ingress<'_> {
         let mark = Annotations { mark: Some(advisory::MARK.into()), ..Annotations::default() };
         let mut routed = RoutedBatch::repeated(Some(Arc::new(mark)));
         self.enqueue(queue, batch, 0, batch.records.len() as u32, &mut routed);
-        for effect in routed.into_transient() {
-            self.queues.apply(ledger, effect);
-        }
+        self.apply_own(ledger, batch, routed);
     }
 
     fn announce_in(&mut self, ledger: &Ledger, vhost: &str, exchange: &str, news: &Arc<Batch>) {
@@ -58,8 +56,6 @@ impl Ingress<'_> {
             }
             self.routing.return_buffer(routes);
         }
-        for effect in routed.into_transient() {
-            self.queues.apply(ledger, effect);
-        }
+        self.apply_own(ledger, news, routed);
     }
 }

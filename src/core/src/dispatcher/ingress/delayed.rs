@@ -153,7 +153,7 @@ impl Ingress<'_> {
         match self.router().admit(id, &run.batch, run.record, 1, checks) {
             Admission::Admitted { key, .. } => {
                 if let Some(key) = key {
-                    self.routing.remember(self.turn, &key, &run.batch.records[run.record as usize]);
+                    self.routing.remember(self.turn, &key);
                 }
                 return true;
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use isthmus_model::{
     Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
-    RecordFlags, Reply, Sequence, SessionId,
+    Reply, Sequence, SessionId,
 };
 
 use super::Ingress;
@@ -126,14 +126,14 @@ impl Ingress<'_> {
         }
         let sequence = if is_kept { self.place_one(id, run, lease, draft) } else { 0 };
         if let Some(by_header) = by_header {
-            self.routing.remember(self.turn, &by_header, message);
+            self.routing.remember(self.turn, &by_header);
         }
         if let (Some(key), Some(identity)) = (key, &options.identity) {
             let until = now + Duration::from_millis(identity.remembered_ms.into());
             let answer = Answer { until, message_id: identity.message_id, sequence };
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.leased_mut().answers.remember(key, answer);
-                if queue.is_durable() && message.flags.has(RecordFlags::DURABLE) {
+                if queue.stores(message.flags) {
                     draft.answers.push((key, answer));
                 }
             }
@@ -184,11 +184,7 @@ impl Ingress<'_> {
                     self.place_one(id, MessageRun { annotations, ..run.clone() }, lease, draft);
                     self.queues.mark_dirty(id);
                     if let Some(key) = key {
-                        self.routing.remember(
-                            self.turn,
-                            &key,
-                            &run.batch.records[run.record as usize],
-                        );
+                        self.routing.remember(self.turn, &key);
                     }
                 }
                 Admission::Duplicate => self.stats.count_duplicate(),

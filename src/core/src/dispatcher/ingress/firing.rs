@@ -90,11 +90,8 @@ impl Ingress<'_> {
             ..job.annotations.as_deref().cloned().unwrap_or_default()
         };
         let copy = self.copy_of(job_id(ledger, id, job.first), job, kind, schedule.recurs());
-        let is_volatile =
-            self.queues.get(id).is_some_and(|q| q.volatile().run(job.first).is_some());
-        let from = if is_volatile { Origin::Publisher } else { Origin::Job };
         let exchange = job.batch.exchange(&job.batch.records[job.record as usize]);
-        self.release(id, exchange, &copy, from, annotations);
+        self.release(id, exchange, &copy, Origin::Job, annotations);
 
         let fired = fired(job) + 1;
         let next = schedule.next_due(fired, due, now, self.turn.options.cron_zone);

@@ -57,12 +57,6 @@ impl RoutedBatch {
         RoutedBatch { annotations, checks: Checks::LimitsOnly, ..RoutedBatch::default() }
     }
 
-    /// The effects of a batch that has nothing for the log.
-    pub(super) fn into_transient(self) -> Vec<QueueEffect> {
-        debug_assert!(self.placements.is_empty() && self.retained.is_empty());
-        self.effects
-    }
-
     fn make_ready(&mut self, id: QueueId, first: Sequence, len: u64) {
         match self.effects.last_mut() {
             // Neighbours become ready together.
@@ -157,6 +151,24 @@ impl Ingress<'_> {
         self.route_batch(None, vhost, batch, None, &mut routed);
         self.log_batch(batch, &mut routed);
         routed.effects
+    }
+
+    /// Completes a batch of the broker's own transient messages. Some queues store even those.
+    pub(super) fn apply_own(
+        &mut self,
+        ledger: &Ledger,
+        batch: &Arc<Batch>,
+        mut routed: RoutedBatch,
+    ) {
+        self.log_batch(batch, &mut routed);
+        for effect in routed.effects {
+            match effect {
+                QueueEffect::Ready { .. } | QueueEffect::Hide { .. } => {
+                    self.turn.proposals.after_next(effect);
+                }
+                _ => self.queues.apply(ledger, effect),
+            }
+        }
     }
 
     /// Adds the facts of a routed batch.
@@ -344,8 +356,7 @@ impl Ingress<'_> {
         if let Some(entry) = &route.dedup
             && routed.exceptions.len() == refused_before
         {
-            let message = &batch.records[record as usize];
-            self.routing.remember(self.turn, entry, message);
+            self.routing.remember(self.turn, entry);
         }
     }
 
@@ -369,7 +380,7 @@ impl Ingress<'_> {
                 Admission::Admitted { len, key } => {
                     self.place(id, batch, at, len, routed);
                     if let Some(key) = key {
-                        self.routing.remember(self.turn, &key, &batch.records[at as usize]);
+                        self.routing.remember(self.turn, &key);
                     }
                     len
                 }

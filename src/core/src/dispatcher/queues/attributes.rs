@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{CommandError, QueueDef, QueueId, Table, Value, attributes};
+use isthmus_model::{CommandError, QueueId, Table, Value, attributes};
 
 use super::Queues;
 use super::delivery_delay::{DelayChange, delay_ms_of};
@@ -14,9 +14,6 @@ use crate::{Fact, Ledger};
 
 /// About how many bytes the attributes of a queue have in the log beside their values.
 const ATTRIBUTES_BYTES: u64 = 256;
-
-/// The argument that [`attributes::DELIVERY_LIMIT`] stands for.
-const DELIVERY_LIMIT_ARGUMENT: &str = "x-delivery-limit";
 
 /// The attribute that limits the size of a message: bytes, as text.
 const MESSAGE_SIZE: &str = "MaximumMessageSize";
@@ -31,27 +28,6 @@ const DYING: &str = "amq.dying";
 /// Whether the log says that a queue is dying.
 pub(crate) fn is_dying(set: &Table) -> bool {
     set.get(DYING).is_some()
-}
-
-/// The definition of a queue with what its attributes say beside it; `None` if they say nothing of that.
-/// What was set counts as declared.
-pub(super) fn with_attributes(def: &QueueDef, set: &Table) -> Option<QueueDef> {
-    let dead_letters = set.get(attributes::DEAD_LETTER_QUEUE).and_then(Value::as_str);
-    let limit = number(set, attributes::DELIVERY_LIMIT);
-    if dead_letters.is_none() && limit.is_none() {
-        return None;
-    }
-    let mut def = def.clone();
-    if let Some(queue) = dead_letters {
-        def.options.dead_letter_exchange = Some("".into());
-        def.options.dead_letter_routing_key = Some(queue.into());
-    }
-    if let Some(limit) = limit {
-        def.options.delivery_limit = Some(limit);
-        def.arguments.0.retain(|(name, _)| name != DELIVERY_LIMIT_ARGUMENT);
-        def.arguments.0.push((DELIVERY_LIMIT_ARGUMENT.to_owned(), Value::Uint(limit)));
-    }
-    Some(def)
 }
 
 fn number(set: &Table, name: &str) -> Option<u64> {
@@ -110,6 +86,7 @@ impl Queue {
             return;
         }
         self.ready.set_groups(Groups::of(set) == Groups::Strict);
+        self.stores_transient |= set.get(attributes::CREATED).is_some();
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
         rare.delay_ms = delay_ms_of(set);

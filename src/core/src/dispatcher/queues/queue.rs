@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
-    Table, Time,
+    Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence,
+    SessionId, Table, Time,
 };
 
-use super::attributes::with_attributes;
 use super::checkouts::Checkouts;
 use super::federated::FederationState;
 use super::idle::Idle;
@@ -29,6 +28,7 @@ use crate::dispatcher::streams::Stream;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
 use crate::policy::{Effective, Retry, is_quorum};
+use crate::topology::is_service_queue;
 use crate::{Ledger, MessageRun, Part, RunMap};
 
 /// The highest priority in a quorum queue that was declared without `x-max-priority`, as in RabbitMQ.
@@ -44,6 +44,8 @@ pub(crate) struct Queue {
     policy_effects: Option<Box<PolicyEffects>>,
     /// The highest priority that messages have in it, if it looks at priorities. No policy changes it.
     pub(super) priority_max: Option<u8>,
+    /// Whether transient messages are logged too, provided that it is durable.
+    pub(super) stores_transient: bool,
     /// If it drops duplicates.
     pub(crate) dedup: Option<Arc<DedupOptions>>,
     /// The sequence of the next message.
@@ -73,8 +75,6 @@ pub(crate) struct Queue {
     rare: Option<Box<RareState>>,
     /// Whether it ever had a consumer; an auto-delete queue waits for its first.
     pub(crate) had_consumer: bool,
-    /// Whether lasting sessions held it and none does any more.
-    pub(crate) was_released: bool,
     /// Whether it ever had a message that can expire.
     pub(crate) can_expire: bool,
     /// Messages from this sequence on are new since the queue was last served. They are offered to
@@ -145,6 +145,8 @@ pub(crate) struct RareState {
     pub(crate) departing: u64,
     /// Whether the queue is being deleted because it was unused.
     pub(crate) has_expired: bool,
+    /// Whether persistent sessions held it and none does any more.
+    pub(crate) was_released: bool,
     /// If the queue itself expires when it is unused.
     pub(crate) expiry: Option<Expiry>,
     /// If the queue expires when it is empty and unused.
@@ -182,6 +184,9 @@ impl Queue {
     ) -> Queue {
         let stream = def.is_stream().then(|| Stream::new(StreamOptions::of(&def.arguments)));
         let rare = |stream| RareState { stream: Some(Box::new(stream)), ..RareState::default() };
+        let delays = Delays::of(&def, encodings).map(Box::new);
+        // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
+        let is_on_the_way = delays.is_some() || is_service_queue(&def.name);
         Queue {
             id,
             vhost: Arc::clone(vhost),
@@ -191,7 +196,8 @@ impl Queue {
                 .options
                 .priority_max
                 .or_else(|| is_quorum(&def).then_some(QUORUM_PRIORITY_MAX)),
-            delays: Delays::of(&def, encodings).map(Box::new),
+            stores_transient: def.is_stream() || is_quorum(&def) || is_on_the_way,
+            delays,
             // Arguments that make no sense are refused before; an older log may hold some.
             dedup: DedupOptions::of(&def.arguments).ok().flatten().map(Arc::new),
             def,
@@ -208,7 +214,6 @@ impl Queue {
             drains: false,
             rare: stream.map(rare).map(Box::new),
             had_consumer: false,
-            was_released: false,
             new_from: Sequence::MAX,
             stats: None,
             timer_at: Time::NEVER,
@@ -320,11 +325,9 @@ impl Queue {
             return;
         }
         if let Some(stream) = self.rare.as_mut().and_then(|rare| rare.stream.as_mut()) {
-            stream.options = policies.limit_stream(stream.own_options(&self.def));
+            stream.apply_policies(&policies, &self.def);
         }
-        let with_attributes =
-            self.attributes().and_then(|attributes| with_attributes(&self.def, attributes));
-        let options = policies.options(with_attributes.as_ref().unwrap_or(&self.def));
+        let options = policies.options_with(&self.def, self.attributes().map(|set| &**set));
         let retry = policies.retry(&self.def);
         let consumer_timeout_ms = policies.consumer_timeout_ms(&self.def);
         // As in RabbitMQ: with `drop-head`, held dead letters would defeat the length limit.
@@ -433,8 +436,18 @@ impl Queue {
         self.rare.get_or_insert_default()
     }
 
+    pub(crate) fn was_released(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.was_released)
+    }
+
     pub(crate) fn is_durable(&self) -> bool {
         self.def.lifetime == Lifetime::Durable
+    }
+
+    /// Whether a message with these flags is written to the log.
+    #[inline]
+    pub(crate) fn stores(&self, flags: RecordFlags) -> bool {
+        self.is_durable() && (self.stores_transient || flags.has(RecordFlags::DURABLE))
     }
 
     /// Gives out the sequences of `len` messages; returns the first.

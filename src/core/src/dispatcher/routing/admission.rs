@@ -5,7 +5,7 @@
 //! delayed messages, recalls and the checks of transactions use both steps. Dead letters are accepted
 //! without a check, and a transfer is checked as a whole ([`Queue::has_room_for_all`]).
 
-use isthmus_model::{Batch, Overflow, QueueId, RecordFlags};
+use isthmus_model::{Batch, Overflow, QueueId};
 
 use super::Router;
 use super::dedup::{DedupEntry, dedup_entry};
@@ -53,7 +53,14 @@ impl Router<'_> {
         let mut key = None;
         if let Some(options) = queue.dedup.as_ref().filter(|_| checks != Checks::LimitsOnly) {
             let (window, message) = (DedupScope::Queue(id), &batch.records[record as usize]);
-            key = dedup_entry(self.turn, window, options, queue.is_durable(), batch, message);
+            key = dedup_entry(
+                self.turn,
+                window,
+                options,
+                queue.stores(message.flags),
+                batch,
+                message,
+            );
             if key.as_ref().is_some_and(|key| self.routing.has_seen(self.turn, key)) {
                 return Admission::Duplicate;
             }
@@ -73,14 +80,11 @@ impl Queue {
     /// theirs in [`Queue::enqueue_volatile`], which the caller must bring about.
     #[inline]
     pub(crate) fn accept(&mut self, batch: &Batch, record: u32, len: u32) -> Option<Placement> {
-        // A stream stores transient messages too, and has no limit that pending ones count against.
-        let is_stream = self.stream().is_some();
-        if !is_stream {
+        // A stream has no limit that pending messages count against.
+        if self.stream().is_none() {
             self.reserve(len.into(), batch.body_bytes(record, len));
         }
-        let is_durable =
-            is_stream || batch.records[record as usize].flags.has(RecordFlags::DURABLE);
-        (is_durable && self.is_durable()).then(|| Placement {
+        self.stores(batch.records[record as usize].flags).then(|| Placement {
             queue: self.id,
             first: self.assign_sequences(len),
             record,

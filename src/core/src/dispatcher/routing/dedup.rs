@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use isthmus_model::{Batch, Record, RecordFlags, Time};
+use isthmus_model::{Batch, Record, Time};
 
 use super::Routing;
 use super::route::headers_of;
@@ -26,8 +26,8 @@ pub(crate) struct DedupEntry {
     key: DedupKey,
     /// Until when the key is remembered.
     until: Time,
-    /// Whether the exchange or queue is durable.
-    is_durable: bool,
+    /// Whether the message, and so its key, is written to the log.
+    is_logged: bool,
 }
 
 impl DedupWindows {
@@ -60,9 +60,8 @@ impl Routing {
 
     /// Remembers the key of an enqueued message. It is in the log only if the message is: a key that
     /// outlives its message would keep the publisher from sending it again.
-    pub(crate) fn remember(&mut self, turn: &mut Turn, entry: &DedupEntry, record: &Record) {
-        let DedupEntry { window: ref of, size, key, until, is_durable } = *entry;
-        let is_logged = is_durable && record.flags.has(RecordFlags::DURABLE);
+    pub(crate) fn remember(&mut self, turn: &mut Turn, entry: &DedupEntry) {
+        let DedupEntry { window: ref of, size, key, until, is_logged } = *entry;
         let window = self.windows.0.entry(of.clone()).or_default();
         let forgotten = remember_in(window, size, (key, until), is_logged, turn.clock.log);
         if !forgotten.is_empty() {
@@ -79,13 +78,13 @@ pub(super) fn dedup_entry(
     turn: &Turn,
     window: DedupScope,
     options: &DedupOptions,
-    is_durable: bool,
+    is_logged: bool,
     batch: &Batch,
     record: &Record,
 ) -> Option<DedupEntry> {
     let headers = headers_of(turn.options.encodings, batch, record);
     let (key, until) = options.key_of(&headers, turn.clock.log)?;
-    Some(DedupEntry { window, size: options.size, key, until, is_durable })
+    Some(DedupEntry { window, size: options.size, key, until, is_logged })
 }
 
 /// Remembers a key in a window of `size` keys; returns those that the log has to forget.

@@ -125,7 +125,8 @@ impl Router<'_> {
             if let Some(options) = dedup {
                 let (vhost, name) = (Arc::clone(vhost), Arc::clone(&def.name));
                 let window = DedupScope::Exchange { vhost, name };
-                route.dedup = dedup_entry(self.turn, window, options, def.durable, batch, record);
+                let is_logged = def.durable && record.flags.has(RecordFlags::DURABLE);
+                route.dedup = dedup_entry(self.turn, window, options, is_logged, batch, record);
                 if route.dedup.as_ref().is_some_and(|entry| self.routing.has_seen(self.turn, entry))
                 {
                     route.is_duplicate = true;

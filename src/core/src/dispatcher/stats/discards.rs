@@ -50,7 +50,7 @@ impl Stats {
         }
         let reason = if queue.rare().is_some_and(|rare| rare.has_expired) {
             DiscardReason::QueueExpired
-        } else if queue.was_released {
+        } else if queue.was_released() {
             DiscardReason::SessionEnded
         } else {
             DiscardReason::QueueDeleted

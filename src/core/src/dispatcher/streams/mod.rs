@@ -24,6 +24,7 @@ use super::queues::{Queue, Queues};
 use super::sessions::Sessions;
 use super::stats::Stats;
 use super::turn::Turn;
+use crate::policy::Effective;
 use crate::stream::{Control, Layout, Names, StreamChange, StreamLedger, set_name};
 use crate::{Fact, QueueLedger};
 
@@ -111,10 +112,8 @@ impl Stream {
         self.bytes = held.bytes - held.first.bytes;
     }
 
-    /// Its settings without policies.
-    pub(crate) fn own_options(&self, def: &QueueDef) -> StreamOptions {
-        let declared = StreamOptions::of(&def.arguments);
-        StreamOptions { age_ms_max: self.control.age_ms_max.or(declared.age_ms_max), ..declared }
+    pub(crate) fn apply_policies(&mut self, policies: &Effective, def: &QueueDef) {
+        self.options = policies.stream_options(def, self.control.age_ms_max);
     }
 
     /// How many messages it holds, and their bytes.

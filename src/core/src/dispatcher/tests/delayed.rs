@@ -82,8 +82,7 @@ fn message_without_delay_is_enqueued_at_once() {
 #[test]
 fn restart_keeps_delays_of_durable_messages() {
     let mut rig = rig();
-    let transient = transient("q", "lost").through("later").head("x-delay=500");
-    rig.publish("anna", [held("b", 1000), held("a", 500), transient]);
+    rig.publish("anna", [held("b", 1000), held("a", 500)]);
     rig.run();
     rig.advance_ms(400);
     rig.crash();
@@ -104,14 +103,17 @@ fn restart_keeps_delays_of_durable_messages() {
 }
 
 #[test]
-fn delayed_transient_message_stays_out_of_the_log() {
+fn delayed_transient_message_is_stored_until_it_is_due() {
     let mut rig = rig();
-    let entries = rig.entries();
     rig.publish("anna", [transient("q", "a").through("later").head("x-delay=5")]);
     rig.run();
+    rig.crash();
+    rig.run();
     pass_ms(&mut rig, 5);
-    assert_eq!(rig.drain("q"), ["a"]);
-    assert_eq!(rig.entries(), entries);
+    assert_eq!(rig.counts("q"), (1, 0));
+    rig.crash();
+    rig.run();
+    assert_eq!(rig.counts("q"), (0, 0));
 }
 
 #[test]
@@ -448,8 +450,8 @@ fn vhost_delays_survive_a_restart() {
     let mut rig = Rig::new();
     rig.open("anna");
     rig.declare("anna", queue("q"));
-    let lost = transient("q", "lost").head("x-delay=500").delayed();
-    rig.publish("anna", [waiting("b", 1000), waiting("a", 500), lost]);
+    let transient = transient("q", "a").head("x-delay=500").delayed();
+    rig.publish("anna", [waiting("b", 1000), transient]);
     rig.run();
     rig.advance_ms(400);
     rig.crash();

@@ -10,7 +10,7 @@ use isthmus_model::{
 use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
 use crate::dispatcher::advisories::Change;
 use crate::dispatcher::turn::{check_format, check_nesting, check_newest};
-use crate::topology::{Declared, TopologyError, has_filter};
+use crate::topology::{Declared, TopicScope, TopologyError, has_filter};
 use crate::{Fact, Ledger};
 
 /// Bytes of a filter that are compiled in one step, about.
@@ -44,6 +44,10 @@ impl Declarations<'_> {
         vhost: &str,
         def: &BindingDef,
     ) -> Result<(), CommandError> {
+        if let Some(scope) = TopicScope::of(def) {
+            check_format(ledger, crate::FORMAT_5, "bindings of wildcard virtual topics")?;
+            scope.check()?;
+        }
         let mark = def.arguments.get(MARK);
         let kind = self.catalog.topology.exchange(vhost, &def.source)?.kind;
         if mark.is_none() && !has_filter(def) && kind != ExchangeKind::JmsTopic {

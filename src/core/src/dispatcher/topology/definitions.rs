@@ -153,6 +153,7 @@ pub(crate) fn is_of_definitions(change: &TopologyChange) -> bool {
         | TopologyChange::DescribeQueue { .. }
         | TopologyChange::Check(_)
         | TopologyChange::ListUses { .. }
+        | TopologyChange::LookUpVirtualTopics { .. }
         | TopologyChange::FindQueues { .. }
         | TopologyChange::LookUpBindings(_)
         | TopologyChange::SetQueueAttributes { .. }

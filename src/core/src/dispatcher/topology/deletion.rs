@@ -203,7 +203,7 @@ impl Declarations<'_> {
     pub(crate) fn delete_if_abandoned(&mut self, id: QueueId) {
         let abandoned = self.queues.get(id).is_some_and(|q| {
             let was_used = q.def.auto_delete && q.had_consumer;
-            (was_used || q.was_released) && q.consumers.is_empty()
+            (was_used || q.was_released()) && q.consumers.is_empty()
         });
         if abandoned && !self.clients.is_held(id) {
             self.topology_editor().delete_in_steps(id);

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::jms::is_pattern;
 use isthmus_model::{Command, ManageOp, QueueId, SessionId, SettingKey, TopologyChange};
 
 use super::Catalog;
@@ -35,7 +36,7 @@ const BACKTRACKING_COSTS: usize = 200;
 enum Change {
     /// One policy.
     Policy(Changed),
-    /// The policies of a virtual host are gone.
+    /// All policies of a virtual host.
     Vhost(Arc<str>),
 }
 
@@ -167,6 +168,12 @@ impl Catalog {
         self.policy_round.next.push(Change::Policy(changed));
     }
 
+    /// Applies the policies again if a behaviour flag has changed what they do.
+    pub(crate) fn follow_flags(&mut self, ledger: &Ledger) {
+        let vhosts = self.policies.follow_flags(ledger.settings());
+        self.policy_round.next.extend(vhosts.into_iter().map(Change::Vhost));
+    }
+
     /// Forgets the policies of a deleted virtual host; there may be a new one of its name.
     pub(crate) fn forget_policies(&mut self, vhost: &Arc<str>) {
         self.policies.forget_vhost(vhost);
@@ -235,7 +242,7 @@ impl Catalog {
         let before = queue.options().expires_ms;
         let had_topic = queue.topic_by_policy().is_some();
         queue.set_policies(self.policies.of_queue(&queue.vhost, &queue.def));
-        if had_topic || queue.topic_by_policy().is_some() {
+        if had_topic || queue.topic_by_policy().is_some() || is_pattern(&queue.def.name) {
             self.rebinding.push(id);
         }
         let expires_ms = queue.options().expires_ms;

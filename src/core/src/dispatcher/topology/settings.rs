@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply, SessionId,
-    SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value,
+    Behaviour, CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply,
+    SessionId, SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value,
 };
 
 use super::Declarations;
 use super::definitions::{Definition, DefinitionChange};
 use crate::dispatcher::turn::{
-    Effect, check_kind, check_nesting, check_password_hash, check_permission, check_policy,
+    Effect, check_format, check_kind, check_nesting, check_password_hash, check_permission,
+    check_policy,
 };
 use crate::policy::{Policy, is_quorum};
 use crate::{Fact, Ledger};
@@ -77,6 +78,9 @@ impl Declarations<'_> {
                 check_permission(ledger, key.kind, value)
             }
             SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),
+            SettingKind::Behaviour => Behaviour::named(&key.name).map_or(Ok(()), |flag| {
+                check_format(ledger, flag.format(), &format!("the flag {}", flag.name()))
+            }),
             SettingKind::User => check_password_hash(ledger, value),
             SettingKind::VhostLimit => {
                 let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, virtual_topic};
+use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, is_pattern, virtual_topic};
 use isthmus_model::{
     BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
     TopologyChange, Value, attributes,
@@ -14,7 +14,8 @@ use isthmus_model::{
 use super::{Catalog, DECLARATION_BYTES, TopologyEditor};
 use crate::Fact;
 use crate::dispatcher::queues::Queue;
-use crate::topology::Declared;
+use crate::policy::durable_queue;
+use crate::topology::{Declared, TopicScope};
 
 /// The argument of the bindings that the broker makes, and its values.
 const BOUND_BY: &str = "x-virtual-topic";
@@ -31,9 +32,10 @@ fn binding(queue: &Arc<str>, topic: &str, by: &str) -> BindingDef {
 }
 
 impl Queue {
-    /// The topic that its policy binds it to.
+    /// The one topic that its policy binds it to.
     pub(super) fn topic_by_policy(&self) -> Option<&str> {
-        self.policies().definition()?.virtual_topic_prefix.as_ref()?.topic_of(&self.def.name)
+        let prefix = self.policies().definition()?.virtual_topic_prefix.as_ref()?;
+        prefix.topic_of(&self.def.name).filter(|topic| !is_pattern(topic))
     }
 
     /// The topic that its name binds it to. A queue that would pass messages on, or refuse the topic's
@@ -49,6 +51,34 @@ impl Queue {
 }
 
 impl Catalog {
+    /// The bindings that policies give a queue.
+    fn bindings_by_policy(&self, queue: &Queue) -> Vec<BindingDef> {
+        let name = &queue.def.name;
+        if let Some(topic) = queue.topic_by_policy() {
+            return vec![binding(name, topic, BY_POLICY)];
+        }
+        // Without a scope, a wildcard would reach topics that the policy's pattern leaves out.
+        let scoped = |(pattern, topic): (_, &str)| {
+            let mut def = binding(name, topic, BY_POLICY);
+            let consumer = &name[..name.len() - topic.len()];
+            def.arguments.0.extend(TopicScope::arguments(consumer, pattern));
+            def
+        };
+        self.policies.of_wildcard(&queue.vhost, &queue.def).into_iter().map(scoped).collect()
+    }
+
+    /// See [`TopologyChange::LookUpVirtualTopics`].
+    pub(crate) fn look_up_virtual_topics(
+        &self,
+        vhost: &str,
+        name: &str,
+    ) -> Result<(), CommandError> {
+        if self.policies.of_wildcard(vhost, &durable_queue(name)).is_empty() {
+            return Err(CommandError::NotFound(format!("no virtual topics match '{name}'")));
+        }
+        Ok(())
+    }
+
     /// The bindings of a queue that the broker has made in this way.
     fn bound_by(&self, vhost: &str, queue: &Arc<str>, by: &str) -> Vec<BindingDef> {
         let all = self.topology.bindings_to(vhost, &Destination::Queue(Arc::clone(queue)));
@@ -87,14 +117,16 @@ impl TopologyEditor<'_> {
     pub(crate) fn bind_virtual_topic(&mut self, id: QueueId, by_name: bool) {
         let Some(queue) = self.queues.get(id) else { return };
         let by_name = queue.topic_by_name().filter(|_| by_name && self.turn.virtual_topic_queues);
-        let def = match (queue.topic_by_policy(), by_name) {
-            (Some(topic), _) => binding(&queue.def.name, topic, BY_POLICY),
-            (None, Some(topic)) => binding(&queue.def.name, topic, BY_NAME),
-            (None, None) => return,
-        };
+        let mut bindings = self.catalog.bindings_by_policy(queue);
+        if let (None, Some(topic)) = (queue.topic_by_policy(), by_name) {
+            bindings.push(binding(&queue.def.name, topic, BY_NAME));
+        }
         let (vhost, is_durable) = (Arc::clone(&queue.vhost), queue.is_durable());
-        if self.catalog.topology.bind(&vhost, &def) == Ok(Declared::New) && is_durable {
-            self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
+        for def in bindings {
+            if self.catalog.topology.bind(&vhost, &def) == Ok(Declared::New) && is_durable {
+                let vhost = Arc::clone(&vhost);
+                self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
+            }
         }
     }
 
@@ -117,12 +149,14 @@ impl TopologyEditor<'_> {
             let Some(queue) = queue else { continue };
             let (vhost, topic) = (Arc::clone(&queue.vhost), queue.topic_by_policy());
             let mut outdated = self.catalog.bound_by(&vhost, &queue.def.name, BY_POLICY);
-            outdated.retain(|def| Some(&*def.routing_key) != topic);
+            let wanted = self.catalog.bindings_by_policy(queue);
+            outdated.retain(|def| !wanted.contains(def));
             if topic.is_some() {
                 outdated.extend(self.catalog.bound_by(&vhost, &queue.def.name, BY_NAME));
             }
-            self.bind_virtual_topic(id, false);
+            // In this order: an imported binding may differ only in the order of its arguments.
             outdated.into_iter().for_each(|def| self.remove_binding(&vhost, def));
+            self.bind_virtual_topic(id, false);
         }
     }
 

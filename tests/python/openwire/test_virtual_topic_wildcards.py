@@ -1,0 +1,73 @@
+"""Wildcard consumers of virtual topics that policies configure. Policies.java compares with ActiveMQ."""
+
+import pika
+import pytest
+
+import rawamqp10
+import rawopenwire as wire
+from helpers import get_all
+from rawstomp import Stomp
+from test_mqtt import api, permit
+
+TOPICS = ["eu.paid", "eu.paid.late", "eu.secret", "us.paid", "alerts"]
+
+
+@pytest.fixture
+def broker(own_isthmus):
+    for name, topics in (("paid", r"[^.]+\.paid"), ("alerts", "alerts")):
+        policy = {"pattern": rf"^Sub\.[^.]+\.{topics}$", "apply-to": "queues"}
+        definition = {"virtual-topic-prefix": "Sub.*."}
+        api(own_isthmus, "PUT", f"policies/%2F/{name}", policy | {"definition": definition})
+    return own_isthmus
+
+
+def subscribe(broker, queue, user="guest"):
+    with wire.OpenWire(broker.ports["any"]).login(user) as client:
+        client.consume(queue)
+
+
+def publish(broker):
+    with wire.OpenWire(broker.ports["any"]).login() as client:
+        for topic in TOPICS:
+            client.send(f"topic://{topic}", wire.Message(topic.encode()))
+
+
+def collected(broker, queue):
+    publish(broker)
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
+        return [body.decode() for body in get_all(connection.channel(), queue)]
+
+
+def test_a_wildcard_collects_only_the_topics_of_current_policies(broker):
+    subscribe(broker, "Sub.a.>")
+    broker.restart()
+    assert collected(broker, "Sub.a.>") == ["eu.paid", "us.paid", "alerts"]
+    api(broker, "POST", "definitions", api(broker, "GET", "definitions")[1])
+    api(broker, "DELETE", "policies/%2F/paid")
+    assert collected(broker, "Sub.a.>") == ["alerts"]
+    api(broker, "PUT", "behaviours/virtual-topic-wildcards", {"enabled": False})
+    assert collected(broker, "Sub.a.>") == []
+
+
+def test_every_jms_protocol_gets_the_messages(broker):
+    amqp = rawamqp10.connect(broker.ports["amqp"])
+    with Stomp(broker.ports["any"]) as stomp, wire.OpenWire(broker.ports["any"]).login() as jms:
+        link = amqp.receiver("queue://Sub.amqp.us.*", 10)
+        stomp.subscribe("/queue/Sub.stomp.*.paid")
+        jms.consume("Sub.jms.eu.>")
+        publish(broker)
+        publish(broker)
+        assert amqp.receive(link).payload.endswith(b"us.paid")
+        assert [stomp.read("MESSAGE").body for _ in range(2)] == [b"eu.paid", b"us.paid"]
+        assert [jms.receive().content for _ in range(2)] == [b"eu.paid"] * 2
+    amqp.hang_up()
+
+
+def test_no_queue_is_created_without_a_policy_a_permission_or_the_flag(broker):
+    subscribe(broker, "Other.a.>")
+    permit(broker, "dora", read=r"^Sub\.dora\.")
+    with pytest.raises(wire.Refused, match=r"Sub\.a\.>"):
+        subscribe(broker, "Sub.a.>", "dora")
+    api(broker, "PUT", "behaviours/virtual-topic-wildcards", {"enabled": False})
+    subscribe(broker, "Sub.a.>")
+    assert api(broker, "GET", "queues/%2F")[1] == []
