@@ -472,9 +472,12 @@ impl Ledger {
                     leases: Leases::default(),
                     first_taken: BySequence::default(),
                     attributes: Arc::clone(&self.no_attributes),
-                    stream: def
-                        .is_stream()
-                        .then(|| Box::new(StreamLedger::new(&StreamOptions::of(&def.arguments)))),
+                    stream: def.is_stream().then(|| {
+                        Box::new(StreamLedger::new(
+                            &StreamOptions::of(&def.arguments),
+                            self.timeline(),
+                        ))
+                    }),
                 };
                 let before = self.queues.insert(*id, queue);
                 assert!(before.is_none(), "queue id {id} is given out a second time");
@@ -518,9 +521,10 @@ impl Ledger {
             annotations: annotations.cloned(),
             logged_at: self.index,
         };
+        let timeline = self.timeline();
         // Nothing happens if the queue was deleted before its messages were committed.
         self.change(placement.queue, |queue| {
-            queue.note_appended(&run);
+            queue.note_appended(&run, timeline);
             queue.insert(Part::Here(run));
         });
     }

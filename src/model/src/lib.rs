@@ -38,6 +38,7 @@ pub mod shape;
 pub mod shards;
 pub mod stream;
 mod time;
+pub mod timeline;
 mod topology;
 mod two_phase;
 mod typed;

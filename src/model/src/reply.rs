@@ -8,6 +8,7 @@ use crate::advisory::Reports;
 use crate::jobs::Job;
 use crate::shards::{Placed, ShardRoutes};
 use crate::stream::{Partition, StreamDescription};
+use crate::timeline::StreamHistory;
 use crate::{
     Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Sequence, Table, Taken, Use,
     Xid,
@@ -75,6 +76,8 @@ pub enum Reply {
     Number(Option<u64>),
     /// What a stream holds.
     Stream(Box<StreamDescription>),
+    /// What a stream holds, with its timelines.
+    History(Box<StreamHistory>),
     /// The streams of a super stream, in order.
     Partitions(Vec<Partition>),
     /// The shards of a super stream.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use md5::{Digest, Md5};
 
 use crate::stream::{Offset, Partition, SUPER_STREAM};
+use crate::timeline::Timeline;
 use crate::{
     ExchangeDef, ExchangeKind, IdSet, Lifetime, QueueDef, QueueId, SharedOptions, Table, Value,
 };
@@ -292,6 +293,8 @@ pub struct Placed {
     pub first: Offset,
     /// How many.
     pub len: u32,
+    /// Their timeline. `None` before format 5, which may begin before they are committed.
+    pub timeline: Option<Timeline>,
 }
 
 #[cfg(test)]

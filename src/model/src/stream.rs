@@ -242,6 +242,8 @@ pub enum StreamOp {
     OpenPublisher(ConsumerId),
     /// Needs no permission. Answer: [`Reply::Stream`](crate::Reply::Stream).
     Describe,
+    /// Needs no permission. Answer: [`Reply::History`](crate::Reply::History).
+    History,
     /// Needs read permission. Answer: [`Reply::Number`](crate::Reply::Number), the last offset that
     /// was processed under this name.
     QueryOffset(Arc<str>),

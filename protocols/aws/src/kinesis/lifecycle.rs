@@ -15,7 +15,7 @@ use super::attributes::{Attributes, RECORD_KIB_MAX, RECORD_KIB_MIN, to_setting};
 use super::edit::{self, Edit};
 use super::errors::{invalid, refusal};
 use super::lookup::{self, Named};
-use super::shard_lists::{with_ends, write_shards};
+use super::shard_lists::{with_histories, write_shards};
 use super::validate::{self, INT_MAX, required};
 use super::{settings, tags};
 use crate::access::Target;
@@ -211,7 +211,7 @@ pub(super) async fn describe(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<
     let named = lookup::shown(call, lookup::stream_address(fields)?).await?;
     let shards = &named.stream.routes.map.shards;
     let rest = &shards[shards.partition_point(|shard| *shard_id(shard.number) <= *after)..];
-    let page = with_ends(&named, rest.iter().take(limit).collect()).await?;
+    let page = with_histories(&named, rest.iter().take(limit).collect()).await?;
     let hours = retention_hours(&named).await?;
     let mut out = call.answer(512);
     out.object("StreamDescription", |out| {

@@ -2,7 +2,8 @@
 
 use isthmus_contract::Command;
 use isthmus_model::shards::{Shard, ShardMap, shard_id};
-use isthmus_model::stream::{Offset, StreamCommand, StreamOp};
+use isthmus_model::stream::{StreamCommand, StreamOp};
+use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{CommandError, Reply};
 use serde::{Deserialize, Serialize};
 
@@ -128,26 +129,25 @@ pub(super) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
         };
         paging::write(&mut out, call, &next)?;
     }
-    write_shards(&mut out, &with_ends(&named, shards).await?);
+    write_shards(&mut out, &with_histories(&named, shards).await?);
     Ok(out)
 }
 
-/// Shards with the offsets at which the closed ones end, without those that have just been deleted.
-pub(super) async fn with_ends<'s>(
+/// Shards with their histories, without those that have just been deleted.
+pub(super) async fn with_histories<'s>(
     named: &Named,
     shards: Vec<&'s Shard>,
-) -> Result<Vec<(&'s Shard, Option<Offset>)>, Error> {
-    let (open, closed): (Vec<_>, Vec<_>) = shards.into_iter().partition(|shard| shard.is_open());
-    let mut all: Vec<_> = open.into_iter().map(|shard| (shard, None)).collect();
-    for slice in closed.chunks(SLICE) {
+) -> Result<Vec<(&'s Shard, StreamHistory)>, Error> {
+    let mut all = Vec::with_capacity(shards.len());
+    for slice in shards.chunks(SLICE) {
         let describe = |shard: &&Shard| {
             let stream = shard.stream.clone();
-            |token| Command::Stream(StreamCommand { token, stream, op: StreamOp::Describe })
+            |token| Command::Stream(StreamCommand { token, stream, op: StreamOp::History })
         };
         let commands: Vec<_> = slice.iter().map(describe).collect();
         for (shard, reply) in slice.iter().zip(named.account.client.ask_all(commands).await?) {
             match reply {
-                Ok(Reply::Stream(one)) => all.push((*shard, Some(one.end.unwrap_or(one.next)))),
+                Ok(Reply::History(history)) => all.push((*shard, *history)),
                 Ok(_) | Err(CommandError::NotFound(_)) => {}
                 Err(error) => return Err(named.refusal(error)),
             }
@@ -158,8 +158,10 @@ pub(super) async fn with_ends<'s>(
 }
 
 /// Writes the member `Shards`.
-pub(super) fn write_shards(out: &mut Answer, shards: &[(&Shard, Option<Offset>)]) {
-    out.objects(Names::of("Shards"), shards, |out, (shard, end)| write_shard(out, shard, *end));
+pub(super) fn write_shards(out: &mut Answer, shards: &[(&Shard, StreamHistory)]) {
+    out.objects(Names::of("Shards"), shards, |out, (shard, history)| {
+        write_shard(out, shard, history)
+    });
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Shards in responses.
 
 use isthmus_model::shards::{Shard, ShardMap, shard_id};
-use isthmus_model::stream::Offset;
+use isthmus_model::timeline::StreamHistory;
 
 use super::sequence::Position;
 use crate::answer::Answer;
@@ -13,8 +13,8 @@ pub(crate) fn shard_number(id: &str) -> Option<u32> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// Writes the members of a `Shard`. `end` is the offset at which a closed one ends.
-pub(super) fn write_shard(out: &mut Answer, shard: &Shard, end: Option<Offset>) {
+/// Writes the members of a `Shard`.
+pub(super) fn write_shard(out: &mut Answer, shard: &Shard, history: &StreamHistory) {
     out.text("ShardId", &shard_id(shard.number));
     for (name, parent) in ["ParentShardId", "AdjacentParentShardId"].into_iter().zip(&shard.parents)
     {
@@ -22,9 +22,13 @@ pub(super) fn write_shard(out: &mut Answer, shard: &Shard, end: Option<Offset>) 
     }
     write_range(out, shard);
     out.object("SequenceNumberRange", |out| {
-        out.text("StartingSequenceNumber", &Position::before(shard.number, 0).to_string());
-        if let Some(end) = end {
-            out.text("EndingSequenceNumber", &Position::before(shard.number, end).to_string());
+        out.text("StartingSequenceNumber", &Position::before(shard.number, history, 0).to_string());
+        if !shard.is_open() {
+            let end = history.held.end.unwrap_or(history.held.next);
+            out.text(
+                "EndingSequenceNumber",
+                &Position::before(shard.number, history, end).to_string(),
+            );
         }
     });
 }

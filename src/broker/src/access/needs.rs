@@ -68,7 +68,9 @@ pub(super) fn check_write(
 pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> Result<(), Denied> {
     let exchange = Resource::Exchange(&command.stream);
     let action = match &command.op {
-        StreamOp::Describe | StreamOp::Partitions | StreamOp::Shards => return Ok(()),
+        StreamOp::Describe | StreamOp::History | StreamOp::Partitions | StreamOp::Shards => {
+            return Ok(());
+        }
         StreamOp::Put { .. } => return access.check(Action::Write, exchange),
         StreamOp::CreateSuperStream(new) => {
             access.check(Action::Configure, exchange)?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::stream::{Start, StreamCommand, StreamDescription, StreamOp};
+use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{AttachMode, Command, CommandError, Credit, Reply, SharedFilter, Table, Time};
 
 use super::{Client, Consume, Consumer};
@@ -60,6 +61,17 @@ impl Client {
     pub async fn describe_stream(&self, stream: &str) -> Result<StreamDescription, CommandError> {
         match self.ask_stream_now(stream, StreamOp::Describe).await? {
             Reply::Stream(description) => Ok(*description),
+            _ => Err(CommandError::NotFound(format!("no stream '{stream}'"))),
+        }
+    }
+
+    /// What a stream holds, with its timelines.
+    ///
+    /// # Errors
+    /// [`CommandError::NotFound`] if there is no such stream.
+    pub async fn stream_history(&self, stream: &str) -> Result<StreamHistory, CommandError> {
+        match self.ask_stream_now(stream, StreamOp::History).await? {
+            Reply::History(history) => Ok(*history),
             _ => Err(CommandError::NotFound(format!("no stream '{stream}'"))),
         }
     }

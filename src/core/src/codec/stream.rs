@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use isthmus_model::timeline::{Timeline, Timelines};
 use isthmus_model::{QueueId, Time};
 
 use super::message::{opt_annotations, put_opt_annotations, put_records_of, records};
@@ -53,6 +54,14 @@ pub(super) fn put(out: &mut Vec<u8>, queue: QueueId, change: &StreamChange) {
             out.extend([7, control.is_closed.into()]);
             put_opt_uint(out, control.age_ms_max);
         }
+        StreamChange::Timelines(Timelines(all)) => {
+            put_all(out, 8, &[all.len() as u64]);
+            for (first, timeline) in all {
+                for number in [*first, timeline.term.into(), timeline.salt.into()] {
+                    put_uint(out, number);
+                }
+            }
+        }
         StreamChange::End { bytes, last_batch, last_ms } => {
             put_all(out, 5, &[*bytes, *last_batch, *last_ms]);
         }
@@ -85,6 +94,9 @@ pub(super) fn read(r: &mut Reader<'_>) -> Result<Fact, DecodeError> {
             file_bytes: r.uint()?,
         }),
         7 => StreamChange::Control(Control { is_closed: r.bool()?, age_ms_max: r.opt_uint()? }),
+        8 => StreamChange::Timelines(Timelines(
+            r.list(|r| Ok((r.uint()?, Timeline { term: r.u32()?, salt: r.u32()? })))?,
+        )),
         _ => return Err(r.error("an unknown change of a stream: a newer Isthmus wrote it")),
     };
     Ok(Fact::Stream { queue, change: Box::new(change) })

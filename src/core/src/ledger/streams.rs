@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_model::{QueueId, Sequence};
+use isthmus_model::stream::offset_of;
+use isthmus_model::timeline::Timeline;
+use isthmus_model::{IdSalt, QueueId, Sequence};
 
-use super::{Ledger, QueueLedger};
+use super::{FORMAT_5, Ledger, QueueLedger};
 use crate::stream::{Segment, StreamChange, StreamLedger, set_name};
 use crate::{Fact, MessageRun};
 
@@ -15,8 +17,9 @@ pub type StoredEnds = BTreeMap<QueueId, Sequence>;
 impl QueueLedger {
     /// Notes messages that are appended, if this is a stream. Within an entry they may be out of
     /// order: a dead letter is logged before the batch that has caused it.
-    pub(super) fn note_appended(&mut self, run: &MessageRun) {
+    pub(super) fn note_appended(&mut self, run: &MessageRun, timeline: Timeline) {
         let Some(stream) = &mut self.stream else { return };
+        stream.timelines.advance(timeline, offset_of(stream.first.sequence), offset_of(self.next));
         stream.bytes += run.payload_bytes();
         stream.last_batch = stream.last_batch.max(run.first);
         stream.last_ms = run.enqueued_at.as_millis();
@@ -40,6 +43,7 @@ impl QueueLedger {
             StreamChange::Publisher(name, id) => set_name(&mut stream.publishers, name, *id),
             StreamChange::Layout(layout) => stream.layout = *layout,
             StreamChange::Control(control) => stream.control = *control,
+            StreamChange::Timelines(timelines) => stream.timelines.clone_from(timelines),
             StreamChange::End { bytes, last_batch, last_ms } => {
                 (stream.bytes, stream.last_batch, stream.last_ms) = (*bytes, *last_batch, *last_ms);
             }
@@ -61,8 +65,12 @@ impl QueueLedger {
     }
 
     /// What a checkpoint has of a stream beside its tail.
-    pub(super) fn stream_facts(&self, queue: QueueId) -> impl Iterator<Item = Fact> + '_ {
-        let changes = self.stream.iter().flat_map(|stream| {
+    pub(super) fn stream_facts(
+        &self,
+        queue: QueueId,
+        format: u32,
+    ) -> impl Iterator<Item = Fact> + '_ {
+        let changes = self.stream.iter().flat_map(move |stream| {
             let StreamLedger { first, first_ms, bytes, last_batch, last_ms, layout, .. } = **stream;
             let state = [
                 StreamChange::Trim { first, first_ms },
@@ -73,6 +81,9 @@ impl QueueLedger {
             let (offsets, publishers) = (stream.offsets.iter(), stream.publishers.iter());
             state
                 .into_iter()
+                .chain(
+                    (format >= FORMAT_5).then(|| StreamChange::Timelines(stream.timelines.clone())),
+                )
                 .chain(stream.segments.iter().copied().map(StreamChange::Segment))
                 .chain(offsets.map(|(name, n)| StreamChange::Offset(Arc::clone(name), Some(*n))))
                 .chain(
@@ -84,6 +95,15 @@ impl QueueLedger {
 }
 
 impl Ledger {
+    /// The timeline of messages that are appended now. Only the legacy one can end within a term.
+    #[inline]
+    pub(crate) fn timeline(&self) -> Timeline {
+        if self.format() < FORMAT_5 || self.salt == IdSalt::NONE {
+            return Timeline::LEGACY;
+        }
+        Timeline { term: self.term as u32, salt: self.salt.0 as u32 }
+    }
+
     /// The streams, in no order.
     fn streams(&self) -> impl Iterator<Item = (QueueId, &StreamLedger)> {
         self.queues.iter().filter_map(|(id, queue)| Some((id, queue.stream.as_deref()?)))

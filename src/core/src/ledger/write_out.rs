@@ -209,7 +209,7 @@ impl Ledger {
             let parts = queue.runs.iter().filter(move |part| !is_indexed(part));
             let parts = parts.map(move |part| Message::Part(id, part));
             let beside = Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id));
-            let beside = beside.chain(queue.stream_facts(id)).map(Message::State);
+            let beside = beside.chain(queue.stream_facts(id, format)).map(Message::State);
             parts.chain([Message::State(state)]).chain(beside)
         });
         let messages = messages.flat_map(move |message| -> Vec<Fact> {

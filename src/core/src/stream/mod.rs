@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use isthmus_model::Sequence;
 use isthmus_model::stream::{FILTER_BYTES_MIN, SEGMENT_BYTES_MAX, StreamOptions};
+use isthmus_model::timeline::{Timeline, Timelines};
 use rpds::RedBlackTreeMapSync;
 
 use crate::paging::PageKey;
@@ -116,6 +117,8 @@ pub enum StreamChange {
     },
     /// The next segment, in a checkpoint.
     Segment(Segment),
+    /// All timelines, in a checkpoint of format 5.
+    Timelines(Timelines),
 }
 
 /// What the ledger has of a stream beside its tail.
@@ -141,10 +144,12 @@ pub struct StreamLedger {
     pub offsets: Names,
     /// The highest publishing id of each named publisher.
     pub publishers: Names,
+    /// The terms in which it was created and appended to.
+    pub timelines: Timelines,
 }
 
 impl StreamLedger {
-    pub(crate) fn new(options: &StreamOptions) -> StreamLedger {
+    pub(crate) fn new(options: &StreamOptions, timeline: Timeline) -> StreamLedger {
         StreamLedger {
             first: Position { sequence: 1, bytes: 0 },
             first_ms: 0,
@@ -156,6 +161,7 @@ impl StreamLedger {
             segments: Arc::default(),
             offsets: Names::default(),
             publishers: Names::default(),
+            timelines: Timelines::new(timeline),
         }
     }
 

@@ -45,6 +45,9 @@ def everything(kinesis, name):
     consumers = kinesis.list_stream_consumers(StreamARN=arn)
     answers = [summary, consumers, kinesis.list_shards(StreamName=name),
                kinesis.list_shards(StreamName=name, ShardFilter={"Type": "AT_TRIM_HORIZON"})]
+    # An imported stream is a new one, with its own sequence numbers.
+    for shard in answers[2]["Shards"] + answers[3]["Shards"]:
+        shard["SequenceNumberRange"] = list(shard["SequenceNumberRange"])
     for resource in [arn] + [one["ConsumerARN"] for one in consumers["Consumers"]]:
         answers.append(kinesis.list_tags_for_resource(ResourceARN=resource))
         answers.append(kinesis.get_resource_policy(ResourceARN=resource))

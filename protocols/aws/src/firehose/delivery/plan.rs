@@ -6,6 +6,7 @@ use bytes::Bytes;
 use isthmus_broker::{Client, Settings};
 use isthmus_firehose::Record;
 use isthmus_model::stream::{Offset, Start};
+use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind};
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,22 @@ impl Range {
     pub(super) fn id(&self) -> QueueId {
         QueueId(self.queue)
     }
+}
+
+/// The history of each shard in `ranges`, by its number.
+pub(super) async fn histories(
+    client: &Client,
+    shards: &[ShardState],
+    ranges: &[Range],
+) -> Result<BTreeMap<u32, StreamHistory>, CommandError> {
+    let numbers: BTreeMap<_, _> = ranges.iter().map(|range| (range.id(), range.shard)).collect();
+    let mut histories = BTreeMap::new();
+    for shard in shards {
+        if let Some(number) = numbers.get(&shard.id) {
+            histories.insert(*number, client.stream_history(&shard.stream).await?);
+        }
+    }
+    Ok(histories)
 }
 
 /// Reads `wanted` in order, for as long as `has_room` for more than so many records and bytes. Returns

@@ -1,11 +1,13 @@
 //! The task that delivers the records of one delivery stream.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Client, RestorePause, Unrestricted};
 use isthmus_firehose::{self as sinks, Destination, Outcome, Record, TableSchema};
 use isthmus_model::stream::Offset;
+use isthmus_model::timeline::StreamHistory;
 use tokio::sync::{Notify, RwLockReadGuard};
 use tokio::time::Instant;
 
@@ -60,6 +62,8 @@ pub(super) struct Worker {
 /// A delivery whose plan is committed.
 struct Delivery {
     plan: Plan,
+    /// By shard, if a function is told the sequence numbers of a Kinesis source.
+    histories: BTreeMap<u32, StreamHistory>,
     destination: Destination,
     /// The version of the delivery stream when it began.
     version: u64,
@@ -248,6 +252,10 @@ impl Worker {
             !is_new || (bytes < bytes_max && reservation.covers(memory::needed(records, bytes)))
         };
         let reader = self.reader().await?;
+        let histories = match stream.def.source.is_some() && destination.function().is_some() {
+            true => plan::histories(&reader, shards, &plan.ranges).await.map_err(refusal)?,
+            false => BTreeMap::new(),
+        };
         let read = plan::read(&reader, shards, &plan.ranges, has_room).await.map_err(refusal)?;
         drop(reader);
         let Some((records, ranges)) = read else { return Ok(PAUSES.0) };
@@ -258,7 +266,8 @@ impl Worker {
             self.store_plan(Some(plan.clone())).await?;
         }
         let (ranges, version) = (plan.ranges.clone(), stream.def.version);
-        let sending = self.send(Delivery { plan, destination, version, records }, reservation);
+        let sending =
+            self.send(Delivery { plan, histories, destination, version, records }, reservation);
         match sending.await? {
             Some(outcome) => self.complete(&ranges, outcome).await.map(|()| Duration::ZERO),
             None if self.stream.def.version != version => Ok(Duration::ZERO),
@@ -339,12 +348,16 @@ impl Worker {
     /// destination was updated.
     async fn send(
         &mut self,
-        Delivery { plan, destination, version, records }: Delivery,
+        Delivery { plan, histories, destination, version, records }: Delivery,
         mut reservation: Reservation<'_>,
     ) -> Result<Option<Outcome>, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
         let schema = plan.schema.as_ref().map(|schema| TableSchema::parse(&schema.to_string()));
-        let sequence_number = Arc::new(|shard, offset| Position::of(shard, offset).to_string());
+        let sequence_number = Arc::new(move |shard, offset| {
+            let position =
+                histories.get(&shard).map(|history| Position::of(shard, history, offset));
+            position.map(|position| position.to_string()).unwrap_or_default()
+        });
         let job = sinks::Plan {
             name: stream.key.name.to_string(),
             arn: stream.arn(&shared),

@@ -8,15 +8,19 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
 use isthmus_model::QueueId;
 use isthmus_model::stream::Offset;
+use isthmus_model::timeline::Timeline;
 
 use crate::error::{Code, Error};
 use crate::keys::HandleKeys;
 use crate::kinesis::errors::invalid;
 
-const VERSION: u8 = 1;
+/// Has no timeline, so that nodes of earlier releases accept it during an upgrade.
+const VERSION_LEGACY: u8 = 1;
+const VERSION: u8 = 2;
 
-/// Version, number of the key, queue, shard, offset and time. `ACCOUNT/STREAM` follows.
+/// Version, number of the key, queue, shard, offset and time. The timeline and `ACCOUNT/STREAM` follow.
 const FIXED_BYTES: usize = 2 + 8 + 4 + 8 + 8;
+const TIMELINE_BYTES: usize = 4 + 4;
 const MAC_BYTES: usize = 16;
 
 const VALID_FOR_MS: u64 = 300_000;
@@ -30,6 +34,8 @@ pub(crate) struct ShardIterator {
     /// The id of the shard's stream. It differs if the stream was deleted and created again.
     pub(super) id: QueueId,
     pub(super) next: Offset,
+    /// That of the gap before `next`.
+    pub(super) timeline: Timeline,
 }
 
 fn mac(key: &[u8; 32], bytes: &[u8]) -> hmac::Tag {
@@ -41,11 +47,16 @@ impl ShardIterator {
     pub(super) fn seal(&self, keys: &dyn HandleKeys, now_ms: u64) -> String {
         let (number, key) = keys.newest();
         let mut bytes = Vec::with_capacity(256);
-        bytes.put_slice(&[VERSION, number]);
+        let version = if self.timeline == Timeline::LEGACY { VERSION_LEGACY } else { VERSION };
+        bytes.put_slice(&[version, number]);
         bytes.put_u64(self.id.0);
         bytes.put_u32(self.shard);
         bytes.put_u64(self.next);
         bytes.put_u64(now_ms);
+        if version == VERSION {
+            bytes.put_u32(self.timeline.term);
+            bytes.put_u32(self.timeline.salt);
+        }
         [&*self.account, "/", &self.stream].iter().for_each(|part| bytes.put(part.as_bytes()));
         let mac = mac(&key, &bytes);
         bytes.put_slice(&mac.as_ref()[..MAC_BYTES]);
@@ -58,8 +69,13 @@ impl ShardIterator {
         let malformed = || invalid("Invalid ShardIterator.");
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| malformed())?;
         let (signed, given) = bytes.split_last_chunk::<MAC_BYTES>().ok_or_else(malformed)?;
-        let (fixed, names) = signed.split_at_checked(FIXED_BYTES).ok_or_else(malformed)?;
-        let (&[VERSION, number], mut fields) = fixed.split_at(2) else { return Err(malformed()) };
+        let (number, fixed_bytes) = match *signed {
+            [VERSION_LEGACY, number, ..] => (number, FIXED_BYTES),
+            [VERSION, number, ..] => (number, FIXED_BYTES + TIMELINE_BYTES),
+            _ => return Err(malformed()),
+        };
+        let (fixed, names) = signed.split_at_checked(fixed_bytes).ok_or_else(malformed)?;
+        let mut fields = &fixed[2..];
         let is_right = |key: [u8; 32]| {
             verify_slices_are_equal(&mac(&key, signed).as_ref()[..MAC_BYTES], given).is_ok()
         };
@@ -82,9 +98,20 @@ impl ShardIterator {
             );
             return Err(Error::new(Code::EXPIRED_ITERATOR, text));
         }
+        let timeline = match fields.is_empty() {
+            true => Timeline::LEGACY,
+            false => Timeline { term: fields.get_u32(), salt: fields.get_u32() },
+        };
         let names = str::from_utf8(names).ok().and_then(|names| names.split_once('/'));
         let (account, stream) = names.ok_or_else(malformed)?;
-        Ok(ShardIterator { account: account.into(), stream: stream.into(), shard, id, next })
+        Ok(ShardIterator {
+            account: account.into(),
+            stream: stream.into(),
+            shard,
+            id,
+            next,
+            timeline,
+        })
     }
 }
 
@@ -109,7 +136,8 @@ mod tests {
 
     fn longest() -> ShardIterator {
         let (account, stream) = ("123456789012".to_owned(), "s".repeat(128));
-        ShardIterator { account, stream, shard: 3, id: QueueId(9), next: 1 << 40 }
+        let timeline = Timeline { term: 4, salt: 7 };
+        ShardIterator { account, stream, shard: 3, id: QueueId(9), next: 1 << 40, timeline }
     }
 
     fn open(keys: &Keys, text: &str, now_ms: u64) -> Result<ShardIterator, Code> {

@@ -2,31 +2,31 @@
 
 use isthmus_model::stream::Offset;
 
-use crate::kinesis::sequence::{DIGITS, Position};
+use crate::kinesis::sequence::{DIGITS, Series};
 
 /// The difference between the numbers of two consecutive records: 2^37.
 const STEP: u64 = 2 << 36;
 
-/// Formats the sequence numbers of one shard. It is quickest for consecutive offsets.
+/// Formats sequence numbers. It is quickest for consecutive offsets of one series.
 pub(super) struct Numbers {
-    shard: u32,
+    series: Series,
     offset: Offset,
     digits: [u8; DIGITS],
 }
 
 impl Numbers {
     /// Begins at the record at `offset`.
-    pub(super) fn new(shard: u32, offset: Offset) -> Numbers {
-        Numbers { shard, offset, digits: Position::of(shard, offset).digits() }
+    pub(super) fn new(series: Series, offset: Offset) -> Numbers {
+        Numbers { series, offset, digits: series.at(offset).digits() }
     }
 
     /// The sequence number of the record at `offset`.
     #[inline]
-    pub(super) fn of(&mut self, offset: Offset) -> &[u8; DIGITS] {
-        if offset == self.offset + 1 {
+    pub(super) fn of(&mut self, series: Series, offset: Offset) -> &[u8; DIGITS] {
+        if (series, offset) == (self.series, self.offset + 1) {
             self.step();
-        } else if offset != self.offset {
-            *self = Numbers::new(self.shard, offset);
+        } else if (series, offset) != (self.series, self.offset) {
+            *self = Numbers::new(series, offset);
         }
         &self.digits
     }
@@ -48,16 +48,22 @@ impl Numbers {
 
 #[cfg(test)]
 mod tests {
+    use isthmus_model::QueueId;
+    use isthmus_model::timeline::Timeline;
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
         #[test]
-        fn stepping_equals_formatting(shard: u32, first in 0..1_u64 << 62) {
-            let mut numbers = Numbers::new(shard, first);
+        fn stepping_equals_formatting(shard: u32, first in 0..1_u64 << 50) {
+            let series = |offset: Offset| {
+                Series::new(shard, QueueId(1), Timeline { term: (offset / 64) as u32, salt: 7 })
+            };
+            let mut numbers = Numbers::new(series(first), first);
             for offset in (first..first + 100).chain([0, 1, 7]) {
-                prop_assert_eq!(numbers.of(offset), &Position::of(shard, offset).digits());
+                let series = series(offset);
+                prop_assert_eq!(numbers.of(series, offset), &series.at(offset).digits());
             }
         }
     }

@@ -3,6 +3,7 @@
 use isthmus_broker::Message;
 use isthmus_model::shards::shard_id;
 use isthmus_model::stream::{Offset, StreamDescription, offset_of};
+use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{EncodingId, Time};
 
 use super::KEY_CHARS_MAX;
@@ -10,6 +11,7 @@ use super::numbers::Numbers;
 use super::shard::ShardReader;
 use crate::answer::Answer;
 use crate::budget::Reservation;
+use crate::kinesis::sequence::Series;
 use crate::kinesis::shards::write_children;
 use crate::protocol::Names;
 
@@ -75,15 +77,17 @@ impl Page {
     }
 
     /// An answer with the members `Records`, `MillisBehindLatest` and `ChildShards`.
-    pub(super) fn into_answer(self, reader: &ShardReader<'_>) -> Answer {
+    pub(super) fn into_answer(self, reader: &ShardReader<'_>, history: &StreamHistory) -> Answer {
         let (stream, shard) = (&reader.named.stream, reader.shard.number);
         let overhead = (self.messages.len() + 2) * RECORD_OVERHEAD_BYTES;
         let mut answer = reader.call.answer(self.bytes * 4 / 3 + overhead);
         let first = self.messages.first().map_or(0, |first| offset_of(first.delivery().first));
-        let (mut numbers, fallback) = (Numbers::new(shard, first), shard_id(shard));
+        let series = |offset| Series::new(shard, history.held.id, history.timelines.of(offset));
+        let (mut numbers, fallback) = (Numbers::new(series(first), first), shard_id(shard));
         let is_encrypted = reader.call.encrypts(stream.requests_encryption());
         answer.objects(Names::of("Records"), &self.messages, |out, message| {
-            out.plain("SequenceNumber", numbers.of(offset_of(message.delivery().first)));
+            let offset = offset_of(message.delivery().first);
+            out.plain("SequenceNumber", numbers.of(series(offset), offset));
             out.timestamp("ApproximateArrivalTimestamp", arrival_ms(message));
             out.blob("Data", message.body());
             if let Some(key) = partition_key(message, &fallback) {

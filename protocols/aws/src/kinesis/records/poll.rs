@@ -2,6 +2,7 @@
 
 use isthmus_model::shards::shard_id;
 use isthmus_model::stream::Offset;
+use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{Action, Resource};
 use tokio::time::Instant;
 
@@ -29,10 +30,11 @@ pub(crate) async fn get_shard_iterator(
     let start = StartingPosition::read(fields, "ShardIteratorType", "StartingSequenceNumber")?;
     let reader = ShardReader::new(call, lookup::stream(call, fields).await?, id)?;
     check_reading(&reader).await?;
-    let next = start.offset(&reader).await?;
+    let history = reader.history().await?;
+    let next = start.offset(&reader, &history).await?;
     refuse_dry_run(fields)?;
     let mut answer = call.answer(256);
-    answer.text("ShardIterator", &iterator_at(&reader, next));
+    answer.text("ShardIterator", &iterator_at(&reader, &history, next));
     Ok(answer)
 }
 
@@ -56,21 +58,26 @@ pub(crate) async fn get_records(call: &Call<'_>, fields: Fields<'_, '_>) -> Resu
     if reader.shard.id != iterator.id {
         return Err(reader.gone());
     }
+    let history = reader.history().await?;
+    // Consumers recover from an expired iterator, but not from an invalid one.
+    let from = history.resume(iterator.timeline, iterator.next).ok_or_else(|| {
+        Error::new(Code::EXPIRED_ITERATOR, "Iterator expired. The stream has been restored.")
+    })?;
     refuse_dry_run(fields)?;
 
     let is_limited = has_rate_limits(call);
     let read = match is_limited && !reader.activity(|shard| shard.rates.admit_read(Instant::now()))
     {
         true => Err(throttled(&reader.named, iterator.shard, None)),
-        false => reader.read(iterator.next, limits).await,
+        false => reader.read(&history, from, limits).await,
     };
     let page = read.inspect_err(|error| count_if_throttled(&reader, error))?;
     if is_limited {
         reader.activity(|shard| shard.rates.charge_read(page.bytes));
     }
     reader.count(&page, call.caller.user.name(), false);
-    let next = (!page.is_last).then(|| iterator_at(&reader, page.next));
-    let mut answer = page.into_answer(&reader);
+    let next = (!page.is_last).then(|| iterator_at(&reader, &history, page.next));
+    let mut answer = page.into_answer(&reader, &history);
     if let Some(next) = next {
         answer.text("NextShardIterator", &next);
     }
@@ -89,8 +96,14 @@ fn count_if_throttled(reader: &ShardReader<'_>, error: &Error) {
     }
 }
 
-fn iterator_at(ShardReader { call, named, shard }: &ShardReader<'_>, next: Offset) -> String {
+fn iterator_at(
+    ShardReader { call, named, shard }: &ShardReader<'_>,
+    history: &StreamHistory,
+    next: Offset,
+) -> String {
     let (account, stream) = (named.account.id.clone(), named.stream.name.to_string());
-    let iterator = ShardIterator { account, stream, shard: shard.number, id: shard.id, next };
+    let timeline = history.timelines.before(next);
+    let iterator =
+        ShardIterator { account, stream, shard: shard.number, id: shard.id, next, timeline };
     iterator.seal(&*call.connection.shared.handles, call.env().now_ms())
 }

@@ -6,8 +6,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isthmus_broker::FORMAT_5;
 use isthmus_model::shards::{Placed, hash_key, shard_id};
 use isthmus_model::stream::StreamOp;
+use isthmus_model::timeline::Timeline;
 use isthmus_model::{
     Action, Batch, CommandError, EncodingId, NO_TTL, QueueId, Record, RecordFlags, Reply, Resource,
     Span,
@@ -22,6 +24,7 @@ use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::kinesis::errors::invalid;
 use crate::kinesis::lookup::{self, Named};
+use crate::kinesis::sequence::Series;
 use crate::kinesis::validate;
 use crate::protocol::Names;
 use crate::stats::add;
@@ -116,6 +119,7 @@ enum Outcome {
 struct Run {
     placed: Placed,
     shard_id: String,
+    series: Series,
     numbers: Numbers,
 }
 
@@ -293,10 +297,28 @@ impl<'p> Put<'p> {
                 self.outcomes[entry.at] = Outcome::Stored { run, record };
             }
             self.count(placed, of_run, now);
-            let numbers = Numbers::new(placed.shard, placed.first);
-            self.runs.push(Run { placed, shard_id: shard_id(placed.shard), numbers });
+            let timeline = match placed.timeline {
+                Some(timeline) => timeline,
+                None => Box::pin(self.committed_timeline(placed)).await?,
+            };
+            let series = Series::new(placed.shard, placed.id, timeline);
+            let numbers = Numbers::new(series, placed.first);
+            self.runs.push(Run { placed, shard_id: shard_id(placed.shard), series, numbers });
         }
         Ok(())
+    }
+
+    /// The timeline of records that were put during an upgrade to format 5.
+    async fn committed_timeline(&mut self, placed: Placed) -> Result<Timeline, Error> {
+        if self.call.connection.shared.broker.format().in_use < FORMAT_5 {
+            return Ok(Timeline::LEGACY);
+        }
+        if self.named.stream.routes.map.get(placed.shard).is_none() {
+            self.named.refresh(self.call).await?;
+        }
+        let shard = self.named.shard(&shard_id(placed.shard))?;
+        let history = self.named.account.client.stream_history(&shard.stream).await;
+        Ok(history.map_err(|error| self.named.refusal(error))?.timelines.of(placed.first))
     }
 
     fn count(&self, placed: Placed, run: &[Routed], now: Instant) {
@@ -322,8 +344,8 @@ impl<'p> Put<'p> {
     fn write_stored(&mut self, out: &mut Answer, at: usize) -> Result<(), Error> {
         match self.outcomes[at] {
             Outcome::Stored { run, record } => {
-                let Run { placed, shard_id, numbers } = &mut self.runs[run];
-                out.plain("SequenceNumber", numbers.of(placed.first + u64::from(record)));
+                let Run { placed, shard_id, series, numbers } = &mut self.runs[run];
+                out.plain("SequenceNumber", numbers.of(*series, placed.first + u64::from(record)));
                 out.plain("ShardId", shard_id.as_bytes());
                 Ok(())
             }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use isthmus_broker::{Consume, Consumer, Message};
 use isthmus_model::shards::{Shard, shard_id};
-use isthmus_model::stream::{Offset, Start, StreamDescription, offset_of};
+use isthmus_model::stream::{Offset, Start, offset_of};
+use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{Attach, AttachMode, CommandError, Table, Value};
 use tokio::time::Instant;
 
@@ -66,10 +67,10 @@ impl<'c> ShardReader<'c> {
     }
 
     /// What the shard holds now.
-    pub(super) async fn describe(&self) -> Result<StreamDescription, Error> {
-        let held = self.named.account.client.describe_stream(&self.shard.stream).await;
-        let held = held.map_err(|error| self.refusal(error))?;
-        if held.id == self.shard.id { Ok(held) } else { Err(self.gone()) }
+    pub(super) async fn history(&self) -> Result<StreamHistory, Error> {
+        let history = self.named.account.client.stream_history(&self.shard.stream).await;
+        let history = history.map_err(|error| self.refusal(error))?;
+        if history.held.id == self.shard.id { Ok(history) } else { Err(self.gone()) }
     }
 
     async fn browse(&self, start: Start, records: u32) -> Result<Consumer, Error> {
@@ -97,9 +98,14 @@ impl<'c> ShardReader<'c> {
         consumer.next().await.map(drop).map_err(|end| self.refusal(end))
     }
 
-    /// Reads the records from `from` on that are there now.
-    pub(super) async fn read(&mut self, from: Offset, limits: Limits) -> Result<Page, Error> {
-        let held = self.describe().await?;
+    /// Reads the records from `from` on that `history` has.
+    pub(super) async fn read(
+        &mut self,
+        history: &StreamHistory,
+        from: Offset,
+        limits: Limits,
+    ) -> Result<Page, Error> {
+        let held = &history.held;
         let mut page = Page::empty(from.max(held.first));
         if page.next < held.next {
             // Most pages are far below the limit, and should not wait for that much memory.
@@ -115,7 +121,7 @@ impl<'c> ShardReader<'c> {
                 self.fill(&mut page, Limits { records, ..limits }, 1).await?;
             }
         }
-        page.compare_with(&held, self.call.env().now_ms());
+        page.compare_with(held, self.call.env().now_ms());
         // The children come from the map, which may have been cached before the shard was closed.
         if page.is_last && self.shard.is_open() {
             self.named.refresh(self.call).await?;

@@ -1,6 +1,7 @@
 //! Where an iterator or a subscription begins.
 
 use isthmus_model::stream::{Offset, Start};
+use isthmus_model::timeline::StreamHistory;
 
 use super::shard::ShardReader;
 use crate::error::Error;
@@ -68,22 +69,25 @@ impl<'v> StartingPosition<'v> {
     }
 
     /// The offset in a shard. It may have been trimmed: reading then begins at the oldest record.
-    pub(super) async fn offset(self, reader: &ShardReader<'_>) -> Result<Offset, Error> {
-        let held = reader.describe().await?;
+    pub(super) async fn offset(
+        self,
+        reader: &ShardReader<'_>,
+        history: &StreamHistory,
+    ) -> Result<Offset, Error> {
+        let held = &history.held;
         match self {
             StartingPosition::TrimHorizon => Ok(held.first),
             StartingPosition::Latest => Ok(held.next),
             StartingPosition::Sequence { number, is_after } => {
-                let last = Position::before(reader.shard.number, held.end.unwrap_or(held.next));
-                let known = Position::parse(number).filter(|p| p.shard == last.shard && *p <= last);
-                let position = known.ok_or_else(|| {
+                let resume = |at: Position| at.resume(reader.shard.number, history, is_after);
+                Position::parse(number).and_then(resume).ok_or_else(|| {
                     let shard = reader.name();
                     invalid(format!(
                         "StartingSequenceNumber {number} used on {shard} is invalid because it \
-                         did not come from this shard."
+                         did not come from this shard. If the stream was re-created or restored, \
+                         reset the consumer's checkpoint."
                     ))
-                })?;
-                Ok(if is_after { position.offset_after() } else { position.offset_at() })
+                })
             }
             StartingPosition::Timestamp(ms) => {
                 // Arrival times are log time, which is ahead of a clock that was set back.

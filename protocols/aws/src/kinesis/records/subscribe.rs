@@ -51,7 +51,7 @@ pub(crate) async fn subscribe_to_shard(
     let (consumer, registered_s) = address.consumer.unwrap_or_default();
     let mut subscription = Subscription { reader, address, consumer: consumer.into(), settings };
     subscription.check().await?;
-    let next = start.offset(&subscription.reader).await?;
+    let next = start.offset(&subscription.reader, &subscription.reader.history().await?).await?;
     refuse_dry_run(fields)?;
 
     let in_use = |what: &str| {
@@ -84,17 +84,18 @@ impl Subscription<'_> {
     async fn run(&mut self, events: &Events<'_>, mut next: Offset) -> Result<(), Error> {
         loop {
             let bytes = self.reader.named.stream.attributes.record_bytes_max();
-            let page =
-                self.reader.read(next, Limits { records: RECORDS_PER_READ_MAX, bytes }).await?;
+            let limits = Limits { records: RECORDS_PER_READ_MAX, bytes };
+            let history = self.reader.history().await?;
+            let page = self.reader.read(&history, next, limits).await?;
             // After the read, so that nothing is sent that was put after a permission was withdrawn.
             self.check_if_changed().await?;
             self.reader.count(&page, &self.consumer, true);
             let (is_last, is_behind) = (page.is_last, page.ms_behind > 0);
             let resume_at = Instant::now() + pause_after(page.bytes);
             next = page.next;
-            let mut event = page.into_answer(&self.reader);
+            let mut event = page.into_answer(&self.reader, &history);
             if !is_last {
-                let gap = Position::before(self.reader.shard.number, next);
+                let gap = Position::before(self.reader.shard.number, &history, next);
                 event.plain("ContinuationSequenceNumber", &gap.digits());
             }
             events.send("SubscribeToShardEvent", event).await;

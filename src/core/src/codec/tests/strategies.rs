@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::timeline::{Timeline, Timelines};
 use isthmus_model::{
     Annotations, Batch, BindingDef, BranchKey, BranchState, Death, DeathReason, Destination,
     EncodingId, ExchangeDef, ExchangeKind, IdSalt, LeaseEpoch, Lifetime, NO_TTL, Note, Outcome,
@@ -439,6 +440,10 @@ fn stream_change() -> BoxedStrategy<StreamChange> {
     prop_oneof![
         (position(), number()).prop_map(|(first, first_ms)| StreamChange::Trim { first, first_ms }),
         named().prop_map(|(name, next)| StreamChange::Offset(name, next)),
+        any::<(u64, u32, u32)>().prop_map(|(first, term, salt)| {
+            let all = vec![(0, Timeline::LEGACY), (first, Timeline { term, salt })];
+            StreamChange::Timelines(Timelines(all))
+        }),
         named().prop_map(|(name, id)| StreamChange::Publisher(name, id)),
         (option::of(number()), any::<bool>()).prop_map(|(age_ms_max, is_closed)| {
             StreamChange::Control(crate::stream::Control { age_ms_max, is_closed })

@@ -102,7 +102,9 @@ impl Dispatcher {
             Command::Manage { op: ManageOp::Jobs { .. }, .. } => true,
             // Its copies lie behind what its session has published.
             Command::Recall(_) => true,
-            Command::Stream(command) => matches!(command.op, StreamOp::Describe),
+            Command::Stream(command) => {
+                matches!(command.op, StreamOp::Describe | StreamOp::History)
+            }
             _ => false,
         }
     }

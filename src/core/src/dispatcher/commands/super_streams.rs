@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::shards::{Placed, ShardRoutes};
 use isthmus_model::stream::{Partition, StreamCommand, StreamOp};
+use isthmus_model::timeline::Timeline;
 use isthmus_model::{Batch, CommandError, Reply, SessionId};
 
 use crate::Ledger;
@@ -21,7 +22,7 @@ impl Dispatcher {
             StreamOp::Partitions => self.partitions(&vhost, &name).map(Reply::Partitions),
             StreamOp::Shards => self.shards(&vhost, &name).map(Reply::Shards),
             StreamOp::Put { batch, hash_keys } => {
-                self.put(session, &vhost, &name, &batch, &hash_keys).map(Reply::Placed)
+                self.put(ledger, session, &vhost, &name, &batch, &hash_keys).map(Reply::Placed)
             }
             change => self.change_super_stream(ledger, session, &vhost, &name, change),
         });
@@ -76,6 +77,7 @@ impl Dispatcher {
     /// Appends each record to the open shard that owns its hash key.
     fn put(
         &mut self,
+        ledger: &Ledger,
         session: SessionId,
         vhost: &str,
         name: &str,
@@ -86,6 +88,7 @@ impl Dispatcher {
             return Err(CommandError::Invalid("each record needs one hash key".to_owned()));
         }
         let routes = self.catalog.shard_routes(vhost, name)?;
+        let timeline = Some(ledger.timeline()).filter(|timeline| *timeline != Timeline::LEGACY);
         let (mut placed, mut rest) = (Vec::new(), hash_keys);
         while let Some(first) = rest.first() {
             let is_open = |id| {
@@ -96,7 +99,13 @@ impl Dispatcher {
                 return Err(CommandError::Precondition(text));
             };
             let len = 1 + rest[1..].iter().take_while(|key| shard.range.contains(key)).count();
-            placed.push(Placed { shard: shard.number, id: shard.id, first: 0, len: len as u32 });
+            placed.push(Placed {
+                shard: shard.number,
+                id: shard.id,
+                first: 0,
+                len: len as u32,
+                timeline,
+            });
             rest = &rest[len..];
         }
         for run in &placed {

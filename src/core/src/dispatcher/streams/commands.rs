@@ -71,6 +71,9 @@ impl Dispatcher {
             StreamOp::Describe => {
                 return Ok(Reply::Stream(Box::new(stream.describe(ledger, id, assigned))));
             }
+            StreamOp::History => {
+                return Ok(Reply::History(Box::new(stream.history(ledger, id, assigned))));
+            }
             StreamOp::QueryOffset(name) => {
                 let next = stream.offsets.get(&name);
                 return Ok(Reply::Number(next.and_then(|next| next.checked_sub(1))));

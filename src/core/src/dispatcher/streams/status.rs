@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::stream::{Offset, StreamDescription, offset_of};
+use isthmus_model::timeline::{StreamHistory, Timelines};
 use isthmus_model::{QueueId, Sequence};
 
 use super::deliver::Held;
@@ -64,6 +65,20 @@ impl Stream {
             segments: stream.map_or(0, |stream| stream.segments.len() as u64),
             options: self.options,
         }
+    }
+
+    /// As [`Stream::describe`], with its timelines.
+    pub(super) fn history(
+        &self,
+        ledger: &Ledger,
+        id: QueueId,
+        assigned: Sequence,
+    ) -> StreamHistory {
+        let (held, current) = (self.describe(ledger, id, assigned), ledger.timeline());
+        let stored = Held::of(ledger, id).map(|held| held.stream.timelines.clone());
+        let mut timelines = stored.unwrap_or_else(|| Timelines::new(current));
+        timelines.advance(current, held.first, held.next);
+        StreamHistory { held, timelines }
     }
 
     /// Where one of its consumers is. One that stands by is at the stored offset.
