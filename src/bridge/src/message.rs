@@ -126,6 +126,14 @@ impl Message {
             Some(Arc::new(Annotations { exchange, routing_key, ..Default::default() }));
     }
 
+    /// Replaces the body. Drops the head, which may describe the old one.
+    pub(crate) fn replace_body(&mut self, body: Bytes) {
+        self.body = body;
+        if let Some((_, head)) = self.head.take_if(|(id, _)| *id != EncodingId::KINESIS) {
+            (self.property_bytes, self.keeps_head) = (head.len(), false);
+        }
+    }
+
     /// Adds a header, or replaces it.
     pub(crate) fn set_header(&mut self, name: &str, value: Value) {
         self.remove_headers(|other| other == name);

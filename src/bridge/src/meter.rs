@@ -79,6 +79,8 @@ pub(crate) struct Counts {
     pub(crate) expired: u64,
     /// Messages that lost headers on their way to AWS.
     pub(crate) trimmed: u64,
+    /// Reports that a source with shards has, or may have, removed unread records.
+    pub(crate) gaps: u64,
     pub(crate) requests: u64,
     pub(crate) requests_failed: u64,
 }
@@ -129,6 +131,7 @@ pub(crate) struct Figures {
     /// Only a migration's bridge has one.
     pub(crate) tally: Option<Tally>,
     logged_at: Option<Instant>,
+    gap_at: Option<Instant>,
 }
 
 /// The figures of a bridge, shared between its worker and those who list it.
@@ -189,6 +192,17 @@ impl Meter {
         let (since_ms, count) = row.map_or((at_ms, 1), |row| (row.since_ms, row.count + 1));
         figures.last_error =
             Some(LastError { failure, since_ms, at_ms, count, retry_at: now + pause });
+    }
+
+    /// Counts a gap that keeps growing, once per minute. Returns whether to log it.
+    pub(crate) fn count_growing_gap(&self) -> bool {
+        let mut figures = self.lock();
+        let is_due = figures.gap_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if is_due {
+            figures.gap_at = Some(Instant::now());
+            figures.counts.gaps += 1;
+        }
+        is_due
     }
 
     /// `part` works again.

@@ -48,7 +48,7 @@ pub fn parse(bytes: &[u8]) {
     if let Ok(format) = tokens(&setting).and_then(|options| RowFormat::of(&options)) {
         format.write(&data, &["a".into()], &mut Vec::new()).ok();
     }
-    kpl::deaggregate(&[&b"\xf3\x89\x9a\xc2"[..], &data, &Md5::digest(&data)[..]].concat().into());
+    kpl::rekey(&[&b"\xf3\x89\x9a\xc2"[..], &data, &Md5::digest(&data)[..]].concat().into(), "a");
     search::read_response(&Response::new(data.clone()), 1).ok();
     process(&setting, &data);
 }

@@ -3,6 +3,7 @@ import java.net.URI;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Map;
+import java.util.Scanner;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Semaphore;
@@ -33,9 +34,10 @@ import software.amazon.kinesis.retrieval.polling.PollingConfig;
  * 100 trucks send positions to 5 shards. KCL 3 must get all of them, in order for each truck, through
  * a split and a failover. It uses HTTP/2 and CBOR, as it does at AWS.
  *
- * <p>java -cp 'JARS/*' KclFleet.java KINESIS_PORT DYNAMODB_PORT poll|push
+ * <p>java -cp 'JARS/*' KclFleet.java KINESIS_PORT DYNAMODB_PORT poll|push [consume]
  *
- * <p>It prints "ask kill" when the leader is to be killed, and exits with 0 if all is well.
+ * <p>It prints "ask kill" when the leader is to be killed, and exits with 0 if all is well. With
+ * "consume" it sends nothing, and each line of its input says how many more steps to expect.
  */
 public class KclFleet {
     static final String STREAM = "fleet";
@@ -51,7 +53,7 @@ public class KclFleet {
         var isOk = false;
         try {
             requireLoopbackOnly();
-            isOk = run(args[0], args[1], args[2].equals("poll"));
+            isOk = run(args[0], args[1], args[2].equals("poll"), args.length > 3);
         } catch (Exception e) {
             e.printStackTrace();
         }
@@ -67,10 +69,11 @@ public class KclFleet {
                     "run this in a network namespace with only loopback; found " + each.getName());
     }
 
-    static boolean run(String kinesisPort, String dynamoPort, boolean polls) throws Exception {
+    static boolean run(String kinesisPort, String dynamoPort, boolean polls, boolean onlyConsumes) throws Exception {
         var log = (ch.qos.logback.classic.Logger) org.slf4j.LoggerFactory.getLogger("ROOT");
         log.setLevel(ch.qos.logback.classic.Level.WARN);
         var kinesis = KinesisClientUtil.createKinesisAsyncClient(at(KinesisAsyncClient.builder(), kinesisPort));
+        if (onlyConsumes) return consume(scheduler(kinesis, dynamoPort, polls));
         kinesis.createStream(r -> r.streamName(STREAM).shardCount(SHARDS)).get();
         send(kinesis, 5);
         new Thread(scheduler(kinesis, dynamoPort, polls)).start();
@@ -92,6 +95,15 @@ public class KclFleet {
         System.out.printf("%d positions, %d sent twice, %d out of order or with a wrong time, %d ended shards%n",
             sentSteps * TRUCKS, repeated.get(), wrong.get(), endedShards.get());
         return wrong.get() == 0 && repeatedBeforeKill == 0 && endedShards.get() == 1;
+    }
+
+    static boolean consume(Scheduler scheduler) throws Exception {
+        new Thread(scheduler).start();
+        for (var input = new Scanner(System.in); input.hasNextInt(); ) {
+            sentSteps += input.nextInt();
+            awaitAll(sentSteps + " steps");
+        }
+        return wrong.get() == 0 && repeated.get() == 0;
     }
 
     static <B extends AwsClientBuilder<B, ?>> B at(B builder, String port) {

@@ -1,11 +1,11 @@
 """Kinesis streams as the tests of bridges use them, and a proxy for them that fails on purpose."""
 
-import hashlib
 import json
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 
+from kpl import pack
 from proxies import Handler, Server, forward
 from sites import KEY, Json, aws_client, until
 
@@ -24,14 +24,7 @@ def assert_in_order(bodies: list[bytes], count: int) -> None:
 
 
 def aggregate(bodies: list[bytes]) -> bytes:
-    """As the KPL writes it. All lengths are below 128."""
-
-    def field(number: int, data: bytes) -> bytes:
-        return bytes([number << 3 | 2, len(data)]) + data
-
-    message = b"".join(field(1, key_of(body).encode()) for body in bodies)
-    message += b"".join(field(3, bytes([8, n]) + field(3, body)) for n, body in enumerate(bodies))
-    return b"\xf3\x89\x9a\xc2" + message + hashlib.md5(message).digest()
+    return pack([(key_of(body), body) for body in bodies])
 
 
 class Stream:
@@ -76,10 +69,10 @@ class Stream:
         one, other = (shard["ShardId"] for shard in self.open_shards()[-2:])
         self.client.merge_shards(StreamName=self.name, ShardToMerge=one, AdjacentShardToMerge=other)
 
-    def records(self) -> list[Json]:
+    def records(self, shards: list[Json] | None = None) -> list[Json]:
         """Those of parents come before those of their children."""
         records = []
-        for shard in self.shards():
+        for shard in shards or self.shards():
             iterator = self.client.get_shard_iterator(
                 StreamName=self.name, ShardId=shard["ShardId"], ShardIteratorType="TRIM_HORIZON"
             )["ShardIterator"]

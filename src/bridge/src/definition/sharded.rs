@@ -21,6 +21,8 @@ pub(crate) struct Polling {
 pub(crate) struct SuperStream {
     pub(crate) name: String,
     pub(crate) start: Start,
+    /// As in [`Polling`].
+    pub(crate) deaggregates: bool,
 }
 
 /// Where the partition key of a message comes from.
@@ -31,12 +33,11 @@ pub(crate) struct Partitioning {
 
 impl Polling {
     pub(super) fn read(keys: &Keys<'_>) -> Result<Polling, String> {
-        const DEAGGREGATE: &str = "src-deaggregate";
         let interval_ms = keys.number("src-poll-interval-ms", 200..=60_000)?.unwrap_or(1_000);
         Ok(Polling {
             start: start(keys)?,
             interval: Duration::from_millis(interval_ms),
-            deaggregates: keys.get(DEAGGREGATE).is_none() || keys.flag(DEAGGREGATE)?,
+            deaggregates: deaggregates(keys)?,
         })
     }
 }
@@ -45,7 +46,11 @@ impl SuperStream {
     /// `None` if the source is something else.
     pub(super) fn read(keys: &Keys<'_>) -> Result<Option<SuperStream>, String> {
         let Some(name) = keys.name("src-super-stream")? else { return Ok(None) };
-        Ok(Some(SuperStream { name: name.to_owned(), start: start(keys)? }))
+        Ok(Some(SuperStream {
+            name: name.to_owned(),
+            start: start(keys)?,
+            deaggregates: deaggregates(keys)?,
+        }))
     }
 }
 
@@ -53,6 +58,11 @@ impl Partitioning {
     pub(super) fn read(keys: &Keys<'_>) -> Result<Partitioning, String> {
         Ok(Partitioning { template: keys.parsed("dest-partition-key", Template::parse)? })
     }
+}
+
+fn deaggregates(keys: &Keys<'_>) -> Result<bool, String> {
+    const KEY: &str = "src-deaggregate";
+    Ok(keys.get(KEY).is_none() || keys.flag(KEY)?)
 }
 
 /// An offset would not apply to all shards.

@@ -1,6 +1,6 @@
 //! A super stream of this broker, as a source and as a destination.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use isthmus_contract::Command;
 use isthmus_model::shards::Shard;
 use isthmus_model::stream::{Offset, Start, StreamCommand, StreamDescription, StreamOp, offset_of};
 use isthmus_model::{Action, CommandError, Outcome, Reply, Resource, Settlement, Table};
+use isthmus_outbound::aws::kpl::{self, UserRecord};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -43,6 +44,7 @@ struct SuperStreamFeed {
     user: Arc<dyn User>,
     vhost: String,
     name: String,
+    deaggregates: bool,
     client: Client,
     /// As of the last listing.
     streams: Mutex<Streams>,
@@ -58,6 +60,7 @@ pub(crate) async fn open(
         user: cx.user(place)?,
         vhost: place.vhost.clone(),
         name: from.name.clone(),
+        deaggregates: from.deaggregates,
         client: cx.client(place).await?,
         streams: Mutex::default(),
     };
@@ -102,10 +105,17 @@ async fn list(client: &Client, name: &str) -> Result<(Listing, Streams), Command
             let (id, parents) = (id_of(shard), parents.map(id_of).collect());
             let offsets = Some(stream.first..stream.next);
             streams.insert(Arc::clone(&id), (Arc::clone(&shard.stream), *stream));
-            shards.push(Listed { id, parents, offsets });
+            shards.push(Listed { id, parents, offsets, end: None });
         }
     }
-    Ok((Listing { generation: 0, shards }, streams))
+    Ok((Listing { generation: 0, shards, retention: None }, streams))
+}
+
+impl SuperStreamFeed {
+    fn stream_name(&self, shard: &str) -> Result<Arc<str>, CommandError> {
+        let name = self.streams.lock().get(shard).map(|(name, _)| Arc::clone(name));
+        name.ok_or_else(|| CommandError::NotFound("it was deleted".to_owned()))
+    }
 }
 
 impl Feed for SuperStreamFeed {
@@ -125,15 +135,35 @@ impl Feed for SuperStreamFeed {
         INTERVAL
     }
 
+    fn seek<'a>(&'a self, shard: &'a str, ms: u64) -> Work<'a, Option<Offset>> {
+        Box::pin(async move {
+            let (name, start) = (self.stream_name(shard)?, Start::Time(ms.cast_signed()));
+            let found = self.client.browse_stream(&name, start, 1, None).await?.next_if_any().await;
+            let found = found.map_err(|end| Failure::temporary(end.to_string()))?;
+            Ok(found.map(|message| offset_of(message.delivery().first)))
+        })
+    }
+
     fn reader(self: Arc<Self>, shard: Arc<str>, from: Cursor) -> Box<dyn ShardReader> {
         let chunk = (READ_AHEAD / self.streams.lock().len().max(1)).clamp(CHUNK_MIN, CHUNK_MAX);
-        let (next, since_ms) = match from {
-            Cursor::Oldest => (0, None),
-            Cursor::Since(ms) => (0, Some(ms)),
-            Cursor::After(position) => (position.next_offset(), None),
+        let (next, since_ms, settled_part) = match from {
+            Cursor::Oldest => (0, None, None),
+            Cursor::Since(ms) => (0, Some(ms), None),
+            Cursor::After(position) => (position.next_offset(), None, position.part),
         };
-        let (consumer, taken, is_idle) = (None, Vec::new(), false);
-        Box::new(Reader { feed: self, shard, chunk, next, since_ms, consumer, taken, is_idle })
+        Box::new(Reader {
+            feed: self,
+            shard,
+            chunk,
+            next,
+            settled_part,
+            since_ms,
+            consumer: None,
+            delivered: VecDeque::new(),
+            parts: VecDeque::new(),
+            taken: Vec::new(),
+            is_idle: false,
+        })
     }
 }
 
@@ -143,9 +173,15 @@ struct Reader {
     /// Messages of one read, at most.
     chunk: usize,
     next: Offset,
+    /// How far an earlier run has settled the aggregate at `next`.
+    settled_part: Option<usize>,
     /// The time at which it starts, until the first message.
     since_ms: Option<u64>,
     consumer: Option<Consumer>,
+    /// Received, and not completely returned yet. An aggregate can take many reads.
+    delivered: VecDeque<Delivered>,
+    /// The remaining records of the first of these, with their indexes.
+    parts: VecDeque<(usize, UserRecord)>,
     /// The messages of the last read. Settling them returns their credit.
     taken: Vec<Settlement>,
     /// Whether it has reported that there is no backlog.
@@ -154,8 +190,7 @@ struct Reader {
 
 impl Reader {
     async fn attach(&self) -> Result<Consumer, CommandError> {
-        let name = self.feed.streams.lock().get(&self.shard).map(|(name, _)| Arc::clone(name));
-        let name = name.ok_or_else(|| CommandError::NotFound("it was deleted".to_owned()))?;
+        let name = self.feed.stream_name(&self.shard)?;
         let start = self.since_ms.map(|ms| Start::Time(ms.cast_signed()));
         let how = Consume {
             credit: 2 * self.chunk as u32,
@@ -174,10 +209,12 @@ impl Reader {
         self.next.max(stream.first) >= stream.next || self.since_ms.is_some_and(is_older)
     }
 
-    /// Logs the messages before `offset` that retention has removed before they were read.
-    fn report_skipped(&self, offset: Offset) {
+    /// Skips and reports the unread messages before `offset`, which retention has removed.
+    fn skip_to(&mut self, offset: Offset) {
         if self.since_ms.is_none() && offset > self.next {
             let (stream, messages) = (&*self.shard, offset - self.next);
+            (self.next, self.settled_part) = (offset, None);
+            self.feed.cx.meter.lock().counts.gaps += 1;
             tracing::warn!(
                 stream,
                 messages,
@@ -186,25 +223,48 @@ impl Reader {
         }
     }
 
-    fn take(&mut self, delivered: &Delivered) -> (Position, Message) {
+    /// The next message that was delivered, or the next record in it if it is an aggregate.
+    fn take(&mut self) -> Option<(Position, Message)> {
+        let delivered = self.delivered.pop_front()?;
         let (cx, delivery) = (&self.feed.cx, delivered.delivery());
         let mut message = convert(delivery, cx.shared.broker.encodings(), cx.env().now_ms());
-        let place = [delivery.salt.0, delivery.queue.0, delivery.first].map(u64::to_be_bytes);
-        message.receipt = Receipt { tag: 0, id: Some(hash(&[place.as_flattened()])) };
         let offset = offset_of(delivery.first);
-        self.report_skipped(offset);
-        (self.next, self.since_ms, self.is_idle) = (offset + 1, None, false);
-        self.taken.push(delivered.settled(Outcome::Accept));
-        (Position::at_offset(offset), message)
+        if self.parts.is_empty() {
+            self.skip_to(offset);
+            (self.next, self.since_ms, self.is_idle) = (offset + 1, None, false);
+            let settled = self.settled_part.take().map_or(0, |part| part + 1);
+            let parts = self.feed.deaggregates.then(|| kpl::deaggregate(&message.body)).flatten();
+            self.parts = parts.into_iter().flatten().enumerate().skip(settled).collect();
+        }
+        let place = [delivery.salt.0, delivery.queue.0, delivery.first].map(u64::to_be_bytes);
+        let (id, part) = match self.parts.pop_front() {
+            None => (hash(&[place.as_flattened()]), None),
+            Some((part, record)) => {
+                message.routing_key = String::from_utf8_lossy(&record.partition_key).into_owned();
+                message.replace_body(record.data);
+                (hash(&[place.as_flattened(), &(part as u64).to_be_bytes()]), Some(part))
+            }
+        };
+        message.receipt = Receipt { tag: 0, id: Some(id) };
+        if self.parts.is_empty() {
+            self.taken.push(delivered.settled(Outcome::Accept));
+            return Some((Position::at_offset(offset), message));
+        }
+        self.delivered.push_front(delivered);
+        Some((Position { part, ..Position::before_offset(offset) }, message))
     }
 
     async fn fetch(&mut self, consumer: &mut Consumer) -> Result<Fetched, Failure> {
         loop {
+            if !self.delivered.is_empty() {
+                let records = (0..self.chunk).map_while(|_| self.take()).collect();
+                return Ok(Fetched { records, ..Fetched::default() });
+            }
             let stream = self.feed.streams.lock().get(&self.shard).map(|(_, stream)| *stream);
             let has_read = stream.is_some_and(|stream| self.has_read(&stream));
             if let Some(ended) = stream.filter(|stream| has_read && stream.end == Some(stream.next))
             {
-                self.report_skipped(ended.next);
+                self.skip_to(ended.next);
                 return Ok(Fetched { is_end: true, ..Fetched::default() });
             }
             if has_read && !std::mem::replace(&mut self.is_idle, true) {
@@ -214,10 +274,10 @@ impl Reader {
                 biased;
                 delivered = consumer.next_up_to(self.chunk) => {
                     let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
-                    let records = delivered.iter().map(|one| self.take(one)).collect();
-                    return Ok(Fetched { records, ..Fetched::default() });
+                    self.delivered = delivered.into();
                 }
-                () = sleep(INTERVAL) => {}
+                // In a sparse stream, the message that would reveal a gap may never come.
+                () = sleep(INTERVAL) => self.skip_to(stream.map_or(0, |stream| stream.first)),
             }
         }
     }

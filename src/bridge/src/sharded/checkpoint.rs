@@ -1,6 +1,6 @@
 //! How far a bridge has read each shard. It is a setting, and so is replicated and backed up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -8,13 +8,17 @@ use isthmus_model::stream::Start;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 use serde::{Deserialize, Serialize};
 
-use super::{Listing, Position};
+use super::{Feed, Listing, Position};
 use crate::definition::Input;
+use crate::end::Failure;
 use crate::stored::Key;
 use crate::supervisor::Shared;
 
 const PREFIX: &str = "bridge/";
 const FIELD: &str = "checkpoint";
+
+/// The oldest records of a stream are always about to expire. A new bridge has this long to read them.
+const START_GRACE_MS: u64 = 300_000;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +32,10 @@ pub(crate) struct Checkpoint {
     /// Where shards without a position start, if not at their oldest record.
     pub(super) since_ms: Option<u64>,
     pub(super) shards: BTreeMap<String, Progress>,
+    /// The ending sequence numbers of finished Kinesis shards.
+    pub(super) ends: BTreeMap<String, String>,
+    /// In a stream without offsets, all records that arrived before this Unix time are settled.
+    pub(super) watermark_ms: Option<u64>,
     /// So many records after each position may have been forwarded.
     pub(super) in_doubt: usize,
     /// After a planned stop: the shortened ids of those that certainly were.
@@ -70,7 +78,7 @@ impl Checkpoint {
         let (source, generation) = (source_of(input), listing.generation);
         let stored = shared.setting(&setting(key)).and_then(|table| Checkpoint::read(&table));
         let new = Checkpoint { source, generation, ..Checkpoint::default() };
-        match stored.filter(|stored| stored.source == new.source) {
+        let mut checkpoint = match stored.filter(|stored| stored.source == new.source) {
             Some(stored) if stored.generation == generation => stored,
             Some(stored) => {
                 tracing::warn!(
@@ -79,7 +87,68 @@ impl Checkpoint {
                 Checkpoint { since_ms: stored.since_ms, ..new }
             }
             None => new.starting(input.sharded_start(), listing, shared.env.now_ms()),
+        };
+        if let Some(retention) = listing.retention {
+            let oldest_ms = retention.horizon_ms(shared.env.now_ms()) + START_GRACE_MS;
+            let start_ms =
+                oldest_ms.max(retention.created_ms).max(checkpoint.since_ms.unwrap_or(0));
+            checkpoint.watermark_ms.get_or_insert(start_ms);
         }
+        checkpoint.reopen_restored(listing);
+        checkpoint
+    }
+
+    /// A restore of the source can undo a reshard. A finished shard then continues from its former end,
+    /// and the ids of its descendants name new shards.
+    fn reopen_restored(&mut self, listing: &Listing) {
+        let mut changed = BTreeSet::new();
+        // Parents are listed before their children.
+        for shard in &listing.shards {
+            let id = &*shard.id;
+            if shard.parents.iter().any(|parent| changed.contains(&**parent)) {
+                self.shards.remove(id);
+            } else if let Some(end) =
+                self.ends.get(id).filter(|end| shard.end.as_ref() != Some(end))
+            {
+                tracing::warn!(
+                    shard = id,
+                    "the source was restored; reading a finished shard again"
+                );
+                let position = Position { sequence: end.clone(), part: None };
+                self.shards.insert(id.to_owned(), Progress::At(position));
+            } else {
+                continue;
+            }
+            self.ends.remove(id);
+            changed.insert(id);
+        }
+    }
+
+    /// Replaces a start time that has passed with offsets, which reveal expired records.
+    pub(super) async fn pin_time(
+        &mut self,
+        feed: &dyn Feed,
+        listing: &Listing,
+        listed_ms: u64,
+    ) -> Result<(), Failure> {
+        let Some(ms) = self.since_ms.filter(|ms| *ms <= listed_ms) else { return Ok(()) };
+        for shard in &listing.shards {
+            let Some(offsets) = &shard.offsets else { return Ok(()) };
+            if !self.shards.contains_key(&*shard.id) {
+                let next = feed.seek(&shard.id, ms).await?.unwrap_or(offsets.end);
+                self.shards
+                    .insert(shard.id.to_string(), Progress::At(Position::before_offset(next)));
+            }
+        }
+        self.since_ms = None;
+        Ok(())
+    }
+
+    /// The unfinished shards that are no longer listed.
+    pub(super) fn deleted_shards(&self, listing: &Listing) -> Vec<Arc<str>> {
+        let listed: BTreeSet<_> = listing.shards.iter().map(|shard| &*shard.id).collect();
+        let unfinished = self.shards.iter().filter(|(_, one)| **one != Progress::Finished);
+        unfinished.map(|(id, _)| &**id).filter(|id| !listed.contains(id)).map(Arc::from).collect()
     }
 
     /// Pins a start that is relative to now.

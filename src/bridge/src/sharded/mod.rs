@@ -24,7 +24,8 @@ use crate::message::Message;
 pub(crate) struct Position {
     /// A sequence number or an offset, in decimal.
     pub(crate) sequence: String,
-    /// Its index in an aggregate, unless it is the last there.
+    /// Its index in an aggregate, unless it is the last there. With offsets, that aggregate is the
+    /// record after `sequence`: a release that ignores the index then repeats it, and loses nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) part: Option<usize>,
 }
@@ -32,6 +33,11 @@ pub(crate) struct Position {
 impl Position {
     pub(crate) fn at_offset(offset: u64) -> Position {
         Position { sequence: offset.to_string(), part: None }
+    }
+
+    /// The position from which `offset` is read next.
+    pub(crate) fn before_offset(offset: u64) -> Position {
+        Position { sequence: (i128::from(offset) - 1).to_string(), part: None }
     }
 
     /// The offset of the next record, in a shard that has offsets.
@@ -57,6 +63,8 @@ pub(crate) struct Listed {
     pub(crate) parents: Vec<Arc<str>>,
     /// The offsets of its records, if the feed knows them.
     pub(crate) offsets: Option<Range<u64>>,
+    /// The ending sequence number of a closed Kinesis shard.
+    pub(crate) end: Option<String>,
 }
 
 /// All shards of a stream.
@@ -64,6 +72,22 @@ pub(crate) struct Listing {
     /// Differs if the stream was created again, and reuses the ids of its shards.
     pub(crate) generation: u64,
     pub(crate) shards: Vec<Listed>,
+    /// Only for a stream without offsets, where only times reveal expired records.
+    pub(crate) retention: Option<Retention>,
+}
+
+/// Which records a stream still has.
+#[derive(Clone, Copy)]
+pub(crate) struct Retention {
+    pub(crate) created_ms: u64,
+    pub(crate) period_ms: u64,
+}
+
+impl Retention {
+    /// Records that arrived before this time have expired.
+    fn horizon_ms(self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.period_ms)
+    }
 }
 
 /// The result of one read. It may have no records.
@@ -73,6 +97,8 @@ pub(crate) struct Fetched {
     pub(crate) records: VecDeque<(Position, Message)>,
     /// How far these are behind the newest record, if that is known.
     pub(crate) behind_ms: Option<u64>,
+    /// The arrival times up to which the shard is read, before and after these records.
+    pub(crate) read_ms: Range<u64>,
     /// Whether the shard is closed, and has no further records.
     pub(crate) is_end: bool,
 }
@@ -83,6 +109,11 @@ pub(crate) trait Feed: Send + Sync {
 
     /// How long a listing is used, unless the children of a shard are missing in it.
     fn list_interval(&self) -> Duration;
+
+    /// The offset of a listed shard's first record since a Unix time, if it has offsets and such a record.
+    fn seek<'a>(&'a self, _shard: &'a str, _ms: u64) -> Work<'a, Option<u64>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// A reader of a listed shard.
     fn reader(self: Arc<Self>, shard: Arc<str>, from: Cursor) -> Box<dyn ShardReader>;

@@ -12,7 +12,7 @@ use tracing::Instrument;
 
 use super::checkpoint::Checkpoint;
 use super::tracker::{Covered, Tracker};
-use super::{Feed, Fetched, Listing, ShardReader};
+use super::{Feed, Fetched, Listing, Retention, ShardReader};
 use crate::context::Context;
 use crate::end::{Failure, Received, Source, Work};
 use crate::message::{Message, Receipt};
@@ -26,6 +26,7 @@ struct ShardedSource {
     cx: Arc<Context>,
     feed: Arc<dyn Feed>,
     tracker: Tracker,
+    retention: Option<Retention>,
     is_started: bool,
     /// A task ends when its shard does, or with a failure.
     tasks: JoinSet<Result<(), Failure>>,
@@ -43,11 +44,15 @@ pub(crate) async fn open(
     cx: &Arc<Context>,
     feed: Arc<dyn Feed>,
 ) -> Result<Box<dyn Source>, Failure> {
+    let listed_ms = cx.env().now_ms();
     let listing = feed.list().await?;
     let mut stored = Checkpoint::load(&cx.shared, &cx.key(), &cx.definition.input, &listing);
     stored.is_configured = cx.trust == Trust::File;
+    stored.pin_time(&*feed, &listing, listed_ms).await?;
+    let deleted = stored.deleted_shards(&listing);
     let tracker = Tracker::new(stored, listing.shards);
     if !cx.is_test {
+        report_deleted(cx, &deleted);
         // Already now, so that the start does not move on while the destination is unreachable.
         tracker.resting_checkpoint().store(Arc::clone(&cx.shared), cx.key()).await?;
     }
@@ -59,6 +64,7 @@ pub(crate) async fn open(
         cx: Arc::clone(cx),
         feed,
         tracker,
+        retention: listing.retention,
         is_started: false,
         tasks,
         reads: mpsc::channel(1),
@@ -67,6 +73,16 @@ pub(crate) async fn open(
         list_now,
         storing: None,
     }))
+}
+
+fn report_deleted(cx: &Context, shards: &[Arc<str>]) {
+    for shard in shards {
+        cx.meter.lock().counts.gaps += 1;
+        tracing::warn!(
+            shard = &**shard,
+            "a shard expired or was deleted before the bridge finished it; records may be missing"
+        );
+    }
 }
 
 async fn keep_listing(
@@ -115,9 +131,29 @@ impl ShardedSource {
         if listing.generation != self.tracker.generation() {
             return Err(Failure::temporary("the stream was deleted and created again"));
         }
-        self.tracker.update(listing.shards);
+        if self.tracker.is_restored(&listing.shards) {
+            return Err(Failure::temporary("the stream was restored to an earlier state"));
+        }
+        self.retention = listing.retention;
+        report_deleted(&self.cx, &self.tracker.update(listing.shards));
         self.start_shards();
         Ok(())
+    }
+
+    /// Kinesis skips expired records silently, and its sequence numbers show no gaps.
+    fn report_expiry(&self) {
+        let Some((retention, read_ms)) = self.retention.zip(self.tracker.watermark_ms()) else {
+            return;
+        };
+        let gap_ms = retention.horizon_ms(self.cx.env().now_ms()).saturating_sub(read_ms);
+        if gap_ms > 0 && !self.cx.is_test && self.cx.meter.count_growing_gap() {
+            tracing::warn!(
+                gap_seconds = gap_ms.div_ceil(1000),
+                retention_hours = retention.period_ms / 3_600_000,
+                "records may have expired before the bridge read them; increase the stream's \
+                 retention period"
+            );
+        }
     }
 
     fn hand_over(&mut self, room: usize) -> Vec<Message> {
@@ -186,6 +222,9 @@ impl Source for ShardedSource {
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
+        // In this order, or a read that has skipped records would hide them.
+        self.report_expiry();
+        self.tracker.advance_watermark();
         if self.storing.is_none() && self.tracker.has_advanced() {
             self.storing = Some(self.checkpoint());
         }

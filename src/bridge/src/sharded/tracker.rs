@@ -15,6 +15,9 @@ const AHEAD_MAX: usize = 50_000;
 /// How many settled ones among them a planned stop lists.
 const LISTED_MAX: usize = 8192;
 
+/// How far the watermark of an idle bridge advances before it is stored.
+const WATERMARK_STEP_MS: u64 = 60_000;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     /// For its parents.
@@ -34,6 +37,8 @@ struct Pending {
     id: Id,
     position: Position,
     arrived_ms: u64,
+    /// Its shard's `read_ms` before it.
+    read_ms: u64,
     is_settled: bool,
 }
 
@@ -41,12 +46,18 @@ struct Pending {
 struct Shard {
     parents: Vec<Arc<str>>,
     offsets: Option<Range<u64>>,
+    /// The ending sequence number that was listed first.
+    end: Option<String>,
+    /// The pump has got all records that arrived before this time.
+    read_ms: u64,
     phase: Phase,
     /// This record and all before it are settled.
     position: Option<Position>,
     pending: VecDeque<Pending>,
     /// So many of the next records may have been forwarded by an earlier run.
     in_doubt: usize,
+    /// No earlier run has seen this offset.
+    doubt_end: Option<u64>,
     /// As of the last read; `None` if that does not tell.
     behind_ms: Option<u64>,
 }
@@ -72,8 +83,10 @@ pub(super) struct Covered {
 
 /// See the module's documentation.
 pub(crate) struct Tracker {
-    /// The parts of the checkpoint that do not change.
+    /// The parts of the checkpoint that are not about single shards.
     base: Checkpoint,
+    /// The watermark of the last checkpoint.
+    stored_watermark_ms: Option<u64>,
     shards: BTreeMap<Arc<str>, Shard>,
     /// The shard of each unsettled record, by its tag.
     unsettled: HashMap<u64, Arc<str>>,
@@ -93,6 +106,7 @@ impl Tracker {
         let (progress, in_doubt) = (std::mem::take(&mut stored.shards), stored.in_doubt);
         let mut tracker = Tracker {
             skipped: std::mem::take(&mut stored.settled).into_iter().collect(),
+            stored_watermark_ms: stored.watermark_ms,
             base: stored,
             shards: BTreeMap::new(),
             unsettled: HashMap::new(),
@@ -111,7 +125,9 @@ impl Tracker {
         }
         for id in tracker.eligible() {
             tracker.shards.entry(id).and_modify(|shard| {
-                shard.in_doubt = shard.unread().unwrap_or(u64::MAX).min(in_doubt as u64) as usize;
+                // An aggregate has many records at one offset, so `unread` is no upper bound.
+                shard.in_doubt = if shard.unread() == Some(0) { 0 } else { in_doubt };
+                shard.doubt_end = shard.offsets.as_ref().map(|offsets| offsets.end);
             });
         }
         tracker
@@ -121,15 +137,53 @@ impl Tracker {
         self.base.generation
     }
 
-    /// Adds new shards, and forgets those that have expired.
-    pub(super) fn update(&mut self, listed: Vec<Listed>) {
+    /// Adds new shards, and forgets those that have expired. Returns those of them that were not read.
+    pub(super) fn update(&mut self, listed: Vec<Listed>) -> Vec<Arc<str>> {
         let ids: BTreeSet<_> = listed.iter().map(|shard| Arc::clone(&shard.id)).collect();
+        let waiting = self.shards.iter().filter(|(_, shard)| shard.phase == Phase::Waiting);
+        let unread = waiting.map(|(id, _)| id).filter(|id| !ids.contains(*id)).cloned().collect();
         let is_in_use = |shard: &Shard| matches!(shard.phase, Phase::Reading | Phase::Ended);
         self.shards.retain(|id, shard| ids.contains(id) || is_in_use(shard));
-        for Listed { id, parents, offsets } in listed {
+        for Listed { id, parents, offsets, end } in listed {
             let shard = self.shards.entry(id).or_default();
+            // So that the checkpoint names it, in case it is deleted before its first read.
+            if offsets.is_some() && self.base.since_ms.is_none() {
+                shard.position.get_or_insert_with(|| Position::before_offset(0));
+            }
             (shard.parents, shard.offsets) = (parents, offsets);
+            if shard.end.is_none() && end.is_some() {
+                shard.end = end;
+                self.has_completed |= shard.is_complete();
+            }
         }
+        unread
+    }
+
+    /// Whether a closed shard is open again, or ends elsewhere.
+    pub(super) fn is_restored(&self, listed: &[Listed]) -> bool {
+        listed.iter().any(|now| {
+            self.shards
+                .get(&now.id)
+                .is_some_and(|known| known.end.is_some() && known.end != now.end)
+        })
+    }
+
+    /// See [`Checkpoint::watermark_ms`].
+    pub(super) fn watermark_ms(&self) -> Option<u64> {
+        self.base.watermark_ms
+    }
+
+    /// Moves the watermark up to the shard that is furthest behind. One that was never read holds it.
+    pub(super) fn advance_watermark(&mut self) {
+        if self.base.watermark_ms.is_none() || self.lacks_children() {
+            return;
+        }
+        // The records of a child are newer than those of its parents.
+        let is_over = |id: &Arc<str>| self.shards.get(id).is_none_or(Shard::is_complete);
+        let oldest = self.unfinished().filter(|shard| shard.parents.iter().all(is_over));
+        let settled_ms =
+            |shard: &Shard| shard.pending.front().map_or(shard.read_ms, |first| first.read_ms);
+        self.base.watermark_ms = self.base.watermark_ms.max(oldest.map(settled_ms).min());
     }
 
     fn eligible(&self) -> Vec<Arc<str>> {
@@ -168,7 +222,7 @@ impl Tracker {
         now_ms: u64,
     ) -> Vec<Message> {
         let Some(shard) = self.shards.get_mut(id) else { return Vec::new() };
-        let mut messages = Vec::new();
+        let (mut messages, read_ms) = (Vec::new(), shard.read_ms.max(fetched.read_ms.start));
         while messages.len() < room
             && self.ahead < AHEAD_MAX
             && let Some((position, mut message)) = fetched.records.pop_front()
@@ -177,9 +231,17 @@ impl Tracker {
             let (tag, record) = (self.last_tag, message.receipt.id.unwrap_or_default());
             let is_settled = self.skipped.remove(&(record as u64));
             let arrived_ms = now_ms.saturating_sub(message.waited_ms);
-            shard.pending.push_back(Pending { tag, id: record, position, arrived_ms, is_settled });
+            let ends_doubt = shard.doubt_end.is_some_and(|end| position.next_offset() >= end);
+            shard.pending.push_back(Pending {
+                tag,
+                id: record,
+                position,
+                arrived_ms,
+                read_ms,
+                is_settled,
+            });
             (message.receipt.tag, message.redelivered) = (tag, shard.in_doubt > 0);
-            shard.in_doubt = shard.in_doubt.saturating_sub(1);
+            shard.in_doubt = if ends_doubt { 0 } else { shard.in_doubt.saturating_sub(1) };
             if !is_settled {
                 self.unsettled.insert(tag, Arc::clone(id));
                 messages.push(message);
@@ -187,6 +249,9 @@ impl Tracker {
         }
         pass_settled(shard, &mut self.passed);
         shard.behind_ms = fetched.behind_ms.filter(|ms| *ms > 0 || fetched.records.is_empty());
+        if fetched.records.is_empty() {
+            shard.read_ms = read_ms.max(fetched.read_ms.end);
+        }
         if fetched.records.is_empty() && fetched.is_end {
             shard.phase = Phase::Ended;
         }
@@ -211,7 +276,8 @@ impl Tracker {
 
     /// Whether a new checkpoint would differ from the last.
     pub(super) fn has_advanced(&self) -> bool {
-        !self.passed.is_empty() || self.has_completed
+        let due_ms = self.stored_watermark_ms.map(|ms| ms.saturating_add(WATERMARK_STEP_MS));
+        !self.passed.is_empty() || self.has_completed || self.base.watermark_ms > due_ms
     }
 
     /// Whether children wait for a checkpoint, or all reading soon will.
@@ -223,7 +289,7 @@ impl Tracker {
     pub(super) fn checkpoint(&mut self) -> (Checkpoint, Covered) {
         let complete = self.shards.iter().filter(|(_, shard)| shard.is_complete());
         let finished = complete.map(|(id, _)| Arc::clone(id)).collect();
-        self.has_completed = false;
+        (self.has_completed, self.stored_watermark_ms) = (false, self.base.watermark_ms);
         let covered = Covered { ids: std::mem::take(&mut self.passed), finished };
         (Checkpoint { in_doubt: AHEAD_MAX, ..self.positions() }, covered)
     }
@@ -245,7 +311,11 @@ impl Tracker {
             true => Some((id.to_string(), Progress::Finished)),
             false => Some((id.to_string(), Progress::At(shard.position.clone()?))),
         };
+        let complete = self.shards.iter().filter(|(_, shard)| shard.is_complete());
         Checkpoint {
+            ends: complete
+                .filter_map(|(id, one)| Some((id.to_string(), one.end.clone()?)))
+                .collect(),
             shards: self.shards.iter().filter_map(progress).collect(),
             ..self.base.clone()
         }
@@ -311,6 +381,7 @@ mod tests {
             id: id.into(),
             parents: parents.iter().map(|parent| Arc::from(*parent)).collect(),
             offsets: None,
+            end: None,
         };
         vec![shard("a", &["expired"]), shard("b", &[]), shard("c", &["a", "b"])]
     }
@@ -324,8 +395,8 @@ mod tests {
             let receipt = Receipt { tag: 0, id: Some(offset.into()) };
             (Position::at_offset(offset), Message { receipt, ..Message::default() })
         };
-        let records = offsets.map(record).collect();
-        let mut fetched = Fetched { records, behind_ms: Some(1), is_end };
+        let records = offsets.clone().map(record).collect();
+        let mut fetched = Fetched { records, behind_ms: Some(1), read_ms: offsets, is_end };
         tracker.hand_over(&id.into(), &mut fetched, usize::MAX, 0)
     }
 
@@ -367,6 +438,26 @@ mod tests {
         assert_eq!(again(running), [1, 2, 3, 4].map(|id| (Some(id), true)));
         let after_stop = [(Some(1), true), (Some(3), true), (Some(4), false)];
         assert_eq!(again(tracker.resting_checkpoint()), after_stop);
+    }
+
+    #[test]
+    fn unread_shards_and_unsettled_records_hold_the_watermark() {
+        let stored = Checkpoint { watermark_ms: Some(5), ..Checkpoint::default() };
+        let tracker = &mut Tracker::new(stored, merged());
+        let watermark = |tracker: &mut Tracker| {
+            tracker.advance_watermark();
+            store(tracker).0.watermark_ms.unwrap()
+        };
+        started(tracker);
+        read(tracker, "a", 30..30, false);
+        assert_eq!(watermark(tracker), 5);
+        let last = read(tracker, "b", 20..21, true).remove(0);
+        assert_eq!(watermark(tracker), 20);
+        tracker.settle(&[last.receipt]);
+        assert_eq!(watermark(tracker), 30);
+        read(tracker, "a", 40..40, true);
+        assert_eq!(watermark(tracker), 30);
+        assert_eq!(tracker.update(Vec::new()), [Arc::from("c")]);
     }
 
     #[test]

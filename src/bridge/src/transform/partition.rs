@@ -1,5 +1,7 @@
 //! The partition key of a message, which decides its shard and what it stays in order with.
 
+use isthmus_outbound::aws::kpl;
+
 use crate::context::Context;
 use crate::definition::{Definition, Order, Output};
 use crate::message::{Message, hash};
@@ -38,6 +40,9 @@ pub(super) fn assign(
         }
         key => key.unwrap_or(&cx.name).to_owned(),
     };
+    if let Some(body) = kpl::rekey(&message.body, &key) {
+        message.replace_body(body);
+    }
     if matches!(output, Output::Local(..)) {
         message.routing_key.clone_from(&key);
     }

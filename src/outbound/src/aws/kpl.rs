@@ -50,6 +50,58 @@ pub fn deaggregate(data: &Bytes) -> Option<Vec<UserRecord>> {
     records.collect::<Option<Vec<_>>>().filter(|records| !records.is_empty())
 }
 
+/// Makes the aggregate `data` valid in the shard of `partition_key`, by giving all its records that
+/// key's hash as their explicit hash key. The KCL drops an aggregate with a record of another shard.
+/// `None` if `data` is no aggregate, or needs no change.
+pub fn rekey(data: &Bytes, partition_key: &str) -> Option<Bytes> {
+    let has_key =
+        |one: &UserRecord| one.explicit_hash_key.is_none() && one.partition_key == partition_key;
+    if deaggregate(data)?.iter().all(has_key) {
+        return None;
+    }
+    let decimal = u128::from_be_bytes(Md5::digest(partition_key).into()).to_string();
+    let (mut message, mut out) =
+        (data.slice(MAGIC.len()..data.len() - DIGEST_BYTES), MAGIC.to_vec());
+    put_field(&mut out, 2, decimal.as_bytes());
+    while !message.is_empty() {
+        match encoded_field(&mut message)? {
+            ((2, _), _) => {}
+            ((3, Field::Bytes(mut record)), _) => {
+                // Field 2, the index of its hash key, is 0.
+                let mut fields = vec![2 << 3, 0];
+                while !record.is_empty() {
+                    let ((number, _), encoded) = encoded_field(&mut record)?;
+                    if number != 2 {
+                        fields.extend_from_slice(&encoded);
+                    }
+                }
+                put_field(&mut out, 3, &fields);
+            }
+            (_, encoded) => out.extend_from_slice(&encoded),
+        }
+    }
+    let digest = Md5::digest(&out[MAGIC.len()..]);
+    out.extend_from_slice(&digest);
+    Some(out.into())
+}
+
+fn put_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
+    out.push(number << 3 | 2);
+    let mut length = bytes.len();
+    while length >= 0x80 {
+        out.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    out.push(length as u8);
+    out.extend_from_slice(bytes);
+}
+
+/// As [`field`], with the bytes that encode it.
+fn encoded_field(message: &mut Bytes) -> Option<((u64, Field), Bytes)> {
+    let before = message.clone();
+    Some((field(message)?, before.slice(..before.len() - message.len())))
+}
+
 fn user_record(mut message: Bytes, keys: &[Bytes], hash_keys: &[Bytes]) -> Option<UserRecord> {
     let entry = |table: &[Bytes], index: u64| table.get(usize::try_from(index).ok()?).cloned();
     let (mut partition_key, mut explicit_hash_key, mut data) = (None, None, None);
@@ -112,6 +164,23 @@ mod tests {
         };
         let expected = vec![record("b", None, "x"), record("a", Some("7"), "")];
         assert_eq!(deaggregate(&sealed(message)), Some(expected));
+    }
+
+    #[test]
+    fn rekeying_changes_only_the_hash_keys() {
+        let mut message = b"\x0a\x01b\x12\x017\x12\x018\x1a\x06\x08\x00\x10\x01\x1a\x00".to_vec();
+        let mut tagged = b"\x08\x00\x22\x05\x0a\x03tag".to_vec();
+        put_field(&mut tagged, 3, &[b'x'; 300]);
+        put_field(&mut message, 3, &tagged);
+        let mut expected = deaggregate(&sealed(&message)).unwrap();
+        for record in &mut expected {
+            record.explicit_hash_key = Some("16955237001963240173058271559858726497".into());
+        }
+        let rekeyed = rekey(&sealed(&message), "a").unwrap();
+        assert_eq!(deaggregate(&rekeyed), Some(expected));
+        assert!(rekeyed.windows(3).any(|bytes| bytes == b"tag"));
+        assert_eq!(rekey(&rekeyed, "a"), Some(rekeyed));
+        assert_eq!(rekey(&sealed(b"\x0a\x01a\x1a\x05\x08\x00\x1a\x01x"), "a"), None);
     }
 
     #[test]

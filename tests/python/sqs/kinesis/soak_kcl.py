@@ -1,4 +1,4 @@
-"""Amazon's KCL on three nodes, with moto as DynamoDB. `make soak` installs its jars, and runs this."""
+"""Amazon's KCL, with moto as DynamoDB. `make soak` installs its jars, and runs this."""
 
 import os
 import subprocess
@@ -8,8 +8,15 @@ import pytest
 from moto.server import ThreadedMotoServer
 
 from anywhere import SHARED_SECRET, wait_for_sqs
+from broker import Broker
 from cluster import Cluster
 from java import QUICK_START
+from kpl import put_aggregated
+from ports import Ports
+from test_mqtt import api
+
+from .objects import Stream
+from .suite_restore import back_up, client_of, restart
 
 FLEET = Path(__file__).resolve().parents[3] / "clients" / "kcl" / "KclFleet.java"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
@@ -51,5 +58,42 @@ def test_each_trucks_positions_arrive_in_order_through_a_split_and_a_failover(
                         cluster.kill(leader.number)
                         print(file=fleet.stdin, flush=True)
                 assert fleet.wait() == 0
+            finally:
+                fleet.kill()
+
+
+@pytest.mark.parametrize(("retrieval", "deaggregates"), [("push", True), ("poll", False)])
+def test_aggregates_arrive_behind_a_bridge_and_after_a_restore(tmp_path, dynamodb, retrieval, deaggregates):
+    ports = Ports()
+    [port] = ports.take(1)
+    listener = {"listeners.aws": f"127.0.0.1:{port}"}
+    with Broker(tmp_path / "site") as site, Broker(tmp_path / "cloud", listener) as cloud:
+        source, target = Stream(client_of(site), 3), Stream(client_of(cloud), 4, "fleet")
+        bridge = {
+            "src-super-stream": source.name, "src-deaggregate": deaggregates,
+            "dest-protocol": "kinesis", "dest-uri": target.arn,
+            "aws-endpoint": f"http://127.0.0.1:{port}",
+            "aws-access-key-id": "test", "aws-secret-access-key": "test",
+        }
+        assert api(site, "PUT", "parameters/shovel/%2F/up", {"value": bridge})[0] == 201
+        arguments = [FLEET, port, dynamodb, retrieval, "consume"]
+        command = ["java", *QUICK_START, "-cp", f"{JARS}/*", *map(str, arguments)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as fleet:
+
+            def send(steps):
+                for step in steps:
+                    pairs = [(f"truck-{n}", bytes([step])) for n in range(100)]
+                    put_aggregated(source.kinesis, source.name, pairs)
+                print(len(steps), file=fleet.stdin, flush=True)
+                assert any(line.startswith("all positions have arrived") for line in fleet.stdout)
+
+            try:
+                send(range(10))
+                copy = back_up(cloud)
+                send(range(10, 13))
+                restart(cloud, target, copy)
+                send(range(13, 20))
+                fleet.communicate()
+                assert fleet.returncode == 0
             finally:
                 fleet.kill()

@@ -34,6 +34,7 @@ const COUNTERS = [
   ['unroutable', 'Unroutable', 'Dropped because they reached no queue'],
   ['expired', 'Expired', 'Their time to live ran out'],
   ['trimmed', 'Trimmed', 'Sent without some headers'],
+  ['gaps', 'Gaps', 'Times that unread records may have expired at the source; see the log'],
   ['requests', 'Requests', 'Requests to AWS, and batches to other brokers'],
   ['requests_failed', 'Failed requests', 'Requests and batches that failed'],
 ]

@@ -69,6 +69,10 @@ pub(in crate::api) fn write(page: &mut Page, bridges: &[Value]) {
             sample("", Some(("result", result)), &bridge["counts"][result]);
         }
     });
+    let help = "Reports of records that expired, or may have, before the bridge read them";
+    family("gaps_total", Type::Counter, help, &|bridge, sample| {
+        sample("", None, &bridge["counts"]["gaps"]);
+    });
     family("bytes_total", Type::Counter, "Bytes of forwarded bodies", &|bridge, sample| {
         sample("", None, &bridge["counts"]["bytes"]);
     });

@@ -37,6 +37,13 @@ pub(super) struct Shard {
     pub(super) shard_id: String,
     pub(super) parent_shard_id: Option<String>,
     pub(super) adjacent_parent_shard_id: Option<String>,
+    pub(super) sequence_number_range: Option<SequenceNumberRange>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct SequenceNumberRange {
+    pub(super) ending_sequence_number: Option<String>,
 }
 
 #[derive(Deserialize)]

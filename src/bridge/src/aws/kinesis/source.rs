@@ -21,7 +21,9 @@ use crate::definition::{Polling, Service};
 use crate::end::{Failure, Source, Work};
 use crate::message::{Message, Receipt, hash};
 use crate::meter::{Part, State};
-use crate::sharded::{self, Cursor, Feed, Fetched, Listed, Listing, Position, ShardReader};
+use crate::sharded::{
+    self, Cursor, Feed, Fetched, Listed, Listing, Position, Retention, ShardReader,
+};
 
 /// The header that keeps the partition key where the routing key is replaced.
 const PARTITION_KEY: &str = "x-kinesis-partition-key";
@@ -39,7 +41,7 @@ const RESPONSES_MAX: usize = 16;
 /// Messages that are made of a response at a time. An aggregate can have a great many.
 const CHUNK: usize = 500;
 
-/// Only a stream that was created again needs this: the end of a shard asks for a listing itself.
+/// For a re-created stream, or a new retention period: the end of a shard asks for a listing itself.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Far more than a stream has, so that a faulty server cannot make the list endless.
@@ -51,8 +53,6 @@ struct KinesisFeed {
     how: Polling,
     /// That of the first listing; 0 before it.
     generation: AtomicU64,
-    /// That of the last listing; 0 if it is not known.
-    retention_hours: AtomicU64,
     responses: Arc<Semaphore>,
     /// The shards whose last request has failed.
     failing: Mutex<BTreeSet<Arc<str>>>,
@@ -67,7 +67,6 @@ pub(crate) async fn open(
         client: Client::new(cx, service)?,
         how: *how,
         generation: AtomicU64::new(0),
-        retention_hours: AtomicU64::new(0),
         responses: Arc::new(Semaphore::new(RESPONSES_MAX)),
         failing: Mutex::default(),
     });
@@ -87,7 +86,8 @@ impl KinesisFeed {
                 let parents =
                     shard.parent_shard_id.into_iter().chain(shard.adjacent_parent_shard_id);
                 let parents = parents.map(Arc::from).collect();
-                Listed { id: shard.shard_id.into(), parents, offsets: None }
+                let end = shard.sequence_number_range.and_then(|all| all.ending_sequence_number);
+                Listed { id: shard.shard_id.into(), parents, offsets: None, end }
             }));
             match page.next_token {
                 None => return Ok(shards),
@@ -147,8 +147,12 @@ impl Feed for KinesisFeed {
             let generation = millis(summary.stream_creation_timestamp);
             let order = Ordering::Relaxed;
             self.generation.compare_exchange(0, generation, order, order).ok();
-            self.retention_hours.store(summary.retention_period_hours.unwrap_or(0), order);
-            Ok(Listing { generation, shards })
+            let retention =
+                summary.retention_period_hours.filter(|hours| *hours > 0).map(|hours| Retention {
+                    created_ms: generation,
+                    period_ms: hours.saturating_mul(3_600_000),
+                });
+            Ok(Listing { generation, shards, retention })
         })
     }
 
@@ -158,8 +162,6 @@ impl Feed for KinesisFeed {
 
     fn reader(self: Arc<Self>, shard: Arc<str>, cursor: Cursor) -> Box<dyn ShardReader> {
         Box::new(Reader {
-            // A shard without a position starts at its oldest record, however old that is.
-            is_at_expiry: !matches!(cursor, Cursor::After(_)),
             feed: self,
             shard,
             cursor,
@@ -175,6 +177,8 @@ impl Feed for KinesisFeed {
 struct Response {
     records: Peekable<Box<dyn Iterator<Item = UserRecord> + Send + Sync>>,
     behind_ms: Option<u64>,
+    /// The arrival time that it reaches, if its records do not tell; otherwise 0.
+    reached_ms: u64,
     is_end: bool,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -188,31 +192,9 @@ struct Reader {
     response: Option<Response>,
     poll_at: Instant,
     backoff: Backoff,
-    /// Whether the last record that was read was about to expire.
-    is_at_expiry: bool,
-}
-
-/// Whether a record is in the last hundredth of its stream's retention period.
-fn is_about_to_expire(age_ms: u64, retention_hours: u64) -> bool {
-    retention_hours > 0 && age_ms >= retention_hours.saturating_mul(3_600_000) / 100 * 99
 }
 
 impl Reader {
-    /// Kinesis skips expired records silently, and its sequence numbers show no gaps. So the only
-    /// sign is a record that is about to expire itself.
-    fn report_expiry(&mut self, age_ms: u64) {
-        let retention_hours = self.feed.retention_hours.load(Ordering::Relaxed);
-        let is_at_expiry = is_about_to_expire(age_ms, retention_hours);
-        if !std::mem::replace(&mut self.is_at_expiry, is_at_expiry) && is_at_expiry {
-            tracing::warn!(
-                shard = &*self.shard,
-                retention_hours,
-                "records may have expired before the bridge read them; increase the stream's \
-                 retention period"
-            );
-        }
-    }
-
     async fn request(&mut self) -> Result<RecordsResponse, Error> {
         if self.iterator.is_none() {
             self.iterator = self.feed.iterator(&self.shard, &self.cursor).await?;
@@ -240,6 +222,11 @@ impl Reader {
             if had_iterator && error.code == "ExpiredIteratorException" {
                 self.iterator = None;
                 continue;
+            }
+            let is_resuming = self.iterator.is_none() && matches!(self.cursor, Cursor::After(_));
+            if is_resuming && error.code == "InvalidArgumentException" {
+                let advice = "the checkpoint was refused; change src-start to reset it";
+                return Err(error.failure.at(advice));
             }
             // A new source reads its secrets again, and finds out what became of the stream.
             if error.failure.state == State::Refused {
@@ -270,6 +257,10 @@ impl Reader {
         let pause = pause.max(Duration::from_secs_f64(bytes as f64 / BYTES_PER_S));
         (self.poll_at, self.backoff.failures) = (Instant::now() + pause, 0);
         self.iterator = next_shard_iterator;
+        let lag_ms = behind_ms.unwrap_or(0);
+        let is_known = self.iterator.is_some() && (records.is_empty() || behind_ms == Some(0));
+        let now_ms = self.feed.client.cx.env().now_ms();
+        let reached_ms = if is_known { now_ms.saturating_sub(lag_ms) } else { 0 };
         // The checkpoint may lie within the first aggregate.
         let resumed = match &self.cursor {
             Cursor::After(position) if position.part.is_some() => Some(position.clone()),
@@ -291,7 +282,7 @@ impl Reader {
         let records: Box<dyn Iterator<Item = _> + Send + Sync> =
             Box::new(records.skip_while(is_settled));
         let is_end = self.iterator.is_none();
-        Response { records: records.peekable(), behind_ms, is_end, _permit: permit }
+        Response { records: records.peekable(), behind_ms, reached_ms, is_end, _permit: permit }
     }
 
     fn message(&self, record: UserRecord) -> (Position, Message) {
@@ -333,29 +324,19 @@ impl ShardReader for Reader {
                 Some(response) => response,
                 None => self.poll().await?,
             };
-            let chunk = response.records.by_ref().take(CHUNK);
-            let records: VecDeque<_> = chunk.map(|record| self.message(record)).collect();
-            if let Some((_, first)) = records.front() {
-                self.report_expiry(first.waited_ms);
-            }
+            let chunk: Vec<_> = response.records.by_ref().take(CHUNK).collect();
+            let [first_ms, last_ms] = [chunk.first(), chunk.last()]
+                .map(|one| one.and_then(|one| one.arrived_ms).unwrap_or(0));
+            let records: VecDeque<_> =
+                chunk.into_iter().map(|record| self.message(record)).collect();
             let is_last = response.records.peek().is_none();
+            let read_ms =
+                first_ms..if is_last { last_ms.max(response.reached_ms) } else { last_ms };
             let behind_ms = response.behind_ms.filter(|ms| is_last || *ms > 0);
-            let fetched = Fetched { records, behind_ms, is_end: is_last && response.is_end };
+            let fetched =
+                Fetched { records, behind_ms, read_ms, is_end: is_last && response.is_end };
             self.response = Some(response);
             Ok(fetched)
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_end_of_a_known_retention_period_is_reported() {
-        let hour_ms = 3_600_000;
-        assert!(is_about_to_expire(24 * hour_ms - 60_000, 24));
-        assert!(!is_about_to_expire(23 * hour_ms, 24));
-        assert!(!is_about_to_expire(24 * hour_ms, 0));
     }
 }
