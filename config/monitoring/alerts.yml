@@ -124,6 +124,12 @@ groups:
         annotations:
           summary: "Upstreams or mesh members whose links cannot forward messages: {{ $value }}"
           description: *details
+      - alert: IsthmusFederationMessagesAtRisk
+        expr: isthmus_findings{kind=~"federation_diverting|buffer_policy", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Full queues that links skip, or operator policies that can discard messages in transit: {{ $value }}"
+          description: *details
       - alert: IsthmusFederationInactive
         expr: isthmus_findings{kind=~"federation_paused|unknown_upstream", severity!="note"} > 0
         for: 15m

@@ -12,6 +12,7 @@
 mod effective;
 mod federation_keys;
 mod forwarding;
+mod internal;
 mod jms_keys;
 mod names;
 mod needs;
@@ -267,6 +268,7 @@ pub struct Policy {
     needs_format_4: bool,
     /// Whether streams support all of its keys.
     fits_streams: bool,
+    is_of_operator: bool,
 }
 
 impl Policy {
@@ -308,6 +310,7 @@ impl Policy {
             definition: Definition::default(),
             without_effect: Vec::new(),
             needs_format_4: false,
+            is_of_operator: kind == SettingKind::OperatorPolicy,
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
         // Every publish to a topic is matched with it.
@@ -431,9 +434,6 @@ impl Policy {
     }
 
     fn matches_queue(&self, def: &QueueDef) -> bool {
-        if crate::topology::is_service_queue(&def.name) {
-            return false;
-        }
         // Its limits and times to live would discard the dead letters that it has saved.
         self.apply_to.includes_queue(def)
             && (self.fits_streams || !def.is_stream())
@@ -448,7 +448,9 @@ impl Policy {
     }
 
     fn matches_exchange(&self, name: &str) -> bool {
-        self.apply_to.includes_exchanges() && self.pattern.matches(name)
+        self.apply_to.includes_exchanges()
+            && self.pattern.matches(name)
+            && !self.skips_exchange(name)
     }
 }
 

@@ -8,6 +8,7 @@ mod amqp;
 mod link;
 mod mesh;
 mod rules;
+mod scope;
 mod service;
 mod status;
 mod supervisor;

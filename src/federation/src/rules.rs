@@ -7,10 +7,7 @@ use isthmus_bridge::remote::{Trust, Uplink};
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::policy::Upstreams;
 use isthmus_broker::{Effective, Policies, RestorePause, Settings as Stored};
-use isthmus_model::federation::purpose;
-use isthmus_model::{
-    ExchangeDef, JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef, SettingKey, SettingKind, Table, Value,
-};
+use isthmus_model::{ExchangeDef, QueueDef, SettingKey, SettingKind, Table, Value};
 use isthmus_pattern::Pattern;
 
 use crate::mesh::can_be_shared;
@@ -40,10 +37,6 @@ pub(crate) fn cluster_name(options: &Options, stored: &Stored) -> Arc<str> {
         .unwrap_or_default()
         .into()
 }
-
-/// Queues that belong to the session of one client.
-const OF_SESSIONS: [&str; 4] =
-    ["amq.", "mqtt-subscription-", "mqtt-shared-", "stomp-subscription-"];
 
 /// A virtual host and a name in it.
 type Name = (Arc<str>, Arc<str>);
@@ -205,7 +198,7 @@ impl Rules {
     }
 
     pub(crate) fn of_queue(&self, vhost: &Arc<str>, def: &QueueDef) -> Vec<Arc<Upstream>> {
-        if !is_federable(def) {
+        if !def.is_federable() {
             return Vec::new();
         }
         let mut upstreams = self.selected(vhost, &self.policies.of_queue(vhost, def));
@@ -236,7 +229,7 @@ impl Rules {
     /// Whether the members share this queue and its bindings.
     pub(crate) fn is_mesh_queue(&self, vhost: &str, def: &QueueDef) -> bool {
         self.members.contains_key(vhost)
-            && is_federable(def)
+            && def.is_federable()
             && can_be_shared(def)
             && matches(self.mesh_queues.as_ref(), &def.name)
     }
@@ -276,16 +269,6 @@ impl Rules {
 
 fn matches(pattern: Option<&Pattern>, name: &str) -> bool {
     pattern.is_some_and(|pattern| pattern.matches(name))
-}
-
-/// False for queues that a broad pattern matches by accident: those of links, of sessions, and streams.
-fn is_federable(def: &QueueDef) -> bool {
-    let is_shared =
-        def.arguments.get("x-jms-shared") == Some(&Value::Bool(true)) && !def.auto_delete;
-    let is_of_session = OF_SESSIONS.iter().any(|prefix| def.name.starts_with(prefix))
-        || def.name.starts_with(JMS_SUBSCRIPTION_PREFIX) && !is_shared
-        || matches!(def.lifetime, Lifetime::Exclusive(_));
-    !is_of_session && !def.is_stream() && purpose(&def.arguments).is_none()
 }
 
 /// An upstream that is invalid still has links, which show why they do not run.

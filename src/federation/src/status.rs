@@ -63,6 +63,12 @@ pub struct LinkStatus {
     pub repeated: u64,
     /// Messages that it has dropped, because it had them already or they were in a loop.
     pub dropped: u64,
+    /// Copies that it has dead-lettered or discarded, because their queue stayed full.
+    pub diverted: u64,
+    /// Those of them that were discarded.
+    pub discarded: u64,
+    /// When it last diverted one, in milliseconds since 1970, and from which queue.
+    pub last_diverted: Option<(u64, Arc<str>)>,
     /// Forwarded messages per second.
     pub rate: f64,
     /// Messages that are waiting upstream for it, if that is known.

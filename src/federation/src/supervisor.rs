@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Federated, Topology};
+use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{BindingDef, Destination, QueueId, SettingKey, Table, Value};
 use tokio::time::{Instant, sleep};
 
@@ -12,6 +13,7 @@ use crate::link::{
     self, Inputs as LinkInputs, Object, ObjectKey, Plan, Record, Replies, Task, wanted,
 };
 use crate::rules::{Inputs, Rules, VALUE, cluster_name_key};
+use crate::scope;
 use crate::service::{Federation, Shared};
 use crate::status::{LinkKind, Meter};
 
@@ -63,7 +65,7 @@ async fn follow_definitions(federation: &Federation) -> Option<()> {
     let (notices, mut settings) = (&broker.queue_notices().federation, broker.settings());
     let (mut inputs, mut rules, mut topology) =
         (Inputs::default(), Arc::new(Rules::default()), Topology::new());
-    let mut must_read_settings = true;
+    let (mut must_read_settings, mut must_store_scope) = (true, true);
     loop {
         let old_rules = Arc::clone(&rules);
         if must_read_settings {
@@ -88,6 +90,10 @@ async fn follow_definitions(federation: &Federation) -> Option<()> {
         }
         for queue in changes.outdated_buffers {
             broker.cancel_links(queue).await?;
+        }
+        if must_store_scope || changes.affects_scope {
+            // A cluster that is being upgraded may refuse it. It is tried again.
+            must_store_scope = scope::store(shared, new).await.is_err();
         }
         changes.started.iter().for_each(|inputs| inputs.start());
         topology = current;
@@ -138,6 +144,8 @@ struct Changes {
     outdated_buffers: Vec<QueueId>,
     /// New links. They wait until the broker knows which queues are in the mesh.
     started: Vec<Arc<LinkInputs>>,
+    /// Whether the rules, a virtual host or a mesh exchange may have changed.
+    affects_scope: bool,
 }
 
 impl Slots {
@@ -183,6 +191,18 @@ impl Slots {
                 changes.outdated_buffers.extend(self.queues_bound_by_members(new));
             }
         }
+        let is_in_scope = |ObjectKey { kind, vhost, name }: &ObjectKey| {
+            *kind == LinkKind::Exchange
+                && [old, new].iter().any(|view| {
+                    // The default exchange comes and goes with its virtual host.
+                    name.is_empty()
+                        || view
+                            .topology
+                            .exchange(vhost, name)
+                            .is_ok_and(|def| view.rules.is_mesh_exchange(vhost, def))
+                })
+        };
+        changes.affects_scope = has_new_rules || touched.iter().any(is_in_scope);
         for key in touched {
             self.sync(shared, key, new, &mut changes);
         }
@@ -198,7 +218,7 @@ impl Slots {
         let is_bound = |key: &ObjectKey| {
             let bindings =
                 view.topology.bindings_to(&key.vhost, &Destination::Queue(Arc::clone(&key.name)));
-            bindings.into_iter().flatten().any(|def| def.source.starts_with(link::MESH_PREFIX))
+            bindings.into_iter().flatten().any(|def| def.source.starts_with(MESH_PREFIX))
         };
         self.queues.iter().filter(|(_, key)| is_bound(key)).map(|(id, _)| *id).collect()
     }

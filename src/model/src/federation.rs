@@ -1,8 +1,9 @@
 //! What federation links and the brokers at their ends have in common (ADR 32).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::{Annotations, Table, Value};
+use crate::{Annotations, SettingKey, SettingKind, Table, Value};
 
 /// The argument that marks the queues and exchanges of links, with [`FEDERATION`] or [`MESH`].
 pub const PURPOSE: &str = "x-internal-purpose";
@@ -93,6 +94,61 @@ pub enum Relay {
     MeshExchange,
     /// A mesh link of this queue. The messages keep their exchange and routing key.
     MeshQueue(Arc<str>),
+}
+
+/// Copies that a link has dead-lettered or discarded, because their queue stayed full.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Diverted {
+    /// How many.
+    pub copies: u64,
+    /// Those of them that no dead-letter queue took.
+    pub discarded: u64,
+    /// The full queue of the last one.
+    pub queue: Option<Arc<str>>,
+}
+
+/// What `[mesh]` covers in a virtual host. The leader stores it as a setting, which no user can write.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MeshScope {
+    /// `mesh.queues`.
+    pub queues: Option<String>,
+    /// The queues in which messages wait for other members.
+    pub buffers: BTreeSet<Arc<str>>,
+}
+
+impl MeshScope {
+    const NAME: &str = "mesh scope";
+
+    /// The key of its setting.
+    pub fn key(vhost: &str) -> SettingKey {
+        SettingKey::of_vhost(SettingKind::Progress, vhost, MeshScope::NAME)
+    }
+
+    /// Whether `key` is that of any virtual host.
+    pub fn is_key(key: &SettingKey) -> bool {
+        key.kind == SettingKind::Progress && &*key.name == MeshScope::NAME
+    }
+
+    /// Reads the value of its setting.
+    pub fn read(table: &Table) -> MeshScope {
+        let buffers = match table.get("buffers") {
+            Some(Value::List(all)) => all.iter().filter_map(Value::as_str).map(Arc::from).collect(),
+            _ => BTreeSet::new(),
+        };
+        MeshScope {
+            queues: table.get("queues").and_then(Value::as_str).map(str::to_owned),
+            buffers,
+        }
+    }
+
+    /// The value of its setting.
+    pub fn to_table(&self) -> Table {
+        let buffers = self.buffers.iter().map(|name| Value::String(name.to_string())).collect();
+        Table(vec![
+            ("queues".to_owned(), self.queues.clone().map_or(Value::Null, Value::String)),
+            ("buffers".to_owned(), Value::List(buffers)),
+        ])
+    }
 }
 
 /// What the receivers of a federated queue are waiting for.

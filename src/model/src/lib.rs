@@ -21,6 +21,7 @@ mod filter;
 mod forms;
 mod id_map;
 mod ids;
+pub mod internal;
 pub mod jms;
 pub mod jobs;
 pub mod json;

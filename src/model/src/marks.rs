@@ -1,10 +1,10 @@
 //! What marked messages carry beside their [mark](crate::binding::MARK).
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::federation::Relay;
+use crate::federation::{Diverted, Relay};
 use crate::{Annotations, IdSalt, Time};
 
 /// Identifies one publish in all its marked copies, where the publisher's protocol assigns no id.
@@ -30,18 +30,38 @@ struct Carried {
 }
 
 /// Shared by batches that must stay in order: once one of their messages is refused, all later ones are.
+/// It also tells their link which copies were diverted instead.
 #[derive(Clone, Debug, Default)]
-pub struct Halt(Arc<AtomicBool>);
+pub struct Halt(Arc<HaltState>);
+
+#[derive(Debug, Default)]
+struct HaltState {
+    is_set: AtomicBool,
+    diverted: Mutex<Diverted>,
+}
 
 impl Halt {
     /// A message was refused.
     pub fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.is_set.store(true, Ordering::Relaxed);
     }
 
     /// Whether one was.
     pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.is_set.load(Ordering::Relaxed)
+    }
+
+    /// A copy for the full queue `queue` was dead-lettered or discarded.
+    pub fn count_diverted(&self, queue: Arc<str>, is_discarded: bool) {
+        let mut diverted = self.0.diverted.lock().unwrap_or_else(PoisonError::into_inner);
+        diverted.copies += 1;
+        diverted.discarded += u64::from(is_discarded);
+        diverted.queue = Some(queue);
+    }
+
+    /// All such copies.
+    pub fn diverted(&self) -> Diverted {
+        self.0.diverted.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

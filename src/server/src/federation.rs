@@ -124,6 +124,9 @@ fn convert(link: LinkStatus) -> FederationLink {
         bytes: link.bytes,
         repeated: link.repeated,
         dropped: link.dropped,
+        diverted: link.diverted,
+        discarded: link.discarded,
+        last_diverted: link.last_diverted,
         rate: link.rate,
         backlog: link.backlog,
     }

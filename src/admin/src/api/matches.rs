@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use isthmus_broker::policy::{Effective, NamedPolicy, Policies, Policy};
+use isthmus_broker::policy::{Effective, NamedPolicy, Policy};
 use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -98,7 +98,7 @@ fn compare(
     until: Instant,
 ) -> Result<Value, ApiError> {
     let View { topology, policies: now, .. } = view;
-    let (mut alone, mut then) = (Policies::default(), now.clone());
+    let (mut alone, mut then) = (now.emptied(), now.clone());
     alone.set(key, Some(table));
     then.set(key, Some(table));
     let of = |effective: Effective| {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value};
 
+use super::internal::MeshScopes;
 use super::names::durable_queue;
 use super::retry::RETRY_MAX_MS;
 use super::{
@@ -211,18 +212,25 @@ pub struct Policies {
     /// Those that apply to topics, for the virtual hosts that have any.
     topics: HashMap<Arc<str>, Vec<Arc<NamedPolicy>>>,
     have_forwarded: bool,
+    pub(crate) mesh: MeshScopes,
 }
 
 impl Policies {
     /// The policies among the settings. Those that make no sense to this version are left out.
     pub fn of(settings: &Settings) -> Policies {
-        let mut policies = Policies::default();
+        let mut policies = Policies { mesh: MeshScopes::of(settings), ..Policies::default() };
         for kind in [SettingKind::Policy, SettingKind::OperatorPolicy] {
             for (key, value) in settings.of_kind(kind) {
                 policies.set(key, Some(value));
             }
         }
         policies
+    }
+
+    /// An empty set that exempts the same queues.
+    #[must_use]
+    pub fn emptied(&self) -> Policies {
+        Policies { mesh: self.mesh.clone(), ..Policies::default() }
     }
 
     /// Whether the virtual host has none.
@@ -271,6 +279,7 @@ impl Policies {
     pub fn forget_vhost(&mut self, vhost: &str) {
         self.vhosts.remove(vhost);
         self.topics.remove(vhost);
+        self.mesh.set(vhost, None);
     }
 
     /// False if no policy has ever had `forward-to`.
@@ -301,7 +310,10 @@ impl Policies {
 
     /// What applies to a queue.
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
-        self.first(vhost, |policy| policy.matches_queue(def))
+        self.first(vhost, |policy| {
+            policy.matches_queue(def)
+                && !policy.skips_queue(def, self.mesh.has_buffer(vhost, &def.name))
+        })
     }
 
     /// What would apply to a queue that the broker creates on demand.

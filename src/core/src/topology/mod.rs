@@ -60,13 +60,7 @@ pub(crate) use vhost::check_client_queue_name;
 
 use crate::dedup::DedupOptions;
 
-/// What the names of the queues begin with that SNS keeps for itself. Users cannot use them, and neither
-/// policies nor the limit on queues apply to them.
-pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
-
-/// The same for the streams of services: the buffers of Firehose, the archives of SNS and the state
-/// of SQL queries. The default exchange does not route to them.
-pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
+pub use isthmus_model::internal::{SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX};
 
 /// The stream that buffers direct puts to the Firehose delivery stream `name`.
 pub fn firehose_buffer(name: &str) -> Arc<str> {

@@ -3,6 +3,9 @@
 //! They lead to an internal exchange, which leads to the queue. AMQP cannot list bindings, so after
 //! each reconnect the link fills a second such exchange and deletes the first. That removes stale
 //! bindings without a moment in which a current one is missing.
+//!
+//! After a restore of either broker, the record may be wrong about which exchange is in use. So the
+//! link deletes one only after it has filled the other.
 
 use isthmus_amqp091::codec::table;
 use isthmus_bridge::Failure;
@@ -16,7 +19,7 @@ use isthmus_model::{Table, Value};
 
 use super::record::Record;
 use super::wanted::{BOUND_FROM, Binding};
-use super::{Link, PRECONDITION_FAILED};
+use super::{Link, NOT_FOUND, PRECONDITION_FAILED};
 use crate::amqp::{Channel, Server};
 
 /// Durable, auto-delete and internal.
@@ -54,23 +57,43 @@ impl Bound {
         mut record: Record,
         queue: &str,
     ) -> Result<Bound, Failure> {
-        let (old, new) =
-            (record.exchange(record.uses_b), Bound { exchange: record.exchange(!record.uses_b) });
-        channel.delete_exchange(&new.exchange).await?;
+        let mut old = Bound { exchange: record.exchange(record.uses_b) };
+        let mut new = Bound { exchange: record.exchange(!record.uses_b) };
+        if old.exists(link).await? {
+            old.fill(link, channel, queue).await?;
+            channel.delete_exchange(&new.exchange).await?;
+            record.uses_b = !record.uses_b;
+        } else {
+            std::mem::swap(&mut old, &mut new);
+        }
         new.declare(link, channel).await?;
+        new.fill(link, channel, queue).await?;
+        record.store(&link.shared).await?;
+        channel.delete_exchange(&old.exchange).await?;
+        Ok(new)
+    }
+
+    /// Asks on a channel of its own, because a refusal would end the link's consumer.
+    async fn exists(&self, link: &Link) -> Result<bool, Failure> {
+        let mut channel = link.channel().await?;
+        match channel.look_up_exchange(&self.exchange).await {
+            Err(_) if channel.closed_with() == Some(NOT_FOUND) => Ok(false),
+            found => found.map(|()| true),
+        }
+    }
+
+    /// Binds `queue` to it, and gives it all wanted bindings.
+    async fn fill(&self, link: &Link, channel: &mut Channel, queue: &str) -> Result<(), Failure> {
         let none = Table::default();
         channel.send(
             method::BIND,
-            &[TICKET, Name(queue), Name(&new.exchange), Name(""), Bits(NO_WAIT), Fields(&none)],
+            &[TICKET, Name(queue), Name(&self.exchange), Name(""), Bits(NO_WAIT), Fields(&none)],
         );
         for some in link.inputs.bindings.take_all().chunks(BINDINGS_PER_ROUND_TRIP) {
-            some.iter().for_each(|binding| new.send(link, channel, binding, true));
-            channel.look_up_exchange(&new.exchange).await?;
+            some.iter().for_each(|binding| self.send(link, channel, binding, true));
+            channel.look_up_exchange(&self.exchange).await?;
         }
-        record.uses_b = !record.uses_b;
-        record.store(&link.shared).await?;
-        channel.delete_exchange(&old).await?;
-        Ok(new)
+        Ok(())
     }
 
     async fn declare(&self, link: &Link, channel: &mut Channel) -> Result<(), Failure> {

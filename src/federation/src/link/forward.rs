@@ -7,7 +7,7 @@ use std::time::Duration;
 use isthmus_bridge::remote::Echoes;
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::Client;
-use isthmus_model::federation::Relay;
+use isthmus_model::federation::{Diverted, Relay};
 use isthmus_model::{Batch, BatchBuilder, BatchMarks, Halt, PublishRefusal};
 
 use super::convert::{Converter, Message};
@@ -21,6 +21,9 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)
 /// The link shows as full once its pause has grown to this. A queue that is being consumed may be
 /// full for a moment with every batch.
 const FULL_AT_PAUSE: Duration = Duration::from_millis(300);
+
+/// Diverted copies are logged again after this many milliseconds without any.
+const DIVERTED_QUIET_MS: u64 = 60_000;
 
 /// See the module's documentation.
 pub(super) struct Forwarder<'l> {
@@ -143,7 +146,8 @@ async fn publish(
     if link.plan.upstream.is_mesh {
         replies::prepare(link, messages).await?;
     }
-    let batches = batches_of(relay, Some(&Halt::default()), messages);
+    let halt = Halt::default();
+    let batches = batches_of(relay, Some(&halt), messages);
     let (mut refusals, mut first) = (vec![None; messages.len()], 0);
     for (batch, exceptions) in batches.iter().zip(client.publish_all(&batches).await?) {
         exceptions
@@ -151,6 +155,7 @@ async fn publish(
             .for_each(|refused| refusals[first + refused.record as usize] = Some(refused.refusal));
         first += batch.records.len();
     }
+    report_diverted(link, &halt.diverted());
     let failure = messages
         .iter()
         .zip(&refusals)
@@ -172,6 +177,22 @@ async fn publish(
         status.repeated += repeated;
     });
     Ok(failure)
+}
+
+fn report_diverted(link: &Link, diverted: &Diverted) {
+    let Some(queue) = &diverted.queue else { return };
+    let (now_ms, mut before) = (link.shared.options.env.now_ms(), None);
+    link.meter.update(|status| {
+        status.diverted += diverted.copies;
+        status.discarded += diverted.discarded;
+        before = status.last_diverted.replace((now_ms, Arc::clone(queue)));
+    });
+    if before.is_none_or(|(at_ms, _)| now_ms >= at_ms + DIVERTED_QUIET_MS) {
+        tracing::warn!(
+            queue = &**queue,
+            "the link no longer waits for a full queue; its copies are dead-lettered or discarded"
+        );
+    }
 }
 
 /// One batch for each run of messages that have the same encoding.

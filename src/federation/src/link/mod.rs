@@ -3,6 +3,7 @@
 mod backlog;
 mod bindings;
 mod convert;
+mod dead_letters;
 mod demand;
 mod exchange;
 mod flow;
@@ -31,8 +32,8 @@ use tracing::Instrument;
 use self::demand::DemandCell;
 pub(crate) use self::plan::{Object, ObjectKey, Plan};
 use self::recent::Recent;
-pub(crate) use self::record::{MESH_PREFIX, Record, buffers_of_members};
-pub(crate) use self::replies::{Replies, Routes};
+pub(crate) use self::record::{Record, buffers_of_members, mesh_name};
+pub(crate) use self::replies::{Replies, Routes, reply_buffer_name};
 use self::wanted::Wanted;
 use crate::amqp::{Channel, Pool};
 use crate::service::Shared;

@@ -134,6 +134,9 @@ impl Plan {
             bytes: 0,
             repeated: 0,
             dropped: 0,
+            diverted: 0,
+            discarded: 0,
+            last_diverted: None,
             rate: 0.0,
             backlog: None,
         };

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use isthmus_bridge::Failure;
 use isthmus_broker::QueueEntry;
-use isthmus_model::federation::{Demand, QUEUE_ATTRIBUTES};
-use isthmus_model::{Lifetime, QueueDef, Value};
+use isthmus_model::federation::Demand;
+use isthmus_model::{Lifetime, QueueDef};
 use tokio::time::{Instant, sleep_until};
 
 use super::backlog::BacklogWatch;
-use super::bindings::{Bound, table_of};
+use super::bindings::Bound;
+use super::dead_letters::{arguments_of_copy, copy_targets};
 use super::flow::Flow;
 use super::forward::Forwarder;
 use super::recent::Recent;
@@ -17,7 +18,7 @@ use super::record::Record;
 use super::{Link, NOT_FOUND, PRECONDITION_FAILED};
 use crate::amqp::Channel;
 
-const DURABLE: u8 = 2;
+pub(super) const DURABLE: u8 = 2;
 
 /// How long a mesh queue that was deleted at the other member stays deleted, unless receivers wait
 /// here. That leaves time to delete it at all members.
@@ -107,23 +108,21 @@ async fn ensure_queue(
 ) -> Result<(), Failure> {
     let name = link.plan.remote_name();
     let found = channel.look_up_queue(name).await;
-    if channel.unless(NOT_FOUND, found).await?.is_some() {
-        return Ok(());
-    }
-    if is_spared {
+    let exists = channel.unless(NOT_FOUND, found).await?.is_some();
+    if is_spared && !exists {
         let text = "the queue was deleted at that member; delete it here too, or it is declared there again within a minute";
         return Err(Failure::temporary(text));
     }
+    if link.plan.upstream.is_mesh {
+        Box::pin(copy_targets(link, channel)).await?;
+    }
+    if exists {
+        return Ok(());
+    }
     let (mut arguments, is_durable) = (def.arguments.clone(), def.lifetime == Lifetime::Durable);
     if link.plan.upstream.is_mesh {
-        let attributes = link
-            .shared
-            .client(&link.plan.upstream)
-            .await?
-            .describe_queue(&def.name)
-            .await?
-            .attributes;
-        arguments.merge(&table_of([(QUEUE_ATTRIBUTES, Value::Map((*attributes).clone()))]));
+        let client = link.shared.client(&link.plan.upstream).await?;
+        arguments = arguments_of_copy(&client.describe_queue(&def.name).await?);
     } else if !is_durable {
         // Recent releases of RabbitMQ answer this by closing the connection.
         return link.spare_channel().await?.declare_queue(name, 0, &arguments).await.map(drop);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use isthmus_bridge::Failure;
 use isthmus_bridge::remote::method::Argument::{Bits, Name};
 use isthmus_bridge::remote::method::{self, TICKET};
+use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind, Table, Value};
 
 use super::NOT_FOUND;
@@ -17,9 +18,6 @@ use crate::upstream::Upstream;
 
 /// What the keys of records begin with.
 pub(super) const PREFIX: &str = "federation link: ";
-
-/// What the names begin with that mesh links declare.
-pub(crate) const MESH_PREFIX: &str = "mesh: ";
 
 /// The longest name that leaves room for a letter.
 const NAME_BYTES_MAX: usize = 253;
@@ -34,7 +32,7 @@ pub(crate) struct Record {
     pub(crate) name: Arc<str>,
     /// Whether there is also a queue with that name.
     has_queue: bool,
-    /// Whether the exchange with the letter B has the bindings, and not that with A.
+    /// Whether the exchange with the letter B has the bindings, and not that with A. A restore outdates it.
     pub(super) uses_b: bool,
 }
 
@@ -47,7 +45,7 @@ fn fitted(name: &str) -> Arc<str> {
     format!("{start}~{:08x}", crc32c::crc32c(name.as_bytes())).into()
 }
 
-pub(super) fn mesh_name(kind: LinkKind, name: &str, member: &str) -> Arc<str> {
+pub(crate) fn mesh_name(kind: LinkKind, name: &str, member: &str) -> Arc<str> {
     let of = if kind == LinkKind::Queue { "queue " } else { "" };
     fitted(&format!("{MESH_PREFIX}{of}{name} -> {member}"))
 }
@@ -138,7 +136,9 @@ impl Record {
         let found = channel.look_up_queue(&self.name).await;
         match channel.unless(NOT_FOUND, found).await? {
             None => {}
-            Some((0, _)) => {
+            // The count leaves out unacknowledged messages.
+            Some((0, 1..)) => return Err(Failure::temporary("the queue still has a consumer")),
+            Some((0, 0)) => {
                 drop(channel.call(method::DELETE, &[TICKET, Name(&self.name), Bits(0)]).await?)
             }
             Some((messages, _)) => tracing::warn!(

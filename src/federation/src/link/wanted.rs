@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use isthmus_amqp091::codec::table;
 use isthmus_model::binding::{FILTER_ARGUMENTS, MARK};
+use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{BindingDef, Destination, ExchangeKind, advisory};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::plan::{Object, Plan};
-use super::record::MESH_PREFIX;
 use crate::supervisor::View;
 
 /// The argument that lists the links which a binding has crossed, latest first.

@@ -47,8 +47,9 @@ const COLUMNS = [
   { label: 'Backlog', sort: 'backlog', isNumber: true, isWide: true,
     text: (one) => one.backlog === null ? '–' : count(one.backlog) },
   { label: 'Forwarded', sort: 'forwarded', isNumber: true, isWide: true, text: (one) => count(one.forwarded),
-    note: ({ repeated, dropped }) => [repeated > 0 && counted(repeated, 'possible duplicate'),
-      dropped > 0 && `${count(dropped)} dropped`].filter(Boolean).join(', ') },
+    note: ({ repeated, dropped, diverted, discarded }) => [repeated > 0 && counted(repeated, 'possible duplicate'),
+      dropped > 0 && `${count(dropped)} dropped`, diverted > 0 && `${count(diverted)} diverted from full queues`,
+      discarded > 0 && `${count(discarded)} of those discarded`].filter(Boolean).join(', ') },
   { label: '', control: ({ type, name, upstream }, latest) => button('Restart', () => restart(latest()),
     { tag: 'policymaker', kind: 'quiet', name: `Restart the link of ${type} ${name} from ${upstream}` }) },
 ]

@@ -22,6 +22,8 @@ import { count, counted } from '../../format.js'
  * @property {number} forwarded
  * @property {number} repeated
  * @property {number} dropped
+ * @property {number} diverted
+ * @property {number} discarded
  * @property {number} rate
  * @property {number | null} backlog
  */

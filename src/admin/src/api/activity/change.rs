@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use isthmus_broker::{Author, Definition};
 use isthmus_definitions::objects::query;
+use isthmus_model::internal::is_link_name;
 use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
 use serde_json::{Value, json};
 
@@ -65,10 +66,8 @@ pub(super) fn compare(added: &[Definition], removed: &[Definition]) -> Vec<Chang
 /// Whether it is one of the exchanges of another broker's federation link, or their binding. A link
 /// replaces these at each reconnect. Its queue is an ordinary definition.
 pub(super) fn is_of_link(definition: &Definition) -> bool {
-    let is_link_exchange = |name: &str| {
-        ["federation: ", "mesh: "].iter().any(|prefix| name.starts_with(prefix))
-            && [" A", " B"].iter().any(|letter| name.ends_with(letter))
-    };
+    let is_link_exchange =
+        |name: &str| is_link_name(name) && [" A", " B"].iter().any(|letter| name.ends_with(letter));
     match definition {
         Definition::Exchange { def, .. } => def.internal && is_link_exchange(&def.name),
         Definition::Binding { def, .. } => match &def.destination {

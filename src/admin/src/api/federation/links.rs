@@ -108,6 +108,12 @@ pub struct FederationLink {
     pub repeated: u64,
     /// Duplicates and looping messages that it has dropped.
     pub dropped: u64,
+    /// Copies that it has dead-lettered or discarded, because their queue stayed full.
+    pub diverted: u64,
+    /// Those of them that were discarded.
+    pub discarded: u64,
+    /// When it last diverted one, in milliseconds since 1970, and from which queue.
+    pub last_diverted: Option<(u64, Arc<str>)>,
     /// Forwarded messages per second.
     pub rate: f64,
     /// Messages that are waiting upstream, if that is known.
@@ -174,6 +180,8 @@ impl Row for LinkRow<'_> {
             "bytes": link.bytes,
             "repeated": link.repeated,
             "dropped": link.dropped,
+            "diverted": link.diverted,
+            "discarded": link.discarded,
             "rate": link.rate,
             "backlog": link.backlog,
         });

@@ -100,7 +100,7 @@ fn write_downstreams(page: &mut Page, buffers: &[Buffer]) {
 /// A metric of each link; the value is `None` where it is unknown.
 type LinkMetric = (&'static str, Type, &'static str, fn(&FederationLink) -> Option<u64>);
 
-const OF_LINKS: [LinkMetric; 6] = [
+const OF_LINKS: [LinkMetric; 8] = [
     ("up", Type::Gauge, "1 while the link is connected", |link| {
         Some((link.state.status() == "running").into())
     }),
@@ -112,6 +112,12 @@ const OF_LINKS: [LinkMetric; 6] = [
     }),
     ("dropped_total", Type::Counter, "Duplicates and looping messages that were dropped", |link| {
         Some(link.dropped)
+    }),
+    ("diverted_total", Type::Counter, "Copies diverted from queues that stayed full", |link| {
+        Some(link.diverted)
+    }),
+    ("discarded_total", Type::Counter, "Diverted copies that no dead-letter queue took", |link| {
+        Some(link.discarded)
     }),
 ];
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::Topology;
+use isthmus_model::internal::LINK_DEAD_LETTERS;
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Destination, ExchangeKind, QueueId, SettingKind, Value, attributes};
 
@@ -82,7 +83,7 @@ impl Routes {
     /// Whether dead letters can arrive in a queue.
     pub(super) fn lead_to(&self, view: &View, (vhost, queue): &Name) -> bool {
         let by_name = self.keys.get(&(Arc::clone(vhost), "".into()));
-        &**queue == DEAD_LETTER_QUEUE
+        matches!(&**queue, DEAD_LETTER_QUEUE | LINK_DEAD_LETTERS)
             || by_name.is_some_and(|keys| keys.contains(&Some(Arc::clone(queue))))
             || view.policies.dead_letter_to(vhost, queue)
             || self.lead_by_binding(&view.topology, vhost, queue)

@@ -17,6 +17,9 @@ use super::words::{counted, quoted};
 /// A failure that outlasts this is unlikely to pass by itself.
 const URGENT_AFTER: Duration = Duration::from_secs(300);
 
+/// How long diverted copies are reported, in milliseconds.
+const DIVERTED_MEMORY_MS: u64 = 300_000;
+
 /// The most queues and exchanges whose pages show one finding.
 pub(super) const RELATED_MAX: usize = 20;
 
@@ -28,6 +31,7 @@ pub(super) fn check(links: &[FederationLink], settings: &Settings, now_ms: u64) 
         let by_kind = Incoming::group(failing, |link| link.state == LinkState::Refused);
         found.extend(by_kind.values().filter_map(|some| failure(some, all.0.len(), now_ms)));
     }
+    found.extend(diverting(links, now_ms));
     // The pause after a restore has its own finding.
     for upstream in upstreams::all(settings).filter(|upstream| upstream.owner().is_none()) {
         let count =
@@ -91,6 +95,32 @@ fn failure(failing: &Incoming<'_>, total: usize, now_ms: u64) -> Option<Finding>
         Kind::FederationRefused => finding.graded(Severity::Warning, failing.0.len() < total),
         _ => finding.graded(Severity::Urgent, is_long).after(GRACE),
     })
+}
+
+/// One finding for each queue from which links have recently diverted copies.
+fn diverting(links: &[FederationLink], now_ms: u64) -> Vec<Finding> {
+    let mut by_queue: BTreeMap<Name, (u64, u64)> = BTreeMap::new();
+    for link in links {
+        if let Some((at_ms, queue)) = &link.last_diverted
+            && now_ms < at_ms + DIVERTED_MEMORY_MS
+        {
+            let sums = by_queue.entry((Arc::clone(&link.vhost), Arc::clone(queue))).or_default();
+            *sums = (sums.0 + link.diverted, sums.1 + link.discarded);
+        }
+    }
+    let finding = |(name, (diverted, discarded)): (Name, (u64, u64))| {
+        let title = format!("Queue {} is missing messages from other brokers", name.1);
+        let reason = format!(
+            "It stayed full, so its links stopped waiting. In total they have dead-lettered {} and \
+             discarded {discarded}.",
+            counted(diverted - discarded, "message"),
+        );
+        let advice = "Check its consumers, or raise its limit. Then redrive the messages from its \
+                      dead-letter queue, or from federation.dead-letters.";
+        Finding::new(Kind::FederationDiverting, About::Queue(name), title, reason, advice)
+            .graded(Severity::Urgent, discarded > 0)
+    };
+    by_queue.into_iter().map(finding).collect()
 }
 
 fn paused(name: Name, links: usize) -> Finding {
@@ -181,6 +211,9 @@ mod tests {
             bytes: 0,
             repeated: 0,
             dropped: 0,
+            diverted: 0,
+            discarded: 0,
+            last_diverted: None,
             rate: 0.0,
             backlog: None,
         }

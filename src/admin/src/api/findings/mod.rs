@@ -5,6 +5,7 @@
 //! Each subject has a module, which keeps what it needs from earlier evaluations.
 
 mod bridges;
+mod buffer_policies;
 mod cluster;
 mod dead_letters;
 mod downstreams;
@@ -33,7 +34,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 
 pub use self::encryption::{EncryptionRequest, EncryptionRequests, RequestedFor};
-use self::finding::{About, Finding, Kind};
+use self::finding::{About, Finding, Kind, Name};
 pub(super) use self::list::list;
 use super::aws_streams::Usage;
 use super::federation::{buffers, links};
@@ -200,9 +201,10 @@ impl Api {
         found.extend(state.kinesis.check_apart(shards, view.topology.clone(), now).await?);
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
-        let (of_links, links) = self.check_federation(state, view.clone(), now).await?;
-        found.extend(of_links);
         let mut roles = bridges::queue_roles(&all_bridges);
+        let bridged = roles.bridge_sources.iter().cloned().collect();
+        let (of_links, links) = self.check_federation(state, view.clone(), bridged, now).await?;
+        found.extend(of_links);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues());
         found.extend(state.queues.check(self, view, roles, now).await?);
 
@@ -216,6 +218,7 @@ impl Api {
         &self,
         state: &mut State,
         view: View,
+        bridge_sources: Vec<Name>,
         now: Instant,
     ) -> Result<(Vec<Finding>, federation::Totals), ApiError> {
         let links = links::all(self).await?;
@@ -224,6 +227,9 @@ impl Api {
         let (downstreams, result) = apart(move || {
             let mut found = federation::check(&links, &view.settings, now_ms());
             found.extend(downstreams.check(&buffers, &view.policies, now));
+            let names =
+                buffers.iter().map(|one| (Arc::clone(&one.vhost), Arc::clone(&one.entry.def.name)));
+            found.extend(buffer_policies::check(&view, names.chain(bridge_sources)));
             let buffered = buffers.iter().map(|buffer| buffer.figures.ready).sum();
             (downstreams, (found, federation::Totals::of(&links, buffered)))
         })

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::internal::LINK_DEAD_LETTERS;
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Annotations, DeathReason, DiscardReason, QueueId, Time, attributes};
 
@@ -20,7 +21,7 @@ const COPIED_BYTES_MAX: u64 = 512 << 20;
 
 impl DeadLetters<'_> {
     /// Moves one message to the first that takes it: its queue's dead-letter exchange, the queue that
-    /// its policy names, or the fallback for JMS.
+    /// its policy names, the fallback for JMS, or that for links.
     pub(crate) fn dead_letter(
         &mut self,
         id: QueueId,
@@ -67,6 +68,13 @@ impl DeadLetters<'_> {
             && self.fallback_takes(id, run, cause)
             && let Some(fallback) =
                 self.route_to_queue(&vhost, DEAD_LETTER_QUEUE, run, &mut annotations)
+        {
+            routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
+        }
+        if let Err(why) = routed
+            && self.link_fallback_takes(id, run, cause, why)
+            && let Some(fallback) =
+                self.route_to_queue(&vhost, LINK_DEAD_LETTERS, run, &mut annotations)
         {
             routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
         }

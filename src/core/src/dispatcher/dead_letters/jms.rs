@@ -26,7 +26,7 @@ impl DeadLetters<'_> {
             Cause::Plain(DeathReason::DeliveryLimit) => queue.retries_poison(),
             Cause::Plain(DeathReason::Expired) if queue.discards_expired() => false,
             Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => self.turn.jms_dead_letters,
-            Cause::Plain(_) => false,
+            Cause::Plain(_) | Cause::FullForLink => false,
         };
         let name = &*queue.def.name;
         applies && name != DEAD_LETTER_QUEUE && !name.starts_with(SERVICE_QUEUE_PREFIX)
@@ -54,6 +54,7 @@ impl DeadLetters<'_> {
                 && match cause {
                     Cause::Poison | Cause::Plain(DeathReason::DeliveryLimit) => true,
                     Cause::FullWhenDue => is_jms(),
+                    Cause::FullForLink => false,
                     // An operator sets a queue's time to live to get rid of messages.
                     Cause::Plain(_) => {
                         run.expires_at(i, None) == run.expires_at(i, ttl_ms) && is_jms()

@@ -10,6 +10,7 @@ mod expiry;
 mod forward;
 mod held;
 mod jms;
+mod linked;
 mod named;
 
 use isthmus_model::DeathReason;
@@ -41,6 +42,8 @@ pub(crate) enum Cause {
     Poison,
     /// Its delay has ended, and its queue is full.
     FullWhenDue,
+    /// It has crossed an exchange link, which no longer waits for its full queue.
+    FullForLink,
 }
 
 impl From<DeathReason> for Cause {
@@ -54,7 +57,7 @@ impl Cause {
         match self {
             Cause::Plain(reason) => reason,
             Cause::Poison => DeathReason::Rejected,
-            Cause::FullWhenDue => DeathReason::MaxLength,
+            Cause::FullWhenDue | Cause::FullForLink => DeathReason::MaxLength,
         }
     }
 }

@@ -171,6 +171,14 @@ impl Deliverer<'_> {
     }
 
     fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
+        if outcome == Outcome::Requeue
+            && c.holder.is_link
+            && self.queues.get(id).is_some_and(|queue| queue.is_in_mesh())
+        {
+            // A broken link says nothing about the message, so the delivery limit must not drop it.
+            self.turn.budget.add_steps(1);
+            return self.requeue_counted(ledger, id, c.first, c.len.into(), None);
+        }
         let outcome = self.queues.effective_outcome(self.turn, id, outcome);
         if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
             self.consumer_manager().decline(c);

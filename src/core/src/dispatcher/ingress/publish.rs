@@ -43,6 +43,8 @@ pub(crate) struct RoutedBatch {
     delayed: Vec<(QueueId, LeasedRun)>,
     /// Which checks of the queues apply.
     checks: Checks,
+    /// See [`Route::diverts`].
+    diverts: bool,
 }
 
 impl RoutedBatch {
@@ -293,7 +295,9 @@ impl Ingress<'_> {
         if route.is_duplicate {
             return self.drop_duplicate(routed);
         }
+        routed.diverts = route.diverts;
         if (route.is_all_or_none || route.copies.is_some())
+            && !route.diverts
             && self.router().is_any_full(queues, batch, record, routed.checks)
         {
             return routed.refuse(batch, record, len, PublishRefusal::Full);
@@ -382,8 +386,12 @@ impl Ingress<'_> {
                         annotations: routed.mark.clone(),
                         ..self.turn.new_run(batch, at, 1)
                     };
-                    self.dead_letter_refused(id, &run);
-                    routed.refuse(batch, at, 1, PublishRefusal::Full);
+                    if routed.diverts {
+                        self.dead_letters().divert(id, &run);
+                    } else {
+                        self.dead_letter_refused(id, &run);
+                        routed.refuse(batch, at, 1, PublishRefusal::Full);
+                    }
                     1
                 }
                 Admission::NoQueue => return,

@@ -29,6 +29,8 @@ pub(crate) struct Holder {
     pub(crate) consumer_number: u64,
     /// The window that the delivery counts against.
     pub(crate) window: Option<WindowId>,
+    /// Whether the consumer is a mesh link.
+    pub(crate) is_link: bool,
 }
 
 impl Checkout {
@@ -239,8 +241,13 @@ mod tests {
     use super::*;
 
     fn checkout(first: Sequence, len: u32, epoch: u64) -> Checkout {
-        let holder =
-            Holder { session: SessionId(1), consumer: 0, consumer_number: 1, window: None };
+        let holder = Holder {
+            session: SessionId(1),
+            consumer: 0,
+            consumer_number: 1,
+            window: None,
+            is_link: false,
+        };
         Checkout { first, len, epoch: LeaseEpoch(epoch), deadline: Time::NEVER, holder }
     }
 

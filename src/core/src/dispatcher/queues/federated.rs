@@ -1,10 +1,11 @@
-//! The state of a queue that is federated, or that mesh links consume from.
+//! The state of a queue that is federated, that mesh links consume from, or that links wait for.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{QueueId, Sequence, Time};
 
+use super::link_wait::LinkWait;
 use super::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
 
@@ -37,6 +38,7 @@ pub(crate) struct FederationState {
     pub(crate) serves_links: bool,
     /// When the queue is served again for them, in monotonic time.
     pub(crate) links_due_at: Time,
+    pub(crate) link_wait: LinkWait,
     /// The latest poll with each selector.
     polls: Vec<Poll>,
 }

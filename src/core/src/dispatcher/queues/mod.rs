@@ -21,6 +21,7 @@ mod idle;
 mod keys;
 mod last_values;
 mod leased;
+mod link_wait;
 mod messages;
 mod moves;
 mod pages;

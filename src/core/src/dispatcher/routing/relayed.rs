@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, Relay, purpose};
-use isthmus_model::{Batch, Overflow, PublishRefusal, QueueId};
+use isthmus_model::internal::MESH_PREFIX;
+use isthmus_model::{Batch, Destination, Overflow, PublishRefusal, QueueId};
 
-use super::{Route, Router};
+use super::{Admission, Checks, Route, Router};
 use crate::dispatcher::queues::Queue;
 
 fn may_refuse(queue: &Queue) -> bool {
@@ -36,10 +37,49 @@ impl Router<'_> {
             is_kept
         });
         // The link sends a refused message again, which must not duplicate it in the other queues.
-        if may_be_full {
+        if may_be_full && batch.marks.halt().is_some() {
             (route.len, route.is_all_or_none) = (1, true);
+            route.diverts = self.stops_waiting(vhost, batch, record, queues);
         }
         route
+    }
+
+    /// Whether some of `queues` are full, and all of those have held up other subscribers for too long.
+    fn stops_waiting(
+        &mut self,
+        vhost: &str,
+        batch: &Batch,
+        record: usize,
+        queues: &[QueueId],
+    ) -> bool {
+        let (now, exchange) = (self.turn.clock.monotonic, batch.exchange(&batch.records[record]));
+        let (mut is_any_full, mut must_wait) = (false, false);
+        for &id in queues {
+            let is_full =
+                matches!(self.admit(id, batch, record as u32, 1, Checks::All), Admission::Full);
+            let Some(queue) = self.queues.get_mut(id) else { continue };
+            if !is_full && queue.federation().is_none() {
+                continue;
+            }
+            let is_over = queue.federation_mut().link_wait.is_over(now, is_full);
+            is_any_full |= is_full;
+            must_wait |= is_full && !(is_over && self.has_other_subscribers(vhost, exchange, id));
+        }
+        is_any_full && !must_wait
+    }
+
+    /// Whether the link of `exchange` serves more than the queue `id`.
+    fn has_other_subscribers(&self, vhost: &str, exchange: &str, id: QueueId) -> bool {
+        let topology = self.catalog.topology();
+        let mut bindings = topology.bindings_from(vhost, exchange).into_iter().flatten();
+        // The link of a queue publishes to the default exchange.
+        !exchange.is_empty()
+            && bindings.any(|binding| match &binding.destination {
+                Destination::Queue(name) => {
+                    topology.queue(vhost, name).is_ok_and(|queue| queue.id != id)
+                }
+                Destination::Exchange(name) => !name.starts_with(MESH_PREFIX),
+            })
     }
 
     /// Follows the bindings, and does nothing that the first member has done already.

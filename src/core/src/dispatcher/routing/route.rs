@@ -43,6 +43,8 @@ pub(crate) struct Route {
     pub(crate) retain_at: Option<RetainTarget>,
     /// Whether no queue takes it if one is full.
     pub(crate) is_all_or_none: bool,
+    /// Whether full queues dead-letter it instead of refusing it.
+    pub(crate) diverts: bool,
     /// If a policy forwards it.
     pub(crate) copies: Option<Box<Copies>>,
 }

@@ -1,7 +1,7 @@
 //! The demand of federated queues, and what mesh links get.
 
 use isthmus_model::federation::{Demand, MESH_CONSUMER};
-use isthmus_model::{Attach, Outcome, QueueId, Value};
+use isthmus_model::{Attach, Outcome, QueueId, SettingKind, Value};
 
 use super::rig::*;
 use crate::Federated;
@@ -42,6 +42,22 @@ fn demand_follows_credit_and_ignores_links() {
     rig.detach("anna", 1);
     assert_eq!(reported(&mut rig), [(id, Demand::Absent)]);
     assert_eq!(reported(&mut rig), []);
+}
+
+#[test]
+fn a_broken_link_does_not_drop_messages_at_the_delivery_limit() {
+    let (mut rig, _) = federated();
+    let definition = Value::Map(table(&[("delivery-limit", Value::Int(0))]));
+    let policy = table(&[("pattern", Value::String(".*".into())), ("definition", definition)]);
+    rig.set("anna", SettingKind::Policy, "strict", Some(policy));
+    rig.attach("link", link());
+    rig.publish("anna", numbered("q", 2));
+    rig.run();
+    assert_eq!(rig.got("link").len(), 2);
+    rig.close("link");
+    rig.attach("anna", consuming(1, "q"));
+    rig.run();
+    assert_eq!(bodies(&rig.got("anna")), ["1", "2"]);
 }
 
 #[test]

@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::federation::MeshScope;
+use isthmus_model::internal::Internal;
 use isthmus_model::{Command, ManageOp, QueueId, SessionId, SettingKey, TopologyChange};
 
 use super::Catalog;
@@ -37,13 +39,15 @@ enum Change {
     Policy(Changed),
     /// The policies of a virtual host are gone.
     Vhost(Arc<str>),
+    /// The buffers of the mesh in a virtual host.
+    Mesh(Arc<str>),
 }
 
 impl Change {
     fn vhost(&self) -> &Arc<str> {
         match self {
             Change::Policy(changed) => changed.vhost(),
-            Change::Vhost(vhost) => vhost,
+            Change::Vhost(vhost) | Change::Mesh(vhost) => vhost,
         }
     }
 
@@ -52,6 +56,7 @@ impl Change {
         *self.vhost() == queue.vhost
             && match self {
                 Change::Policy(changed) => changed.may_concern(&queue.def, queue.policies()),
+                Change::Mesh(_) => Internal::of(&queue.def) == Some(Internal::Mesh),
                 Change::Vhost(_) => true,
             }
     }
@@ -70,6 +75,7 @@ impl Change {
     fn redirects(&self) -> bool {
         match self {
             Change::Policy(changed) => changed.redirects,
+            Change::Mesh(_) => false,
             Change::Vhost(_) => true,
         }
     }
@@ -163,6 +169,10 @@ impl Catalog {
 
     /// A policy was changed or removed, and that is committed: it applies from this turn on.
     pub(crate) fn policy_changed(&mut self, ledger: &Ledger, key: &SettingKey) {
+        if MeshScope::is_key(key) {
+            self.policies.mesh.set(&key.vhost, ledger.settings().get(key));
+            return self.policy_round.next.push(Change::Mesh(Arc::clone(&key.vhost)));
+        }
         let changed = self.policies.set(key, ledger.settings().get(key));
         self.policy_round.next.push(Change::Policy(changed));
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::federation::MeshScope;
 use isthmus_model::{
     CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply, SessionId,
     SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value,
@@ -42,7 +43,7 @@ impl Declarations<'_> {
             change.removed.extend(ledger.settings().get(&key).cloned().map(setting));
             self.turn.report_with_next(change);
             self.turn.proposals.add(Fact::Setting { key: key.clone(), value }, SETTING_BYTES);
-            if is_policy {
+            if is_policy || MeshScope::is_key(&key) {
                 self.turn.proposals.after_next(Effect::ApplyPolicy { key });
             }
             Reply::Ok

@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 pub(super) use self::address::{Address, Path};
+pub(crate) use self::proxy::buffer_name as reply_buffer_name;
 pub(super) use self::receive::run;
 pub(crate) use self::routes::Routes;
 use self::routes::{Answer, Question};

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isthmus_broker::{Client, Consume, Consumer};
 use isthmus_contract::{Command, declare};
 use isthmus_model::federation::{MESH, PURPOSE, Relay, purpose};
+use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{
     Annotations, AttachMode, Batch, BindingDef, CommandError, Destination, Lifetime, NO_TTL,
     QueueDef, RecordFlags, RecordOptions, Reply, Table, TopologyChange, TtlMs, Value,
@@ -19,7 +20,6 @@ use crate::link::Plan;
 use crate::link::bindings::{table_of, text};
 use crate::link::convert::Message;
 use crate::link::forward::batches_of;
-use crate::link::record::MESH_PREFIX;
 
 /// The size of the queue with the replies for one member. When it is full, it drops the oldest.
 const BUFFER_BYTES: u64 = 64 << 20;
@@ -27,7 +27,7 @@ const BUFFER_BYTES: u64 = 64 << 20;
 const REPLIES_PER_BATCH: usize = 256;
 
 /// The queue with the replies for `member`. The parentheses set it apart from an exchange's queue.
-pub(super) fn buffer_name(member: &str) -> Arc<str> {
+pub(crate) fn buffer_name(member: &str) -> Arc<str> {
     format!("{MESH_PREFIX}(replies) -> {member}").into()
 }
 

@@ -52,7 +52,14 @@ async fn store(
 ) -> Result<(), Failure> {
     let (mut replies, mut paths) = (Vec::new(), Vec::new());
     let whole = deliveries.iter().filter(|each| each.skipped_bytes.is_none());
-    for mut reply in whole.filter_map(|each| converter.convert(each).ok().flatten()) {
+    let readable: Vec<_> = whole.filter_map(|each| converter.convert(each).ok()).collect();
+    if let count @ 1.. = deliveries.len() - readable.len() {
+        tracing::warn!(
+            count,
+            "dropped replies that are malformed or exceed limits.message_bytes_max"
+        );
+    }
+    for mut reply in readable.into_iter().flatten() {
         let path = std::mem::take(&mut reply.exchange);
         let is_known = reply.redelivered && reply.id.is_some_and(|id| recent.contains(&id));
         let Some(Path { exchange, .. }) = Path::read(&path).filter(|_| !is_known) else { continue };

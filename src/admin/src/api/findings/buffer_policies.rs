@@ -1,0 +1,52 @@
+//! Broad operator policies that can discard the messages in a link's or a bridge's buffer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isthmus_model::Overflow;
+use isthmus_model::internal::Internal;
+
+use super::super::view::View;
+use super::federation::RELATED_MAX;
+use super::finding::{About, Finding, Kind, Name};
+use super::words::counted;
+
+/// The name of such a policy, if the queue is a buffer and has one.
+fn discarding_policy(view: &View, (vhost, name): &Name) -> Option<Arc<str>> {
+    let def = &view.topology.queue(vhost, name).ok()?.def;
+    if !matches!(Internal::of(def)?, Internal::Bridge | Internal::Federation | Internal::Mesh) {
+        return None;
+    }
+    let effective = view.policies.of_queue(vhost, def);
+    let operator = effective.operator.as_ref().filter(|named| named.policy.is_broad_for(name))?;
+    let keys = operator.policy.definition();
+    let drops_head = keys.length_max.or(keys.bytes_max).is_some()
+        && effective.options(def).overflow == Overflow::DropHead;
+    let discards = drops_head
+        || keys.message_ttl_ms.or(keys.expires_ms).is_some()
+        || keys.delivery_limit.is_some_and(|limit| limit < u64::MAX);
+    discards.then(|| Arc::clone(&operator.name))
+}
+
+/// One finding for each policy that affects any of `queues`.
+pub(super) fn check(view: &View, queues: impl Iterator<Item = Name>) -> Vec<Finding> {
+    let mut by_policy: BTreeMap<Name, Vec<Name>> = BTreeMap::new();
+    for queue in queues {
+        if let Some(policy) = discarding_policy(view, &queue) {
+            by_policy.entry((Arc::clone(&queue.0), policy)).or_default().push(queue);
+        }
+    }
+    let finding = |((_, policy), mut queues): (Name, Vec<Name>)| {
+        queues.sort_unstable();
+        let title = format!("Operator policy {policy} can discard messages in transit");
+        let count = counted(queues.len() as u64, "buffer");
+        let reason =
+            format!("It applies to {count} of links or bridges, such as '{}'.", queues[0].1);
+        let advice = "Add an operator policy with a higher priority that names these queues, \
+                      with the limits that you want for them.";
+        let about = About::Queue(queues.remove(0));
+        let related = queues.into_iter().take(RELATED_MAX).map(About::Queue).collect();
+        Finding { related, ..Finding::new(Kind::BufferPolicy, about, title, reason, advice) }
+    };
+    by_policy.into_iter().map(finding).collect()
+}

@@ -1,0 +1,107 @@
+//! Classifies the queues that protocols and services create for their own use.
+
+use crate::federation::{FEDERATION, MESH, purpose};
+use crate::{JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Value};
+
+/// The prefix of the queues that SNS keeps for itself. Users cannot use them, and neither policies nor
+/// the limit on queues apply to them.
+pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
+
+/// The same for the streams of services: the buffers of Firehose, the archives of SNS and the state
+/// of SQL queries. The default exchange does not route to them.
+pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
+
+/// The prefix of the queues and exchanges that mesh links declare.
+pub const MESH_PREFIX: &str = "mesh: ";
+
+/// The same for the links of policies, and for RabbitMQ's.
+pub const FEDERATION_PREFIX: &str = "federation: ";
+
+/// The queue for messages that would otherwise be lost because they have crossed a link.
+pub const LINK_DEAD_LETTERS: &str = "federation.dead-letters";
+
+/// What an internal queue is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Internal {
+    /// The subscriptions of an MQTT client.
+    MqttSession,
+    /// A shared MQTT subscription.
+    MqttShared,
+    /// A STOMP subscription.
+    StompSubscription,
+    /// A JMS subscription.
+    JmsSubscription,
+    /// A reply queue, or one with a generated name.
+    Temporary,
+    /// An outbox or capture queue of SNS.
+    Sns,
+    /// A stream of Firehose, SNS or a SQL query.
+    ServiceStream,
+    /// The buffer of a bridge that reads from an exchange.
+    Bridge,
+    /// The buffer of a downstream broker's exchange link.
+    Federation,
+    /// A buffer or reply proxy for another mesh member.
+    Mesh,
+    /// The default dead-letter queue of a bridge, or [`LINK_DEAD_LETTERS`].
+    DeadLetters,
+}
+
+const BY_PREFIX: [(&str, Internal); 8] = [
+    ("mqtt-subscription-", Internal::MqttSession),
+    ("mqtt-shared-", Internal::MqttShared),
+    ("stomp-subscription-", Internal::StompSubscription),
+    (JMS_SUBSCRIPTION_PREFIX, Internal::JmsSubscription),
+    (SERVICE_QUEUE_PREFIX, Internal::Sns),
+    (SERVICE_STREAM_PREFIX, Internal::ServiceStream),
+    (REPLY_QUEUE_PREFIX, Internal::Temporary),
+    ("amq.gen-", Internal::Temporary),
+];
+
+impl Internal {
+    /// `None` for an application's queue. Only the `amq.` names are reserved: any client with the
+    /// permission can declare a queue of another class.
+    pub fn of(def: &QueueDef) -> Option<Internal> {
+        let name = &*def.name;
+        if let Some((_, class)) = BY_PREFIX.iter().find(|(prefix, _)| name.starts_with(prefix)) {
+            return Some(*class);
+        }
+        let is_of_bridge = name.starts_with("bridge.");
+        if name == LINK_DEAD_LETTERS || is_of_bridge && name.ends_with(".dead-letters") {
+            return Some(Internal::DeadLetters);
+        }
+        // Applications may use the same prefix.
+        let has = |argument: &str| def.arguments.get(argument).is_some();
+        if is_of_bridge && has("x-max-length-bytes") && has("x-overflow") {
+            return Some(Internal::Bridge);
+        }
+        match purpose(&def.arguments)? {
+            FEDERATION => Some(Internal::Federation),
+            MESH => Some(Internal::Mesh),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a queue or exchange is named as links name theirs.
+pub fn is_link_name(name: &str) -> bool {
+    name.starts_with(MESH_PREFIX) || name.starts_with(FEDERATION_PREFIX)
+}
+
+impl QueueDef {
+    /// False for queues that a broad pattern matches by accident: those of links, of sessions, and streams.
+    pub fn is_federable(&self) -> bool {
+        let is_of_application = match Internal::of(self) {
+            None | Some(Internal::Bridge) => !self.name.starts_with("amq."),
+            Some(Internal::DeadLetters) => &*self.name != LINK_DEAD_LETTERS,
+            Some(Internal::JmsSubscription) => {
+                self.arguments.get("x-jms-shared") == Some(&Value::Bool(true)) && !self.auto_delete
+            }
+            Some(_) => false,
+        };
+        is_of_application
+            && !matches!(self.lifetime, Lifetime::Exclusive(_))
+            && !self.is_stream()
+            && purpose(&self.arguments).is_none()
+    }
+}
