@@ -272,7 +272,7 @@ def test_a_mesh_queue_behind_a_local_exchange_gets_remote_messages(mesh):
         assert sorted(body for *_, body in consumer.wait_for(2)) == [b"behind.a", b"behind.b"]
 
 
-def test_a_full_subscriber_holds_the_link_and_keeps_the_order(mesh):
+def test_a_briefly_full_subscriber_holds_the_link_and_keeps_the_order(mesh):
     east, west, _ = mesh
     west.declare("full", x_max_length=1, x_overflow="reject-publish")
     west.declare("roomy")
