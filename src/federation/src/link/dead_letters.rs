@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isthmus_bridge::Failure;
 use isthmus_model::federation::QUEUE_ATTRIBUTES;
-use isthmus_model::{CommandError, QueueDescription, Table, Value};
+use isthmus_model::{Lifetime, QueueDescription, Table, Value};
 
 use super::bindings::table_of;
 use super::queue::DURABLE;
@@ -30,6 +30,16 @@ fn target_of(queue: &QueueDescription) -> Option<Arc<str>> {
     queue.options.dead_letter_routing_key.clone().filter(|name| is_by_name && name.len() <= 255)
 }
 
+/// Whether it is a permanent queue of an application. A user can name any queue as the target.
+async fn can_be_copied(link: &Link, name: &str) -> bool {
+    let Some(topology) = link.shared.options.broker.topology().await else { return false };
+    topology.queue(&link.plan.key.vhost, name).is_ok_and(|queue| {
+        queue.def.lifetime == Lifetime::Durable
+            && !queue.def.auto_delete
+            && queue.def.is_federable()
+    })
+}
+
 /// Declares the dead-letter queue of the link's queue, and that queue's in turn, where they are missing.
 pub(super) async fn copy_targets(link: &Link, channel: &mut Channel) -> Result<(), Failure> {
     let (client, source) = (link.shared.client(&link.plan.upstream).await?, &link.plan.key.name);
@@ -39,14 +49,12 @@ pub(super) async fn copy_targets(link: &Link, channel: &mut Channel) -> Result<(
         if name == *source || chain.len() == CHAIN_MAX || chain.iter().any(|seen| seen.0 == name) {
             break;
         }
-        match client.describe_queue(&name).await {
-            Ok(queue) if queue.is_durable && !queue.auto_delete => {
-                next = target_of(&queue);
-                chain.push((name, arguments_of_copy(&queue)));
-            }
-            Ok(_) | Err(CommandError::NotFound(_) | CommandError::Locked(_)) => {}
-            Err(error) => return Err(error.into()),
+        if !can_be_copied(link, &name).await {
+            break;
         }
+        let queue = client.describe_queue(&name).await?;
+        next = target_of(&queue);
+        chain.push((name, arguments_of_copy(&queue)));
     }
     for (name, arguments) in chain.iter().rev() {
         match ensure_target(channel, name, arguments).await {
