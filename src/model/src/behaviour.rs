@@ -14,6 +14,10 @@ pub enum Behaviour {
     BridgePassthrough,
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
+    /// Catch-all policies skip the queues of federation links and bridges.
+    LinkBufferPolicies,
+    /// An exchange link dead-letters the copies for a full queue that stalls other subscribers.
+    LinkDiversion,
     /// The author of a policy that redirects messages needs permissions on both ends.
     PolicyPermissions,
     /// Only its owner may use the queue of a JMS subscription with a client id.
@@ -44,6 +48,8 @@ impl Behaviour {
         Behaviour::BridgeEnvelopes,
         Behaviour::BridgePassthrough,
         Behaviour::JmsDeadLetters,
+        Behaviour::LinkBufferPolicies,
+        Behaviour::LinkDiversion,
         Behaviour::PolicyPermissions,
         Behaviour::PrivateSubscriptions,
         Behaviour::ProxyVariables,
@@ -63,6 +69,8 @@ impl Behaviour {
             Behaviour::BridgeEnvelopes => "bridge-envelopes",
             Behaviour::BridgePassthrough => "bridge-passthrough",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
+            Behaviour::LinkBufferPolicies => "link-buffer-policies",
+            Behaviour::LinkDiversion => "link-diversion",
             Behaviour::PolicyPermissions => "policy-permissions",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::ProxyVariables => "proxy-variables",
@@ -88,6 +96,12 @@ impl Behaviour {
             }
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
+            }
+            Behaviour::LinkBufferPolicies => {
+                "Catch-all policies skip the buffers and dead-letter queues of federation links and bridges"
+            }
+            Behaviour::LinkDiversion => {
+                "Federation and mesh links dead-letter the copies for a full queue that stalls other subscribers"
             }
             Behaviour::PolicyPermissions => {
                 "A policy redirects only messages that its author may read, to destinations that the author may write to"
@@ -128,7 +142,9 @@ impl Behaviour {
     /// The data format from which on every member of a cluster knows the flag.
     pub fn format(self) -> u32 {
         match self {
-            Behaviour::PolicyPermissions
+            Behaviour::LinkBufferPolicies
+            | Behaviour::LinkDiversion
+            | Behaviour::PolicyPermissions
             | Behaviour::StreamPolicyRetention
             | Behaviour::VirtualTopicWildcards => 5,
             _ => 4,

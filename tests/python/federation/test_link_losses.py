@@ -260,3 +260,32 @@ def test_a_link_keeps_waiting_for_its_only_subscriber(mesh):
     east.publish("k", numbers(2), other)
     west.wait_count("inbox", 2)
     assert west.bodies("alone", 3) == numbers(3)
+
+
+def test_without_its_flag_a_broad_policy_limits_a_federation_buffer(mesh):
+    east = mesh["east"]
+    federate(mesh)
+    body = {"pattern": ".*", "apply-to": "queues", "definition": {"max-length": 100}}
+    east.api("PUT", "policies/{vhost}/all", body)
+    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": False})
+    [found] = until(lambda: findings(east, "buffer_policy"))
+    assert "1 buffer " in found["reason"] and "federation: amq.topic -> west" in found["reason"]
+    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": True})
+    until(lambda: not findings(east, "buffer_policy"))
+
+
+def test_without_its_flag_a_link_waits_for_a_full_queue(mesh):
+    east, west = mesh
+    west.api("PUT", "behaviours/link-diversion", {"enabled": False})
+    for member in mesh:
+        for queue, limit in [("inbox", 100), ("full", 1)]:
+            member.declare(queue, x_max_length=limit, x_overflow="reject-publish")
+            member.bind(queue, "amq.direct", "west" if member is west else "east")
+    east.wait_bound("amq.direct", "west")
+    west.wait_bound("amq.direct", "east")
+    east.publish("west", numbers(3), "amq.direct")
+    until(lambda: west.links(state="full"))
+    # The link in the other direction starts to wait later, and shows when the time is up.
+    west.publish("east", numbers(3), "amq.direct")
+    assert east.bodies("inbox", 3) == numbers(3)
+    assert west.links(state="full", diverted=0)

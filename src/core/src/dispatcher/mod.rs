@@ -178,6 +178,7 @@ impl Dispatcher {
         self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);
         self.turn.virtual_topic_queues =
             ledger.settings().is_enabled(Behaviour::VirtualTopicQueues);
+        self.turn.link_diversion = ledger.settings().is_enabled(Behaviour::LinkDiversion);
         self.catalog.follow_flags(ledger);
         self.routing.begin_stamps(&self.turn, ledger);
         for effect in self.turn.proposals.commit() {

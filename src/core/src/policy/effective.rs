@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_model::internal::Internal;
 use isthmus_model::jms::is_pattern;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
@@ -241,6 +242,14 @@ fn merged_overflow(def: &QueueDef, by_policy: Option<Overflow>) -> Overflow {
     }
 }
 
+/// The behaviour flags that change what policies do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Flags {
+    overrides_streams: bool,
+    binds_wildcards: bool,
+    limits_buffers: bool,
+}
+
 /// Every policy, by virtual host.
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -248,8 +257,7 @@ pub struct Policies {
     /// Those that apply to topics, for the virtual hosts that have any.
     topics: HashMap<Arc<str>, Vec<Arc<NamedPolicy>>>,
     have_forwarded: bool,
-    overrides_streams: bool,
-    binds_wildcards: bool,
+    flags: Flags,
     pub(crate) mesh: MeshScopes,
 }
 
@@ -266,14 +274,16 @@ impl Policies {
         policies
     }
 
-    /// Reads the behaviour flags that change what policies do. Returns the affected virtual hosts.
+    /// Reads the behaviour flags. Returns the virtual hosts whose policies must be applied again.
     pub(crate) fn follow_flags(&mut self, settings: &Settings) -> Vec<Arc<str>> {
-        let flags = [Behaviour::StreamPolicyRetention, Behaviour::VirtualTopicWildcards];
-        let enabled = flags.map(|flag| settings.is_enabled(flag));
-        if enabled == [self.overrides_streams, self.binds_wildcards] {
+        let flags = Flags {
+            overrides_streams: settings.is_enabled(Behaviour::StreamPolicyRetention),
+            binds_wildcards: settings.is_enabled(Behaviour::VirtualTopicWildcards),
+            limits_buffers: !settings.is_enabled(Behaviour::LinkBufferPolicies),
+        };
+        if std::mem::replace(&mut self.flags, flags) == flags {
             return Vec::new();
         }
-        [self.overrides_streams, self.binds_wildcards] = enabled;
         let mut vhosts: Vec<_> = self.vhosts.keys().cloned().collect();
         vhosts.sort_unstable();
         vhosts
@@ -286,8 +296,9 @@ impl Policies {
         vhost: &str,
         def: &'n QueueDef,
     ) -> Vec<(&Pattern, &'n str)> {
-        let lists =
-            self.vhosts.get(vhost).filter(|_| self.binds_wildcards && is_pattern(&def.name));
+        let lists = self.vhosts.get(vhost).filter(|_| {
+            self.flags.binds_wildcards && is_pattern(&def.name) && Internal::of(def).is_none()
+        });
         let policies = lists.into_iter().flat_map(|[policies, _]| policies);
         policies
             .filter_map(|named| {
@@ -302,7 +313,7 @@ impl Policies {
     /// An empty set that exempts the same queues.
     #[must_use]
     pub fn emptied(&self) -> Policies {
-        Policies { mesh: self.mesh.clone(), ..Policies::default() }
+        Policies { mesh: self.mesh.clone(), flags: self.flags, ..Policies::default() }
     }
 
     /// Whether the virtual host has none.
@@ -381,7 +392,7 @@ impl Policies {
         Effective {
             policy: first(policies),
             operator: first(operator),
-            overrides_streams: self.overrides_streams,
+            overrides_streams: self.flags.overrides_streams,
         }
     }
 
@@ -395,7 +406,11 @@ impl Policies {
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
         self.first(vhost, |policy| {
             policy.matches_queue(def)
-                && !policy.skips_queue(def, self.mesh.has_buffer(vhost, &def.name))
+                && !policy.skips_queue(
+                    def,
+                    self.mesh.has_buffer(vhost, &def.name),
+                    self.flags.limits_buffers,
+                )
         })
     }
 

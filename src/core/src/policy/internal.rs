@@ -17,7 +17,12 @@ use crate::Settings;
 
 impl Policy {
     /// Whether it skips a queue that its pattern matches.
-    pub(super) fn skips_queue(&self, def: &QueueDef, is_mesh_buffer: bool) -> bool {
+    pub(super) fn skips_queue(
+        &self,
+        def: &QueueDef,
+        is_mesh_buffer: bool,
+        limits_buffers: bool,
+    ) -> bool {
         let is_protected = match Internal::of(def) {
             Some(Internal::Sns | Internal::ServiceStream) => return true,
             Some(Internal::Bridge | Internal::DeadLetters) => true,
@@ -25,7 +30,8 @@ impl Policy {
             Some(Internal::Federation | Internal::Mesh) => is_link_name(&def.name),
             _ => false,
         };
-        is_protected && (is_mesh_buffer || !self.is_of_operator) && self.is_broad_for(&def.name)
+        let always_applies = self.is_of_operator || limits_buffers;
+        is_protected && (is_mesh_buffer || !always_applies) && self.is_broad_for(&def.name)
     }
 
     /// Whether it skips an exchange that its pattern matches.

@@ -1,4 +1,4 @@
-//! Broad operator policies that can discard the messages in a link's or a bridge's buffer.
+//! Broad policies that can discard the messages in a link's or a bridge's buffer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,16 @@ fn discarding_policy(view: &View, (vhost, name): &Name) -> Option<Arc<str>> {
         return None;
     }
     let effective = view.policies.of_queue(vhost, def);
-    let operator = effective.operator.as_ref().filter(|named| named.policy.is_broad_for(name))?;
-    let keys = operator.policy.definition();
-    let drops_head = keys.length_max.or(keys.bytes_max).is_some()
-        && effective.options(def).overflow == Overflow::DropHead;
-    let discards = drops_head
-        || keys.message_ttl_ms.or(keys.expires_ms).is_some()
-        || keys.delivery_limit.is_some_and(|limit| limit < u64::MAX);
-    discards.then(|| Arc::clone(&operator.name))
+    let drops_head = effective.options(def).overflow == Overflow::DropHead;
+    let mut applied = effective.operator.iter().chain(&effective.policy);
+    let found = applied.find(|named| {
+        let keys = named.policy.definition();
+        let discards = drops_head && keys.length_max.or(keys.bytes_max).is_some()
+            || keys.message_ttl_ms.or(keys.expires_ms).is_some()
+            || keys.delivery_limit.is_some_and(|limit| limit < u64::MAX);
+        discards && named.policy.is_broad_for(name)
+    });
+    found.map(|named| Arc::clone(&named.name))
 }
 
 /// One finding for each policy that affects any of `queues`.
@@ -38,11 +40,11 @@ pub(super) fn check(view: &View, queues: impl Iterator<Item = Name>) -> Vec<Find
     }
     let finding = |((_, policy), mut queues): (Name, Vec<Name>)| {
         queues.sort_unstable();
-        let title = format!("Operator policy {policy} can discard messages in transit");
+        let title = format!("Policy {policy} can discard messages in transit");
         let count = counted(queues.len() as u64, "buffer");
         let reason =
             format!("It applies to {count} of links or bridges, such as '{}'.", queues[0].1);
-        let advice = "Add an operator policy with a higher priority that names these queues, \
+        let advice = "Add a policy of the same kind and a higher priority that names these queues, \
                       with the limits that you want for them.";
         let about = About::Queue(queues.remove(0));
         let related = queues.into_iter().take(RELATED_MAX).map(About::Queue).collect();

@@ -39,7 +39,8 @@ impl Router<'_> {
         // The link sends a refused message again, which must not duplicate it in the other queues.
         if may_be_full && batch.marks.halt().is_some() {
             (route.len, route.is_all_or_none) = (1, true);
-            route.diverts = self.stops_waiting(vhost, batch, record, queues);
+            route.diverts =
+                self.turn.link_diversion && self.stops_waiting(vhost, batch, record, queues);
         }
         route
     }

@@ -45,6 +45,8 @@ pub(crate) struct Turn {
     pub(crate) typed_selectors: bool,
     /// Whether [`Behaviour::VirtualTopicQueues`] is enabled.
     pub(crate) virtual_topic_queues: bool,
+    /// Whether [`Behaviour::LinkDiversion`] is enabled.
+    pub(crate) link_diversion: bool,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
@@ -67,6 +69,7 @@ impl Turn {
             jms_dead_letters: has_jms_dead_letters(ledger),
             sqs_queue_settings: ledger.settings().is_enabled(Behaviour::SqsQueueSettings),
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
+            link_diversion: ledger.settings().is_enabled(Behaviour::LinkDiversion),
             virtual_topic_queues: ledger.settings().is_enabled(Behaviour::VirtualTopicQueues),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
