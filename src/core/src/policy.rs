@@ -31,7 +31,7 @@ pub use self::federation_keys::Upstreams;
 pub use self::forwarding::{Destinations, ForwardMode, ForwardTarget, Forwarded, Hop, forward};
 pub use self::names::{NameTemplate, VirtualTopicPrefix};
 pub(crate) use self::names::{durable_queue, is_valid_target};
-pub use self::needs::Need;
+pub use self::needs::{Need, Subject};
 pub use self::retry::{Retry, RetryType};
 pub use isthmus_pattern::Names;
 

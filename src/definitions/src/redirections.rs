@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::policy::{Names, Need};
-use isthmus_broker::{Access, Denied, Policy, User, decide};
+use isthmus_broker::policy::{Names, Need, Subject, Upstreams};
+use isthmus_broker::{Access, Denied, Policy, Settings, User, decide};
 use isthmus_model::jms::TOPIC_EXCHANGE;
-use isthmus_model::{Action, CommandError, Resource, SettingKey, Table};
+use isthmus_model::{Action, Behaviour, CommandError, Resource, SettingKey, Table, Value};
 
 use crate::apply::remove_refused;
+use crate::objects::parameter::{OWNER, UPSTREAM_COMPONENT, VALUE};
 use crate::plan::{Change, Stage};
 use crate::{Definitions, LeftOut, LeftOutCode};
 
@@ -22,7 +23,8 @@ impl Definitions {
         key: &SettingKey,
         table: &Table,
     ) -> Result<(), CommandError> {
-        let needs = needs_of(key, table.clone());
+        let Some(policy) = valid_part(key, table.clone()) else { return Ok(()) };
+        let needs = self.needs(user, &key.vhost, &policy).await?;
         if needs.is_empty() {
             return Ok(());
         }
@@ -33,33 +35,64 @@ impl Definitions {
                 Err(CommandError::Refused(why)) => return Err(refused(why)),
                 checked => checked?,
             }
-            if let Names::StartingWith(prefix) = &need.names
-                && !self.covers(user, &key.vhost, need, prefix)
-            {
-                return Err(refused(format!(
-                    "user '{}' needs {} access to all {} that begin with '{prefix}' in vhost '{}'; \
-                     narrow the pattern, as in ^orders$",
-                    user.name(),
-                    need.action.name(),
-                    if need.of_topics { "topics" } else { "queues" },
-                    key.vhost,
-                )));
+            if !self.covers(user, &key.vhost, need) {
+                return Err(refused(not_covered(user.name(), &key.vhost, need)));
             }
         }
         Ok(())
     }
 
-    fn covers(&self, user: &dyn User, vhost: &Arc<str>, need: &Need, prefix: &str) -> bool {
+    async fn needs(
+        &self,
+        user: &dyn User,
+        vhost: &str,
+        policy: &Policy,
+    ) -> Result<Vec<Need>, CommandError> {
+        // Administrators can grant themselves anything, and RabbitMQ's tools set policies in virtual
+        // hosts where they have no permissions.
+        if is_administrator(user) {
+            return Ok(policy.needs());
+        }
+        let settings = self.broker.inspect(|leader| leader.ledger().settings().clone()).await;
+        let settings = settings.ok_or(CommandError::NotLeader)?;
+        if !settings.is_enabled(Behaviour::PolicyPermissions) {
+            return Ok(policy.needs());
+        }
+        let mut needs = policy.policymaker_needs();
+        if let Some(upstreams) = &policy.definition().upstreams
+            && !has_known_source(&settings, user, vhost, upstreams)
+        {
+            needs.push(Need::read_everything(upstreams.key()));
+        }
+        Ok(needs)
+    }
+
+    /// Checks what [`check_name`] cannot: all names with a prefix, and all routing keys.
+    fn covers(&self, user: &dyn User, vhost: &Arc<str>, need: &Need) -> bool {
         // Other backends answer for single names only.
         if !user.is_internal() {
-            return user.tags().iter().any(|tag| tag == "administrator");
+            return matches!(need.names, Names::Exactly(_)) || is_administrator(user);
         }
         let (directory, name, action) = (self.directory.load(), user.name(), need.action);
-        if need.of_topics {
-            return directory.covers_keys(name, vhost, action, TOPIC_EXCHANGE, prefix);
+        let is_write = action == Action::Write;
+        match (need.subject, &need.names) {
+            (Subject::Exchanges, Names::Exactly(exchange)) => {
+                is_write || directory.reads_all_keys(name, vhost, |other| other == exchange)
+            }
+            (_, Names::Exactly(_)) => true,
+            (Subject::Exchanges | Subject::Everything, Names::StartingWith(prefix)) => {
+                directory.covers_names(name, vhost, action, prefix)
+                    && (is_write
+                        || directory.reads_all_keys(name, vhost, |other| other.starts_with(prefix)))
+            }
+            (Subject::Topics, Names::StartingWith(prefix)) => {
+                directory.covers_keys(name, vhost, action, TOPIC_EXCHANGE, prefix)
+            }
+            (Subject::Queues | Subject::DirectSends, Names::StartingWith(prefix)) => {
+                directory.covers_names(name, vhost, action, prefix)
+                    && (!is_write || directory.covers_keys(name, vhost, action, "", prefix))
+            }
         }
-        directory.covers_queues(name, vhost, action, prefix)
-            && (action != Action::Write || directory.covers_keys(name, vhost, action, "", prefix))
     }
 
     /// The jobs of `stage` without the policies that `user` may not define.
@@ -85,17 +118,63 @@ impl Definitions {
     }
 }
 
-/// What a policy needs once its invalid keys are removed, as an import does.
-fn needs_of(key: &SettingKey, mut table: Table) -> Vec<Need> {
+fn is_administrator(user: &dyn User) -> bool {
+    user.tags().iter().any(|tag| tag == "administrator")
+}
+
+/// A policy without its invalid keys, as an import stores it.
+fn valid_part(key: &SettingKey, mut table: Table) -> Option<Policy> {
     loop {
         let error = match Policy::parse(key.kind, &table) {
-            Ok(policy) => return policy.needs(),
+            Ok(policy) => return Some(policy),
             Err(error) => CommandError::Invalid(error.to_string()),
         };
-        if remove_refused(&mut table, &error).is_none() {
-            return Vec::new();
-        }
+        remove_refused(&mut table, &error)?;
     }
+}
+
+/// Whether the links use the author's own credentials, or read only the names that the policy
+/// matches. Sets and patterns can select any upstream later.
+fn has_known_source(
+    settings: &Settings,
+    user: &dyn User,
+    vhost: &str,
+    upstreams: &Upstreams,
+) -> bool {
+    let Upstreams::One(name) = upstreams else { return false };
+    settings.get(&SettingKey::parameter(vhost, UPSTREAM_COMPONENT, name)).is_some_and(|upstream| {
+        let owner = upstream.get(OWNER).and_then(Value::as_str);
+        let Some(Value::Map(value)) = upstream.get(VALUE) else { return false };
+        let is_unset = |key| value.get(key).and_then(Value::as_str).is_none_or(str::is_empty);
+        (user.is_internal() && owner == Some(&**user.name()))
+            || (is_unset("queue") && is_unset("exchange"))
+    })
+}
+
+fn not_covered(user: &str, vhost: &str, need: &Need) -> String {
+    let (what, advice) = match (need.subject, &need.names) {
+        (Subject::Everything, _) => (
+            "all queues, exchanges and topics".to_owned(),
+            "the policy can reach other users' subscriptions, reply queues or upstreams, so narrow it \
+             or ask an administrator to set it",
+        ),
+        (_, Names::Exactly(name)) => (
+            format!("all routing keys of exchange '{name}'"),
+            "ask an administrator to set the policy",
+        ),
+        (subject, Names::StartingWith(prefix)) => {
+            let kind = match subject {
+                Subject::Topics => "topics",
+                Subject::Exchanges => "routing keys of all exchanges",
+                _ => "queues",
+            };
+            (format!("all {kind} that begin with '{prefix}'"), "narrow the pattern, as in ^orders$")
+        }
+    };
+    format!(
+        "user '{user}' needs {} access to {what} in vhost '{vhost}'; {advice}",
+        need.action.name()
+    )
 }
 
 /// Checks the one name of `need`, or one name with its prefix.
@@ -104,10 +183,21 @@ fn check_name(access: &mut dyn Access, need: &Need) -> Result<(), Denied> {
         Names::Exactly(name) => name.clone(),
         Names::StartingWith(prefix) => format!("{prefix}*"),
     };
-    if need.of_topics {
-        access.check(need.action, Resource::Exchange(TOPIC_EXCHANGE))?;
-        return access.check_topic(need.action, TOPIC_EXCHANGE, &name);
+    let (action, is_write) = (need.action, need.action == Action::Write);
+    match need.subject {
+        Subject::Queues => {
+            access.check(action, Resource::Queue(&name))?;
+            if is_write { access.check_direct_send(&name) } else { Ok(()) }
+        }
+        Subject::Topics => {
+            access.check(action, Resource::Exchange(TOPIC_EXCHANGE))?;
+            access.check_topic(action, TOPIC_EXCHANGE, &name)
+        }
+        Subject::Exchanges => {
+            access.check(action, Resource::Exchange(&name))?;
+            if is_write { Ok(()) } else { access.check_topic(action, &name, "#") }
+        }
+        Subject::DirectSends => access.check_direct_send(&name),
+        Subject::Everything => Ok(()),
     }
-    access.check(need.action, Resource::Queue(&name))?;
-    if need.action == Action::Write { access.check_direct_send(&name) } else { Ok(()) }
 }

@@ -24,6 +24,8 @@ pub enum Behaviour {
     PrivateSubscriptions,
     /// Requests to AWS follow the environment's proxy and endpoint variables.
     ProxyVariables,
+    /// A deleted user's name cannot be reused while it owns something that holds messages.
+    ReservedUserNames,
     /// SNS signs the envelopes that queues get.
     SignedEnvelopes,
     /// A queue's `DelaySeconds` and `MaximumMessageSize` apply to the publishers of every protocol.
@@ -53,6 +55,7 @@ impl Behaviour {
         Behaviour::PolicyPermissions,
         Behaviour::PrivateSubscriptions,
         Behaviour::ProxyVariables,
+        Behaviour::ReservedUserNames,
         Behaviour::SignedEnvelopes,
         Behaviour::SqsQueueSettings,
         Behaviour::StreamArguments,
@@ -74,6 +77,7 @@ impl Behaviour {
             Behaviour::PolicyPermissions => "policy-permissions",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::ProxyVariables => "proxy-variables",
+            Behaviour::ReservedUserNames => "reserved-user-names",
             Behaviour::SignedEnvelopes => "signed-envelopes",
             Behaviour::SqsQueueSettings => "sqs-queue-settings",
             Behaviour::StreamArguments => "stream-arguments",
@@ -104,13 +108,16 @@ impl Behaviour {
                 "Federation and mesh links dead-letter the copies for a full queue that stalls other subscribers"
             }
             Behaviour::PolicyPermissions => {
-                "A policy redirects only messages that its author may read, to destinations that the author may write to"
+                "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"
             }
             Behaviour::PrivateSubscriptions => {
                 "Other users cannot consume from, purge or delete a JMS subscription with a client id"
             }
             Behaviour::ProxyVariables => {
                 "Requests to AWS follow HTTPS_PROXY, HTTP_PROXY and NO_PROXY, and bridges follow AWS's endpoint variables"
+            }
+            Behaviour::ReservedUserNames => {
+                "A deleted user's name is reserved while it has persistent sessions, JMS subscriptions or XA transactions"
             }
             Behaviour::SignedEnvelopes => {
                 "SNS signs the envelopes that queues get, unless aws.sns.sign_for_queues is false"

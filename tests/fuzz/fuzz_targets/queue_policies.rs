@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use isthmus_core::policy::{Names, Policies, Policy};
+use isthmus_core::policy::{Names, Policies, Policy, Subject};
 use isthmus_model::{Action, SettingKey, SettingKind, Table, Value};
 use libfuzzer_sys::fuzz_target;
 
@@ -19,7 +19,8 @@ fuzz_target!(|text: &str| {
     let Ok(policy) = Policy::parse(SettingKind::Policy, &table) else { return };
     let mut policies = Policies::default();
     policies.set(&SettingKey::of_vhost(SettingKind::Policy, "/", "p"), Some(&table));
-    let reads = policy.needs().into_iter().filter(|n| n.action == Action::Read && !n.of_topics);
+    let needs = policy.needs().into_iter();
+    let reads = needs.filter(|n| n.action == Action::Read && n.subject == Subject::Queues);
     let is_covered = reads.map(|need| need.names).any(|names| match names {
         Names::Exactly(name) => name == queue,
         Names::StartingWith(prefix) => queue.starts_with(&prefix),

@@ -351,6 +351,11 @@ impl TopicPermission {
         })
     }
 
+    /// The exchanges that have patterns.
+    pub(crate) fn exchanges(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| Resource::Exchange(name).name())
+    }
+
     /// One exchange's part of the setting.
     pub fn entry(exchange: &str, write: &str, read: &str) -> (String, Value) {
         let patterns = Table(vec![entry("write", write), entry("read", read)]);

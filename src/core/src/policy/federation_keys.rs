@@ -18,6 +18,17 @@ pub enum Upstreams {
     Matching(Pattern),
 }
 
+impl Upstreams {
+    /// The policy key.
+    pub fn key(&self) -> &'static str {
+        match self {
+            Upstreams::One(_) => "federation-upstream",
+            Upstreams::Set(_) => "federation-upstream-set",
+            Upstreams::Matching(_) => "federation-upstream-pattern",
+        }
+    }
+}
+
 impl Definition {
     /// Reads a federation key; false if it is another key.
     pub(super) fn read_federation_key(

@@ -2,9 +2,30 @@
 //! where it puts them. They cover every name that the pattern can match, now or later.
 
 use isthmus_model::Action;
+use isthmus_model::advisory::SUBSCRIPTION_PREFIXES;
+use isthmus_model::jms::virtual_topic;
 use isthmus_pattern::Names;
 
 use super::{ApplyTo, Policy};
+
+/// Server-named queues and those of links. Like subscriptions, they hold messages that the permission
+/// for their name does not give access to.
+const PRIVATE_PREFIXES: [&str; 3] = ["amq.", "federation: ", "mesh: "];
+
+/// What a permission is needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// Queues.
+    Queues,
+    /// Routing keys at `amq.topic`.
+    Topics,
+    /// Exchanges. Reading includes all their routing keys.
+    Exchanges,
+    /// Routing keys at the default exchange.
+    DirectSends,
+    /// All queues, exchanges and routing keys of the virtual host.
+    Everything,
+}
 
 /// One permission that a policy needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,18 +34,27 @@ pub struct Need {
     pub key: &'static str,
     /// Read or write.
     pub action: Action,
-    /// Whether `names` are topics, and not queues.
-    pub of_topics: bool,
+    /// What `names` are names of.
+    pub subject: Subject,
     /// For which names.
     pub names: Names,
 }
 
+impl Need {
+    /// For a key whose source of messages cannot be narrowed down.
+    pub fn read_everything(key: &'static str) -> Need {
+        let names = Names::StartingWith(String::new());
+        Need { key, action: Action::Read, subject: Subject::Everything, names }
+    }
+}
+
 impl Policy {
-    /// What its author must be allowed; nothing if it redirects no messages.
+    /// What every author must be allowed, for the keys that RabbitMQ does not have.
     pub fn needs(&self) -> Vec<Need> {
         let (definition, mut needs) = (&self.definition, Vec::new());
         let mut add = |key, action, of_topics, names| {
-            needs.push(Need { key, action, of_topics, names });
+            let subject = if of_topics { Subject::Topics } else { Subject::Queues };
+            needs.push(Need { key, action, subject, names });
         };
         let templates = [
             ("dead-letter-queue", &definition.dead_letter_queue),
@@ -50,5 +80,70 @@ impl Policy {
             add("forward-to", Action::Write, target.is_topic, name);
         }
         needs
+    }
+
+    /// [`Policy::needs`], and what [`Behaviour::PolicyPermissions`](isthmus_model::Behaviour) adds
+    /// for authors who are not administrators.
+    pub fn policymaker_needs(&self) -> Vec<Need> {
+        let (definition, mut needs) = (&self.definition, self.needs());
+        let matched = self.pattern.names();
+        let mut add = |key, action, subject, names: &[Names]| {
+            needs.extend(names.iter().map(|names| Need {
+                key,
+                action,
+                subject,
+                names: names.clone(),
+            }));
+        };
+        let exactly = |name: &str| [Names::Exactly(name.to_owned())];
+        let has_queues = !matches!(self.apply_to, ApplyTo::Exchanges | ApplyTo::Topics);
+        let has_exchanges = self.apply_to.includes_exchanges();
+        let dead_letter_exchange = definition.dead_letter_exchange.as_deref();
+        let routing_key = definition.dead_letter_routing_key.as_deref();
+        if has_queues && let Some(exchange) = dead_letter_exchange {
+            add("dead-letter-exchange", Action::Read, Subject::Queues, &matched);
+            add("dead-letter-exchange", Action::Write, Subject::Exchanges, &exactly(exchange));
+        }
+        // It also redirects the dead letters of a queue that declares its own exchange.
+        if has_queues && let Some(key) = routing_key {
+            add("dead-letter-routing-key", Action::Read, Subject::Queues, &matched);
+            if dead_letter_exchange.is_none_or(str::is_empty) {
+                add("dead-letter-routing-key", Action::Write, Subject::DirectSends, &exactly(key));
+            }
+        }
+        if has_exchanges && let Some(exchange) = &definition.alternate_exchange {
+            add("alternate-exchange", Action::Read, Subject::Exchanges, &matched);
+            add("alternate-exchange", Action::Write, Subject::Exchanges, &exactly(exchange));
+        }
+        if let Some(upstreams) = &definition.upstreams {
+            for (applies, subject) in
+                [(has_queues, Subject::Queues), (has_exchanges, Subject::Exchanges)]
+            {
+                if applies {
+                    add(upstreams.key(), Action::Read, subject, &matched);
+                    add(upstreams.key(), Action::Write, subject, &matched);
+                }
+            }
+        }
+        let private = needs.iter().find(|need| {
+            (need.action, need.subject) == (Action::Read, Subject::Queues)
+                && can_be_private(&need.names)
+        });
+        let everything = private.map(|need| Need::read_everything(need.key));
+        needs.extend(everything);
+        needs
+    }
+}
+
+/// Whether one of these queues can be another client's subscription or reply queue.
+fn can_be_private(queues: &Names) -> bool {
+    let mut prefixes = PRIVATE_PREFIXES.iter().chain(SUBSCRIPTION_PREFIXES);
+    match queues {
+        Names::Exactly(name) => {
+            virtual_topic(name).is_some() || prefixes.any(|prefix| name.starts_with(prefix))
+        }
+        Names::StartingWith(start) => prefixes
+            .chain(&["Consumer."])
+            .any(|prefix| start.starts_with(prefix) || prefix.starts_with(start.as_str())),
     }
 }

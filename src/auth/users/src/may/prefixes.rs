@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use isthmus_model::Action;
+use isthmus_model::{Action, Resource};
 use isthmus_pattern::Pattern;
 
 use crate::Directory;
 
 impl Directory {
-    /// Whether the user's permission for `action` covers every queue that begins with `prefix`.
-    pub fn covers_queues(
+    /// Whether the user's permission for `action` covers every name that begins with `prefix`.
+    pub fn covers_names(
         &self,
         user: &Arc<str>,
         vhost: &Arc<str>,
@@ -23,6 +23,22 @@ impl Directory {
                 Action::Read => &permission.read,
             };
             Pattern::covers(patterns.as_str(), prefix)
+        })
+    }
+
+    /// Whether the user may read every routing key of the exchanges that `is_included` selects.
+    pub fn reads_all_keys(
+        &self,
+        user: &Arc<str>,
+        vhost: &Arc<str>,
+        is_included: impl Fn(&str) -> bool,
+    ) -> bool {
+        self.topics(user, vhost).is_none_or(|topics| {
+            // The default exchange has no bindings, so its read pattern has no effect.
+            let default = Resource::Exchange("").name();
+            let mut included =
+                topics.exchanges().filter(|name| *name != default && is_included(name));
+            included.all(|name| self.covers_keys(user, vhost, Action::Read, name, ""))
         })
     }
 
