@@ -183,6 +183,11 @@ impl Endpoint {
         self.0.sns.is_serving.send_replace(true);
     }
 
+    /// Drops the cached attributes of a queue, after a change that SQS did not make.
+    pub fn forget_queue(&self, vhost: &Arc<str>, name: &str) {
+        self.0.queues.forget(vhost, name);
+    }
+
     /// The definitions of topics and of subscriptions, of one virtual host or of all.
     pub fn export_topics(&self, vhost: Option<&str>) -> [Vec<Value>; 2] {
         sns::export(&self.0, vhost)

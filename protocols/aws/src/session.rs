@@ -71,6 +71,10 @@ pub(crate) struct Grant {
     pub(crate) issued_s: i64,
     pub(crate) expires_s: i64,
     pub(crate) assumed: Option<Assumed>,
+    /// The earlier role in a chain that acts as [`Assumed::by`]. It is deleted with that user, which
+    /// keeps the session from acting as a new user of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) via: Option<Assumed>,
 }
 
 /// Temporary credentials, and what they grant.
@@ -127,12 +131,17 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Those of a session; `None` if its access key or its role is gone.
     pub(crate) fn of_session(keys: &dyn AccessKeys, session: Arc<Session>) -> Option<Credentials> {
-        let Grant { key, revision, assumed, .. } = &session.grant;
+        let Grant { key, revision, assumed, via, .. } = &session.grant;
         keys.find(key).filter(|key| key.revision == *revision)?;
         let role = match assumed {
             Some(assumed) => Some(assumed.current(keys)?),
             None => None,
         };
+        if let (Some(via), Some(assumed), Some(role)) = (via, assumed, &role)
+            && role.user.is_none()
+        {
+            via.current(keys).filter(|earlier| earlier.user.as_deref() == Some(&*assumed.by))?;
+        }
         let key = AccessKey { secret: session.secret.clone(), revision: *revision };
         Some(Credentials { key, session: Some(session), role })
     }

@@ -90,7 +90,12 @@ fn duration_s(fields: Fields<'_, '_>, default: i64, max: i64) -> Result<i64, Err
 fn issue(call: &Call<'_>, duration_s: i64, assumed: Option<Assumed>) -> Result<Answer, Error> {
     let ((key, revision), issued_s) = (call.caller.permanent_key(), call.env().now_s());
     let expires_s = issued_s + duration_s;
-    let grant = Grant { key: key.to_owned(), revision, issued_s, expires_s, assumed };
+    let via = if call.caller.role.as_ref().is_some_and(|role| role.user.is_some()) {
+        call.caller.assumed().map(|earlier| Assumed { policy: None, ..earlier.clone() })
+    } else {
+        call.caller.session.as_ref().and_then(|session| session.grant.via.clone())
+    };
+    let grant = Grant { key: key.to_owned(), revision, issued_s, expires_s, assumed, via };
     let session = Session::issue(&*call.connection.shared.keys, grant)
         .ok_or_else(|| Error::new(Code::InternalFailure, "Cannot generate random numbers."))?;
     let mut expiration = iso(expires_s);

@@ -43,6 +43,9 @@ pub trait AwsDefinitions: Send + Sync {
         sections: &'a AwsSections,
     ) -> BoxFuture<'a, Result<AwsErrors, CommandError>>;
 
+    /// Drops what SQS has cached of a queue whose attributes have changed.
+    fn forget_queue(&self, vhost: &Arc<str>, name: &str);
+
     /// Checks the SQS attributes of a queue that is about to be declared.
     fn check_queue<'a>(
         &'a self,

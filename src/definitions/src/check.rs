@@ -1,6 +1,6 @@
 //! Checks a document of definitions and turns it into changes for the broker.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::mem;
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use crate::objects::query;
 use crate::objects::queue::{self, QueueBody};
 use crate::objects::user::{self, UserBody};
 use crate::objects::{behaviour, parameter, permission, policy, vhost};
+use crate::ownership::RESERVED_ACTION;
 use crate::plan::{Change, Job, Plan, Stage};
 use crate::{AwsSections, Document, RESERVED_PREFIX, unsupported};
 
@@ -42,6 +43,8 @@ pub(crate) struct Existing {
     pub(crate) vhost_properties: BTreeMap<SettingKey, Arc<Table>>,
     pub(crate) parameters: BTreeMap<SettingKey, Arc<Table>>,
     pub(crate) hashing: Hashing,
+    /// Names that new users cannot have, with the reasons.
+    pub(crate) reserved_users: HashMap<String, String>,
     pub(crate) has_format_4: bool,
 }
 
@@ -275,6 +278,15 @@ impl Checker {
         let invalid =
             |reason: String| LeftOut::new("users", entry, LeftOutCode::Invalid, reason, CORRECT);
         let name = name("users", entry)?;
+        if let Some(reason) = self.existing.reserved_users.get(name) {
+            return Err(LeftOut::new(
+                "users",
+                entry,
+                LeftOutCode::Exists,
+                reason.clone(),
+                RESERVED_ACTION,
+            ));
+        }
         let mut body: UserBody = fields("users", entry)?;
         body.password = body.password.filter(|password| !password.is_empty());
         let limits = mem::take(&mut body.limits);

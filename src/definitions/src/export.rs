@@ -16,7 +16,7 @@ use crate::objects::{
 use crate::{Definitions, Document, Error, RESERVED_PREFIX, aws};
 
 /// Queues whose attributes are looked up in one turn of the broker.
-const SLICE: usize = 1_000;
+pub(crate) const SLICE: usize = 1_000;
 
 impl Definitions {
     /// Exports the whole broker. The document names `version` as the broker's release.
@@ -57,7 +57,7 @@ impl Definitions {
     }
 
     /// Both are persistent structures, so the copy does not hold up the broker.
-    async fn snapshot(&self) -> Result<(Topology, Settings), Error> {
+    pub(crate) async fn snapshot(&self) -> Result<(Topology, Settings), Error> {
         self.inspect(|leader| {
             (leader.dispatcher().topology().clone(), leader.ledger().settings().clone())
         })

@@ -1,5 +1,6 @@
 //! The steps of an import.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::check::{Existing, check};
 use crate::definitions::blocking;
+use crate::ownership::Orphans;
 use crate::plan::{Change, Job, Stage};
 use crate::{Definitions, Document, Error, LeftOut, Plan, apply, aws};
 
@@ -35,9 +37,15 @@ impl Definitions {
     ) -> BoxFuture<'_, Result<Plan, Error>> {
         Box::pin(async move {
             let guard = Arc::clone(&self.settings_lock).lock_owned().await;
-            let existing = self.existing().await?;
+            let users = document.0.get("users").filter(|_| vhost.is_none());
+            let users = users.and_then(|users| users.as_array()).into_iter().flatten();
+            let names = users.filter_map(|user| Some(user["name"].as_str()?.to_owned())).collect();
+            let Orphans { reserved, disowned } = self.orphans(names).await?;
+            let mut existing = self.existing(reserved).await?;
+            // So that the document can give a query back to its owner.
+            existing.parameters.extend(disowned.iter().cloned());
             let plan = blocking(move || check(document, vhost.as_deref(), existing)).await?;
-            Ok(Plan { guard: Some(guard), ..plan })
+            Ok(Plan { guard: Some(guard), disowned, ..plan })
         })
     }
 
@@ -47,7 +55,8 @@ impl Definitions {
     /// If the broker stops or no longer leads. Importing the document again completes the import.
     pub fn apply(&self, plan: Plan) -> BoxFuture<'_, Result<Vec<LeftOut>, Error>> {
         Box::pin(async move {
-            let Plan { mut settings, topology, aws, mut left_out, guard, user } = plan;
+            let Plan { mut settings, topology, aws, mut left_out, guard, user, disowned } = plan;
+            self.store(disowned).await?;
             let is_policy = |job: &mut Job| matches!(job.change, Change::Policy(..));
             let mut policies: Stage =
                 settings.iter_mut().flat_map(|stage| stage.extract_if(.., is_policy)).collect();
@@ -102,7 +111,7 @@ impl Definitions {
         })
     }
 
-    async fn existing(&self) -> Result<Existing, Error> {
+    async fn existing(&self, reserved_users: HashMap<String, String>) -> Result<Existing, Error> {
         let (vhosts, topic_permissions, vhost_properties, parameters) = self
             .inspect(|shard| {
                 let vhosts = shard.dispatcher().topology().vhosts().into_iter().cloned().collect();
@@ -123,6 +132,7 @@ impl Definitions {
             vhost_properties,
             parameters,
             hashing,
+            reserved_users,
             has_format_4: self.broker.format().in_use >= isthmus_broker::FORMAT_4,
         })
     }

@@ -10,6 +10,7 @@
 //! | import it | [`Definitions::apply`], or [`Definitions::import`] for both steps |
 //! | export | [`Definitions::export`], [`Definitions::export_vhost`] |
 //! | undo a deletion | [`Definitions::restore`] |
+//! | create or delete a user | [`Definitions::release_user_name`], [`Definitions::revoke_grants`] |
 //!
 //! An object that cannot be imported does not stop an import; it is reported as [`LeftOut`]. Its
 //! callers must admit only administrators. It checks only the permissions for policies that redirect
@@ -42,6 +43,7 @@ mod export;
 mod import;
 mod left_out;
 pub mod objects;
+mod ownership;
 mod plan;
 mod preview;
 mod redirections;
@@ -53,6 +55,7 @@ pub use definitions::Definitions;
 pub use document::Document;
 pub use error::Error;
 pub use left_out::{LeftOut, LeftOutCode};
+pub use ownership::acts_as;
 pub use plan::Plan;
 pub use preview::preview;
 

@@ -9,6 +9,7 @@ use isthmus_model::{SettingKey, Table, TopologyChange};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 
+use crate::ownership::Updates;
 use crate::{AwsSections, LeftOut, aws};
 
 /// A change, with the object in the document that asks for it.
@@ -35,6 +36,8 @@ pub(crate) type Stage = Vec<Job>;
 /// A checked document, ready for [`Definitions::apply`](crate::Definitions::apply).
 #[derive(Default)]
 pub struct Plan {
+    /// What the new users must not inherit.
+    pub(crate) disowned: Updates,
     /// Virtual hosts, users and other settings.
     pub(crate) settings: Vec<Stage>,
     /// Exchanges, queues and bindings.

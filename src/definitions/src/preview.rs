@@ -27,6 +27,7 @@ pub fn preview(
     check_aws: &dyn Fn(&AwsSections) -> AwsErrors,
 ) -> Result<Vec<LeftOut>, Error> {
     let existing = Existing {
+        reserved_users: Default::default(),
         has_format_4: true,
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),

@@ -39,6 +39,8 @@ pub(super) struct Jobs(Mutex<VecDeque<Arc<Job>>>);
 pub(super) struct Job {
     id: u64,
     user: Arc<str>,
+    /// Its user was deleted.
+    is_orphaned: AtomicBool,
     is_stopping: AtomicBool,
     /// What is told of it.
     figures: Mutex<Map<String, Value>>,
@@ -99,6 +101,7 @@ impl Jobs {
         let job = Arc::new(Job {
             id,
             user: Arc::clone(user),
+            is_orphaned: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             figures: Mutex::new(figures),
             ended: watch::Sender::new(None),
@@ -118,9 +121,17 @@ impl Jobs {
         Ok(job)
     }
 
+    /// Hides the jobs of a deleted user from a new user with the same name.
+    pub(super) fn disown(&self, user: &str) {
+        for job in lock(&self.0).iter().filter(|job| *job.user == *user) {
+            job.is_orphaned.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn seen_by(&self, caller: &Caller) -> Vec<Arc<Job>> {
-        let is_seen =
-            |job: &&Arc<Job>| job.user == *caller.user.name() || caller.is(Tag::Administrator);
+        let is_own =
+            |job: &Job| job.user == *caller.user.name() && !job.is_orphaned.load(Ordering::Relaxed);
+        let is_seen = |job: &&Arc<Job>| is_own(job) || caller.is(Tag::Administrator);
         lock(&self.0).iter().filter(is_seen).cloned().collect()
     }
 

@@ -397,7 +397,7 @@ pub(super) const ROUTES: &[Route] = table! {
     // Users.
     get    "/api/users" administrator users::list "All users";
     get    "/api/users/{user}" administrator users::get "A user";
-    put    "/api/users/{user}" administrator users::put "Create or replace a user; `if_absent=true` only creates";
+    put    "/api/users/{user}" administrator users::put "Create or replace a user; `if_absent=true` only creates, and `adopt=true` hands over what a deleted user of this name owned";
     put    "/api/users/{user}/tags" administrator users::put_tags "Replace the tags of a user, and keep the password";
     delete "/api/users/{user}" administrator users::delete "Delete a user";
     get    "/api/users/without-permissions" administrator users::list_without_permissions "Users without permissions in any virtual host";

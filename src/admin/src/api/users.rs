@@ -102,6 +102,9 @@ pub(super) struct PutQuery {
     /// Refuses to replace an existing user.
     #[serde(default)]
     if_absent: bool,
+    /// Gives a new user what an earlier user of this name left behind.
+    #[serde(default)]
+    adopt: bool,
 }
 
 pub(super) async fn put(
@@ -117,17 +120,32 @@ pub(super) async fn put(
     let limits_key = SettingKey::global(SettingKind::UserLimit, &name);
     let limits = convert::table(std::mem::take(&mut body.limits));
     let (hashing, before) = (api.hashing.clone(), api.directory.load().user(&name).cloned());
-    let is_new = before.is_none();
-    if query.if_absent && !is_new {
-        return Err(ApiError::Precondition(format!("the user '{name}' already exists")));
-    }
+    let keeps_tags = body.tags.is_none();
     let making = move || user::definition(&hashing, before.as_deref(), &name, body);
-    let user = tokio::task::spawn_blocking(making).await.map_err(|_| ApiError::Unavailable)??;
+    let mut user =
+        tokio::task::spawn_blocking(making).await.map_err(|_| ApiError::Unavailable)??;
+    let _guard = api.changing.lock().await;
+    // It may have changed while the password was hashed.
+    let (name, before) = (&*key.name, api.directory.load().user(&key.name).cloned());
+    let is_new = before.is_none();
+    match before {
+        Some(_) if query.if_absent => {
+            return Err(ApiError::Precondition(format!("the user '{name}' already exists")));
+        }
+        Some(before) if keeps_tags => user.tags.clone_from(&before.tags),
+        Some(_) => {}
+        None if query.adopt => {
+            let by = caller.user.name();
+            tracing::info!(?by, user = name, "a new user adopts what is stored under its name");
+        }
+        None => api.definitions()?.release_user_name(name).await?,
+    }
+    let mut operator = api.operator().await?;
     // First, so that invalid limits do not leave a user without any.
     if !limits.is_empty() {
-        api.set(limits_key, Some(limits)).await?;
+        set_with(&mut operator, limits_key, Some(limits)).await?;
     }
-    api.set(key, Some(user.table())).await?;
+    set_with(&mut operator, key, Some(user.table())).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 
@@ -255,7 +273,9 @@ async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
             }
         }
     }
+    api.definitions()?.revoke_grants(name).await?;
     set_with(&mut operator, SettingKey::global(SettingKind::User, name), None).await?;
+    api.jobs.disown(name);
     connections::close_all_of(api.broker()?, name);
     Ok(())
 }

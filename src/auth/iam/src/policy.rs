@@ -201,7 +201,8 @@ impl Policy {
 
 /// `is_new` is false for a stored policy.
 fn read_policy(text: &str, kind: Kind, is_new: bool) -> Result<Policy, String> {
-    if text.len() > BYTES_MAX {
+    // Marking a deleted user makes a stored policy longer.
+    if is_new && text.len() > BYTES_MAX {
         return Err(format!("the policy has {} bytes; the limit is {BYTES_MAX}", text.len()));
     }
     let document = check_unique_names(text.as_bytes()).and_then(|()| serde_json::from_str(text));

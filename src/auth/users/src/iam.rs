@@ -13,6 +13,9 @@ use crate::key_ring::now_ms;
 use crate::user::{entry, text};
 use crate::{Directory, FormError};
 
+/// Marks the name of a deleted user, so that it does not match a new one.
+pub const DELETED_SUFFIX: &str = " (deleted)";
+
 const POLICIES: &str = "policies";
 const TAGS: &str = "tags";
 const TRUST: &str = "trust_policy";
@@ -236,23 +239,31 @@ pub fn without_user(setting: &Table, user: &str) -> Option<Table> {
         let is_own = subscriber["user"] == user || subscriber["assumed"]["by"] == user;
         is_own.then(|| entry("subscriber", ""))?
     } else {
-        let (mut trust, end) = (parsed(text(setting, TRUST).ok()?), format!(":user/{user}"));
-        let allowing =
-            items(trust.get_mut("Statement")?).iter_mut().filter(|s| s["Effect"] == "Allow");
-        let mut is_named = false;
-        for arn in allowing.filter_map(|each| each.pointer_mut("/Principal/AWS")).flat_map(items) {
-            if let Json::String(arn) = arn
-                && arn.ends_with(&end)
-            {
-                arn.push_str(" (deleted)");
-                is_named = true;
-            }
-        }
-        is_named.then(|| entry(TRUST, trust.to_string()))?
+        entry(TRUST, policy_without_user(text(setting, TRUST).ok()?, user)?)
     };
     let mut changed = setting.clone();
     changed.0.iter_mut().find(|(name, _)| *name == field)?.1 = value;
     Some(changed)
+}
+
+/// A trust or resource policy that no longer allows `user` anything by name; `None` if it never did.
+pub fn policy_without_user(policy: &str, user: &str) -> Option<String> {
+    let (mut policy, end) = (parsed(policy), format!(":user/{user}"));
+    let mut is_named = false;
+    for statement in items(policy.get_mut("Statement")?) {
+        // An exception from a denial is a grant too.
+        let granted =
+            if statement["Effect"] == "Allow" { "/Principal/AWS" } else { "/NotPrincipal/AWS" };
+        for arn in statement.pointer_mut(granted).into_iter().flat_map(items) {
+            if let Json::String(arn) = arn
+                && arn.ends_with(&end)
+            {
+                arn.push_str(DELETED_SUFFIX);
+                is_named = true;
+            }
+        }
+    }
+    is_named.then(|| policy.to_string())
 }
 
 /// The items of a list, or a single value as the only item.

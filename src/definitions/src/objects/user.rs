@@ -21,8 +21,9 @@ pub struct UserBody {
     pub(crate) password: Option<String>,
     pub(crate) password_hash: Option<String>,
     pub(crate) hashing_algorithm: Option<String>,
+    /// `None` if the field is absent.
     #[serde(default, deserialize_with = "tags")]
-    tags: Vec<String>,
+    pub tags: Option<Vec<String>>,
     /// If absent, it stays as it was: RabbitMQ has this in its configuration and does not export
     /// it.
     pub(crate) loopback_only: Option<bool>,
@@ -40,7 +41,7 @@ impl UserBody {
             (None | Some(""), Ok(Some(hash))) => hash != PasswordHash::None,
             _ => false,
         };
-        has_name && has_password && self.tags.iter().any(|tag| tag == "administrator")
+        has_name && has_password && self.tags.iter().flatten().any(|tag| tag == "administrator")
     }
 
     /// The password's hash, if the body has one.
@@ -55,14 +56,14 @@ impl UserBody {
 }
 
 /// Tags: a list, or a string separated by commas.
-fn tags<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+fn tags<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     let tags = match Value::deserialize(deserializer)? {
         Value::Null => Vec::new(),
         Value::String(text) => text.split(',').map(str::to_owned).collect(),
         list => Vec::<String>::deserialize(list).map_err(de::Error::custom)?,
     };
     let tags = tags.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty());
-    Ok(tags.map(str::to_owned).collect())
+    Ok(Some(tags.map(str::to_owned).collect()))
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
@@ -101,7 +102,7 @@ pub fn definition(
     };
     let before = before.map(|user| user.loopback_only);
     let loopback_only = body.loopback_only.or(before).unwrap_or(name == GUEST);
-    Ok(User { password_hash, tags: body.tags, loopback_only })
+    Ok(User { password_hash, tags: body.tags.unwrap_or_default(), loopback_only })
 }
 
 /// All users, with their limits.

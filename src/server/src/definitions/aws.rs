@@ -77,6 +77,10 @@ impl AwsDefinitions for Managed {
         })
     }
 
+    fn forget_queue(&self, vhost: &Arc<str>, name: &str) {
+        self.0.forget_queue(vhost, name);
+    }
+
     fn check_queue<'a>(
         &'a self,
         vhost: &'a Arc<str>,

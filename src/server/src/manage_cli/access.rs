@@ -1,59 +1,14 @@
-//! Users, permissions and policies.
+//! Permissions and policies.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
 use super::objects::{arguments, list_path};
-use super::user_import::{ImportArgs, import};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::{password_from_file, password_from_terminal, segment};
-
-/// The variable that can have the password of a user who is added.
-const NEW_PASSWORD_VARIABLE: &str = "ISTHMUS_NEW_PASSWORD";
-
-#[derive(Debug, Args)]
-pub(crate) struct UsersArgs {
-    #[command(flatten)]
-    pub(super) target: Target,
-    #[command(subcommand)]
-    command: Option<UsersCommand>,
-}
-
-#[derive(Debug, Subcommand)]
-enum UsersCommand {
-    /// Add users, or change their password and tags. The password is read from ISTHMUS_NEW_PASSWORD
-    /// or --new-password-file, or prompted for
-    Add {
-        /// The user names
-        #[arg(value_name = "NAME")]
-        names: Vec<String>,
-        /// A file with additional names, one per line
-        #[arg(long = "names", value_name = "FILE")]
-        file: Option<PathBuf>,
-        /// Tags like administrator or monitoring, separated by commas
-        #[arg(long, value_name = "TAGS", default_value = "")]
-        tags: String,
-        /// Create the users without a password, for certificate logins and anonymous clients
-        #[arg(long, visible_alias = "no-password")]
-        certificate: bool,
-        /// A file containing the password; must be readable only by its owner
-        #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
-        new_password_file: Option<PathBuf>,
-        /// Grant the users full permissions in this virtual host
-        #[arg(long, value_name = "NAME")]
-        full_access: Option<String>,
-    },
-    /// Import users from a password file of Mosquitto, Artemis or ActiveMQ
-    Import(ImportArgs),
-    /// Delete a user and close its connections
-    Delete {
-        /// The user name
-        name: String,
-    },
-}
+use crate::api_client::segment;
 
 #[derive(Debug, Args)]
 pub(crate) struct PermissionsArgs {
@@ -150,73 +105,7 @@ enum PoliciesCommand {
     },
 }
 
-pub(super) fn users(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> {
-    match &args.command {
-        None => {
-            let list = broker.get("/api/users")?;
-            let columns =
-                [("name", "name"), ("tags", "tags"), ("this machine only", "loopback_only")];
-            broker.show(&list, &columns);
-        }
-        Some(UsersCommand::Add {
-            names,
-            file,
-            tags,
-            certificate,
-            new_password_file,
-            full_access,
-        }) => {
-            let mut names = names.clone();
-            if let Some(file) = file {
-                let text = std::fs::read_to_string(file).map_err(|error| failed(file, &error))?;
-                names.extend(
-                    text.lines().map(str::trim).filter(|l| !l.is_empty()).map(str::to_owned),
-                );
-            }
-            if names.is_empty() {
-                return Err(ManageError::Usage("specify at least one user".to_owned()));
-            }
-            let body = match certificate {
-                true => json!({ "password_hash": "", "tags": tags }),
-                false => json!({ "password": new_password(new_password_file)?, "tags": tags }),
-            };
-            for name in &names {
-                broker.put(&format!("/api/users/{}", segment(name)), &body)?;
-                if let Some(vhost) = full_access {
-                    let all = json!({ "configure": ".*", "write": ".*", "read": ".*" });
-                    broker.put(&permission(vhost, name), &all)?;
-                }
-            }
-            say(&match &names[..] {
-                [name] => format!("user {name} added"),
-                names => format!("{} users added", names.len()),
-            });
-        }
-        Some(UsersCommand::Import(args)) => import(broker, args)?,
-        Some(UsersCommand::Delete { name }) => {
-            broker.delete(&format!("/api/users/{}", segment(name)))?;
-            say(&format!("user {name} deleted"));
-        }
-    }
-    Ok(())
-}
-
-fn new_password(file: &Option<PathBuf>) -> Result<String, ManageError> {
-    if let Some(file) = file {
-        return Ok(password_from_file(file)?);
-    }
-    if let Ok(password) = std::env::var(NEW_PASSWORD_VARIABLE) {
-        return Ok(password);
-    }
-    password_from_terminal("New password").map_err(|error| {
-        ManageError::Usage(format!(
-            "no password: set {NEW_PASSWORD_VARIABLE} or --new-password-file, or use --certificate \
-             ({error})"
-        ))
-    })
-}
-
-fn permission(vhost: &str, user: &str) -> String {
+pub(super) fn permission(vhost: &str, user: &str) -> String {
     format!("/api/permissions/{}/{}", segment(vhost), segment(user))
 }
 

@@ -31,6 +31,7 @@ mod topics;
 mod trace;
 mod transactions;
 mod user_import;
+mod users;
 mod vhosts;
 
 use std::io::{self, Write};
@@ -125,7 +126,7 @@ pub(crate) enum ManageCommand {
     /// List prepared XA transactions, and commit or roll back abandoned ones
     Transactions(transactions::TransactionsArgs),
     /// List, add, import and delete users
-    Users(access::UsersArgs),
+    Users(users::UsersArgs),
     /// List, create and revoke access keys, which AWS SDKs use to sign requests
     AccessKeys(keys::AccessKeysArgs),
     /// List and change IAM policies of users, and roles
@@ -238,7 +239,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
         ManageCommand::Scheduled(args) => scheduled::run(&to(&args.target)?, args),
         ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),
-        ManageCommand::Users(args) => access::users(&to(&args.target)?, args),
+        ManageCommand::Users(args) => users::run(&to(&args.target)?, args),
         ManageCommand::AccessKeys(args) => keys::access_keys(&to(&args.target)?, args),
         ManageCommand::Iam(args) => iam::run(&to(&args.target)?, args),
         ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),

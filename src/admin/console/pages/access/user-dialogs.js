@@ -1,12 +1,13 @@
 // Creating, changing and deleting users.
 
-import { path } from '../../api.js'
+import { get, path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { badge, badges } from '../../ui/badge.js'
 import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, choice, optional, vhostField } from '../../ui/form.js'
 import { userName } from '../../user.js'
+import { find } from './lookup.js'
 import { patternFields } from './permissions.js'
 
 /**
@@ -72,6 +73,8 @@ export async function createUser() {
   const password = passwordField()
   const tags = tagsField([])
   const patterns = patternFields(['configure', 'write', 'read'])
+  const adopt = checkbox('Adopt existing objects', { hint: 'Hands over the sessions, subscriptions, bridges and ' +
+    'queries of a deleted user with this name, including their messages.' })
   const preset = choice('Access level', PRESETS, 'application', (chosen) => {
     const { tags: own = [], pattern = '' } = PRESETS.find(({ name }) => name === chosen) ?? {}
     tags.set(own)
@@ -80,10 +83,11 @@ export async function createUser() {
   ask({
     title: 'Create user', action: 'Create user', done: 'User created.',
     content: [field('Name', name), password.node, preset.node, vhost.node,
-      optional('Permissions', false, ...patterns.nodes), optional('Tags', false, ...tags.nodes)],
+      optional('Permissions', false, ...patterns.nodes), optional('Tags', false, ...tags.nodes),
+      optional('Deleted user', false, adopt.node)],
     requests: () => {
       /** @type {import('../../ui/dialog.js').Request[]} */
-      const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true`,
+      const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true` + (adopt.value() ? '&adopt=true' : ''),
         body: { password: password.input.value, tags: tags.value() } }]
       if (Object.values(patterns.value()).some(Boolean)) {
         all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: patterns.value() })
@@ -94,13 +98,30 @@ export async function createUser() {
   })
 }
 
+/**
+ * A warning if no other administrator can log in with a password.
+ * @param {string} name
+ * @param {string} condition the change, as the start of a sentence
+ */
+async function lastAdministratorWarning(name, condition) {
+  /** @param {User | null} user */
+  const isAdministrator = (user) => user?.tags.includes('administrator')
+  if (!isAdministrator(await find(path`users/${name}`))) return null
+  /** @type {User[]} */
+  const users = await get('users')
+  if (users.some((user) => user.name !== name && isAdministrator(user) && user.password_hash)) return null
+  return notice('warning', `${name} is the last administrator. ${condition}, no local user can manage users and ` +
+    'permissions, and recovery needs a restart of every node. Create another administrator first.')
+}
+
 /** @param {User} user */
-export function editTags({ name, tags: initial }) {
+export async function editTags({ name, tags: initial }) {
+  const warning = await lastAdministratorWarning(name, 'If you remove the administrator tag')
   const tags = tagsField(initial)
   ask({
     title: `Edit tags of ${name}`, action: 'Save', done: 'Tags saved.',
-    content: [name === userName() && notice('warning', 'This is your own account. Without the administrator tag, ' +
-      'you cannot undo this change.'), ...tags.nodes],
+    content: [warning ?? (name === userName() && notice('warning', 'This is your own account. Without the ' +
+      'administrator tag, you cannot undo this change.')), ...tags.nodes],
     requests: () => [{ method: 'PUT', path: path`users/${name}/tags`, body: { tags: tags.value() } }],
   })
 }
@@ -116,11 +137,13 @@ export function changePassword({ name, tags }) {
 }
 
 /** @param {string} name @param {() => void} [then] */
-export function deleteUser(name, then) {
+export async function deleteUser(name, then) {
+  const warning = await lastAdministratorWarning(name, 'If you delete this user')
   ask({
     title: `Delete user ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'User deleted.', then,
-    content: [el('p', {}, 'This closes the user’s connections, and deletes the user’s permissions, limits, access ',
-      'keys, IAM policies and the roles that act as this user. Queues are kept.')],
+    content: [warning, el('p', {}, 'This closes the user’s connections, and deletes the user’s permissions, limits, access ',
+      'keys, IAM policies and the roles that act as this user. The user’s bridges, upstreams and queries stop. ',
+      'Queues and persistent sessions are kept.')],
     requests: () => [{ method: 'DELETE', path: path`users/${name}` }],
   })
 }

@@ -17,10 +17,10 @@ import { changePassword, deleteUser, editTags, loginMethod, tagBadges } from './
 /** @param {string} name @returns {import('../../routes.js').Page} */
 export function user(name) {
   const own = path`users/${name}`
-  /** Dialogs start from the stored state. @param {(user: import('./user-dialogs.js').User) => void} open */
+  /** Dialogs start from the stored state. @param {(user: import('./user-dialogs.js').User) => unknown} open */
   const withUser = (open) => async () => {
     const found = await find(own)
-    if (found) open(found)
+    if (found) await open(found)
   }
   const notices = slot()
   const numbers = stats(['Connections', 'Virtual hosts', 'Access keys'])

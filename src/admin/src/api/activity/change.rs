@@ -212,6 +212,10 @@ impl Changed {
         (self.action == Action::Deleted && self.kind == "user").then_some(&*self.name)
     }
 
+    pub(super) fn created_user(&self) -> Option<&str> {
+        (self.action == Action::Created && self.kind == "user").then_some(&*self.name)
+    }
+
     pub(super) fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
         [&*self.name, &*self.vhost, self.kind, self.action.name()].into_iter().any(filter)
     }

@@ -15,6 +15,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use isthmus_broker::{Author, Change, Definition, NewChanges};
+use isthmus_definitions::acts_as;
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKind, unix_ms};
 use parking_lot::Mutex;
@@ -137,6 +138,7 @@ impl Last {
         let has_removed = !removed.is_empty();
         let users: Vec<Box<str>> =
             changes.iter().filter_map(Changed::deleted_user).map(Into::into).collect();
+        changes.iter().filter_map(Changed::created_user).for_each(|user| self.forget_owned(user));
         self.activities[at].add(changes, removed, is_complete);
         users.iter().for_each(|user| self.forget_rights(user, at));
         if has_removed {
@@ -179,6 +181,20 @@ impl Last {
             if has_rights && !has_user {
                 activity.deleted = Vec::new();
                 activity.final_because = Some("the user has been deleted since");
+            }
+        }
+    }
+
+    /// `user` was created. Deleted bridges and the like must not come back with its permissions.
+    fn forget_owned(&mut self, user: &str) {
+        let is_owned = |definition: &Definition| match definition {
+            Definition::Setting { key, value } => acts_as(key, value, user),
+            _ => false,
+        };
+        for activity in &mut self.activities {
+            if activity.deleted.iter().any(is_owned) {
+                activity.deleted = Vec::new();
+                activity.final_because = Some("its owner was deleted");
             }
         }
     }

@@ -54,6 +54,19 @@ test('task: create a user and an access key', async () => {
   assert.ok(!JSON.stringify(await s.api('GET', 'activity')).includes(secretAccessKey))
 })
 
+test('only the last administrator gets a warning', async () => {
+  for (const [name, warnings] of [['guest', 1], ['billing', 0]]) {
+    await open(s.page, `users/${name}`)
+    await s.page.getByRole('heading', { name }).waitFor()
+    for (const opener of ['Edit tags', 'Delete']) {
+      await click(opener)
+      await s.dialog.waitFor()
+      assert.equal(await s.dialog.getByText('is the last administrator').count(), warnings)
+      await act(null, {}, 'Cancel')
+    }
+  }
+})
+
 test('IAM policies, tags and roles take effect', async () => {
   await tab('IAM policies')
   const policy = JSON.stringify({ Version: '2012-10-17', Statement: { Effect: 'Allow', Action: 'sqs:*', Resource: '*',
