@@ -8,19 +8,17 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
-import tomllib
 from pathlib import Path
 from string import Template
 
 from notices import third_party_notices
 
 ROOT = Path(__file__).resolve().parents[2]
-REPOSITORY = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["repository"]
 # They keep their paths, so that relative links between them work.
 DOCUMENTS = ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "docs", "examples",
              "config", "deploy", "packaging/isthmus.service", "packaging/isthmus-sql.service",
              "packaging/LICENSE-LUCIDE"]  # fmt: skip
-RELATIVE_LINK = re.compile(r"(?<=\]\()(?![a-z]+:)[^)#\s]+")
+RELATIVE_LINK = re.compile(r"\[((?:[^\[\]]|\[[^\]]*\])*)\]\((?![a-z]+:)([^)#\s]+)[^)]*\)")
 
 
 def output(*command: str | Path, cwd: Path = ROOT) -> str:
@@ -41,13 +39,13 @@ def install(source: Path, target: Path) -> None:
     target.chmod(0o755 if os.access(source, os.X_OK) else 0o644)
 
 
-def link_to_repository(page: Path, top: Path) -> None:
-    """Points the links to files that are not packaged, such as sources, at the repository."""
+def remove_source_links(page: Path, top: Path) -> None:
+    """Replaces links to files that are not packaged, such as sources, with their text."""
 
     def target(link: re.Match[str]) -> str:
-        path = os.path.normpath(page.parent.relative_to(top) / link[0])
+        path = os.path.normpath(page.parent.relative_to(top) / link[2])
         is_left_out = (ROOT / path).exists() and not (top / path).exists()
-        return f"{REPOSITORY}/blob/HEAD/{path}" if is_left_out else link[0]
+        return link[1] if is_left_out else link[0]
 
     page.write_text(RELATIVE_LINK.sub(target, page.read_text("utf-8")), "utf-8")
 
@@ -56,7 +54,7 @@ def install_documents(top: Path) -> None:
     for path in document_files():
         install(ROOT / path, top / path)
     for page in top.rglob("*.md"):
-        link_to_repository(page, top)
+        remove_source_links(page, top)
 
 
 def tarball(documents: Path, programs: dict[str, Path], version: str, out: Path) -> Path:
@@ -94,20 +92,21 @@ def debian_package(
     for unit in (f"{name}.service" for name in ("isthmus", "isthmus-sql") if name in programs):
         install(ROOT / "packaging" / unit, top / "usr/lib/systemd/system" / unit)
     architecture = output("dpkg", "--print-architecture").strip()
+    # Debian sorts a version with a tilde before the release.
+    version = version.replace("-", "~") + "-1"
     control = Template((ROOT / "packaging/deb/control").read_text()).substitute(
-        # Debian sorts a version with a tilde before the release.
-        version=version.replace("-", "~") + "-1",
+        version=version,
         architecture=architecture,
         size_kib=sum(path.stat().st_size for path in top.rglob("*")) // 1024,
         libraries=shared_libraries(programs, documents.parent),
-        repository=REPOSITORY,
+        maintainer=os.environ.get("DEB_MAINTAINER") or "The Isthmus developers",
         build=build,
     )
     for script in ("postinst", "prerm", "postrm"):
         install(ROOT / "packaging/deb" / script, top / "DEBIAN" / script)
     (top / "DEBIAN/control").write_text(control)
     (top / "DEBIAN/conffiles").write_text("/etc/isthmus/isthmus.toml\n")
-    path = out / f"isthmus_{version}-1_{architecture}.deb"
+    path = out / f"isthmus_{version}_{architecture}.deb"
     output("dpkg-deb", "--root-owner-group", "--build", top, path)
     return path
 

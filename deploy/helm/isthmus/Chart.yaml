@@ -5,4 +5,3 @@ type: application
 version: 0.4.0-dev
 appVersion: 0.4.0-dev
 kubeVersion: ">=1.25.0-0"
-home: https://github.com/isthmus-mq/isthmus

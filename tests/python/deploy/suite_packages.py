@@ -14,12 +14,14 @@ from containers import ROOT, volume
 
 pytest_plugins = ["containers"]
 
+MAINTAINER = "Packager <packager@example.com>"
+
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
     out = tmp_path_factory.mktemp("dist")
     command = [sys.executable, ROOT / "tools/build/dist.py", "--broker", binary(), "--build=test"]
-    environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"}
+    environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none", "DEB_MAINTAINER": MAINTAINER}
     subprocess.run([*command, "--out", out], check=True, env=environment)
     return out
 
@@ -37,6 +39,17 @@ def test_the_tarball_has_the_manual_without_broken_links(packages, tmp_path):
         if not (page.parent / link).exists()
     ]
     assert broken == []
+
+
+def test_the_debian_package_has_the_version_and_the_given_maintainer(packages):
+    (package,) = packages.glob("*.deb")
+    control = subprocess.check_output(["dpkg-deb", "--field", package], text=True)
+    version = subprocess.check_output([binary(), "--version"], text=True).split()[1]
+    release, _, prerelease = version.partition("-")
+    packaged = package.name.split("_")[1]
+    assert f"Version: {packaged}\n" in control and f"Maintainer: {MAINTAINER}\n" in control
+    order = "lt" if prerelease else "eq"
+    subprocess.run(["dpkg", "--compare-versions", packaged, order, f"{release}-1"], check=True)
 
 
 def test_backups_work_with_the_mounts_of_the_unit(packages, network, tmp_path):
