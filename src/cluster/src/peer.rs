@@ -106,6 +106,7 @@ mod client;
 mod conn;
 mod control;
 mod dial;
+mod divergence;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -131,6 +132,7 @@ mod wire;
 pub use self::{
     client::{ClientHeader, ClientStream},
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
+    divergence::Divergence,
     handshake::{PeerError, Random},
     identity::{ClusterId, Directory, Identity, MemberId},
     network::{Link, Network},

@@ -372,6 +372,11 @@ impl<'a> Cluster<'a> {
                 }
                 () = tokio::time::sleep_until(next) => {}
             }
+            for (number, node) in self.running.0.lock().iter() {
+                if let Some(divergence) = node.divergence.get() {
+                    return Err(format!("node {number} has diverged: {divergence}"));
+                }
+            }
             if let Some(encryption) = &mut self.encryption {
                 for (number, node) in self.running.all() {
                     encryption.inspect(number, &node, &self.disks[number].disk)?;

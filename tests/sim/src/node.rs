@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,8 +16,8 @@ use isthmus_broker::{
 use isthmus_cluster::SingleOptions;
 use isthmus_cluster::member::{self, MemberOptions};
 use isthmus_cluster::peer::{
-    ClientHeader, ClientStream, ClusterId, Dialer, Directory, Handler, Identity, Local, MemberId,
-    Network, PeerError, PeerOptions, PeerServer, Security, SnapshotMeta, Versions,
+    ClientHeader, ClientStream, ClusterId, Dialer, Directory, Divergence, Handler, Identity, Local,
+    MemberId, Network, PeerError, PeerOptions, PeerServer, Security, SnapshotMeta, Versions,
 };
 use isthmus_cluster::raft::{Incoming, Install, RaftLogOptions};
 use isthmus_core::stream::StreamChange;
@@ -142,6 +142,8 @@ pub(crate) struct Node {
     serving: Serving,
     directory: Directory,
     listening: JoinHandle<()>,
+    /// Set when a real node would stop because its leader contradicts it.
+    pub(crate) divergence: Arc<OnceLock<Divergence>>,
     /// The tasks that serve client connections.
     clients: Mutex<Vec<AbortHandle>>,
     /// `None` once the node is killed.
@@ -252,9 +254,16 @@ impl Node {
         let serving = Serving::default();
         let server = PeerServer::new(local.clone(), Arc::new(serving.clone()));
         let listener = net.listen(incarnation.node);
+        let divergence = Arc::new(OnceLock::new());
         let listening = tokio::spawn({
-            let server = server.clone();
-            async move { server.listen(listener).await.unwrap_or_default() }
+            let (server, divergence) = (server.clone(), Arc::clone(&divergence));
+            async move {
+                tokio::select! {
+                    biased;
+                    _ = server.listen(listener) => {}
+                    found = server.diverged() => divergence.set(found).unwrap_or_default(),
+                }
+            }
         });
         let network = Network::new(Dialer::new(local, net.dialling(incarnation.node)));
         let mut options = broker_options(setup, disk, threads.clone(), on_failure);
@@ -307,8 +316,18 @@ impl Node {
             crate::bridge::start(&broker, env, &mut runner, setup.streams);
         }
         let services = Mutex::new(Some(runner));
-        let this =
-            Node { broker, aws, driver, storage, serving, directory, listening, clients, services };
+        let this = Node {
+            broker,
+            aws,
+            driver,
+            storage,
+            serving,
+            directory,
+            listening,
+            divergence,
+            clients,
+            services,
+        };
         if let Some(membership) = this.broker.membership() {
             let member = membership.member();
             server.set_raft(member.raft().clone());

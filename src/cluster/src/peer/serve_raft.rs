@@ -19,6 +19,7 @@ use tokio::{sync::mpsc, time::sleep};
 
 use super::{
     conn::{Conn, unexpected},
+    divergence::{Guarded, ids_in},
     frame::{Frame, Kind},
     handshake::Agreed,
     identity::{Directory, MemberId},
@@ -26,7 +27,10 @@ use super::{
     rpc::{self, Append, Appended},
     server::Shared,
 };
-use crate::raft::{RaftTypes, SnapshotData, Vote, convert::id_from_log};
+use crate::raft::{
+    RaftTypes, SnapshotData, Vote,
+    convert::{id_from_log, id_to_log},
+};
 
 /// Limits for unanswered appends on one connection. Above them nothing is read. Senders of this
 /// release stay below the limits.
@@ -54,7 +58,7 @@ pub(super) trait Consensus: Send + Sync {
 
 type Reply<T> = BoxFuture<'static, io::Result<T>>;
 
-impl<SM> Consensus for Raft<RaftTypes, SM>
+impl<SM> Consensus for Guarded<SM>
 where
     SM: RaftStateMachine<RaftTypes, SnapshotData = SnapshotData>,
 {
@@ -62,11 +66,19 @@ where
         &self,
         input: BoxStream<'static, Append>,
     ) -> BoxStream<'static, io::Result<Appended>> {
-        self.stream_append(input).map(|answer| answer.map_err(io::Error::other)).boxed()
+        let accepted = stream::unfold((input, self.clone()), |(mut input, guard)| async move {
+            let append = input.next().await?;
+            let is_accepted = guard.accepts(append.vote, ids_in(&append)).await;
+            is_accepted.then_some((append, (input, guard)))
+        });
+        self.raft
+            .stream_append(accepted.boxed())
+            .map(|answer| answer.map_err(io::Error::other))
+            .boxed()
     }
 
     fn vote(&self, request: VoteRequest<RaftTypes>, pre: bool) -> Reply<VoteResponse<RaftTypes>> {
-        let raft = self.clone();
+        let raft = self.raft.clone();
         async move {
             if !pre {
                 return Raft::vote(&raft, request).await.map_err(io::Error::other);
@@ -81,7 +93,7 @@ where
     }
 
     fn current_vote(&self) -> Vote {
-        let metrics = self.metrics();
+        let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut vote = metrics.vote;
         vote.committed &= metrics.state == ServerState::Leader;
@@ -92,14 +104,18 @@ where
         &self,
         request: TransferLeaderRequest<RaftTypes>,
     ) -> Reply<TransferLeaderResponse<RaftTypes>> {
-        let raft = self.clone();
+        let raft = self.raft.clone();
         async move { raft.handle_transfer_leader(request).await.map_err(io::Error::other) }.boxed()
     }
 
     fn install(&self, vote: Vote, snapshot: SnapshotOf<RaftTypes, SnapshotData>) -> Reply<Vote> {
-        let raft = self.clone();
+        let guard = self.clone();
+        let last: Vec<_> = snapshot.meta.last_log_id.iter().map(id_to_log).collect();
         async move {
-            let answer = raft.install_full_snapshot(vote, snapshot).await;
+            if !guard.accepts(vote, last).await {
+                return Err(io::Error::other("consensus has stopped"));
+            }
+            let answer = guard.raft.install_full_snapshot(vote, snapshot).await;
             answer.map(|answer| answer.vote).map_err(io::Error::other)
         }
         .boxed()

@@ -7,13 +7,14 @@ use futures_util::future::BoxFuture;
 use isthmus_storage::LogId;
 use openraft::{Raft, storage::RaftStateMachine};
 use parking_lot::RwLock;
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use super::{
     client::{self, ClientHeader, ClientStream},
     conn::Conn,
     control,
     dial::{BoxedStream, Listen},
+    divergence::{Divergence, Guarded},
     handshake::{self, Agreed, PeerError},
     identity::{Identity, MemberId},
     options::Local,
@@ -70,6 +71,7 @@ pub(super) struct Shared {
     consensus: RwLock<Option<Arc<dyn Consensus>>>,
     pending_handshakes: PendingHandshakes,
     receiving: snapshot::Receiving,
+    divergence: watch::Sender<Option<Divergence>>,
 }
 
 impl fmt::Debug for PeerServer {
@@ -84,7 +86,9 @@ impl PeerServer {
         let pending_handshakes = PendingHandshakes::new(local.options.handshakes_max);
         let consensus = RwLock::new(None);
         let receiving = snapshot::Receiving::default();
-        let shared = Shared { local, handler, consensus, pending_handshakes, receiving };
+        let divergence = watch::Sender::default();
+        let shared =
+            Shared { local, handler, consensus, pending_handshakes, receiving, divergence };
         Self { shared: Arc::new(shared) }
     }
 
@@ -96,7 +100,21 @@ impl PeerServer {
     {
         let prior_acks = Arc::clone(self.shared.local.directory.prior_acks());
         tokio::spawn(await_reports(prior_acks, raft.clone()));
-        *self.shared.consensus.write() = Some(Arc::new(raft));
+        let divergence = self.shared.divergence.clone();
+        *self.shared.consensus.write() = Some(Arc::new(Guarded { raft, divergence }));
+    }
+
+    /// Returns once a leader has contradicted a committed entry. The node then accepts no more
+    /// entries or snapshots, and must stop.
+    pub async fn diverged(&self) -> Divergence {
+        let mut changes = self.shared.divergence.subscribe();
+        loop {
+            if let Some(divergence) = *changes.borrow_and_update() {
+                return divergence;
+            }
+            // The sender is a field of `self`, so there is no error.
+            changes.changed().await.unwrap_or_default();
+        }
     }
 
     /// Stops serving openraft to new connections. Existing ones continue until they end.

@@ -126,6 +126,16 @@ pub fn alone(member: MemberId) -> Vec<u8> {
     membership::encode(&Membership::new_with_defaults(vec![BTreeSet::from([member.0])], []))
 }
 
+/// The voters, learners and replicas of an encoded membership.
+///
+/// # Errors
+/// If it is malformed.
+pub fn member_ids(encoded: &[u8]) -> io::Result<Vec<MemberId>> {
+    let members =
+        membership::decode(encoded).map_err(|e| invalid(format!("invalid membership: {e}")))?;
+    Ok(members.nodes().map(|(id, _)| MemberId(*id)).collect())
+}
+
 /// The metadata of a proposal's entry.
 pub(crate) fn proposal_meta(term: u64, index: u64) -> EntryMeta {
     EntryMeta { group: GROUP, term, index, kind: EntryKind::Normal as u8 }
