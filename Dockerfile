@@ -13,10 +13,11 @@ RUN cargo build --release --locked --manifest-path sql/Cargo.toml --target-dir t
 
 FROM debian:trixie-slim
 LABEL org.opencontainers.image.title="Isthmus" \
-      org.opencontainers.image.source="https://github.com/isthmus-mq/isthmus" \
       org.opencontainers.image.licenses="Apache-2.0 OR MIT"
 COPY --from=build /src/target/release/isthmus /usr/bin/isthmus
 COPY --from=build /src/target/release/isthmus-sql /usr/bin/isthmus-sql
+# Also as defaults, which still apply when another configuration file is mounted.
+COPY --from=build /src/config/container.toml /usr/share/isthmus/defaults.toml
 COPY --from=build /src/config/container.toml /etc/isthmus/isthmus.toml
 COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/packaging/LICENSE-LUCIDE /usr/share/doc/isthmus/
 # The CAs for outgoing connections, which slim images lack.
@@ -29,6 +30,7 @@ USER 10001:10001
 # The health check and `docker exec` commands read the same configuration as the broker. The listeners
 # are set here, so that published ports also work with a mounted configuration file.
 ENV ISTHMUS_CONFIG=/etc/isthmus/isthmus.toml \
+    ISTHMUS_CONFIG_DEFAULTS=/usr/share/isthmus/defaults.toml \
     ISTHMUS__LISTENERS__AMQP=0.0.0.0:5672 \
     ISTHMUS__LISTENERS__MQTT=0.0.0.0:1883 \
     ISTHMUS__LISTENERS__STOMP=0.0.0.0:61613 \

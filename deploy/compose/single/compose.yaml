@@ -31,6 +31,8 @@ services:
       - 127.0.0.1:15672:15672 # console, management API, metrics
     volumes:
       - data:/var/lib/isthmus
+      # Optional: a configuration file with the keys that you change.
+      # - ./isthmus.toml:/etc/isthmus/isthmus.toml:ro
 
 volumes:
   data:

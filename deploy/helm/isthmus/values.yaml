@@ -46,19 +46,10 @@ listeners:
   # "[::]" for IPv6.
   address: 0.0.0.0
 
-# The configuration file; config/isthmus.toml explains every key. The chart sets the data directory,
-# the listeners and the cluster's members in the environment, which takes precedence.
-config: |
-  [log]
-  format = "json"
-
-  [alarms]
-  # Of resources.limits.memory.
-  memory = 0.6
-
-  [shutdown]
-  # Less than terminationGracePeriodSeconds.
-  drain_s = 30
+# The configuration file; config/isthmus.toml explains every key. It overrides the image's defaults
+# (config/container.toml) key by key. The chart sets the data directory, the listeners and the
+# cluster's members in the environment, which takes precedence.
+config: ""
 
 service:
   type: ClusterIP
@@ -90,6 +81,7 @@ topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# More than shutdown.drain_s.
 terminationGracePeriodSeconds: 60
 # Time for a restarted node to catch up before a rolling update restarts the next.
 minReadySeconds: 10

@@ -36,6 +36,7 @@ use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
 use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::formats;
+use crate::log_owner::LogOwner;
 use crate::pager::Pager;
 use crate::recovery::{RecoveryError, recover_member};
 use crate::rounds::{Latest, Rounds};
@@ -241,6 +242,9 @@ impl Broker {
         let verified_bytes = assembly.options().scrub.at_start_bytes;
         let storage = assembly.storage();
         let (recovered, log) = recover_member(storage, log, member.id, verified_bytes, on_event)?;
+        if LogOwner::of(&recovered.ledger, &log.file(), member.id)? == LogOwner::Standalone {
+            return Err(RecoveryError::RanStandalone);
+        }
         // A checkpoint may not have been written since.
         state_format(&**storage, recovered.ledger.format())?;
         assembly.durable = Some(Arc::new(Durable::new(log.reader(), news)));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_cluster::SingleOptions;
+use isthmus_cluster::{SingleOptions, Started};
 use isthmus_core::paging::{self, PageContent, PageKey, PagedRun};
 use isthmus_core::stream::ReadError;
 use isthmus_core::{Ledger, Part, QueueLedger};
@@ -14,7 +14,7 @@ use isthmus_storage::fs::OverlayStorage;
 use isthmus_storage::pages::{PageAddress, PageFile};
 use isthmus_storage::{Error, LogOptions, SharedStorage};
 
-use crate::recovery::{RecoveryError, read_ledger};
+use crate::recovery::{ReadLedger, RecoveryError, read_ledger};
 
 /// The data as a broker would find it that starts on it.
 pub struct Offline {
@@ -55,6 +55,13 @@ pub struct BadPage {
     pub what: String,
 }
 
+/// Recovers the ledger as a standalone broker would, with all writes kept in memory.
+pub(crate) fn trial_start(storage: SharedStorage) -> Result<(ReadLedger, Started), RecoveryError> {
+    let overlay: SharedStorage = Arc::new(OverlayStorage::new(storage));
+    let log = LogOptions { spares: 0, ..LogOptions::default() };
+    read_ledger(&overlay, SingleOptions { log, ..SingleOptions::default() })
+}
+
 impl Offline {
     /// Reads checkpoint and log of the data in `storage`, whose lock the caller holds, and decodes
     /// every entry that counts. What a start would write stays in memory.
@@ -62,10 +69,7 @@ impl Offline {
     /// # Errors
     /// Why a broker would not start on it. Of page files, only the indexes are read.
     pub fn read(storage: SharedStorage) -> Result<Offline, RecoveryError> {
-        let overlay: SharedStorage = Arc::new(OverlayStorage::new(storage));
-        let log = LogOptions { spares: 0, ..LogOptions::default() };
-        let options = SingleOptions { log, ..SingleOptions::default() };
-        let (read, _) = read_ledger(&overlay, options)?;
+        let (read, _) = trial_start(storage)?;
         Ok(Offline {
             ledger: read.ledger,
             applied: read.applied.index,

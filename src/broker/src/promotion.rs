@@ -1,4 +1,4 @@
-//! Turns the data of a disaster-recovery replica into that of a node that is alone.
+//! Turns the data of a disaster-recovery replica, or of a voter, into that of a single node.
 //!
 //! The result is what a [backup](crate::backup) would contain, without copying the page files. The
 //! steps, each durable before the next:
@@ -54,4 +54,28 @@ pub fn promote(
     })?;
     log.close()?;
     Ok(Promoted { index, time_ms: ledger.time().as_millis() })
+}
+
+/// As [`promote`], for a voter. It keeps all entries, because the leader may have confirmed the last
+/// ones before this node learned of their commit.
+///
+/// # Errors
+/// If the data is damaged, or cannot be read or written.
+pub fn detach(
+    storage: &SharedStorage,
+    options: RaftLogOptions,
+    member: MemberId,
+) -> Result<Promoted, RecoveryError> {
+    // Finishes the installation of a snapshot, which may discard entries.
+    recover_member(storage, options.clone(), member, 0, |_| {})?.1.close()?;
+    let (mut log, found) = Log::open(SharedStorage::clone(storage), options.log.clone())?;
+    // A new vote makes the commit index durable.
+    log.save_hard_state(HardState {
+        term: found.hard_state.term + 1,
+        voted_for: Some(member.0),
+        vote_committed: false,
+        committed: found.last.index,
+    })?;
+    log.close()?;
+    promote(storage, options, member)
 }

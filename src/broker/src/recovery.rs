@@ -69,6 +69,13 @@ pub enum RecoveryError {
     /// Consensus does not start.
     #[error("cannot start the cluster member: {0}")]
     Member(String),
+    /// A standalone broker has added entries to the log of a cluster.
+    #[error(
+        "this cluster member has run as a standalone broker, so its log has diverged from the \
+         cluster's: to rejoin, move the directory away and start the node empty; to keep its data, \
+         start it without [cluster] and with --force-standalone"
+    )]
+    RanStandalone,
     /// The log begins behind what the checkpoint holds.
     #[error(
         "the log begins at entry {first}, but the newest checkpoint ends at {checkpoint}: \

@@ -36,8 +36,8 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    for ignored in Config::ignored(sources, Protocols::default()) {
-        tracing::warn!("{ignored}");
+    for warning in config.warnings(sources) {
+        tracing::warn!("{warning}");
     }
     let mut errors = examine(&config);
     errors.extend(DefaultUser::read(&config, &sources.environment).err());

@@ -36,6 +36,9 @@ struct ServeArgs {
     /// After a restore from a backup: resume bridges and outgoing deliveries
     #[arg(long)]
     resume_outgoing: bool,
+    /// Convert the data directory of a cluster member to that of a standalone broker, permanently
+    #[arg(long)]
+    force_standalone: bool,
 }
 
 /// Where the configuration comes from.
@@ -97,19 +100,29 @@ pub(crate) fn main() -> ExitCode {
     match command.unwrap_or(Command::Serve(ServeArgs::default())) {
         Command::Serve(args) => {
             let resume_outgoing = serve.resume_outgoing || args.resume_outgoing;
+            let force_standalone = serve.force_standalone || args.force_standalone;
             let sources = config.sources();
             with_config(&sources, |config| {
+                if force_standalone && config.cluster.is_on() {
+                    return Err(
+                        "--force-standalone needs a configuration without [cluster]".to_owned()
+                    );
+                }
                 logging::init(&config.log).map_err(|error| error.to_string())?;
-                for ignored in Config::ignored(&sources, Protocols::default()) {
-                    tracing::warn!("{ignored}");
+                for warning in config.warnings(&sources) {
+                    tracing::warn!("{warning}");
                 }
                 let default_user = DefaultUser::read(&config, &sources.environment)?;
-                let config = Config { resume_outgoing, default_user, ..config };
+                let config = Config { resume_outgoing, force_standalone, default_user, ..config };
                 run::run(config).map_err(|error| error.to_string())
             })
         }
         _ if serve.resume_outgoing => {
             complain(&"isthmus: --resume-outgoing is an option of `serve`");
+            ExitCode::FAILURE
+        }
+        _ if serve.force_standalone => {
+            complain(&"isthmus: --force-standalone is an option of `serve`");
             ExitCode::FAILURE
         }
         Command::Check { file, strict } => {

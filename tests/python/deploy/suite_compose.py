@@ -88,6 +88,14 @@ def test_a_mounted_certificate_opens_the_exposed_ports(network, tmp_path):
     amqp((node.address, 5671), LOGIN, ssl_options=pika.SSLOptions(context)).close()
 
 
+def test_a_mounted_file_keeps_the_data_in_the_volume(network, tmp_path):
+    config = volume(tmp_path / "config", {"isthmus.toml": b'log.format = "text"'})
+    mounts = {"/var/lib/isthmus": (volume(tmp_path / "data"), False), "/etc/isthmus": (config, True)}
+    node = network.add(["mq"], ENV, mounts).start().wait_until_healthy()
+    assert (tmp_path / "data/FORMAT").exists()
+    assert "data_dir=/var/lib/isthmus" in node.log.read_text()
+
+
 def test_websockets_at_the_port_of_activemq(network, tmp_path):
     environment = ENV | {
         "ACTIVEMQ_CONNECTION_USER": LOGIN[0],

@@ -141,6 +141,19 @@ def test_one_node_with_tls_grows_to_three(network, tmp_path):
         amqp((pods[2].address, 5672), credentials(one)[0])
 
 
+def test_the_config_value_keeps_the_defaults_of_the_image(network):
+    objects = render("--set-literal=config=limits.channels_max = 9", "--set=replicas=1")
+    pod = Pod(network, objects, 0)
+    pod.container.start()
+    pod.wait_until_ready()
+    first = json.loads(pod.container.log.read_text().splitlines()[0])
+    assert "/var/lib/isthmus/data" in str(first)
+    version = pod.container.exec("isthmus", "--version").stdout.split()[1]
+    assert pod.template["image"] == f"isthmus:{version}"
+    with amqp((pod.address, 5672), credentials(objects)[0]) as connection:
+        assert connection._impl.params.channel_max == 9
+
+
 def test_a_secret_enables_encryption(network):
     objects = render("--set=encryption.existingSecret=key", "--set=replicas=1")
     objects["Secret", "key"] = {"data": {"master.key": b64encode(b"5c" * 32)}}

@@ -84,6 +84,7 @@ def test_snapshots_pass_between_plain_and_encrypted_nodes(tmp_path):
     keys = {number: write_keys(tmp_path / f"{number}.key") for number in (1, 3)}
     with Cluster(tmp_path, SETTINGS, own_settings=keys) as cluster:
         first, plain, third = cluster.nodes.values()
+        plain.settings["cluster.join_unencrypted"] = "true"
         store_markers(lead(cluster, first))
         # Each node passes on what it has received.
         for sender, receiver in (first, plain), (plain, third), (third, first):

@@ -17,7 +17,7 @@ use isthmus_definitions::objects::parameter;
 use isthmus_model::Behaviour;
 use tokio::net::TcpStream;
 
-pub(crate) use start::{BrokerError, open_storage};
+pub(crate) use start::{BrokerError, log_options, open_storage};
 
 use crate::any::{Client, Detection};
 use crate::cluster::Peers;

@@ -159,7 +159,7 @@ pub(super) fn start(
     })
 }
 
-fn log_options(sizes: VolumeSizes) -> LogOptions {
+pub(crate) fn log_options(sizes: VolumeSizes) -> LogOptions {
     let (segment, checkpoint) = (sizes.segment.0, sizes.checkpoint_after.0);
     LogOptions {
         segment_bytes: segment,

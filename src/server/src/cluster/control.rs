@@ -29,24 +29,10 @@ pub(super) enum Question {
         cluster: String,
     },
     /// Add me to the cluster.
-    Join {
-        /// The number of the asking node.
-        node: u16,
-        /// Its address for peers.
-        addr: String,
-        /// Its member id, if it was added before and is not a voter yet.
-        member: Option<u64>,
-    },
+    Join(Join),
     /// Add me as a disaster-recovery replica. It is not a field of [`Question::Join`], because an
     /// earlier release would ignore that and add a voter.
-    JoinAsReplica {
-        /// The number of the asking node.
-        node: u16,
-        /// Its address for peers.
-        addr: String,
-        /// Its member id, if it has one.
-        member: Option<u64>,
-    },
+    JoinAsReplica(Join),
     /// Am I still a member? Only the leader knows.
     Belongs {
         /// The cluster, as 32 hexadecimal digits.
@@ -63,6 +49,20 @@ pub(super) enum Question {
     Figures,
     /// Report or rotate your encryption keys.
     Encryption(EncryptionOperation),
+}
+
+/// A node that asks to be added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Join {
+    /// Its number.
+    pub(super) node: u16,
+    /// Its address for peers.
+    pub(super) addr: String,
+    /// Its member id, if it was accepted before.
+    pub(super) member: Option<u64>,
+    /// It has neither a master key nor `cluster.join_unencrypted`. Earlier releases do not send it.
+    #[serde(default)]
+    pub(super) lacks_master_key: bool,
 }
 
 /// An answer.
@@ -109,6 +109,9 @@ pub(super) struct Hello {
     /// The last entry of its log. Earlier releases do not send it.
     #[serde(default)]
     pub(super) last: Option<u64>,
+    /// Whether it stores new data unencrypted. Earlier releases do not send it.
+    #[serde(default)]
+    pub(super) is_unencrypted: bool,
 }
 
 /// Sends a request to the node at `addr`.

@@ -20,7 +20,7 @@ use isthmus_broker::storage::{Error as StorageError, SharedStorage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::control::{Answer, Hello, Question, ask, is_unknown_question};
+use super::control::{Answer, Hello, Join, Question, ask, is_unknown_question};
 use super::identity::{self, Kind, Known};
 use crate::config::{Config, NodeRole};
 
@@ -42,6 +42,8 @@ pub(crate) struct Forming {
     addr: String,
     /// The configured role, which counts until the node has an identity.
     role: NodeRole,
+    /// See [`Join::lacks_master_key`].
+    lacks_master_key: bool,
     /// The nodes of the configuration, this one included: number and address.
     nodes: Vec<(u16, String)>,
     /// Further addresses that an operator has given.
@@ -70,6 +72,7 @@ impl Forming {
             node: cluster.node as u16,
             addr: cluster.own().map(ToString::to_string).unwrap_or_default(),
             role: cluster.role,
+            lacks_master_key: config.encryption.current().is_none() && !cluster.join_unencrypted,
             nodes: nodes.collect(),
             more: Mutex::default(),
             storage,
@@ -152,9 +155,10 @@ impl Forming {
     /// The request to be added in this node's role, as `member` if it has an id already.
     pub(super) fn join_request(&self, member: Option<u64>) -> Question {
         let (node, addr) = (self.node, self.addr.clone());
+        let join = Join { node, addr, member, lacks_master_key: self.lacks_master_key };
         match self.is_replica() {
-            true => Question::JoinAsReplica { node, addr, member },
-            false => Question::Join { node, addr, member },
+            true => Question::JoinAsReplica(join),
+            false => Question::Join(join),
         }
     }
 
@@ -238,7 +242,7 @@ impl Forming {
         Ok(None)
     }
 
-    async fn hello(&self, addr: &str) -> Result<Hello, String> {
+    pub(super) async fn hello(&self, addr: &str) -> Result<Hello, String> {
         match self.ask(addr, &Question::Hello).await? {
             Answer::Hello(hello) => Ok(hello),
             Answer::Refused { reason, .. } => Err(format!("{addr}: {reason}")),

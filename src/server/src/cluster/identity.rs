@@ -19,7 +19,7 @@ pub(super) enum Kind {
     Alone = 2,
     /// A disaster-recovery replica.
     Replica = 3,
-    /// A promoted replica whose data is still that of the old cluster.
+    /// A promoted replica, or a detached voter, whose data is still that of the old cluster.
     Promoting = 4,
     /// A voter that began its cluster by a promotion.
     Promoted = 5,
@@ -70,6 +70,14 @@ pub(super) fn save(storage: &dyn Storage, known: &Known) -> Result<(), Error> {
     content.extend(known.identity.cluster.0);
     content.extend(known.identity.member.0.to_le_bytes());
     small::write(storage, NAME, &content)
+}
+
+/// Removes the identity, durably.
+///
+/// # Errors
+/// If the file cannot be removed.
+pub(super) fn remove(storage: &dyn Storage) -> Result<(), Error> {
+    small::remove(storage, NAME)
 }
 
 #[cfg(test)]

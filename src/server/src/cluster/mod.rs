@@ -19,6 +19,7 @@ mod others;
 mod peers;
 mod replica;
 mod runtime;
+mod standalone;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -29,8 +30,8 @@ use std::sync::{Arc, OnceLock};
 use isthmus_admin::Api;
 use isthmus_broker::cluster::SELF_ID;
 use isthmus_broker::cluster::peer::{
-    Dialer, Identity, Local, Network, PeerOptions, PeerServer, Security, TcpDial, TcpListen,
-    TlsError, Token,
+    ClusterId, Dialer, Divergence, Identity, Local, Network, PeerOptions, PeerServer, Security,
+    TcpDial, TcpListen, TlsError, Token,
 };
 use isthmus_broker::storage::verify::has_data;
 use isthmus_broker::storage::{Error as StorageError, SharedStorage};
@@ -51,9 +52,9 @@ pub(crate) use self::logins::LoginsOf;
 use self::logins::{Leadership, Logins};
 use self::others::Others;
 use self::peers::Handling;
-pub(crate) use self::replica::check_standalone;
 use self::runtime::Runtime;
-pub(crate) use self::watch::{follow, promoted, removed};
+pub(crate) use self::standalone::prepare_standalone;
+pub(crate) use self::watch::{diverged, follow, promoted, removed};
 
 /// Why this node cannot be a member of a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -109,6 +110,34 @@ pub(crate) enum ClusterError {
          broker: a replica starts with an empty directory, so move this one away"
     )]
     NotReplicasData,
+    /// The data directory is that of a member, but no cluster is configured.
+    #[error(
+        "the data directory belongs to node {node} of cluster {cluster}, but [cluster] is not \
+         configured: start the node with its configuration; to take this data out of the cluster \
+         permanently, start it once with --force-standalone"
+    )]
+    MembersData {
+        /// The member's node.
+        node: u16,
+        /// Its cluster.
+        cluster: ClusterId,
+    },
+    /// The data is not completely converted.
+    #[error(
+        "a promotion or --force-standalone was interrupted: to finish it, start the node with its \
+         [cluster] section or with --force-standalone, as before"
+    )]
+    Converting,
+    /// The data of a member cannot be read or converted.
+    #[error("data directory: {0}")]
+    Recovery(#[from] isthmus_broker::RecoveryError),
+    /// The leader has other committed entries than this node.
+    #[error(
+        "the cluster's logs have diverged: {0}. A data directory was rolled back, or started outside \
+         of the cluster. Keep this directory, which may have confirmed messages that the leader \
+         lacks, and see \"Diverged logs\" in docs/guides/cluster.md"
+    )]
+    Diverged(Divergence),
     /// Threads or sockets cannot be set up.
     #[error("{doing} failed: {source}")]
     System {

@@ -1,6 +1,7 @@
 //! Answering requests of peers.
 
 use std::collections::{HashMap, HashSet};
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -8,8 +9,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use isthmus_admin::Api;
-use isthmus_broker::cluster::member::{ChangeError, Drain, MemberAddress, Role, end_of};
+use isthmus_broker::cluster::member::{
+    ChangeError, ClusterStatus, Drain, MemberAddress, Role, end_of,
+};
 use isthmus_broker::cluster::peer::{
     ClientHeader, ClientStream, Handler, Identity, MemberId, PeerError, SnapshotMeta,
 };
@@ -19,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::clients::{Serve, peer_of};
-use super::control::{Answer, Hello, MALFORMED, Question};
+use super::control::{Answer, Hello, Join, MALFORMED, Question};
 use super::forming::{Forming, parse};
 
 /// The interval after which the same refusal of a peer is logged again.
@@ -31,6 +35,13 @@ const STARTS: &str = "this node is starting";
 /// The answer of a replica without data to nodes that form a cluster.
 const NO_FOUNDER: &str =
     "this node is a replica: remove it from cluster.nodes of the nodes that form the cluster";
+
+/// The answer to a node that would be the only one with unencrypted data.
+const NO_MASTER_KEY: &str = "the cluster is encrypted, but the joining node has no master key: \
+     configure [encryption] on it, or set cluster.join_unencrypted = true there";
+
+/// How long members may take to report their encryption. The joining node waits slightly longer.
+const ENCRYPTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of different refusals that are logged in that interval.
 const SAID_MAX: usize = 64;
@@ -105,7 +116,7 @@ impl Handling {
     }
 
     /// Whether this refusal of the peer was not logged lately.
-    fn is_news(&self, remote: &str, error: &PeerError) -> bool {
+    fn is_news(&self, remote: &str, error: impl Display) -> bool {
         let host = remote.rsplit_once(':').map_or(remote, |(host, _)| host);
         let mut said = self.said.lock();
         said.retain(|_, at| at.elapsed() < SAY_AGAIN_AFTER);
@@ -129,7 +140,8 @@ impl Handling {
             Some(peer.peer.addr.clone())
         });
         let last = status.map(|status| status.last);
-        Hello { cluster, has_begun: self.has_begun().await, leader, last }
+        let is_unencrypted = self.broker.get().is_some_and(|broker| !broker.is_encrypted());
+        Hello { cluster, has_begun: self.has_begun().await, leader, last, is_unencrypted }
     }
 
     /// Whether this node has entries of its cluster's log.
@@ -150,10 +162,8 @@ impl Handling {
             Question::Found { .. } if self.forming.is_replica() => refused(NO_FOUNDER),
             Question::Hello => Answer::Hello(self.hello().await),
             Question::Found { cluster } => self.found(&cluster).await,
-            Question::Join { node, addr, member } => self.take_in(node, addr, member, false).await,
-            Question::JoinAsReplica { node, addr, member } => {
-                self.take_in(node, addr, member, true).await
-            }
+            Question::Join(join) => self.take_in(join, false).await,
+            Question::JoinAsReplica(join) => self.take_in(join, true).await,
             Question::Belongs { cluster, member } => self.belongs(&cluster, MemberId(member)).await,
             Question::Figures => match self.api.get() {
                 Some(api) => Answer::Figures(api.node_figures().await),
@@ -197,15 +207,20 @@ impl Handling {
         Answer::Refused { reason, leader: self.hello().await.leader }
     }
 
+    /// Whether another member reports that it is unencrypted. An outage must not open the cluster,
+    /// so one that does not respond counts as encrypted.
+    async fn has_unencrypted_peer(&self, status: &ClusterStatus) -> bool {
+        let others = status.peers.iter().filter(|peer| peer.peer.id != status.id);
+        let hellos: FuturesUnordered<_> =
+            others.map(|peer| self.forming.hello(&peer.peer.addr)).collect();
+        let found = hellos.any(|hello| std::future::ready(hello.is_ok_and(|it| it.is_unencrypted)));
+        tokio::time::timeout(ENCRYPTION_TIMEOUT, found).await.unwrap_or(false)
+    }
+
     /// Adds a node to the cluster. Unless it is a replica, it becomes a voter in the background,
     /// once it has received all data.
-    async fn take_in(
-        &self,
-        node: u16,
-        addr: String,
-        member: Option<u64>,
-        is_replica: bool,
-    ) -> Answer {
+    async fn take_in(&self, join: Join, is_replica: bool) -> Answer {
+        let Join { node, addr, member, lacks_master_key } = join;
         let Some(broker) = self.broker.get() else { return refused(STARTS) };
         let (Some(membership), Some(own)) = (broker.membership(), self.forming.identity()) else {
             return refused("this node is not a member of a cluster");
@@ -214,6 +229,14 @@ impl Handling {
         if status.role != Role::Leader {
             return self.refused_by_follower().await;
         }
+        if lacks_master_key && broker.is_encrypted() && !self.has_unencrypted_peer(&status).await {
+            if self.is_news(&addr, format_args!("{node} {NO_MASTER_KEY}")) {
+                tracing::warn!(node, addr, "refusing a node: {NO_MASTER_KEY}");
+            }
+            return refused(NO_MASTER_KEY);
+        }
+        // The membership may have changed meanwhile.
+        let status = membership.status();
         let id = match member {
             Some(member) => MemberId(member),
             None => {

@@ -7,7 +7,7 @@
 use futures_util::future::join_all;
 use isthmus_broker::cluster::member::{ClusterStatus, Drain};
 use isthmus_broker::cluster::raft::RaftLogOptions;
-use isthmus_broker::storage::{SharedStorage, Storage};
+use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Promoted, RecoveryError};
 use serde::Serialize;
 
@@ -41,21 +41,6 @@ pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterErr
             );
             Ok(())
         }
-        _ => Ok(()),
-    }
-}
-
-/// Checks that a node without a cluster may use the data directory. It would serve a replica's data
-/// with its bridges running, and add entries that the primary does not have.
-///
-/// # Errors
-/// If the directory is a replica's.
-pub(crate) fn check_standalone(storage: &dyn Storage) -> Result<(), ClusterError> {
-    match identity::load(storage) {
-        Ok(Some(Known { kind: Kind::Replica | Kind::Promoting, .. })) => {
-            Err(ClusterError::ReplicasData)
-        }
-        // A standalone node does not need the file.
         _ => Ok(()),
     }
 }

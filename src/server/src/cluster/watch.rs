@@ -13,10 +13,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::Peers;
 use super::control::{Answer, Question, ask};
 use super::forming::Forming;
 use super::replica::refusal;
+use super::{ClusterError, Peers};
 use crate::config::StandbyClients;
 
 /// How often the membership is checked.
@@ -166,6 +166,14 @@ pub(crate) async fn promoted(peers: Option<&Peers>) {
         Some(peers) => peers.forming().promoted().await,
         None => std::future::pending().await,
     }
+}
+
+/// Returns once the leader has contradicted a committed entry of this node.
+pub(crate) async fn diverged(peers: Option<&Peers>) -> ClusterError {
+    let Some(peers) = peers else { return std::future::pending().await };
+    let divergence = peers.server.diverged().await;
+    tracing::error!("{divergence}; stopping");
+    ClusterError::Diverged(divergence)
 }
 
 /// Starts consensus on the founding node if its log is empty. A single voter is elected at once.

@@ -37,6 +37,8 @@ pub(crate) struct Cluster {
     pub(crate) ca: PathBuf,
     /// The secret that all nodes share.
     pub(crate) token: Password,
+    /// Whether this node may join a fully encrypted cluster without a master key.
+    pub(crate) join_unencrypted: bool,
     /// The interval of the leader's heartbeats.
     pub(crate) heartbeat: TimeSpan,
     /// A leader that is silent for 1.3 to 1.6 times this long is replaced.
@@ -64,6 +66,7 @@ impl Default for Cluster {
             key: PathBuf::new(),
             ca: PathBuf::new(),
             token: Password(Secret::new("")),
+            join_unencrypted: false,
             heartbeat: TimeSpan(Duration::from_millis(100)),
             election_timeout: TimeSpan(Duration::from_millis(500)),
             hold: TimeSpan::secs(5),

@@ -1,6 +1,6 @@
 //! The configuration: its sections and defaults, and loading it from all its sources.
 //!
-//! Sources overlay each other key by key: the defaults here, then the file, then the environment
+//! Sources overlay each other key by key: the defaults here, an image's, the file, the environment
 //! (`ISTHMUS__LISTENERS__AMQP`), then the command line (`--set`, `--data-dir`). Loading is in
 //! three steps: [`sources`] turns each source into key paths with their values and origins,
 //! [`keys`] reads each value into its field and checks its range, and [`Config::check`] checks what
@@ -14,6 +14,7 @@ mod bridges;
 mod cluster;
 mod elsewhere;
 pub(crate) mod encryption;
+mod image;
 mod keys;
 mod listen;
 mod mesh;
@@ -76,6 +77,8 @@ pub(crate) struct Config {
     pub(crate) protocols: Protocols,
     /// `--resume-outgoing`. It has no key, because a restore drill copies the configuration file.
     pub(crate) resume_outgoing: bool,
+    /// `--force-standalone`. It has no key, because it is meant for one start.
+    pub(crate) force_standalone: bool,
     /// From the environment. It has no keys, because only the first start uses it.
     pub(crate) default_user: DefaultUser,
     /// Where the broker keeps everything it stores.
@@ -438,8 +441,15 @@ impl Default for Shutdown {
 
 impl Config {
     /// What in the environment looks like a setting and is none.
-    pub(crate) fn ignored(sources: &Sources, protocols: Protocols) -> Vec<Problem> {
+    fn ignored(sources: &Sources, protocols: Protocols) -> Vec<Problem> {
         sources.ignored(&Keys::new(protocols))
+    }
+
+    /// What is valid, but probably a mistake.
+    pub(crate) fn warnings(&self, sources: &Sources) -> Vec<Problem> {
+        let mut warnings = Self::ignored(sources, self.protocols);
+        warnings.extend(self.data_dir_warning(sources));
+        warnings
     }
 
     /// Loads the configuration of a server that speaks `protocols` from its sources.
@@ -457,6 +467,7 @@ impl Config {
                 problems.push(entry.problem(message));
             }
         }
+        config.keep_earlier_data_dir(sources, &entries);
         config.tls.find_mounted();
         if config.cluster.is_node_by_host_name
             && let Some(entry) = entries.iter().rfind(|entry| entry.key == "cluster.node")

@@ -13,6 +13,9 @@ use super::value::Value;
 /// The prefix of environment variables that set keys.
 const ENVIRONMENT_PREFIX: &str = "ISTHMUS__";
 
+/// Names a file with the defaults of an image. The configuration file overrides them key by key.
+const DEFAULTS_VARIABLE: &str = "ISTHMUS_CONFIG_DEFAULTS";
+
 /// Everything a configuration is loaded from, beside the defaults.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
@@ -91,12 +94,18 @@ impl Entry {
 }
 
 impl Sources {
+    /// The file with the defaults of an image, if there is one.
+    pub(super) fn defaults_file(&self) -> Option<&Path> {
+        let (_, path) = self.environment.iter().find(|(name, _)| name == DEFAULTS_VARIABLE)?;
+        (!path.is_empty()).then(|| Path::new(path))
+    }
+
     /// Reads every source: the entries in the order in which later ones win, and what could not
     /// be read.
     pub(super) fn read(&self, keys: &Keys) -> (Vec<Entry>, Vec<Problem>) {
         let mut entries = Vec::new();
         let mut problems = Vec::new();
-        if let Some(path) = &self.file {
+        for path in self.defaults_file().into_iter().chain(self.file.as_deref()) {
             read_file(path, keys, &mut entries, &mut problems);
         }
         self.read_environment(keys, &mut entries, &mut problems);

@@ -189,6 +189,7 @@ async fn wait(
             Err(RunError::AcceptLoop(reason))
         }
         () = cluster::removed(peers, broker.inner()) => Ok(Then::Exit),
+        error = cluster::diverged(peers) => Err(error.into()),
         () = cluster::promoted(peers) => Ok(Then::Restart),
         never = files.reload_at_signals(reloads, manager) => match never {},
         never = files.reload_at_changes() => match never {},

@@ -7,7 +7,9 @@ use tokio::net::TcpListener;
 
 use super::RunError;
 use super::unlocking::{Locked, Unlocked};
+use crate::broker::BrokerError;
 use crate::cloudwatch::Target;
+use crate::cluster::prepare_standalone;
 use crate::config::{Config, HTTP, ListenAddrs};
 use crate::definitions::Definitions;
 use crate::listeners::{ClientListeners, HTTP_CONNECTIONS_MAX};
@@ -47,7 +49,7 @@ impl Resources {
     ///
     /// The first thing that is wrong.
     pub(super) async fn acquire(
-        config: &Config,
+        config: &Arc<Config>,
         manager: &ServiceManager,
     ) -> Result<Resources, RunError> {
         // First, because the storage sizes its pool of open files by it.
@@ -62,6 +64,11 @@ impl Resources {
         let http = listen(config, HTTP.plain.name).await?;
         let https = listen(config, HTTP.tls.name).await?;
         let data_dir = data_dir.unlock(config, manager, (&http, &https, tls.as_ref())).await?;
+        if !config.cluster.is_on() {
+            let (config, storage) = (Arc::clone(config), Arc::clone(&data_dir.storage));
+            let prepare = move || prepare_standalone(&config, &storage);
+            tokio::task::spawn_blocking(prepare).await.map_err(BrokerError::from)??;
+        }
         ring_secret::create_missing(config).map_err(UsersError::from)?;
         let users = Users::new(config)?;
         Ok(Resources {

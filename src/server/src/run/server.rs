@@ -316,7 +316,6 @@ async fn listen_for_peers(
     storage: &SharedStorage,
 ) -> Result<Option<Arc<Peers>>, RunError> {
     if !config.cluster.is_on() {
-        cluster::check_standalone(&**storage)?;
         return Ok(None);
     }
     Ok(Some(Arc::new(Peers::start(config, Arc::clone(storage)).await?)))

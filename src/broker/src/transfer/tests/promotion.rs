@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::RestorePause;
-use crate::promotion::promote;
+use crate::promotion::{detach, promote};
 
 fn promoted(sim: &SimStorage) -> Result<u64, RecoveryError> {
     let options = RaftLogOptions { log: log_options(), ..RaftLogOptions::default() };
@@ -27,6 +27,20 @@ fn promotion_keeps_what_was_committed() {
 
 #[test]
 fn interrupted_promotion_can_be_repeated() {
+    assert_repeatable(promoted);
+}
+
+#[test]
+fn detached_voter_keeps_all_entries() {
+    let detached = |sim: &SimStorage| {
+        let options = RaftLogOptions { log: log_options(), ..RaftLogOptions::default() };
+        detach(&shared(sim), options, RECEIVER).map(|detached| detached.index)
+    };
+    assert_eq!(detached(&behind(1, LAST, 200)).unwrap(), LAST);
+    assert_repeatable(detached);
+}
+
+fn assert_repeatable(promoted: impl Fn(&SimStorage) -> Result<u64, RecoveryError>) {
     let whole = behind(1, LAST, 200);
     promoted(&whole).unwrap();
     let expected = start(&whole).unwrap();

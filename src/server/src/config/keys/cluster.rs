@@ -17,6 +17,7 @@ pub(super) fn cluster_keys() -> Vec<Key> {
         plain("cluster.key", |c| &mut c.cluster.key),
         plain("cluster.ca", |c| &mut c.cluster.ca),
         plain("cluster.token", |c| &mut c.cluster.token),
+        plain("cluster.join_unencrypted", |c| &mut c.cluster.join_unencrypted),
         ranged(
             "cluster.heartbeat",
             |c| &mut c.cluster.heartbeat,

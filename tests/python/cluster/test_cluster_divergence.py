@@ -1,0 +1,155 @@
+"""A member's data directory outside of its cluster, and leaders with another history."""
+
+import shutil
+
+import pytest
+
+from at_rest import write_keys
+from broker import Broker, DidNotStart
+from cluster import STABLE_LEADER, Cluster
+from distant import replica_of, wait_caught_up
+from encrypted import files_of, peek, publish, run
+from helpers import eventually
+from releases import release_binary_or_skip
+
+pytestmark = pytest.mark.heavy
+
+SETTINGS = STABLE_LEADER | {"storage.segment_bytes": "1 MiB"}
+BODIES = [b"invoice %d" % number for number in range(30)]
+
+
+class Forced(Broker):
+    def command(self):
+        return [*super().command(), "--force-standalone"]
+
+
+def refusal(broker):
+    with pytest.raises(DidNotStart) as refused, broker:
+        pass
+    assert broker.end_stop() == 1
+    return refused.value.output
+
+
+def test_no_member_starts_without_its_configuration(tmp_path):
+    with Cluster(tmp_path, SETTINGS | {"cluster.token": "t" * 16}) as cluster:
+        publish(cluster.leader(), "invoices", *BODIES)
+        cluster.kill(*cluster.nodes)
+        for node in cluster.nodes.values():
+            before = files_of(node.data_dir)
+            assert f"belongs to node {node.number} of cluster" in refusal(Broker(node.data_dir))
+            assert "without [cluster]" in refusal(Forced(node.data_dir, node.settings))
+            after = files_of(node.data_dir)
+            assert [str(name) for name in after if after[name] != before.get(name)] == ["isthmus.lock"]
+        cluster.heal()
+        assert peek(cluster.leader(), "invoices") == BODIES
+        node.kill()
+        (node.data_dir / "MEMBER").write_bytes(b"damaged")
+        assert "MEMBER" in refusal(Broker(node.data_dir))
+
+
+def test_the_only_member_starts_standalone_until_it_has_a_replica(tmp_path):
+    with Cluster(tmp_path, SETTINGS, size=1) as cluster, replica_of(cluster, delay_s=0) as replica:
+        node = cluster.leader()
+        node.stop()
+        with Broker(node.data_dir) as standalone:
+            publish(standalone, "invoices", *BODIES)
+        cluster.heal()
+        assert peek(cluster.leader(), "invoices") == BODIES
+        wait_caught_up(node, replica.start())
+        replica.restart().stop()
+        node.stop()
+        assert "belongs to node 1 of cluster" in refusal(Broker(node.data_dir))
+        assert "disaster-recovery replica" in refusal(Forced(replica.data_dir))
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_converted_member_keeps_its_messages_and_starts_a_new_cluster(tmp_path, is_encrypted):
+    secrets = {"cluster.token": "t" * 16} | (write_keys(tmp_path / "key") if is_encrypted else {})
+    with Cluster(tmp_path, SETTINGS | secrets, size=2) as old:
+        node = old.standby()
+        publish(old.leader(), "invoices", *BODIES)
+        old.kill(*old.nodes)
+        assert "--force-standalone" in refusal(Broker(node.data_dir, secrets))
+        for kind in Forced, Broker:
+            with kind(node.data_dir, secrets) as standalone:
+                assert peek(standalone, "invoices") == BODIES
+                assert "isthmus_paused_after_restore 1" in standalone.get("/metrics")[1]
+        assert "messages from a standalone broker" in refusal(node)
+    shutil.copytree(node.data_dir, tmp_path / "new/node-1")
+    with Cluster(tmp_path / "new", SETTINGS | secrets, size=1) as new:
+        new.add_node(2)
+        new.heal()
+        assert peek(new.transfer(2), "invoices") == BODIES
+
+
+@pytest.mark.parametrize("later", [0, 60], ids=["shorter log", "longer log"])
+def test_a_node_stops_when_the_others_were_rolled_back(tmp_path, later):
+    with Cluster(tmp_path, SETTINGS) as cluster:
+        intact = cluster.leader()
+        others = [node for node in cluster.running if node is not intact]
+        for node in others:
+            node.pause()
+            shutil.copytree(node.data_dir, tmp_path / f"snapshot-{node.number}")
+            node.resume()
+        publish(intact, "invoices", *BODIES)
+        cluster.wait_whole()
+        cluster.kill(*cluster.nodes)
+        for node in others:
+            node.wipe()
+            (tmp_path / f"snapshot-{node.number}").rename(node.data_dir)
+            node.start()
+        publish(cluster.leader(), "refunds", *[b"refund"] * later)
+        for _ in range(2):
+            intact.begin_start()
+            assert intact.end_stop() == 1, intact.log()
+            assert "logs have diverged" in intact.output[-1]
+        assert cluster.running == others
+        assert "invoices" in run("storage", "inspect", intact.data_dir)[1]
+        with Forced(intact.data_dir) as standalone:
+            assert peek(standalone, "invoices") == BODIES
+        intact.wipe()
+        cluster.heal()
+
+
+def run_standalone(node, program):
+    standalone = Broker(node.data_dir)
+    standalone.program = program
+    with standalone:
+        publish(standalone, "strays", b"stray")
+        standalone.stop()
+
+
+def test_a_member_that_the_previous_release_ran_standalone_does_not_rejoin(tmp_path):
+    previous = release_binary_or_skip("b81cc1e0")
+    with Cluster(tmp_path, SETTINGS, program=previous) as cluster:
+        publish(cluster.leader(), "invoices", *BODIES)
+        stray = cluster.wait_whole()
+        cluster.kill(*cluster.nodes)
+        run_standalone(stray, previous)
+        for node in cluster.nodes.values():
+            node.program = None
+        assert "has run as a standalone broker" in refusal(stray)
+        for kind in Broker, Forced:
+            with kind(stray.data_dir) as standalone:
+                assert peek(standalone, "strays") == [b"stray"]
+        stray.wipe()
+        cluster.heal()
+        assert peek(cluster.transfer(stray.number), "invoices") == BODIES
+
+
+def test_a_node_stops_when_such_a_member_leads_with_the_previous_release(tmp_path):
+    previous = release_binary_or_skip("b81cc1e0")
+    with Cluster(tmp_path, SETTINGS, program=previous) as cluster:
+        intact, stray = cluster.leader(), cluster.standby()
+        stray.stop()
+        publish(intact, "invoices", *BODIES)
+        cluster.kill(*(node.number for node in cluster.running))
+        run_standalone(stray, previous)
+        intact.program = None
+        cluster.start_nodes(intact.number, stray.number)
+        eventually(lambda: not intact.is_running, 40)
+        assert intact.end_stop() == 1 and f"the leader, node {stray.number}," in intact.output[-1]
+        stray.kill()
+        stray.wipe()
+        cluster.heal()
+        assert peek(cluster.leader(), "invoices") == BODIES
