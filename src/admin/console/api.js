@@ -1,6 +1,8 @@
 // Asks the management API. The login is a cookie that scripts cannot read; the broker knows by a header
 // that this is the console, and then lets no 401 open the browser's password dialog.
 
+import { parseJson, stringifyJson } from './json.js'
+
 /** Tells the broker who asks. */
 const CONSOLE = { 'x-isthmus-console': '1' }
 
@@ -193,7 +195,7 @@ async function send(method, target, body) {
   if (body !== undefined) headers['content-type'] = 'application/json'
   const isLong = method === 'POST' && /^(definitions|migrations)/.test(target)
   const answer = await reach(`api/${safe(target)}`, {
-    method, headers, body: typeof body === 'string' ? body : JSON.stringify(body),
+    method, headers, body: typeof body === 'string' ? body : stringifyJson(body),
     signal: AbortSignal.timeout(isLong ? LONG_TIMEOUT_MS : TIMEOUT_MS),
   })
   const text = await answer.text()
@@ -208,7 +210,7 @@ async function send(method, target, body) {
 /** @param {string} text */
 function parsed(text) {
   try {
-    return JSON.parse(text)
+    return parseJson(text)
   } catch {
     return null
   }

@@ -1,5 +1,7 @@
 // Numbers, sizes and times as people read them.
 
+import { isLarge, stringifyJson } from './json.js'
+
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const tenths = new Intl.NumberFormat('en', { maximumFractionDigits: 1 })
 const hundredths = new Intl.NumberFormat('en', { maximumFractionDigits: 2 })
@@ -8,7 +10,7 @@ const clock = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hourCycl
 const moment = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' })
 
 /** @param {number} n */
-export const count = (n) => whole.format(n)
+export const count = (n) => whole.format(isLarge(n) ? BigInt(String(n)) : n)
 
 /**
  * A count with its noun.
@@ -16,13 +18,14 @@ export const count = (n) => whole.format(n)
  * @param {string} one
  * @param {string} [many]
  */
-export const counted = (n, one, many = `${one}s`) => `${whole.format(n)} ${n === 1 ? one : many}`
+export const counted = (n, one, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`
 
 /** @param {number} n */
 export const rate = (n) => (Math.abs(n) >= 100 ? whole : Math.abs(n) >= 0.1 ? tenths : hundredths).format(n)
 
 /** @param {number} n */
 export function bytes(n) {
+  if (isLarge(n)) return `${count(n)} B`
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
   let unit = 0
   while (n >= 1024 && unit < units.length - 1) {
@@ -59,5 +62,5 @@ export const date = (ms) => moment.format(ms)
  */
 export function plain(value) {
   if (typeof value === 'string') return value
-  return JSON.stringify(value)
+  return stringifyJson(value)
 }

@@ -3,6 +3,7 @@
 import { get, path } from '../api.js'
 import { el, field, fill, select } from '../dom.js'
 import { count, counted } from '../format.js'
+import { stringifyJson } from '../json.js'
 import { refreshNow } from '../poll.js'
 import { actions, button } from '../ui/button.js'
 import { card, grid, notice, properties } from '../ui/card.js'
@@ -84,7 +85,7 @@ function scope(label) {
 
 /** @param {unknown} document */
 function download(document) {
-  const url = URL.createObjectURL(new Blob([JSON.stringify(document, null, 2)], { type: 'application/json' }))
+  const url = URL.createObjectURL(new Blob([stringifyJson(document, null, 2)], { type: 'application/json' }))
   el('a', { href: url, download: `isthmus-definitions-${new Date().toISOString().slice(0, 10)}.json` }).click()
   setTimeout(() => URL.revokeObjectURL(url), 60_000)
 }

@@ -4,6 +4,7 @@
 
 import { el, field, fill, select } from '../dom.js'
 import { counted } from '../format.js'
+import { parseJson, stringifyJson } from '../json.js'
 import { notice } from './card.js'
 import { jsonField } from './form.js'
 import { segments } from './list.js'
@@ -40,7 +41,7 @@ const listOf = (value) => value === undefined ? [] : Array.isArray(value) ? valu
 const oneOrAll = (all) => all.length === 1 ? all[0] : all
 
 /** JSON with sorted keys: the broker may have reordered them. @param {unknown} value */
-const canonical = (value) => JSON.stringify(value, (_, inner) => inner?.constructor === Object
+const canonical = (value) => stringifyJson(value, (_, inner) => inner?.constructor === Object
   ? Object.fromEntries(Object.entries(inner).sort(([a], [b]) => a < b ? -1 : 1)) : inner)
 
 /** @param {Grant} grant @param {string[]} names @param {string} resource */
@@ -96,7 +97,7 @@ function grantField({ label, isForTopics, hint }, initial) {
  * @param {() => string} arn
  */
 function simpleForm(grants, text, arn) {
-  const policy = text ? JSON.parse(text) : { Version: '2012-10-17' }
+  const policy = text ? parseJson(text) : { Version: '2012-10-17' }
   const others = listOf(policy?.Statement)
   const initial = grants.map((grant) => {
     const at = others.findIndex((statement) => namesIn(grant, statement, arn()))
@@ -112,13 +113,13 @@ function simpleForm(grants, text, arn) {
     if (canonical(answers) === canonical(initial)) return text
     const own = grants.flatMap((grant, i) => answers[i].length > 0 ? [statementOf(grant, answers[i], arn())] : [])
     const Statement = [...others, ...own]
-    return Statement.length > 0 ? JSON.stringify({ ...policy, Statement }, null, 2) : ''
+    return Statement.length > 0 ? stringifyJson({ ...policy, Statement }, null, 2) : ''
   }
   return { node, value }
 }
 
 /** Indents a policy that is on one line. @param {string} text */
-const readable = (text) => !text || text.includes('\n') ? text : JSON.stringify(JSON.parse(text), null, 2)
+const readable = (text) => !text || text.includes('\n') ? text : stringifyJson(parseJson(text), null, 2)
 
 /**
  * `value()` is the text of the attribute `Policy`: empty for none, and the initial text if nothing was changed.

@@ -2,6 +2,7 @@
 
 import { change } from '../api.js'
 import { el, field, fill, setText } from '../dom.js'
+import { stringifyJson } from '../json.js'
 import { refreshNow } from '../poll.js'
 import { icon } from './icons.js'
 import { announce } from './toast.js'
@@ -42,7 +43,7 @@ function command({ method, path, body, redacted, file }) {
   const url = new URL(`api/${path}`, document.baseURI)
   const data = file !== undefined
     ? ` -H 'content-type: application/json' --data-binary ${quoted(`@${file}`)}`
-    : body === undefined ? '' : ` -d ${quoted(JSON.stringify(redacted ?? body))}`
+    : body === undefined ? '' : ` -d ${quoted(stringifyJson(redacted ?? body))}`
   return `curl --fail-with-body -u USER -X ${method} ${quoted(url.href)}${data}`
 }
 

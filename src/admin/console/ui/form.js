@@ -2,6 +2,7 @@
 
 import { get } from '../api.js'
 import { el, field, fill, select } from '../dom.js'
+import { exactNumber, isLarge, parseJson, stringifyJson, typeOf } from '../json.js'
 import { icon } from './icons.js'
 
 /** @typedef {import('../dom.js').Child} Child */
@@ -79,17 +80,20 @@ export const bytesField = (label, options = {}) => amount(label, BYTES, 2, optio
 function amount(label, all, usual, options) {
   const { value: initial, hint, placeholder, min = 0, max = Number.MAX_SAFE_INTEGER } = options
   const units = all.filter(([, size]) => size <= max)
-  const exact = (/** @type {number} */ n) => (n && units.findLast(([, size]) => n % size === 0)) || units[0]
+  const exact = (/** @type {number} */ n) => (n && !isLarge(n) && units.findLast(([, size]) => n % size === 0)) || units[0]
   const words = (/** @type {number} */ n) => `${(n / exact(n)[1]).toLocaleString('en')} ${exact(n)[0]}`.trim()
   const [, size] = initial ? exact(initial) : units.find(([name]) => name === options.unit) ?? units[usual] ?? units[0]
   const input = el('input', { type: 'number', step: 'any', placeholder,
-    value: typeof initial === 'number' ? initial / size : null })
+    value: typeof initial === 'number' ? initial / size : initial })
   const unit = select({ 'aria-label': `Unit of ${label.toLowerCase()}` },
     units.map(([name, size]) => [String(size), name]), String(size))
   const node = field(label, input, hint, units.length > 1 ? unit : undefined)
 
   function value() {
     if (input.value === '' && !input.validity.badInput) return null
+    // The broker checks the range of a 64-bit value.
+    const product = /^\d+$/.test(input.value) && exactNumber(String(BigInt(input.value) * BigInt(unit.value)))
+    if (product && isLarge(product) && options.max === undefined) return product
     const typed = input.valueAsNumber * Number(unit.value)
     // 0.1 minutes are 6 seconds, although floating point says otherwise.
     const n = Math.round(typed)
@@ -114,7 +118,7 @@ export function jsonField(label, { value: initial = '', hint, placeholder, rows 
   function value() {
     if (!input.value.trim()) return undefined
     try {
-      return JSON.parse(input.value)
+      return parseJson(input.value)
     } catch (error) {
       throw new Error(`${label} is not valid JSON: ${error instanceof Error ? error.message : error}`)
     }
@@ -205,15 +209,15 @@ export function pairsField(what, initial = [], types = []) {
 export function argumentsField(what, initial = {}) {
   /** @type {Record<string, string>} */
   const TYPES = { string: 'String', number: 'Number', boolean: 'Boolean', object: 'JSON' }
-  const pairs = pairsField(what, Object.entries(initial).map(([name, value]) => ({ name, type: TYPES[typeof value],
-    value: typeof value === 'string' ? value : JSON.stringify(value) })), Object.values(TYPES))
+  const pairs = pairsField(what, Object.entries(initial).map(([name, value]) => ({ name, type: TYPES[typeOf(value)],
+    value: typeof value === 'string' ? value : stringifyJson(value) })), Object.values(TYPES))
 
   /** @param {Pair} pair @returns {[string, unknown]} */
   function typed({ name, value, type }) {
     if (type === 'String') return [name, value]
     try {
-      const parsed = JSON.parse(value)
-      if (type === 'JSON' || TYPES[typeof parsed] === type) return [name, parsed]
+      const parsed = parseJson(value)
+      if (type === 'JSON' || TYPES[typeOf(parsed)] === type) return [name, parsed]
     } catch {
       // Reported below, with the name.
     }

@@ -136,7 +136,11 @@ pub(super) fn properties(given: &Map<String, Value>) -> Result<Properties, ApiEr
             "user_id" => properties.user_id = Some(text()?),
             "app_id" => properties.app_id = Some(text()?),
             "headers" => match value {
-                Value::Object(headers) => properties.headers = convert::table(headers.clone()),
+                Value::Object(headers) => {
+                    let mut headers = headers.clone();
+                    headers.values_mut().for_each(keep_digits);
+                    properties.headers = convert::table(headers);
+                }
                 Value::Null => {}
                 // RabbitMQ's clients write an empty table so.
                 Value::Array(items) if items.is_empty() => {}
@@ -152,6 +156,16 @@ pub(super) fn properties(given: &Map<String, Value>) -> Result<Properties, ApiEr
         }
     }
     Ok(properties)
+}
+
+/// AMQP 0-9-1 has no unsigned 64-bit type and would round such an integer, so it becomes text.
+fn keep_digits(value: &mut Value) {
+    match value {
+        Value::Number(n) if n.is_u64() && !n.is_i64() => *value = n.to_string().into(),
+        Value::Array(items) => items.iter_mut().for_each(keep_digits),
+        Value::Object(fields) => fields.values_mut().for_each(keep_digits),
+        _ => {}
+    }
 }
 
 /// A mandatory message, as an AMQP 0-9-1 client would publish it.

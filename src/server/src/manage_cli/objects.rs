@@ -126,6 +126,9 @@ fn typed(
     let mut arguments = texts(pairs)?;
     for (key, value) in arguments.iter_mut().filter(|(key, _)| may_be(key)) {
         let typed = value.as_str().and_then(|text| serde_json::from_str::<Value>(text).ok());
+        // An integer beyond 64 bits would be rounded, so it stays text.
+        let is_integer = value.as_str().is_some_and(|text| !text.contains(['.', 'e', 'E']));
+        let typed = typed.filter(|typed| !(is_integer && typed.is_f64()));
         if let Some(typed) =
             typed.filter(|typed| typed.is_number() || typed.is_boolean() || key == LIST)
         {

@@ -7,11 +7,14 @@ import { MARKUP, checkLayout, checkPage, logIn, messages, open, session, visit }
 
 const s = session()
 const OWN = `queries/%2F/${encodeURIComponent(MARKUP)}`
+/** JavaScript's numbers would round it. */
+const SERIAL = '9007199254740993'
 const press = (name) => s.page.getByRole('button', { name, exact: true }).last().click()
 const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), s.page.locator('tbody tr'))
 const editor = (page = s.page) => page.getByRole('textbox', { name: 'SQL' })
 const publish = (payload) => s.api('POST', 'exchanges/%2F/amq.default/publish', { routing_key: 'readings', payload })
-const reading = (time, value) => publish(JSON.stringify({ ts: `2026-01-01 ${time}`, [MARKUP]: MARKUP, value }))
+const reading = (time, value) => publish(JSON.stringify({ ts: `2026-01-01 ${time}`, [MARKUP]: MARKUP, value })
+  .replace('{', `{"serial":${SERIAL},`))
 
 /** The browser itself reports refused requests. */
 const expectRefusals = (pattern) => assert.deepEqual(messages.splice(0).filter((text) => !pattern.test(text)), [])
@@ -29,7 +32,7 @@ test('a query is written from sample records, previewed and created', async () =
   await dialog.getByText('Inferred from 2 records').waitFor()
   await press('Insert into the editor')
   await press('Start preview')
-  await row(MARKUP, '2.5').waitFor()
+  await row(MARKUP, '2.5', SERIAL).waitFor()
 
   const [table] = (await editor().inputValue()).split('SELECT')
   const sql = `${table}SELECT '😀' AS face, SUM(valeu) AS total

@@ -2,6 +2,7 @@
 
 import { get, path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
+import { stringifyJson } from '../../json.js'
 import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { jsonField, pairsField, picker, row, secondsField, vhostField } from '../../ui/form.js'
@@ -33,7 +34,7 @@ export const roleLink = ({ vhost, name }) => link('users', 'roles', vhost, name)
 
 /** @param {string} label @param {object} policy @param {string} hint */
 function editor(label, policy, hint) {
-  const json = jsonField(label, { value: JSON.stringify(policy, null, 2), rows: 14, hint })
+  const json = jsonField(label, { value: stringifyJson(policy, null, 2), rows: 14, hint })
   json.input.required = true
   // The text is sent as it was typed: parsing would hide duplicate keys from the broker's check.
   return { node: json.node, value: () => json.value() && json.input.value }

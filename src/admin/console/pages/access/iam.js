@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { duration } from '../../format.js'
+import { stringifyJson } from '../../json.js'
 import { badge, badges } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState, properties } from '../../ui/card.js'
@@ -123,7 +124,7 @@ export function role(vhost, name) {
     details.update([['Virtual host', el('a', { href: link('vhosts', vhost) }, vhost)],
       ['Acts as', stored.user ? el('a', { href: link('users', stored.user) }, stored.user) : 'The caller'],
       ['Maximum session duration', duration(stored.max_session_duration)],
-      ['Trust policy', codeBlock(JSON.stringify(stored.trust_policy, null, 2), 'trust policy')]])
+      ['Trust policy', codeBlock(stringifyJson(stored.trust_policy, null, 2), 'trust policy')]])
     cards.update()
   }
   return { title: name, badges: badge('IAM role'), actions: buttons, content: page.content, refresh }

@@ -61,7 +61,7 @@ function edit(kind, owner, rows) {
   ask({
     title: `Edit limits of ${owner}`, action: 'Save', done: 'Limits saved.',
     content: fields.map(({ input }) => input.node),
-    requests: () => fields.filter(({ input, max }) => input.value() !== max).map(({ input, name }) => {
+    requests: () => fields.filter(({ input, max }) => String(input.value()) !== String(max)).map(({ input, name }) => {
       const [value, at] = [input.value(), path`${kind}-limits/${owner}/${name}`]
       return value === null ? { method: 'DELETE', path: at } : { method: 'PUT', path: at, body: { value } }
     }),

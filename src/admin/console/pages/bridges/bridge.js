@@ -4,6 +4,7 @@ import { change, get, path } from '../../api.js'
 import { el, link, patch } from '../../dom.js'
 import { ago, bytes, count, counted, date, duration, rate } from '../../format.js'
 import { History } from '../../history.js'
+import { stringifyJson } from '../../json.js'
 import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
 import { actions, button, linkButton } from '../../ui/button.js'
@@ -202,13 +203,13 @@ function definition(parameter, latest) {
         text: 'A definition can contain credentials.' }))
     }
     const { value } = await get(parameter)
-    body.update(codeBlock(JSON.stringify(value, withoutSecrets, 2), 'definition'))
+    body.update(codeBlock(stringifyJson(value, withoutSecrets, 2), 'definition'))
   }
   return { content: [card({ title: 'Definition', description: 'Passwords and secret keys are hidden.' }, body.node)],
     refresh }
 }
 
-/** A replacer for `JSON.stringify`. References to secrets stay. @param {string} key @param {unknown} value */
+/** A replacer for `stringifyJson`. References to secrets stay. @param {string} key @param {unknown} value */
 function withoutSecrets(key, value) {
   if (typeof value !== 'string' || /^\$\{secret\.[^}]*\}$/.test(value)) return value
   if (/secret.access.key|session.token/.test(key)) return '•••'

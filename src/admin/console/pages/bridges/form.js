@@ -2,6 +2,7 @@
 
 import { change, path } from '../../api.js'
 import { el, field, link, select } from '../../dom.js'
+import { exactNumber, stringifyJson } from '../../json.js'
 import { actions, button } from '../../ui/button.js'
 import { ask } from '../../ui/dialog.js'
 import { checkbox, jsonField, optional, picker, row, section, vhostField } from '../../ui/form.js'
@@ -105,7 +106,7 @@ function control({ label, example: placeholder, hint, type, suggests, checked },
     // What was not edited stays as it is: an empty exchange is the default exchange.
     if (input.value === text) return before
     if (input.value === '') return undefined
-    return type === 'list' ? input.value.split(/,\s+/) : type === 'number' ? input.valueAsNumber : input.value
+    return type === 'list' ? input.value.split(/,\s+/) : type === 'number' ? exactNumber(input.value) : input.value
   }
   return { node, value }
 }
@@ -180,7 +181,7 @@ export async function editBridge(stored) {
   const [from, to] = [endFields('src', rest, vhost), endFields('dest', rest, vhost)]
   const filter = el('input', { value: selector, placeholder: 'All messages', spellcheck: 'false' })
   const hasMore = Object.keys(rest).length > 0
-  const more = jsonField('Other keys', { value: hasMore ? JSON.stringify(rest, null, 2) : '', rows: 4,
+  const more = jsonField('Other keys', { value: hasMore ? stringifyJson(rest, null, 2) : '', rows: 4,
     placeholder: '{"src-prefetch-count": 100}', hint: 'Any key of the bridges manual, as JSON.' })
   const body = (others = more.value() ?? {}) =>
     ({ value: { ...others, ...from.read(others), ...to.read(others), filter: filter.value || undefined } })

@@ -1,6 +1,7 @@
 // The connection test of a bridge: it reaches both ends, and moves nothing.
 
 import { el, fill } from '../../dom.js'
+import { stringifyJson } from '../../json.js'
 import { notice } from '../../ui/card.js'
 import { codeBlock } from '../../ui/copy.js'
 
@@ -15,7 +16,7 @@ export function connectionTest() {
       const ends = Object.entries({ Source: source, Destination: destination }).map(
         ([label, end]) => notice(end.ok ? 'ok' : 'danger', el('b', {}, `${label}: `), end.error ?? 'connected'))
       fill(node, ...ends, message && el('h3', {}, 'First message, as it would be sent'),
-        message && codeBlock(JSON.stringify(message, null, 2), 'first message'))
+        message && codeBlock(stringifyJson(message, null, 2), 'first message'))
     } catch (error) {
       fill(node, notice('danger', error instanceof Error ? error.message : String(error)))
     }

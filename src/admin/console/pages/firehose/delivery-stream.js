@@ -4,6 +4,7 @@ import { get } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { ago, bytes, count, date, duration, rate } from '../../format.js'
 import { History } from '../../history.js'
+import { stringifyJson } from '../../json.js'
 import { button, linkButton } from '../../ui/button.js'
 import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
 import { chart } from '../../ui/chart.js'
@@ -116,7 +117,7 @@ function configurationTab(latest) {
   async function refresh() {
     const { Destinations: [described], Tags: pairs } = await get(`${deliveryPath(latest())}/configuration`)
     const own = described[`${DESTINATIONS[latest().destination]?.member}DestinationDescription`] ?? described
-    destination.update(codeBlock(JSON.stringify(own, null, 2), 'destination settings'))
+    destination.update(codeBlock(stringifyJson(own, null, 2), 'destination settings'))
     tags = Object.fromEntries(pairs.map((/** @type {{ Key: string, Value?: string }} */ { Key, Value }) => [Key, Value ?? '']))
     tagList.update(tagBadges(tags) || el('p', { class: 'muted' }, 'No tags.'))
   }

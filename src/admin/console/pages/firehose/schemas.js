@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, field } from '../../dom.js'
 import { count } from '../../format.js'
+import { stringifyJson } from '../../json.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -43,7 +44,7 @@ async function editSchema(schema) {
   const vhost = await vhostField(schema?.vhost)
   const name = el('input', { required: true, value: schema?.name, placeholder: 'database.table', autofocus: true,
     autocapitalize: 'none', spellcheck: 'false' })
-  const lines = schema?.columns.map((column) => `  ${JSON.stringify(column)}`).join(',\n')
+  const lines = schema?.columns.map((column) => `  ${stringifyJson(column)}`).join(',\n')
   const columns = jsonField('Columns', { rows: 12, value: lines && `[\n${lines}\n]`, placeholder: '[{"Name": "id", "Type": "bigint"}]',
     hint: 'A list of columns, a Glue TableInput, or the output of aws glue get-table.' })
   columns.input.required = true

@@ -2,6 +2,7 @@
 
 import { path } from '../../api.js'
 import { el, field, fill, select } from '../../dom.js'
+import { exactNumber } from '../../json.js'
 import { stack } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { argumentsField, bytesField, millisecondsField, numberField, optional, picker, row, secondsField, vhostField }
@@ -136,7 +137,7 @@ export async function editPolicy({ path: base, one, isForOperators }, policy) {
       row(field('Apply to', scope), field('Priority', priority, 'If several policies match, the highest wins.')),
       preview, ...fields.content],
     requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: {
-      pattern: pattern.value, 'apply-to': scope.value, priority: Number(priority.value),
+      pattern: pattern.value, 'apply-to': scope.value, priority: exactNumber(priority.value),
       definition: fields.definition() } }],
   })
 }

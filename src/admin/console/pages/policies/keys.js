@@ -1,6 +1,7 @@
 // The keys of a policy's definition: their labels, and their values in human units.
 
 import { bytes, count, duration, plain } from '../../format.js'
+import { isLarge } from '../../json.js'
 
 /**
  * @typedef {object} Key
@@ -87,7 +88,7 @@ const KEYS = new Map(GROUPS.flatMap(({ keys }) => keys.map((key) => [key.name, k
 
 /** A time, exactly: `duration` alone would round. @param {number} ms */
 export function milliseconds(ms) {
-  if (ms % 1_000 !== 0) return `${count(ms)} ms`
+  if (isLarge(ms) || ms % 1_000 !== 0) return `${count(ms)} ms`
   const seconds = ms / 1_000
   const isExact = seconds < 3_600 || seconds % (seconds < 86_400 ? 60 : 3_600) === 0
   return isExact ? duration(seconds) : `${count(seconds)} s`

@@ -3,6 +3,7 @@
 import { change, path } from '../../api.js'
 import { el, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
+import { stringifyJson } from '../../json.js'
 import { actions, button } from '../../ui/button.js'
 import { ask } from '../../ui/dialog.js'
 import { picker } from '../../ui/form.js'
@@ -53,7 +54,7 @@ export function messageActions(queue, which, onChange) {
     const { sequences } = which()
     if (!sequences) throw new Error('Select individual messages to download them.')
     const lines = []
-    for (const sequence of sequences) lines.push(JSON.stringify(await loadMessage(queue, sequence)))
+    for (const sequence of sequences) lines.push(stringifyJson(await loadMessage(queue, sequence)))
     download(`${lines.join('\n')}\n`, `${queue.name}.jsonl`)
   }
 

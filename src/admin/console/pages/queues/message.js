@@ -117,7 +117,7 @@ function details(message) {
     ['Delivery mode', given.delivery_mode === 2 ? 'Persistent' : 'Transient'],
     ...Object.entries(PROPERTIES).map(([name, label]) => ifSet(label, given[name])),
     given.expiration !== undefined && ['TTL', given.expiration < 1_000 ? `${given.expiration} ms` : duration(given.expiration / 1_000)],
-    isStampedBySender && given.timestamp < 8e12 && ['Timestamp', date(given.timestamp * 1_000)],
+    isStampedBySender && ['Timestamp', Math.abs(given.timestamp) < 8e12 ? date(given.timestamp * 1_000) : plain(given.timestamp)],
   ]
 }
 

@@ -1,6 +1,7 @@
 // A queue as the API shows it, and the words for its type.
 
 import { path } from '../../api.js'
+import { parseJson } from '../../json.js'
 import { badge } from '../../ui/badge.js'
 
 /** @typedef {{ rate: number, samples?: { sample: number, timestamp: number }[] }} Details */
@@ -79,7 +80,7 @@ export const isUsedBySqs = (queue) => Boolean(queue.fifo || queue.sqs?.attribute
  */
 export function documentOf(queue, name) {
   try {
-    return JSON.parse(queue?.sqs?.attributes[name] ?? 'null')
+    return parseJson(queue?.sqs?.attributes[name] ?? 'null')
   } catch {
     // Imported definitions can hold any text.
     return null

@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { bytes, count, duration, plain } from '../../format.js'
+import { isLarge, typeOf } from '../../json.js'
 import { badge, badges } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, slot } from '../../ui/card.js'
@@ -19,7 +20,7 @@ import { documentOf, nameInArn } from './model.js'
 /** @typedef {{ key: string, label: string, text: string, origin: string, isOverridden?: boolean }} Setting */
 
 const seconds = (/** @type {any} */ n) => duration(Number(n))
-const milliseconds = (/** @type {any} */ n) => n < 60_000 && n % 1_000 ? `${count(n)} ms` : duration(n / 1_000)
+const milliseconds = (/** @type {any} */ n) => isLarge(n) || (n < 60_000 && n % 1_000) ? `${count(n)} ms` : duration(n / 1_000)
 const onOff = (/** @type {any} */ value) => String(value) === 'true' ? 'Enabled' : 'Disabled'
 const capital = (/** @type {any} */ text) => plain(text).replace(/^./, (letter) => letter.toUpperCase())
 
@@ -130,7 +131,7 @@ async function argumentsOf(queue) {
 function prevailing(queue, all) {
   const { name, value } = all[0]
   if (name === 'overflow' && queue.type === 'quorum') return all.find(({ origin }) => origin !== 'Declaration') ?? all[0]
-  if (typeof value !== 'number' || /^(consumer-timeout|delayed-retry)/.test(name)) return all[0]
+  if (typeOf(value) !== 'number' || /^(consumer-timeout|delayed-retry)/.test(name)) return all[0]
   const limit = (/** @type {Given} */ one) => Number(one.value) < 0 ? Infinity : Number(one.value)
   return all.reduce((best, next) => limit(next) < limit(best) ? next : best)
 }

@@ -1,6 +1,7 @@
 // The controls that choose a position in a stream.
 
 import { el, field, select } from '../../dom.js'
+import { exactNumber } from '../../json.js'
 
 /** A time as a `datetime-local` input has it. @param {number} ms */
 const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19)
@@ -36,7 +37,7 @@ export function positionFields(label, ends, initial, onEnd) {
     show()
   }
 
-  const value = () => kind.value === 'offset' ? String(offset.valueAsNumber)
+  const value = () => kind.value === 'offset' ? String(exactNumber(offset.value))
     : kind.value === 'time' ? new Date(time.value).toISOString() : kind.value
   set(initial)
   return { nodes: [field(label, kind), fields.offset, fields.time], value, set }

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, link, setText } from '../../dom.js'
 import { count, date, duration } from '../../format.js'
+import { parseJson } from '../../json.js'
 import { badge } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState, notice, properties, slot, stats } from '../../ui/card.js'
@@ -37,7 +38,7 @@ export function subscription({ names: [vhost, topic, id] }) {
       details.update(detailsOf(now))
       filter.update(policy ? codeBlock(indented(policy), 'filter policy')
         : emptyState({ title: 'No filter policy', text: 'The subscription receives all messages of the topic.' }))
-      if (now.effective_delivery_policy) retries.update(retriesOf(JSON.parse(now.effective_delivery_policy)))
+      if (now.effective_delivery_policy) retries.update(retriesOf(parseJson(now.effective_delivery_policy)))
     }
     return { refresh, content: [notices.node, totals.node, card({ title: 'Details' }, details.node),
       current().effective_delivery_policy !== null && card({ title: 'Effective delivery policy' }, retries.node),
