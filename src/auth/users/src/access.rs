@@ -256,15 +256,16 @@ mod tests {
             assert!(write(&mut access, "c.x.1").is_ok());
             assert!(write(&mut access, "c.x/1").is_ok(), "the MQTT topic c/x.1");
             assert!(write(&mut access, "c.x21").is_err(), "the identifier is matched literally");
-            assert!(read(&mut access, "anna.x.1").is_ok() && read(&mut access, "all").is_ok());
-            assert!(read(&mut access, "bert.x.1").is_err());
+            assert!(read(&mut access, "anna.x/1").is_ok() && read(&mut access, "all").is_ok());
+            assert!(read(&mut access, "anna.x.1").is_err(), "%c has only MQTT's notation");
+            assert!(read(&mut access, "bert.x/1").is_err());
             shared.store(Arc::new(directory(".*", ".*", ".*", topics())));
         }
     }
 
     #[test]
     fn a_client_id_with_a_wildcard_matches_nothing() {
-        let entry = TopicPermission::entry("amq.topic", "", "^c\\.%c$");
+        let entry = TopicPermission::entry("amq.topic", "", "^c\\.(%c|{client_id})$");
         for (id, key) in [("+", "c.*"), ("*", "c.*"), ("#", "c.#"), ("a/#", "c.a.#")] {
             let topics = Some(Table(vec![entry.clone()]));
             let (mut access, _) = access(directory(".*", ".*", ".*", topics));

@@ -198,8 +198,8 @@ impl Permission {
 #[derive(Clone, Debug)]
 pub struct TopicPermission(Vec<(String, TopicPatterns)>);
 
-/// The patterns of one exchange, in which `{username}` (or `%u`), `{vhost}` and `{client_id}` (or
-/// `%c`) stand for their values.
+/// The patterns of one exchange, in which `{username}` (or `%u`), `{vhost}`, `{client_id}` and `%c`
+/// stand for their values.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicPatterns {
     pub(crate) write: Patterns,
@@ -223,9 +223,8 @@ const NO_CLIENT: &str = "[^\\s\\S]";
 /// The variables for the client's identifier.
 const CLIENT_VARIABLES: [&str; 2] = ["{client_id}", "%c"];
 
-/// A pattern for `name` as part of a routing key. MQTT swaps `.` with `/` and `*` with `+`, so the
-/// name `a.b` in an MQTT topic is `a/b` there.
-fn in_routing_key(name: &str) -> String {
+/// A pattern for `name` as part of an MQTT topic. Routing keys swap `.` with `/` and `*` with `+`.
+fn in_mqtt_topic(name: &str) -> String {
     let swap = |c| match c {
         '.' => '/',
         '/' => '.',
@@ -233,11 +232,13 @@ fn in_routing_key(name: &str) -> String {
         '+' => '*',
         other => other,
     };
-    let from_mqtt: String = name.chars().map(swap).collect();
-    if from_mqtt == name {
-        return regex::escape(name);
-    }
-    format!("(?:{}|{})", regex::escape(name), regex::escape(&from_mqtt))
+    regex::escape(&name.chars().map(swap).collect::<String>())
+}
+
+/// A pattern for `name` as part of a routing key or of an MQTT topic.
+fn in_routing_key(name: &str) -> String {
+    let (plain, mqtt) = (regex::escape(name), in_mqtt_topic(name));
+    if plain == mqtt { plain } else { format!("(?:{plain}|{mqtt})") }
 }
 
 impl Templates {
@@ -248,6 +249,9 @@ impl Templates {
     /// Fills in the variables, in one pass: a value that looks like a variable is not replaced
     /// again.
     fn fill(&self, template: &str, client: Option<&str>) -> String {
+        // `%c` is Mosquitto's variable: the client `a.b` must not reach the topics below `a/`.
+        let mqtt_client = client.filter(|id| !id.contains(['+', '#']));
+        let mqtt_client = mqtt_client.map_or_else(|| NO_CLIENT.to_owned(), in_mqtt_topic);
         // A client chooses its id. With a wildcard it could subscribe to the topics of all others.
         let is_wildcard = |word| matches!(word, "*" | "+" | "#");
         let client = client.filter(|id| !id.split(['.', '/']).any(is_wildcard));
@@ -259,7 +263,7 @@ impl Templates {
             ("%u", &user),
             ("{vhost}", &vhost),
             (long, &client),
-            (short, &client),
+            (short, &mqtt_client),
         ];
         let (mut filled, mut rest) = (String::new(), template);
         while let Some(next) = rest.chars().next() {
