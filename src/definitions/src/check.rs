@@ -157,8 +157,9 @@ impl Checker {
                 self.section(&mut document, "users", Checker::user),
                 self.section(&mut document, "iam_users", Checker::iam_user),
                 self.section(&mut document, "iam_roles", Checker::iam_role),
-                self.section(&mut document, "permissions", Checker::permission),
+                // Restrictions come first, so that a partial import grants no more than a whole one.
                 self.topic_permissions(&mut document),
+                self.section(&mut document, "permissions", Checker::permission),
                 self.section(&mut document, "global_parameters", Checker::global_parameter),
                 self.section(&mut document, "behaviours", Checker::behaviour),
             ];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use encoding_rs::{Encoding, WINDOWS_1252};
 
@@ -10,6 +10,16 @@ use crate::{Error, Origin};
 
 /// Larger files are refused: a broker would not import their definitions.
 const BYTES_MAX: u64 = 256 << 20;
+
+/// Where packages and images keep a broker's configuration. Any other folder may be a copy.
+const INSTALLED: [&str; 6] = [
+    "/etc/activemq",
+    "/etc/mosquitto",
+    "/etc/rabbitmq",
+    "/mosquitto/config",
+    "/opt/activemq",
+    "/opt/apache-activemq",
+];
 
 /// Where files come from.
 pub trait Disk {
@@ -134,6 +144,14 @@ impl Files<'_> {
         Ok(SourceFile::new(path.to_owned(), &bytes))
     }
 
+    /// The entries of a directory, without its subdirectories. Broken links are included, so that
+    /// reading them fails: their targets may restrict clients.
+    pub(crate) fn list_files(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut paths = self.disk.list(directory)?;
+        paths.retain(|path| self.disk.list(path).is_err());
+        Ok(paths)
+    }
+
     /// Finds a file that `from` names.
     pub fn find(&self, named: &str, from: &SourceFile) -> Option<PathBuf> {
         candidates(named, from).find(|path| self.disk.is_file(path))
@@ -145,11 +163,19 @@ impl Files<'_> {
     }
 }
 
-/// A configuration is mostly planned from a copy, where its absolute paths are wrong or name another
-/// broker's files. So each tail of the path is tried beside `from`, before the path itself.
+fn is_installed(file: &Path) -> bool {
+    std::path::absolute(file).is_ok_and(|path| {
+        INSTALLED.iter().any(|folder| path.starts_with(folder))
+            && !path.components().any(|part| part == Component::ParentDir)
+    })
+}
+
+/// Each tail of the path, beside `from`. The path itself counts only for an installed configuration:
+/// in a copy, it would name the files of the planning machine's own broker.
 fn candidates(named: &str, from: &SourceFile) -> impl Iterator<Item = PathBuf> {
     let directory = from.path.parent().unwrap_or(Path::new("")).to_owned();
     let parts: Vec<&str> = named.split(['/', '\\']).filter(|part| !part.is_empty()).collect();
     let tails = (0..parts.len()).map(move |start| directory.join(parts[start..].join("/")));
-    tails.chain(Some(PathBuf::from(named)).filter(|path| path.is_absolute()))
+    let is_exact = Path::new(named).is_absolute() && is_installed(&from.path);
+    is_exact.then(|| PathBuf::from(named)).into_iter().chain(tails)
 }

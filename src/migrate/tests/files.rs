@@ -51,14 +51,25 @@ fn encodings_and_line_ends_give_the_same_text() {
 }
 
 #[test]
-fn a_named_file_is_found_in_the_copy_before_its_absolute_path() {
+fn a_copy_never_gets_the_files_of_the_planning_machine() {
     let disk = disk(&[("copy/sub/acl", ""), ("/etc/sub/acl", ""), ("/etc/passwords", "")]);
     let files = Files { disk: &disk, variables: [].into() };
     let from = SourceFile::new("copy/main.conf".into(), b"");
     assert_eq!(files.find("/etc/sub/acl", &from), Some("copy/sub/acl".into()));
     assert_eq!(files.find(r"C:\broker\sub\acl", &from), Some("copy/sub/acl".into()));
-    assert_eq!(files.find("/etc/passwords", &from), Some("/etc/passwords".into()));
+    assert_eq!(files.find("/etc/passwords", &from), None);
+    assert_eq!(files.find_directory("/etc", &from), None);
     assert_eq!(files.find("missing", &from), None);
+}
+
+#[test]
+fn an_installed_configuration_gets_the_files_that_it_names() {
+    let disk = disk(&[("/etc/mosquitto/acl", ""), ("/srv/acl", "")]);
+    let files = Files { disk: &disk, variables: [].into() };
+    let find = |from: &str| files.find("/srv/acl", &SourceFile::new(from.into(), b""));
+    assert_eq!(find("/etc/mosquitto/mosquitto.conf"), Some("/srv/acl".into()));
+    assert_eq!(find("/etc/mosquitto-copy/mosquitto.conf"), None);
+    assert_eq!(find("/etc/mosquitto/../copy/mosquitto.conf"), None);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Plans of configurations in memory.
 
+mod access;
 mod activemq;
 mod artemis;
 mod aws;

@@ -62,7 +62,8 @@ JAAS_FILES = {
             org.apache.activemq.jaas.properties.group="groups.properties";
     };""",
     "logins.properties": "root=root-pw\nshop = shop-pw\nworker:worker-pw\naudit=audit-pw\n",
-    "groups.properties": "admins=root\nshops=shop\nworkers=worker\nauditors=audit\n",
+    # ActiveMQ does not trim names, so audit is no administrator.
+    "groups.properties": "admins=root, audit\nshops=shop\nworkers=worker\nauditors=audit\n",
     "users.properties": "stranger=stranger-pw\n",
 }
 
@@ -72,6 +73,7 @@ NAMES = [*QUEUES, *(f"topic://{name}" for name in TOPICS)]
 
 def access_probes():
     probes = ["shop:wrong connect", "stranger:stranger-pw connect", "- connect"]
+    probes += ["guest:guest connect"]
     for number, login in enumerate([ROOT, SHOP, WORKER, AUDIT, "-"]):
         for action in ("send", "consume"):
             # The last two do not exist yet.

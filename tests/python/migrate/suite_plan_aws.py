@@ -149,7 +149,7 @@ def serving(respond):
 
 
 @pytest.mark.parametrize("account", ["moto", "old_isthmus"])
-def test_clients_see_the_same_account(account, request, tmp_path):
+def test_clients_see_the_same_account(account, request, tmp_path, monkeypatch):
     url = request.getfixturevalue(account)
     fill(url)
     items = plan(url, "--out", tmp_path / "plan")
@@ -158,6 +158,12 @@ def test_clients_see_the_same_account(account, request, tmp_path):
         "subscription orders -> queue no-policy",
     }
     isthmus("check", "--strict", tmp_path / "plan" / "isthmus.toml")
+    with (planned(tmp_path / "plan", tmp_path / "without-key") as new,
+          pytest.raises(ClientError, match="InvalidClientTokenId")):
+        described(url_of(new))
+    for name in ("USER", "PASSWORD", "DEFAULT_USER", "DEFAULT_PASS", "DEFAULT_ACCESS_KEY_ID",
+                 "DEFAULT_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(f"ISTHMUS_{name}", "test")
     with planned(tmp_path / "plan", tmp_path / "new") as new:
         assert described(url_of(new)) == described(url)
         sqs, sns = clients(url_of(new))

@@ -166,6 +166,25 @@ def test_logins_and_topics_are_the_same(tmp_path):
     assert "$SYS/broker/version" in topics["root", "d8"][1]
 
 
+def test_client_ids_with_separators_and_wildcards(tmp_path):
+    acl = "user root\ntopic #\npattern readwrite own/%c/#\npattern deny own/%c/key\n"
+    old = Configured(tmp_path, WITH_ACL, acl=acl, passwd=passwords("root"))
+    names = ["a", "a.b", "a/b", "a*b", "*", "a.*", "%u"]
+    clients = [(None, name) for name in [*names, "a+b", "+", "#"]]
+    topics = [f"own/{name}/{leaf}" for name in names for leaf in ("state", "key")]
+    before, after = old.observed(lambda port: rights(port, clients, topics))
+    assert after == before
+    assert after[None, "a.b"] == ({"own/a.b/state"}, {"own/a.b/state"})
+
+
+def test_a_repeated_user_has_the_same_password(tmp_path):
+    old = Configured(tmp_path, WITH_ACL, acl=ACL, passwd="plant:first\nplant:second\n")
+    before, after = old.observed(
+        lambda port: [admits(port, "plant", password=each) for each in ("first", "second")])
+    assert after == before
+    assert after.count(True) == 1
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_random_acls_allow_the_same(tmp_path, seed):
     chance = random.Random(seed)

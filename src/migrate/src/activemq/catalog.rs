@@ -89,7 +89,7 @@ const KNOWN: &[Known] = &[
         "openwire.consumers_max limits the consumers of a connection. Producers have no limit."),
     known("transportConnector", Same,
         "enableStatusMonitor disableAsyncDispatch auditNetworkProducers warnOnRemoteClose \
-         displayStackTrace taskRunnerFactory autoStart",
+         displayStackTrace taskRunnerFactory",
         TUNING),
     known("URI", Changed, "maximumConnections wireFormat.maxFrameSize wireFormat.maxAmqpFrameSize",
         "Limits apply to the whole broker: see limits.connections_max and limits.message_bytes_max."),

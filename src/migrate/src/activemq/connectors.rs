@@ -1,7 +1,7 @@
 //! `<transportConnectors>`.
 
 use super::CATALOG;
-use crate::jms::listeners::{Connector, Listeners, UNREADABLE_URI, Uri};
+use crate::jms::listeners::{Connector, Listeners, NOT_STARTED, UNREADABLE_URI, Uri};
 use crate::jms::xml::Node;
 use crate::{Origin, Outcome, Plan};
 
@@ -18,7 +18,10 @@ pub(super) fn plan(broker: &Node, is_amazon: bool, plan: &mut Plan) -> Listeners
     let mut listeners = Listeners::default();
     for connector in broker.all(&["transportConnectors", "transportConnector"]) {
         let name = connector.value("name").unwrap_or("without a name");
-        if !is_amazon {
+        if connector.peek("autoStart").is_some() && connector.flag("autoStart") != Some(true) {
+            let subject = format!("transportConnector {name}");
+            connector.cover().note(plan, Outcome::Changed, subject, NOT_STARTED);
+        } else if !is_amazon {
             let uri = connector.value("uri").unwrap_or_default();
             add(&mut listeners, name, uri, connector.origin(), plan);
         }

@@ -12,7 +12,7 @@ pub use running::plan_running;
 
 use self::catalog::CATALOG;
 use crate::jms::xml::Node;
-use crate::jms::{self, load, users};
+use crate::jms::{self, load};
 use crate::{Error, Files, Origin, Outcome, Plan, SourceFile};
 
 pub(crate) fn detects(file: &SourceFile) -> bool {
@@ -43,7 +43,7 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
 
     let security = security::plan(broker, is_amazon, files, &mut plan)?;
     let listeners = connectors::plan(broker, is_amazon, &mut plan);
-    listeners.set(&mut plan, users::anonymous(&security.users));
+    listeners.set(&mut plan, &security.users);
     let mut entries = policies::Entries::read(broker, &mut plan);
     let queues = destinations::plan(broker, security.has_authorization, &mut entries, &mut plan);
     entries.define(broker, &queues, &mut plan);

@@ -82,7 +82,7 @@ pub fn plan_running(api: &dyn Api) -> Result<Option<Plan>, Error> {
         let uri = uri.as_str().unwrap_or_default();
         connectors::add(&mut listeners, name, uri, origin.clone(), &mut plan);
     }
-    listeners.set(&mut plan, None);
+    listeners.set(&mut plan, &[]);
     for network in
         jolokia.read(",connector=networkConnectors,networkConnectorName=*", "Name,Duplex")?.values()
     {

@@ -107,6 +107,7 @@ fn users_of(plugin: &Node, files: &Files<'_>, plan: &mut Plan) -> Result<Vec<Use
     if plugin.name == "jaasDualAuthenticationPlugin" {
         let name = plugin.value("sslConfiguration").unwrap_or("activemq-ssl-domain");
         users.extend(realm(name, false).users(files, plan)?);
+        users::note_certificate_realm(plan, plugin.origin());
     }
     Ok(users)
 }
@@ -115,6 +116,7 @@ fn simple_users(plugin: &Node) -> Vec<User> {
     let mut users = Vec::new();
     for node in plugin.all(&["users", "authenticationUser"]) {
         let login = match node.value("password").unwrap_or_default() {
+            _ if node.peek("password").is_none() => Login::Unknown("none is set".into()),
             text if is_unresolved(text) => Login::Unknown("its placeholder has no value".into()),
             text if text.trim().starts_with("ENC(") => Login::Unknown("it is encrypted".into()),
             text => Login::Password(FilePassword::Plain(text.to_owned())),

@@ -2,7 +2,7 @@
 
 use super::CATALOG;
 use crate::jms::list;
-use crate::jms::listeners::{Connector, Listeners, UNREADABLE_URI, Uri};
+use crate::jms::listeners::{Connector, Listeners, NOT_STARTED, UNREADABLE_URI, Uri};
 use crate::jms::xml::Node;
 use crate::{Outcome, Plan};
 
@@ -22,6 +22,16 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
         if uri.scheme != "tcp" {
             let detail = "Isthmus accepts only tcp:// connections.";
             node.note(plan, Outcome::Unsupported, subject, detail);
+            continue;
+        }
+        if uri.take("autoStart").is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
+            node.note(plan, Outcome::Changed, subject, NOT_STARTED);
+            continue;
+        }
+        if uri.take("securityDomain").is_some() {
+            let detail = "It has no listener, because its securityDomain has its own users, and \
+                          all listeners have the same. Add it to [listeners] if all may use it.";
+            node.note(plan, Outcome::Manual, subject, detail);
             continue;
         }
         let protocols = uri.take("protocols").unwrap_or("CORE,OPENWIRE").to_ascii_uppercase();

@@ -108,7 +108,7 @@ const KNOWN: &[Known] = &[
          and set tls.crls for revocation lists."),
     known("URI", Manual, "enabledProtocols enabledCipherSuites verifyHost sniHost",
         "Isthmus offers TLS 1.2 and 1.3 with fixed cipher suites: see tls.min_version."),
-    known("URI", Manual, "securityDomain saslMechanisms saslLoginConfigScope",
+    known("URI", Manual, "saslMechanisms saslLoginConfigScope",
         "All listeners have the same users, who log in with a password or a certificate."),
     known("URI", Changed, "connectionsAllowed", "limits.connections_max applies to the whole broker."),
     known("URI", Changed, "supportAdvisory", "OpenWire clients can always subscribe to advisories."),

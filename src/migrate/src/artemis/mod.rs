@@ -12,7 +12,7 @@ use self::catalog::CATALOG;
 use crate::jms::placeholders::Placeholders;
 use crate::jms::wildcard::Wildcard;
 use crate::jms::xml::Node;
-use crate::jms::{self, load, users};
+use crate::jms::{self, load};
 use crate::{Error, Files, Origin, Outcome, Plan, SourceFile};
 
 pub(crate) fn detects(file: &SourceFile) -> bool {
@@ -35,7 +35,7 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     let settings = settings::Settings::read(core, &syntax, &mut plan);
     settings.define(core, &addresses, &mut plan);
     let users = security::plan(core, &syntax, &addresses, &settings, files, &mut plan)?;
-    acceptors::plan(core, &mut plan).set(&mut plan, users::anonymous(&users));
+    acceptors::plan(core, &mut plan).set(&mut plan, &users);
     CATALOG.report(&root, &mut plan);
     Ok(jms::finish(plan, main, found))
 }

@@ -19,7 +19,7 @@ pub(super) fn plan(
     files: &Files<'_>,
     plan: &mut Plan,
 ) -> Result<Vec<User>, Error> {
-    let is_overridden = is_overridden(core, files, plan)?;
+    let is_overridden = is_overridden(core, files, plan)? | has_custom_code(core, plan);
     let is_off = core.flag("security-enabled") == Some(false) && !is_overridden;
     let switch = core.peek("security-enabled");
     if is_off {
@@ -48,6 +48,22 @@ pub(super) fn plan(
         permissions::define(plan, files, &origin, &users, |roles| acl.rights(roles));
     }
     Ok(users)
+}
+
+/// Reports plugins and interceptors that may restrict clients. Artemis's own only log and notify.
+fn has_custom_code(core: &Node, plan: &mut Plan) -> bool {
+    const LISTS: [&str; 3] =
+        ["broker-plugins", "remoting-incoming-interceptors", "remoting-outgoing-interceptors"];
+    let is_custom = |node: &&Node| {
+        let class = node.peek("class-name").map_or("", |class| &class.text);
+        !class.starts_with("org.apache.activemq.artemis.core.server.plugin.impl.")
+    };
+    let lists = core.elements().filter(|node| LISTS.contains(&&*node.name));
+    let Some(node) = lists.flat_map(Node::elements).find(is_custom) else { return false };
+    let detail = "This Java class may restrict clients, so no permissions were granted. Grant them \
+                  by hand, or plan a copy of the file without it.";
+    plan.note(Outcome::Manual, node.origin(), "permissions", detail);
+    true
 }
 
 /// Reports the entries of `broker.properties`, and returns whether one of them concerns security.
@@ -86,6 +102,7 @@ fn read_users(core: &Node, files: &Files<'_>, plan: &mut Plan) -> Result<Vec<Use
     let mut users = realm(jaas.value("domain").unwrap_or("activemq"), true).users(files, plan)?;
     if let Some(name) = jaas.value("certificate-domain") {
         users.extend(realm(name, false).users(files, plan)?);
+        users::note_certificate_realm(plan, jaas.origin());
     }
     Ok(users)
 }

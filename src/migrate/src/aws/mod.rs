@@ -44,6 +44,9 @@ pub fn plan(client: &dyn Client, options: &Options<'_>) -> Result<Plan, Error> {
     Ok(account.finish())
 }
 
+/// The default account of LocalStack and ElasticMQ, which accept any access key.
+const EMULATOR_ACCOUNT: &str = "000000000000";
+
 /// A plan under way.
 struct Account<'a> {
     client: &'a dyn Client,
@@ -101,6 +104,10 @@ impl Account<'_> {
         };
         self.plan.product += &format!(", account {id}");
         self.plan.set("aws.accounts", vec![format!("{id}={VHOST}")]);
+        // With guest, the key `test` would have full access, as it has only at an emulator.
+        if id != EMULATOR_ACCOUNT {
+            self.plan.set("auth.guest", false);
+        }
         let detail = "aws.accounts keeps the number, so ARNs stay the same. Queue URLs get the \
                       broker's address";
         self.note(Outcome::Changed, format!("account {id}"), detail);

@@ -97,10 +97,11 @@ impl<'a> Listeners<'a> {
         self.open.contains_key(name)
     }
 
-    /// Whether a client on another machine can connect to `name` without a certificate.
-    pub(crate) fn admits_without_certificate(&self, name: &str) -> bool {
+    /// Whether a client on another machine can connect to `name`.
+    pub(crate) fn admits_remote(&self, name: &str, has_certificate: bool) -> bool {
         self.open.get(name).is_some_and(|(addresses, client_auth)| {
-            *client_auth != ClientAuth::Required && !addresses.iter().all(|a| is_loopback(a))
+            (has_certificate || *client_auth != ClientAuth::Required)
+                && !addresses.iter().all(|a| is_loopback(a))
         })
     }
 

@@ -37,6 +37,8 @@ struct Module {
     class: String,
     /// Whether a login fails if this module refuses it.
     is_required: bool,
+    /// Whether later modules are skipped if this one accepts a login.
+    is_sufficient: bool,
     options: BTreeMap<String, String>,
     origin: Origin,
 }
@@ -65,6 +67,7 @@ fn modules(file: &SourceFile, name: &str) -> Result<Vec<Module>, Error> {
                 modules.extend((entry == name).then(|| Module {
                     class: class.rsplit('.').next().unwrap_or_default().to_owned(),
                     is_required: !["sufficient", "optional"].contains(&&*flag.to_lowercase()),
+                    is_sufficient: flag.eq_ignore_ascii_case("sufficient"),
                     options: options.collect(),
                     origin: file.at(*start),
                 }));
@@ -97,7 +100,8 @@ impl Realm<'_> {
             self.node.note(plan, Outcome::Manual, "login.config", detail);
             let (origin, are_subjects) = (self.node.origin(), !self.accepts_passwords);
             let reader = UserFiles { from: &self.node.file, origin, files, are_subjects };
-            return reader.read(self.default_files, plan);
+            let users = reader.read(self.default_files, plan)?.into_iter();
+            return Ok(users.map(|user| User { is_assumed: true, ..user }).collect());
         };
         let file = files.read(&path)?;
         let mut modules = modules(&file, self.name)?;
@@ -109,9 +113,14 @@ impl Realm<'_> {
         }
         let required = modules.iter().filter(|module| module.is_required).count();
         let mut users = Vec::new();
+        let mut is_reached = true;
         for module in &modules {
             let is_enough = required == usize::from(module.is_required);
             let (outcome, detail) = match module.class.as_str() {
+                _ if !is_reached => (
+                    Outcome::Manual,
+                    "An earlier module logs every client in as a guest, so this one was not imported.",
+                ),
                 PASSWORDS | CERTIFICATES | GUESTS if !is_enough => (
                     Outcome::Manual,
                     "Another module must also accept each login, so these users were not imported.",
@@ -128,6 +137,9 @@ impl Realm<'_> {
                     let name = module.option(&["guest.user"]).unwrap_or("guest");
                     let group = module.option(&["guest.group", "guest.role"]).unwrap_or("guests");
                     users.push(User::new(name, Login::Anonymous, group, module.origin.clone()));
+                    let declines = module.option(&["credentialsInvalidate"]);
+                    is_reached = !module.is_sufficient
+                        || declines.is_some_and(|value| value.eq_ignore_ascii_case("true"));
                     (Outcome::Changed, "Only clients without credentials are guests.")
                 }
                 PASSWORDS | CERTIFICATES | GUESTS => {
@@ -158,8 +170,12 @@ impl Realm<'_> {
     ) -> Result<Vec<User>, Error> {
         let users = module.option(&[".user"]).unwrap_or(self.default_files[0]);
         let groups = module.option(&[".group", ".role"]).unwrap_or(self.default_files[1]);
+        let [users, groups] = [users, groups].map(|name| match module.option(&["baseDir"]) {
+            Some(directory) => format!("{directory}/{name}"),
+            None => name.to_owned(),
+        });
         let (origin, are_subjects) = (module.origin.clone(), module.class == CERTIFICATES);
-        UserFiles { from, origin, files, are_subjects }.read([users, groups], plan)
+        UserFiles { from, origin, files, are_subjects }.read([&users, &groups], plan)
     }
 }
 
@@ -191,11 +207,22 @@ impl UserFiles<'_> {
             let groups: BTreeMap<_, _> =
                 load::properties(&file)?.into_iter().map(|each| (each.key.clone(), each)).collect();
             for Property { line, key, value } in groups.into_values() {
-                for member in super::list(&value) {
+                for member in value.split(',') {
                     groups_of.entry(member.to_owned()).or_default().insert(key.clone());
                 }
-                let detail = "Isthmus has no groups: each member gets the group's permissions.";
-                plan.note(Outcome::Changed, file.line(line), format!("group {key}"), detail);
+                let is_padded = |member: &str| ![member, ""].contains(&member.trim());
+                let (outcome, detail) = match value.split(',').any(is_padded) {
+                    true => (
+                        Outcome::Manual,
+                        "As in the old broker, a name with a space before or after it is not a \
+                         member. Remove the space if it should be.",
+                    ),
+                    false => (
+                        Outcome::Changed,
+                        "Isthmus has no groups: each member gets the group's permissions.",
+                    ),
+                };
+                plan.note(outcome, file.line(line), format!("group {key}"), detail);
             }
         }
         let Some(file) = users else { return Ok(Vec::new()) };

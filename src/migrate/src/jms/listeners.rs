@@ -5,12 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::placeholders::is_unresolved;
 use super::unread::Catalog;
+use super::users::{Login, User};
 use crate::{Origin, Outcome, Plan};
 
 /// Isthmus's listeners for clients, without the `s` of their TLS variants.
 const NAMES: [&str; 6] = ["amqp", "mqtt", "stomp", "any", "stream", "aws"];
 
 pub(crate) const UNREADABLE_URI: &str = "Its URI cannot be read, so it has no listener.";
+
+pub(crate) const NOT_STARTED: &str = "The old broker does not start it, so it has no listener.";
 
 /// A connector's URI. Its credentials are dropped, and option values are never reported.
 pub(crate) struct Uri<'a> {
@@ -147,7 +150,9 @@ impl Listeners {
     }
 
     /// Sets the listeners, and turns off those that the source does not have.
-    pub(crate) fn set(self, plan: &mut Plan, anonymous: Option<&str>) {
+    pub(crate) fn set(self, plan: &mut Plan, users: &[User]) {
+        let anonymous = users.iter().find(|user| matches!(user.login, Login::Anonymous));
+        let has_subjects = users.iter().any(|user| matches!(user.login, Login::Certificate));
         for name in NAMES.into_iter().flat_map(|name| [name.to_owned(), format!("{name}s")]) {
             let key = format!("listeners.{name}");
             let Some(listener) = self.by_name.get(&name) else {
@@ -158,8 +163,11 @@ impl Listeners {
                 [address] => plan.set(&key, address.as_str()),
                 addresses => plan.set(&key, addresses.to_vec()),
             }
-            if let Some(user) = anonymous {
-                plan.set(&format!("listeners.anonymous_users.{name}"), user);
+            // A certificate that is not listed would get the anonymous user.
+            if let Some(user) = anonymous
+                && (!has_subjects || listener.client_auth == ClientAuth::Off)
+            {
+                plan.set(&format!("listeners.anonymous_users.{name}"), user.name.as_str());
             }
             let client_auth = match listener.client_auth {
                 ClientAuth::Off => continue,
@@ -167,6 +175,9 @@ impl Listeners {
                 ClientAuth::Required => "required",
             };
             plan.set(&format!("listeners.client_auth.{name}"), client_auth);
+            if listener.client_auth == ClientAuth::Required {
+                plan.set("auth.guest", false);
+            }
             plan.set("tls.client_ca", "tls/client-ca.pem");
             // With the common name, a certificate could replace the password of a user of that name.
             plan.set("auth.certificate_user", "distinguished_name");
@@ -179,6 +190,9 @@ impl Listeners {
             .to_owned();
         if self.by_name.values().any(|listener| listener.client_auth != ClientAuth::Off) {
             detail += " Save the CAs of client certificates as tls/client-ca.pem.";
+            if has_subjects && anonymous.is_some() {
+                detail += " Listeners that request them have no anonymous user.";
+            }
         }
         plan.note(Outcome::Manual, origin, "TLS certificate", detail);
     }

@@ -29,6 +29,8 @@ pub(crate) const INVALID_NAME: &str = "Isthmus does not allow this name: it must
 pub(crate) fn new_plan(product: impl Into<String>) -> Plan {
     let mut plan = Plan { product: product.into(), ..Plan::default() };
     plan.define("vhosts", json!({ "name": VHOST }));
+    // Only a broker that is known to admit everyone gets guest back.
+    plan.set("auth.guest", false);
     plan
 }
 

@@ -270,7 +270,7 @@ pub(crate) fn define<'a>(
         let detail = "Topics and a connection's own temporary queues need no permission to create. \
                       A wildcard subscription is refused unless its user may read every topic that \
                       it can match. A user who may read all topics also sees temporary ones. \
-                      See docs/guides/migrate-activemq.md#permissions.";
+                      More differences: docs/guides/migrate-activemq.md#permissions.";
         plan.note(Outcome::Changed, origin.clone(), "authorization", detail);
     }
 }

@@ -32,18 +32,16 @@ pub(crate) struct User {
     pub(crate) login: Login,
     pub(crate) groups: BTreeSet<String>,
     pub(crate) origin: Origin,
+    /// Whether it is unknown if the old broker accepts this user.
+    pub(crate) is_assumed: bool,
 }
 
 impl User {
     pub(crate) fn new(name: &str, login: Login, groups: &str, origin: Origin) -> User {
         let groups = super::list(groups).map(str::to_owned).collect();
-        User { name: name.to_owned(), source_name: name.to_owned(), login, groups, origin }
+        let (name, source_name) = (name.to_owned(), name.to_owned());
+        User { name, source_name, login, groups, origin, is_assumed: false }
     }
-}
-
-/// The user of clients without credentials.
-pub(crate) fn anonymous(users: &[User]) -> Option<&str> {
-    users.iter().find(|user| matches!(user.login, Login::Anonymous)).map(|user| user.name.as_str())
 }
 
 /// The user for a broker that checks no credentials.
@@ -51,7 +49,15 @@ pub(crate) fn without_authentication(plan: &mut Plan, origin: Origin) -> User {
     let detail = "The old broker accepts any credentials, but Isthmus verifies those that a client \
                   sends. Create these users with `isthmus users add`, or remove the credentials.";
     plan.note(Outcome::Manual, origin.clone(), "no authentication", detail);
+    plan.set("auth.guest", true);
     User::new("anonymous", Login::Anonymous, "", origin)
+}
+
+/// For a broker that checks clients with certificates against another realm than the others.
+pub(crate) fn note_certificate_realm(plan: &mut Plan, origin: Origin) {
+    let detail = "All listeners have the same users, so a client with any trusted certificate can \
+                  also log in with a password. Set loopback_only for users that must stay local.";
+    plan.note(Outcome::Manual, origin, "certificate logins", detail);
 }
 
 /// Defines the users, and returns those that exist then. Of two with one name, the later one counts.
@@ -116,9 +122,10 @@ fn define_user(plan: &mut Plan, user: &User) {
             (Outcome::Changed, format!("Clients without credentials log in as the user {name}."))
         }
     };
-    if name == isthmus_auth::GUEST {
-        outcome = Outcome::Manual;
-        detail += " It replaces Isthmus's default administrator, so create another one first.";
+    if user.is_assumed {
+        definition["loopback_only"] = true.into();
+        outcome = outcome.max(Outcome::Changed);
+        detail += " Without login.config, it can log in only from the broker's machine.";
     }
     if name.contains(':') && matches!(user.login, Login::Password(_) | Login::Unknown(_)) {
         outcome = Outcome::Manual;

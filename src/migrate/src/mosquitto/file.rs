@@ -1,7 +1,7 @@
 //! Reads `mosquitto.conf` and its `include_dir`.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::keys::KEYS;
 use crate::conf::Entry;
@@ -15,6 +15,21 @@ pub(super) struct Config {
     pub(super) main: SourceFile,
     /// Whether a part could not be read. It might restrict clients.
     pub(super) is_incomplete: bool,
+}
+
+impl Config {
+    /// The file that `entry` names. A copy's only `acl` cannot stand for both `/a/acl` and `/b/acl`.
+    pub(super) fn find(&self, entry: &Entry, files: &Files<'_>) -> Option<PathBuf> {
+        let named = entry.text()?;
+        let found = files.find(named, &self.main)?;
+        let is_other_file = |other: &str| {
+            Path::new(other) != Path::new(named)
+                && files.find(other, &self.main).as_ref() == Some(&found)
+        };
+        let alike = self.entries.iter().filter(|other| other.key == entry.key);
+        let is_ambiguous = alike.filter_map(Entry::text).any(is_other_file);
+        (!is_ambiguous).then_some(found)
+    }
 }
 
 struct Reader<'a> {
@@ -89,7 +104,7 @@ impl Reader<'_> {
 
     fn included(&mut self, entry: &Entry, from: &SourceFile) -> Vec<PathBuf> {
         let directory = entry.text().and_then(|named| self.files.find_directory(named, from));
-        let Some(mut paths) = directory.and_then(|path| self.files.disk.list(&path).ok()) else {
+        let Some(mut paths) = directory.and_then(|path| self.files.list_files(&path).ok()) else {
             self.config.is_incomplete = true;
             let detail = "no client gets permissions, because the directory was not found and may \
                           restrict them; copy it next to this file";
@@ -100,7 +115,7 @@ impl Reader<'_> {
         let own = from.name().find(".conf").map_or(".conf", |at| &from.name()[at..]);
         paths.retain(|path| {
             let name = path.to_string_lossy();
-            (name.ends_with(".conf") || name.ends_with(own)) && self.files.disk.is_file(path)
+            name.ends_with(".conf") || name.ends_with(own)
         });
         paths.sort_by_cached_key(|path| path.to_string_lossy().to_lowercase());
         entry.say(Outcome::Same, format!("its files are planned: {}", paths.len()));

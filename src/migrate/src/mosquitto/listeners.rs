@@ -20,7 +20,7 @@ pub(super) struct Listener<'a> {
     pub(super) has_certificate_logins: bool,
     /// `use_username_as_clientid`
     pub(super) has_name_as_id: bool,
-    needs_certificate: bool,
+    pub(super) needs_certificate: bool,
 }
 
 impl Listener<'_> {

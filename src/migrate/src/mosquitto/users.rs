@@ -34,6 +34,14 @@ impl Gate<'_> {
         self.listener.allows_anonymous && self.listener.security.password_file.is_none()
     }
 
+    /// Whether any client may do anything.
+    fn is_open(&self) -> bool {
+        self.takes_any_name()
+            && self.acl.is_none()
+            && !self.is_unknown
+            && !self.listener.needs_certificate
+    }
+
     /// Whether Mosquitto admits a client with this name and password.
     fn admits(&self, name: &str, hash: &PasswordHash) -> bool {
         self.takes_any_name()
@@ -48,7 +56,7 @@ pub(super) fn plan(
     files: &Files<'_>,
     plan: &mut Plan,
 ) -> Result<(), Error> {
-    let find = |entry: Option<&Entry>| files.find(entry?.text()?, &config.main);
+    let find = |entry: Option<&Entry>| config.find(entry?, files);
     let (mut passwords, mut acls) = (BTreeMap::new(), BTreeMap::new());
     for security in listeners.iter().map(|listener| &listener.security) {
         if let Some(file) = unread(find(security.password_file), &passwords, files)? {
@@ -98,8 +106,7 @@ pub(super) fn plan(
         }
     }
     plan_anonymous(&gates, &users, plan);
-    let is_open = |gate: &Gate<'_>| gate.takes_any_name() && gate.acl.is_none() && !gate.is_unknown;
-    if !gates.iter().any(is_open) {
+    if gates.is_empty() || !gates.iter().all(Gate::is_open) {
         conf::turn_guest_off(plan, config.main.origin(), false);
     }
     Ok(())
@@ -114,7 +121,8 @@ fn unread<T>(
 }
 
 fn describe_files(gate: &Gate<'_>) {
-    const COPY: &str = "the file was not found; copy it next to the configuration and plan again";
+    const COPY: &str = "the file was not found; copy it next to the configuration, with its \
+                        folder if two files have one name, and plan again";
     let security = &gate.listener.security;
     match (security.password_file, gate.passwords) {
         (Some(entry), Some(_)) => entry.say(Outcome::Same, "its users keep their passwords"),

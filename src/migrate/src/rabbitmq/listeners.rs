@@ -20,6 +20,11 @@ const WEB: [(&str, [&str; 2], &str); 3] = [
     ("web_stomp", ["any", "anys"], "15674"),
 ];
 
+const NO_PASSWORDS: &str = "it would accept passwords, which auth_mechanisms does not; require client \
+                            certificates before you change that";
+const SERVES_AMQP: &str = "it also serves AMQP, which RabbitMQ offers only locally or with a client \
+                           certificate; change that if all users may connect here";
+
 /// A listener of the source.
 struct Wanted<'a> {
     name: &'static str,
@@ -38,17 +43,19 @@ pub(super) fn plan<'a>(source: &'a Source, plan: &mut Plan) -> Listeners<'a> {
                       logins are missing; plan the folder with all of rabbitmq.conf, or edit [listeners]";
         plan.note(Outcome::Manual, source.origin.clone(), "rabbitmq.conf", detail);
     }
+    let needs_certificate = |wanted: &Wanted<'_>| {
+        wanted.tls.as_ref().is_some_and(|tls| client_auth(source, tls) == ClientAuth::Required)
+    };
     for wanted in PROTOCOLS.iter().flat_map(|protocol| of_protocol(source, protocol)) {
-        open(source, &wanted, false, &mut listeners, plan);
+        let has_sasl = wanted.name.starts_with("amqp") || wanted.name.starts_with("stream");
+        let is_guarded = has_sasl && !accepts_passwords(source) && !needs_certificate(&wanted);
+        open(source, &wanted, is_guarded.then_some(NO_PASSWORDS), &mut listeners, plan);
     }
-    // These serve AMQP too, over WebSockets, and must not offer a way around its certificates.
-    let is_guarded =
-        !["amqp", "amqps"].iter().any(|name| listeners.admits_without_certificate(name))
-            && client_auth(source, "ssl_options") == ClientAuth::Required;
+    // These serve AMQP too, over WebSockets, and must not offer a way around its restrictions.
     for wanted in WEB.iter().flat_map(|plugin| of_web(source, plugin)) {
-        let has_certificates =
-            wanted.tls.as_ref().is_some_and(|tls| client_auth(source, tls) == ClientAuth::Required);
-        open(source, &wanted, is_guarded && !has_certificates, &mut listeners, plan);
+        let admits = |name: &&str| listeners.admits_remote(name, needs_certificate(&wanted));
+        let is_guarded = source.is_complete && !["amqp", "amqps"].iter().any(admits);
+        open(source, &wanted, is_guarded.then_some(SERVES_AMQP), &mut listeners, plan);
     }
     listeners.write(plan);
     certificate_logins(source, &listeners, plan);
@@ -129,17 +136,18 @@ fn of_web<'a>(
     all
 }
 
+/// `guard` is a reason to bind it to loopback.
 fn open<'a>(
     source: &'a Source,
     wanted: &Wanted<'a>,
-    is_guarded: bool,
+    guard: Option<&str>,
     listeners: &mut Listeners<'a>,
     plan: &mut Plan,
 ) {
     let name = wanted.name;
     let mut open = || {
         let mut address = wanted.address.clone().ok_or("its address is invalid")?;
-        let is_confined = (is_guarded || !source.is_complete) && !conf::is_loopback(&address);
+        let is_confined = (guard.is_some() || !source.is_complete) && !conf::is_loopback(&address);
         if is_confined && let Some((_, port)) = address.rsplit_once(':') {
             address = format!("127.0.0.1:{port}");
         }
@@ -151,27 +159,28 @@ fn open<'a>(
     if let Some(parent) = wanted.tls.as_ref().filter(|_| opened.is_ok()) {
         describe_tls(source, parent, plan);
     }
-    let (outcome, detail) = match opened {
-        Err(why) => (Outcome::Manual, format!("listeners.{name} is not opened: {why}")),
-        Ok((address, true)) if is_guarded => (
-            Outcome::Manual,
-            format!(
-                "listeners.{name} is bound to {address}, because it also serves AMQP, which needs a \
-                 client certificate; require one here too before you change that"
-            ),
-        ),
-        Ok((address, _)) if name.starts_with("any") => (
+    let (outcome, detail) = match (opened, guard) {
+        (Err(why), _) => (Outcome::Manual, format!("listeners.{name} is not opened: {why}")),
+        (Ok((address, true)), Some(why)) => {
+            (Outcome::Manual, format!("listeners.{name} is bound to {address}, because {why}"))
+        }
+        (Ok((address, _)), _) if name.starts_with("any") => (
             Outcome::Manual,
             format!(
                 "{address} becomes listeners.{name}, which serves all protocols. Browsers are refused \
                  until websocket.origins lists the origins of their pages"
             ),
         ),
-        Ok((address, true)) => {
+        (Ok((address, true)), _) => {
             (Outcome::Changed, format!("listeners.{name} is bound to {address}"))
         }
-        Ok((address, false)) => (Outcome::Same, format!("{address} becomes listeners.{name}")),
+        (Ok((address, false)), _) => (Outcome::Same, format!("{address} becomes listeners.{name}")),
     };
+    if name.starts_with("http") && listeners.admits_remote(name, true) {
+        let detail = "also serves AMQP, MQTT and STOMP over WebSockets to all users, and /metrics \
+                      without a login";
+        plan.note(Outcome::Changed, source.origin.clone(), format!("listeners.{name}"), detail);
+    }
     wanted.entries.iter().for_each(|entry| entry.say(outcome, &detail));
     if wanted.entries.is_empty() {
         plan.note(outcome, source.origin.clone(), "default listener", detail).vendor_default =
@@ -229,6 +238,13 @@ fn describe_tls(source: &Source, parent: &str, plan: &mut Plan) {
         Outcome::Same,
         "becomes tls.certificate; of several, a client's host name (SNI) selects one",
     );
+    if client_auth(source, parent) != ClientAuth::Off {
+        say(
+            "depth",
+            Outcome::Changed,
+            "is not enforced: longer chains to tls.client_ca are accepted",
+        );
+    }
     say("keyfile", Outcome::Same, "becomes tls.key");
     say("verify", Outcome::Same, "becomes listeners.client_auth");
     say("fail_if_no_peer_cert", Outcome::Same, "becomes listeners.client_auth");
@@ -251,14 +267,20 @@ fn describe_tls(source: &Source, parent: &str, plan: &mut Plan) {
     }
 }
 
+fn is_plain(mechanism: &Entry) -> bool {
+    mechanism.text().is_some_and(|text| text.ends_with("PLAIN"))
+}
+
+fn accepts_passwords(source: &Source) -> bool {
+    let mechanisms = source.below("auth_mechanisms");
+    mechanisms.is_empty() || mechanisms.iter().any(|(_, entry)| is_plain(entry))
+}
+
 /// In Isthmus, a certificate replaces the password at all listeners or at none.
 fn certificate_logins(source: &Source, listeners: &Listeners<'_>, plan: &mut Plan) {
     let (mut switches, mut is_everywhere) = (Vec::new(), true);
-    let mechanisms = source.below("auth_mechanisms");
-    let is_plain = |entry: &Entry| entry.text().is_some_and(|text| text.ends_with("PLAIN"));
-    let has_passwords =
-        mechanisms.is_empty() || mechanisms.iter().any(|(_, entry)| is_plain(entry));
-    for (_, entry) in mechanisms {
+    let has_passwords = accepts_passwords(source);
+    for (_, entry) in source.below("auth_mechanisms") {
         match entry.text() {
             Some("EXTERNAL") => switches.push(entry),
             _ if is_plain(entry) => entry.say(Outcome::Same, "is always offered"),

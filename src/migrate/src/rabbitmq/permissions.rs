@@ -8,23 +8,18 @@ use serde_json::Value;
 use super::definitions::Object;
 use super::objects::BUILT_IN;
 use crate::Outcome;
-use crate::conf::Listeners;
 use crate::conf::placeholders::Syntax;
 
 /// With more exchanges in a virtual host, only the built-in ones are excluded: the cost is their
 /// number times that of the users.
 const EXCHANGES_MAX: usize = 200;
 
-/// The listeners that serve MQTT or STOMP.
-const SUBSCRIBING: [&str; 8] = ["mqtt", "mqtts", "stomp", "stomps", "any", "anys", "http", "https"];
-
-pub(super) fn narrow(listeners: &Listeners<'_>, objects: &mut [Object]) {
-    let has_subscribers = SUBSCRIBING.iter().any(|name| listeners.is_open(name));
+pub(super) fn narrow(objects: &mut [Object]) {
     let exchanges = exchanges(objects);
     for object in objects {
         if object.is("topic_permissions") {
             escape_variables(object);
-        } else if object.is("permissions") && has_subscribers {
+        } else if object.is("permissions") {
             let own = exchanges.get(object.text("vhost"));
             withhold_subscriptions(object, own.unwrap_or(&BTreeSet::new()));
         }
@@ -70,17 +65,22 @@ fn exchanges(objects: &[Object]) -> HashMap<String, BTreeSet<String>> {
     exchanges
 }
 
-/// `%u` and `%c` are variables only in Isthmus.
+/// `%u` and `%c` are variables only in Isthmus. Its `{username}` also matches in MQTT's notation, so
+/// the user `a/b` would get keys of the user `a`.
 fn escape_variables(permission: &mut Object) {
+    let user = permission.text("user").to_owned();
     for field in ["write", "read"] {
         if let Some(Value::String(pattern)) = permission.value.get_mut(field) {
+            if user.contains(['/', '*', '+']) {
+                *pattern = pattern.replace("{username}", &regex::escape(&user));
+            }
             *pattern = pattern.replace("%u", r"\x25u").replace("%c", r"\x25c");
         }
     }
 }
 
 /// In RabbitMQ, a subscriber needs permissions on its queue. Over MQTT and STOMP, Isthmus asks only for
-/// read permission on the exchange.
+/// read permission on the exchange, and the console's listener always serves both.
 fn withhold_subscriptions(permission: &mut Object, own: &BTreeSet<String>) {
     let has = |field| !["", "^$"].contains(&permission.text(field));
     let (has_write, read) = (has("write"), permission.text("read").to_owned());

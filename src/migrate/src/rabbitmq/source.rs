@@ -1,6 +1,7 @@
 //! Finds and reads the files of a RabbitMQ node.
 
 use std::collections::HashSet;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::definitions::{self, Object};
@@ -164,7 +165,9 @@ impl Source {
         for entry in DEFINITIONS.into_iter().filter_map(|key| source.get(key)) {
             paths.push(named_definitions(entry, first, files, !exports.is_empty()));
         }
-        source.has_definitions = !paths.is_empty();
+        let urls = ["definitions.https.url", "definitions.url"];
+        source.has_definitions =
+            !paths.is_empty() || urls.iter().any(|key| source.get(key).is_some());
         let mut paths = paths.concat();
         if paths.is_empty() {
             paths.extend(exports.iter().map(|(_, file)| file.path.clone()));
@@ -286,18 +289,25 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 fn listed(directory: &Path, suffix: &str, files: &Files<'_>) -> Vec<PathBuf> {
-    let mut paths = files.disk.list(directory).unwrap_or_default();
-    paths.retain(|path| path.to_string_lossy().ends_with(suffix) && files.disk.is_file(path));
+    let mut paths = files.list_files(directory).unwrap_or_default();
+    paths.retain(|path| path.to_string_lossy().ends_with(suffix));
     paths
 }
 
 /// The files that RabbitMQ reads together with its main file.
 fn companions(main: &SourceFile, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>, Error> {
     let beside = |name| main.path.with_file_name(name);
+    if let Err(error) = files.disk.list(&beside("conf.d"))
+        && error.kind() == ErrorKind::PermissionDenied
+    {
+        return Err(Error::new(Origin::whole(beside("conf.d").display()), error.to_string()));
+    }
     let fragments =
         listed(&beside("conf.d"), ".conf", files).into_iter().map(|path| (Format::Conf, path));
     let others =
         [(Format::Erlang, beside("advanced.config")), (Format::Plugins, beside("enabled_plugins"))];
-    let all = fragments.chain(others).filter(|(_, path)| files.disk.is_file(path));
+    let present = listed(&beside(""), "", files);
+    let exists = |path: &PathBuf| files.disk.is_file(path) || present.contains(path);
+    let all = fragments.chain(others.into_iter().filter(|(_, path)| exists(path)));
     all.map(|(format, path)| Ok((format, files.read(&path)?))).collect()
 }

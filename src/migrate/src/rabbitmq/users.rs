@@ -40,7 +40,7 @@ pub(super) fn plan(
             );
         }
     }
-    permissions::narrow(listeners, objects);
+    permissions::narrow(objects);
     for protocol in ["mqtt", "stomp"] {
         anonymous(source, protocol, listeners, objects, plan);
     }
@@ -71,7 +71,8 @@ fn loopback_users(source: &Source) -> HashMap<String, bool> {
 
 /// Adds the user of RabbitMQ's first start. Returns whether Isthmus's own `guest` is just like it.
 fn default_user(source: &Source, is_guest_remote: bool, objects: &mut Vec<Object>) -> bool {
-    if source.has_definitions {
+    // A missing file may replace the well-known password.
+    if source.has_definitions || !source.is_complete && source.get("default_pass").is_none() {
         return false;
     }
     let (mut entries, tags) =
@@ -138,14 +139,18 @@ fn anonymous(
     objects: &mut Vec<Object>,
     plan: &mut Plan,
 ) {
+    // With certificate logins, RabbitMQ refuses a certificate that names no user.
+    let has_certificate_logins = source
+        .get(&format!("{protocol}.ssl_cert_login"))
+        .is_some_and(|entry| entry.flag() != Some(false));
     let names: Vec<String> = [protocol.to_owned(), format!("{protocol}s")]
         .into_iter()
-        .filter(|name| listeners.is_open(name))
+        .filter(|name| listeners.is_open(name) && (name == protocol || !has_certificate_logins))
         .collect();
     let get = |key| {
-        source
-            .get(&format!("{protocol}.default_{key}"))
-            .or_else(|| source.get(&format!("anonymous_login_{key}")))
+        // The STOMP plugin does not read `anonymous_login_user`.
+        let shared = source.get(&format!("anonymous_login_{key}")).filter(|_| protocol == "mqtt");
+        shared.or_else(|| source.get(&format!("{protocol}.default_{key}")))
     };
     let (user, password, switch) =
         (get("user"), get("pass"), source.get(&format!("{protocol}.allow_anonymous")));

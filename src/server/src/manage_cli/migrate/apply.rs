@@ -1,6 +1,7 @@
 //! `isthmus migrate apply`.
 
 use clap::Args;
+use isthmus_migrate::Plan;
 use serde_json::{Value, json};
 
 use super::existing::{self, Kept, Reason};
@@ -11,7 +12,7 @@ use crate::config::Config;
 use crate::definitions::paused_kind;
 use crate::manage_cli::definitions;
 use crate::manage_cli::table::{cell, printable};
-use crate::manage_cli::{Broker, ManageError, Target, say};
+use crate::manage_cli::{Broker, GUEST, ManageError, Target, say};
 
 const PATH: &str = "/api/definitions";
 
@@ -50,6 +51,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
     let listed = listed.filter(|one| one["code"] != "reserved");
     let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
     let (settings, open_items) = (keys(&plan.settings), report::open_items(&plan));
+    let extra_guest = has_extra_guest(&plan, &after);
     if broker.json {
         say(&report::json_text(&json!({
             "created": created,
@@ -59,6 +61,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
             "left_out": refused,
             "settings": settings,
             "open_items": open_items,
+            "extra_guest": extra_guest,
         })));
     } else {
         say(&match created.is_empty() {
@@ -77,12 +80,27 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
                 settings.join(", ")
             )));
         }
+        if extra_guest {
+            say(
+                "This broker keeps its user guest, which the source does not have. Create another \
+                 administrator, and run `isthmus users delete guest`.",
+            );
+        }
         if open_items > 0 {
             say(&format!("Manual or unsupported items: {open_items}. `plan` lists them."));
         }
     }
     let differs = selection.kept.iter().any(|kept| kept.reason == Reason::Differs);
     if differs || open_items > 0 || !refused.is_empty() { Err(ManageError::Manual) } else { Ok(()) }
+}
+
+/// `auth.guest` applies only to a broker's first start.
+fn has_extra_guest(plan: &Plan, exported: &Value) -> bool {
+    let has_guest =
+        |users: &Value| users.as_array().into_iter().flatten().any(|user| user["name"] == GUEST);
+    plan.settings.get("auth").and_then(|auth| auth.get("guest")?.as_bool()) == Some(false)
+        && has_guest(&exported["users"])
+        && !plan.definitions.get("users").is_some_and(has_guest)
 }
 
 fn say_kept(kept: &[Kept<'_>]) {

@@ -63,7 +63,7 @@ pub(super) fn select<'p>(
                     import.push(object.clone());
                     continue;
                 }
-                Some(old) if section == "users" && has_same_tags(old, object) => Reason::Password,
+                Some(old) if section == "users" && has_same_access(old, object) => Reason::Password,
                 Some(_) => Reason::Differs,
                 None => {
                     import.push(object.clone());
@@ -96,7 +96,7 @@ fn restricts(section: &str, object: &Value, operator: &str, exists: bool) -> boo
     }
 }
 
-fn has_same_tags(old: &Value, planned: &Value) -> bool {
+fn has_same_access(old: &Value, planned: &Value) -> bool {
     let tags = |user: &Value| {
         let mut tags: Vec<String> = match &user["tags"] {
             Value::Array(tags) => tags.iter().filter_map(Value::as_str).map(Into::into).collect(),
@@ -106,7 +106,7 @@ fn has_same_tags(old: &Value, planned: &Value) -> bool {
         tags.sort();
         tags
     };
-    tags(old) == tags(planned)
+    tags(old) == tags(planned) && (planned["loopback_only"] != true || old["loopback_only"] == true)
 }
 
 /// The fields that name an object.

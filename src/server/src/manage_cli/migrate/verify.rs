@@ -13,7 +13,7 @@ use crate::manage_cli::{GUEST, ManageError};
 use crate::protocols::Protocols;
 
 /// Without one of these settings, a broker could admit more clients than the source did.
-const RESTRICTING: [&str; 2] = ["auth.", "tls."];
+const RESTRICTING: [&str; 3] = ["auth.", "tls.", "listeners.client_auth"];
 
 /// Adds a manual item for everything that a broker would refuse. Such settings are removed, because
 /// they would stop its start, unless they restrict clients. Such definitions stay, for the operator
@@ -40,12 +40,8 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
     };
     let mut document = Document::default();
     plan.definitions.iter().for_each(|(name, value)| document.set(name, value.clone()));
-    let is_reported = plan.items.iter().any(|item| item.subject == "administrator");
-    if !is_reported && lacks_administrator(&document, &config) {
-        let detail = "a new broker with these files has none. Set ISTHMUS_DEFAULT_USER and \
-                      ISTHMUS_DEFAULT_PASS for its first start, or use `migrate apply`";
-        plan.note(Outcome::Changed, Origin::whole(source), "administrator", detail);
-    }
+    note_first_user(plan, &document, &config, source);
+    note_websockets(plan, source);
     let refused = left_out(document, &config).map_err(|error| failed(&error))?;
     for one in refused.iter().filter(|one| one.code != LeftOutCode::Reserved) {
         let name = one.object.get("name").and_then(Value::as_str);
@@ -60,12 +56,35 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
     Ok(())
 }
 
-/// Whether the plan removes or replaces `guest`, and brings no other administrator.
-fn lacks_administrator(document: &Document, config: &Config) -> bool {
+/// Says who administers a new broker, if the plan has no administrator.
+fn note_first_user(plan: &mut Plan, document: &Document, config: &Config, source: &str) {
+    let is_reported = plan.items.iter().any(|item| item.subject == "administrator");
+    if is_reported || document.administrator().is_some() {
+        return;
+    }
     let replaces_guest = document.section("users").iter().any(|user| user["name"] == GUEST);
-    config.auth.backends.0 == [Backend::Internal]
-        && (replaces_guest || !config.auth.guest)
-        && document.administrator().is_none()
+    let backends = &config.auth.backends.0;
+    let detail = if config.auth.guest && !replaces_guest && backends.contains(&Backend::Internal) {
+        "a new broker has guest with the password guest, and its access key test, for local \
+         clients. To replace it, set ISTHMUS_DEFAULT_USER and ISTHMUS_DEFAULT_PASS for the first start"
+    } else if *backends == [Backend::Internal] {
+        "a new broker with these files has none, not even guest. Set ISTHMUS_DEFAULT_USER, to a \
+         name that is not in the plan, and ISTHMUS_DEFAULT_PASS for its first start, or use \
+         `migrate apply`"
+    } else {
+        return;
+    };
+    plan.note(Outcome::Changed, Origin::whole(source), "administrator", detail);
+}
+
+/// The console's listener stays open for the CLI, and is a way around client certificates.
+fn note_websockets(plan: &mut Plan, source: &str) {
+    let rules = plan.settings.get("listeners").and_then(|all| all.get("client_auth")?.as_table());
+    if rules.is_some_and(|rules| rules.values().any(|rule| rule.as_str() == Some("required"))) {
+        let detail = "listeners.http serves WebSockets, where users with a password need no client \
+                      certificate. Keep it on 127.0.0.1, or replace it by https with client_auth";
+        plan.note(Outcome::Changed, Origin::whole(source), "console listener", detail);
+    }
 }
 
 /// The origin of the first item whose subject and detail match, or else the whole source.

@@ -1,0 +1,63 @@
+"""A broker that starts from a plan admits no more than its source."""
+
+import json
+
+import pytest
+
+from rawmqtt import Mqtt
+from test_plan import isthmus, manage, planned
+
+ANONYMOUS = "listener 1883 127.0.0.1\nallow_anonymous true\n"
+
+
+def plan(tmp_path, files, status=2):
+    """Plans a folder with these files into `out`, and returns the report."""
+    source = tmp_path / "source"
+    source.mkdir(exist_ok=True)
+    for name, text in files.items():
+        (source / name).write_text(text)
+    return isthmus("migrate", "plan", source, "--out", tmp_path / "out", status=status)
+
+
+def test_a_client_id_stands_for_itself_in_an_acl(tmp_path):
+    plan(tmp_path, {"mosquitto.conf": ANONYMOUS + "acl_file acl", "acl": "pattern write %c/up"})
+    ids = ["10.0.0.7", "10/0/0/7", "*"]
+    with planned(tmp_path / "out", tmp_path / "data") as broker:
+        for own in ids:
+            with Mqtt(broker.ports["mqtt"], client_id=own, user=None, password=None) as client:
+                assert [each for each in ids if client.publish(f"{each}/up", b"") < 128] == [own]
+
+
+@pytest.mark.parametrize("is_secured", [True, False])
+def test_guest_is_reported_and_only_for_open_brokers(tmp_path, is_secured):
+    xml = f"<core><security-enabled>{str(is_secured).lower()}</security-enabled></core>"
+    assert "ISTHMUS_DEFAULT_USER" in plan(tmp_path, {"broker.xml": xml})
+    with planned(tmp_path / "out", tmp_path / "data") as broker:
+        manage(broker, "users", status=int(is_secured))
+
+
+def test_a_copy_does_not_include_this_machines_files(tmp_path):
+    (tmp_path / "fragments").mkdir()
+    report = plan(tmp_path, {"mosquitto.conf": f"include_dir {tmp_path}/fragments"})
+    assert "was not found" in report
+    assert "permissions" not in json.loads((tmp_path / "out/definitions.json").read_text())
+
+
+@pytest.mark.parametrize(("files", "link"), [
+    ({"mosquitto.conf": "include_dir conf.d"}, "conf.d/auth.conf"),
+    ({"rabbitmq.conf": "heartbeat = 5"}, "conf.d/auth.conf"),
+    ({"rabbitmq.conf": "heartbeat = 5"}, "advanced.config"),
+])
+def test_a_broken_link_is_not_skipped(tmp_path, files, link):
+    (tmp_path / "source/conf.d").mkdir(parents=True)
+    (tmp_path / "source" / link).symlink_to("not-copied")
+    assert link in plan(tmp_path, files, status=1)
+
+
+def test_apply_reports_the_access_that_the_broker_keeps(tmp_path, own_isthmus):
+    conf = "default_user = app\ndefault_pass = secret\nloopback_users.app = true"
+    plan(tmp_path, {"rabbitmq.conf": conf}, status=0)
+    manage(own_isthmus, "users", "add", "app", "--no-password", "--tags", "administrator")
+    output = manage(own_isthmus, "migrate", "apply", tmp_path / "out", status=2)
+    assert "users name 'app': it differs" in output
+    assert "keeps its user guest" in output
