@@ -152,6 +152,7 @@ impl Behaviour {
             Behaviour::LinkBufferPolicies
             | Behaviour::LinkDiversion
             | Behaviour::PolicyPermissions
+            | Behaviour::ReservedUserNames
             | Behaviour::StreamPolicyRetention
             | Behaviour::VirtualTopicWildcards => 5,
             _ => 4,
