@@ -8,7 +8,7 @@ use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::{Action, Behaviour, CommandError, Resource, SettingKey, Table, Value};
 
 use crate::apply::remove_refused;
-use crate::objects::parameter::{OWNER, UPSTREAM_COMPONENT, VALUE};
+use crate::objects::parameter::{OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE};
 use crate::plan::{Change, Stage};
 use crate::{Definitions, LeftOut, LeftOutCode};
 
@@ -40,6 +40,28 @@ impl Definitions {
             }
         }
         Ok(())
+    }
+
+    /// Checks that `user` may define an upstream set. It can point existing policies at any queue that
+    /// another user's upstream may read.
+    ///
+    /// # Errors
+    /// [`CommandError::Refused`] if the user may not read everything in `vhost`.
+    pub fn check_upstream_set_author(
+        &self,
+        user: &dyn User,
+        vhost: &Arc<str>,
+    ) -> Result<(), CommandError> {
+        let is_checked = self.broker.settings().borrow().is_enabled(Behaviour::PolicyPermissions);
+        let need = Need::read_everything(UPSTREAM_SET_COMPONENT);
+        if !is_checked || is_administrator(user) || self.covers(user, vhost, &need) {
+            return Ok(());
+        }
+        Err(CommandError::Refused(format!(
+            "user '{}' needs read access to all queues, exchanges and topics in vhost '{vhost}' to \
+             define an upstream set; ask an administrator",
+            user.name()
+        )))
     }
 
     async fn needs(

@@ -99,3 +99,12 @@ def test_without_the_flag_the_tag_is_enough(broker):
         assert set_policy(broker, "shop", "^payroll$", {"expiry-queue": "shop.a"}).status == 403
     finally:
         api(broker, "PUT", "behaviours/policy-permissions", {"enabled": True})
+
+
+def test_an_upstream_set_cannot_redirect_an_existing_policy(broker):
+    path = "parameters/federation-upstream-set/%2F/shared"
+    body = {"value": [{"upstream": "plain", "queue": "payroll"}]}
+    assert ask(broker, "PUT", path, body, "wide:secret").status == 201
+    refused = ask(broker, "PUT", path, body, "shop:secret")
+    assert refused.status == 403
+    assert "all queues, exchanges and topics" in refused.json["reason"]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_broker::Settings;
-use isthmus_definitions::objects::parameter::{EXTERNAL_OWNER, OWNER, UPSTREAM_COMPONENT, VALUE};
+use isthmus_definitions::objects::parameter::{
+    EXTERNAL_OWNER, OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE,
+};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
 use super::super::caller::{Caller, Tag};
@@ -69,6 +71,9 @@ pub(in crate::api) async fn put(
     (component, key): (&str, SettingKey),
     value: Value,
 ) -> Result<StatusCode, ApiError> {
+    if component == UPSTREAM_SET_COMPONENT {
+        api.definitions()?.check_upstream_set_author(&*caller.user, &key.vhost)?;
+    }
     let table = api.federation()?.parameter(&*caller.user, &key.vhost, component, value)?;
     let replace = |before: Option<&Table>| check_owner(api, caller, before).map(|()| Some(table));
     let was_there = api.change(key, replace).await?;
