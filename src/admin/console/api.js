@@ -199,7 +199,7 @@ async function send(method, target, body) {
     signal: AbortSignal.timeout(isLong ? LONG_TIMEOUT_MS : TIMEOUT_MS),
   })
   const text = await answer.text()
-  const json = parsed(text)
+  const json = parsed(text, USER_DATA.test(target))
   if (answer.ok) return json
   // What is refused before the API sees it is refused in plain text.
   const isPlain = answer.headers.get('content-type')?.startsWith('text/plain') && text.trim()
@@ -207,10 +207,13 @@ async function send(method, target, body) {
   throw new ApiError(answer.status, reason, json)
 }
 
-/** @param {string} text */
-function parsed(text) {
+/** Responses with messages or query results. */
+const USER_DATA = /^(query-previews\/|(queues|streams)\/[^/]+\/[^/]+\/messages(\?|$))/
+
+/** @param {string} text @param {boolean} [keepsDecimals] */
+function parsed(text, keepsDecimals) {
   try {
-    return parseJson(text)
+    return parseJson(text, { keepsDecimals })
   } catch {
     return null
   }

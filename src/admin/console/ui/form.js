@@ -205,8 +205,9 @@ export function pairsField(what, initial = [], types = []) {
  * AMQP arguments or headers: names with typed values.
  * @param {string} what
  * @param {Record<string, unknown>} [initial]
+ * @param {{ keepsDecimals?: boolean }} [options]
  */
-export function argumentsField(what, initial = {}) {
+export function argumentsField(what, initial = {}, options = {}) {
   /** @type {Record<string, string>} */
   const TYPES = { string: 'String', number: 'Number', boolean: 'Boolean', object: 'JSON' }
   const pairs = pairsField(what, Object.entries(initial).map(([name, value]) => ({ name, type: TYPES[typeOf(value)],
@@ -216,7 +217,7 @@ export function argumentsField(what, initial = {}) {
   function typed({ name, value, type }) {
     if (type === 'String') return [name, value]
     try {
-      const parsed = parseJson(value)
+      const parsed = parseJson(value, options)
       if (type === 'JSON' || TYPES[typeOf(parsed)] === type) return [name, parsed]
     } catch {
       // Reported below, with the name.

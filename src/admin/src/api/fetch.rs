@@ -7,8 +7,8 @@ use axum::extract::{Path, State};
 use isthmus_broker::Message;
 use isthmus_contract::AttachMode;
 use isthmus_model::{
-    Annotations, CommandError, Death, DeathReason, Encodings, Outcome, Properties, RecordFlags,
-    SharedFilter, json as convert,
+    Annotations, CommandError, Death, DeathReason, EncodingId, Encodings, Outcome, Properties,
+    RecordFlags, SharedFilter, json as convert,
 };
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
@@ -151,6 +151,14 @@ pub(super) fn show(
     let encoding = encodings.get(batch.encoding);
     let mut properties = encoding.map(|e| e.properties(batch.head(record))).unwrap_or_default();
     properties.durable = record.flags.has(RecordFlags::DURABLE);
+    let mut properties = show_properties(properties, annotations);
+    // Some clients send nanoseconds, which overflow the neutral form's milliseconds.
+    if batch.encoding == EncodingId::AMQP_0_9_1
+        && properties.get("timestamp").is_none()
+        && let Some(text) = encoding.and_then(|e| e.property(batch.head(record), "timestamp"))
+    {
+        properties["timestamp"] = text.parse::<u64>().ok().into();
+    }
     let moved = |of: fn(&Annotations) -> Option<&str>| annotations.and_then(of);
     let exchange = moved(|a| a.exchange.as_deref()).unwrap_or(message.exchange());
     let routing_key = moved(|a| a.routing_key.as_deref()).unwrap_or(message.routing_key());
@@ -162,7 +170,7 @@ pub(super) fn show(
         "redelivered": message.delivery().redelivered,
         "exchange": exchange,
         "routing_key": routing_key,
-        "properties": show_properties(properties, annotations),
+        "properties": properties,
         "payload": payload,
         "payload_encoding": encoding,
     })

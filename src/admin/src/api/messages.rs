@@ -117,6 +117,12 @@ pub(super) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> V
     shown["waited_ms"] = delivery.waited_ms.into();
     shown["protocol"] = protocol(message.record().0.encoding).into();
     shown["deaths"] = deaths.iter().map(death).collect();
+    let (batch, record) = message.record();
+    let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));
+    let lossy = super::lossy::values(&properties.unwrap_or_default());
+    if !lossy.is_empty() {
+        shown["lossy_values"] = json!(lossy);
+    }
     shown
 }
 

@@ -42,6 +42,7 @@ mod jolokia;
 mod keys;
 mod limits;
 mod login;
+mod lossy;
 mod matches;
 mod may;
 mod message_search;

@@ -73,7 +73,13 @@ pub(super) async fn post(
     let encodings = api.broker()?.encodings();
     let payload = body.payload()?;
     must_have_room(&api)?;
-    let batch = batch(encodings, exchange, &body.routing_key, &properties, &payload)?;
+    let head = match body.properties.get("timestamp").and_then(unsigned) {
+        Some(raw) if properties.timestamp_ms.is_none() => {
+            head_with_timestamp(encodings, &properties, raw)?
+        }
+        _ => head(encodings, &properties)?,
+    };
+    let batch = batch_with_head(&head, exchange, &body.routing_key, &properties, &payload)?;
     let exceptions = client.publish(Arc::new(batch)).await?;
     match exceptions.first().map(|exception| exception.refusal) {
         None => Ok(Json(json!({ "routed": true }))),
@@ -111,11 +117,7 @@ pub(super) fn properties(given: &Map<String, Value>) -> Result<Properties, ApiEr
         let invalid =
             |expected: &str| ApiError::Invalid(format!("properties.{name} must be {expected}"));
         let text = || value.as_str().map(str::to_owned).ok_or_else(|| invalid("text"));
-        // Some clients send numbers as text, and the expiration is text in AMQP.
-        let number = || {
-            let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
-            number.ok_or_else(|| invalid("a number of 0 or more"))
-        };
+        let number = || unsigned(value).ok_or_else(|| invalid("a number of 0 or more"));
         match name.as_str() {
             "content_type" => properties.content_type = Some(text()?),
             "content_encoding" => properties.content_encoding = Some(text()?),
@@ -129,8 +131,8 @@ pub(super) fn properties(given: &Map<String, Value>) -> Result<Properties, ApiEr
             "expiration" => properties.expiry_ms = Some(number()?),
             "message_id" => properties.message_id = Some(convert::value(text()?.into())),
             "timestamp" => {
-                let ms = i64::try_from(number()?).ok().and_then(|s| s.checked_mul(1000));
-                properties.timestamp_ms = Some(ms.ok_or_else(|| invalid("seconds since 1970"))?);
+                properties.timestamp_ms =
+                    i64::try_from(number()?).ok().and_then(|s| s.checked_mul(1000));
             }
             "type" => properties.subject = Some(text()?),
             "user_id" => properties.user_id = Some(text()?),
@@ -168,6 +170,32 @@ fn keep_digits(value: &mut Value) {
     }
 }
 
+/// Some clients send numbers as text, and the expiration is text in AMQP.
+fn unsigned(value: &Value) -> Option<u64> {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok())
+}
+
+fn head(encodings: Encodings, properties: &Properties) -> Result<Vec<u8>, ApiError> {
+    let head = encodings.get(EncodingId::AMQP_0_9_1).and_then(|it| it.head_of(properties));
+    head.ok_or_else(|| ApiError::Failed("AMQP 0-9-1 is not served".to_owned()))
+}
+
+/// For a timestamp that overflows the milliseconds of [`Properties`], such as one in nanoseconds.
+fn head_with_timestamp(
+    encodings: Encodings,
+    properties: &Properties,
+    timestamp: u64,
+) -> Result<Vec<u8>, ApiError> {
+    let at = |ms| head(encodings, &Properties { timestamp_ms: Some(ms), ..properties.clone() });
+    // These differ only in the last byte of the big-endian field.
+    let (mut bytes, later) = (at(0)?, at(1000)?);
+    let last = bytes.iter().zip(&later).position(|(a, b)| a != b);
+    let field = last.and_then(|last| bytes[..=last].last_chunk_mut::<8>());
+    *field.ok_or_else(|| ApiError::Failed("cannot encode the timestamp".to_owned()))? =
+        timestamp.to_be_bytes();
+    Ok(bytes)
+}
+
 /// A mandatory message, as an AMQP 0-9-1 client would publish it.
 pub(super) fn batch(
     encodings: Encodings,
@@ -176,9 +204,16 @@ pub(super) fn batch(
     properties: &Properties,
     payload: &[u8],
 ) -> Result<Batch, ApiError> {
-    let encoding = EncodingId::AMQP_0_9_1;
-    let head = encodings.get(encoding).and_then(|encoding| encoding.head_of(properties));
-    let head = head.ok_or_else(|| ApiError::Failed("AMQP 0-9-1 is not served".to_owned()))?;
+    batch_with_head(&head(encodings, properties)?, exchange, routing_key, properties, payload)
+}
+
+fn batch_with_head(
+    head: &[u8],
+    exchange: &str,
+    routing_key: &str,
+    properties: &Properties,
+    payload: &[u8],
+) -> Result<Batch, ApiError> {
     let ttl_ms = match properties.expiry_ms {
         None => NO_TTL,
         Some(ms) if ms <= TTL_MS_MAX => TtlMs::new(ms),
@@ -195,9 +230,9 @@ pub(super) fn batch(
         flags = flags.with(RecordFlags::MORE_KEYS);
     }
     let priority = properties.priority.unwrap_or_default();
-    let mut batch = BatchBuilder::with_capacity(encoding, 1, 0);
+    let mut batch = BatchBuilder::with_capacity(EncodingId::AMQP_0_9_1, 1, 0);
     let address = batch.address(exchange, routing_key);
-    batch.add(address, &head, payload, RecordOptions { ttl_ms, priority, flags });
+    batch.add(address, head, payload, RecordOptions { ttl_ms, priority, flags });
     Ok(batch.finish())
 }
 

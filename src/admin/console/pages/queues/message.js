@@ -11,6 +11,7 @@ import { inform } from '../../ui/dialog.js'
 import { bytesOf, download, isCut, readable } from './body.js'
 import { pathOf } from './model.js'
 import { BROKER_HEADERS, publish } from './publish.js'
+import { republishWarning } from './republish.js'
 
 /** @typedef {import('./body.js').Payload} Payload */
 /** @typedef {{ queue: string, reason: string, count: number, first_at: number }} Death */
@@ -27,6 +28,7 @@ import { BROKER_HEADERS, publish } from './publish.js'
  * @property {string} protocol
  * @property {Record<string, any>} properties
  * @property {Death[]} deaths the latest first
+ * @property {{ name: string, kind: string }[]} [lossy_values]
  * @property {string} [sqs_message_id]
  * @property {string} [group_id]
  * @property {string} [deduplication_id]
@@ -79,7 +81,7 @@ export function showMessage(queue, message, onSent, loadWhole = () => loadMessag
     // A toast would be behind this dialog.
     dialog.close()
     const { payload: body, payload_encoding: encoding, properties, exchange, routing_key: routingKey } = await whole()
-    publish(queue.vhost, { body, encoding, properties, exchange, routingKey }, onSent)
+    publish(queue.vhost, { body, encoding, properties, exchange, routingKey, warning: republishWarning(message) }, onSent)
   }, { icon: 'send' })
   const headers = Object.entries(message.properties.headers ?? {}).filter(
     ([name]) => !BROKER_HEADERS.test(name) && !(name === 'MessageDeduplicationId' && message.deduplication_id))

@@ -14,12 +14,13 @@ import { argumentsField, checkbox, millisecondsField, numberField, optional, pic
  * @property {string} [body]
  * @property {string} [encoding]
  * @property {Record<string, any>} [properties]
+ * @property {HTMLElement | false} [warning]
  */
 
 /** Headers that record a message's deliveries. They are not true of a new one with the same body. */
 export const BROKER_HEADERS = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count)$/
 
-const TEXTS = { content_type: 'Content type', type: 'Subject (type)', message_id: 'Message ID',
+export const TEXTS = { content_type: 'Content type', type: 'Subject (type)', message_id: 'Message ID',
   correlation_id: 'Correlation ID', reply_to: 'Reply to' }
 
 /** @param {Draft} [draft] */
@@ -46,7 +47,7 @@ export function propertyFields(initial = {}, { isForStream } = {}) {
   const ttl = millisecondsField('TTL', { placeholder: 'None' })
   const persistent = checkbox('Persistent', { value: (kept.delivery_mode ?? 2) === 2, hint: 'The message survives a restart.' })
   const own = Object.entries(given).filter(([name]) => !BROKER_HEADERS.test(name))
-  const headers = argumentsField('header', Object.fromEntries(own))
+  const headers = argumentsField('header', Object.fromEntries(own), { keepsDecimals: true })
 
   function value() {
     const all = { ...kept, ...Object.fromEntries(texts.map(({ name, input }) => [name, input.value || null])),
@@ -85,7 +86,7 @@ export function publish(vhost, draft = {}, then) {
   const [body, properties] = [bodyField(draft), propertyFields(draft.properties)]
   ask({
     title: 'Publish message', action: 'Publish', done: 'Message published.', check: checkRouted, then,
-    content: [row(exchange.node, field('Routing key', key)), body.node, ...properties.content],
+    content: [draft.warning ?? false, row(exchange.node, field('Routing key', key)), body.node, ...properties.content],
     requests: () => [publishRequest(vhost, exchange.value(), { routing_key: key.value, payload: body.value(),
       payload_encoding: draft.encoding ?? 'string', properties: properties.value() })],
   })

@@ -4,6 +4,8 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { test } from 'node:test'
 
+import amqp from 'amqplib'
+
 import { parseJson, stringifyJson } from '../../../../../src/admin/console/json.js'
 import { checkLayout, open, session } from '../console.js'
 
@@ -53,6 +55,34 @@ test('a message is shown, published again and downloaded', async () => {
   await submit('Publish')
   const both = await api('GET', 'queues/%2F/ids/messages')
   for (const part of [headers, `"timestamp":${ODD}`]) assert.equal(both.split(part).length - 1, 2, both)
+})
+
+test('decimals keep their text where that is requested', () => {
+  const text = `[1.0,-0.0,12345678901234567890.123456789,2.50,1E3,0.5,7,${ODD},"1.0"]`
+  assert.equal(stringifyJson(parseJson(text, { keepsDecimals: true })), text)
+  assert.equal(parseJson(text)[0], 1)
+})
+
+test('doubles and nanoseconds are published again, and other types get a warning', async (t) => {
+  const connection = await amqp.connect(process.env.ISTHMUS_TEST_URL)
+  t.after(() => connection.close())
+  const channel = await connection.createConfirmChannel()
+  await channel.assertQueue('typed')
+  const timestamp = 2 ** 60
+  channel.sendToQueue('typed', Buffer.from('reading'), { timestamp, appId: 'meter', headers: {
+    ratio: { '!': 'double', value: 1 }, key: Buffer.from([255]), at: [{ '!': 'timestamp', value: 5 }], note: 'a\nb' } })
+  await channel.waitForConfirms()
+  await open(s.page, 'queues/%2F/typed?tab=messages')
+  await s.page.getByRole('button', { name: /reading/ }).click()
+  await press('Publish again')
+  const warning = await s.dialog.locator('.notice.warning').textContent()
+  has(warning, 'UTF-8: headers.key', 'milliseconds: headers.at', 'removed: headers.note')
+  assert.doesNotMatch(warning, /ratio/)
+  await submit('Publish')
+  const both = await api('GET', 'queues/%2F/typed/messages')
+  for (const part of ['"ratio":1.0', `"timestamp":${BigInt(timestamp)}`, '"app_id":"meter"']) {
+    assert.equal(both.split(part).length - 1, 2, both)
+  }
 })
 
 test('definitions are imported, shown and exported', async () => {
