@@ -16,9 +16,11 @@ mod mosquitto;
 mod plan;
 pub mod rabbitmq;
 mod source;
+mod wider;
 
 pub use api::Api;
 pub use error::Error;
 pub use files::{Disk, Files, LocalDisk, MemoryDisk, SourceFile};
 pub use plan::{Item, Origin, Outcome, Plan};
 pub use source::{Kind, plan_path};
+pub use wider::WiderAccess;

@@ -5,6 +5,8 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::wider::{WiderAccess, Withheld};
+
 /// What becomes of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -58,6 +60,12 @@ pub struct Item {
     pub origin: Origin,
     /// Whether it is as in the vendor's template. Reports summarise these.
     pub vendor_default: bool,
+    /// The source's restriction that Isthmus cannot enforce.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wider_access: Option<WiderAccess>,
+    /// What [`Plan::withhold_wider_access`] removes.
+    #[serde(skip)]
+    pub(crate) withheld: Option<Withheld>,
 }
 
 /// What a source becomes.
@@ -83,7 +91,15 @@ impl Plan {
         detail: impl Into<String>,
     ) -> &mut Item {
         let (subject, detail) = (subject.into(), detail.into());
-        self.items.push_mut(Item { outcome, subject, detail, origin, vendor_default: false })
+        self.items.push_mut(Item {
+            outcome,
+            subject,
+            detail,
+            origin,
+            vendor_default: false,
+            wider_access: None,
+            withheld: None,
+        })
     }
 
     /// Sets a configuration key, such as `listeners.mqtt`.

@@ -101,6 +101,7 @@ impl Kind {
             Kind::ElasticMq => elasticmq::plan(found, files),
             Kind::Mosquitto => mosquitto::plan(found, files),
         }?;
+        plan.note_console_websockets(&found[0].origin());
         for file in found.iter().filter(|file| file.text.trim().is_empty()) {
             let detail = "is empty; check that it was copied completely";
             plan.note(Outcome::Changed, file.origin(), format!("file {}", file.name()), detail);

@@ -1,10 +1,10 @@
 //! A plan admits no client that its source refuses.
 
 use isthmus_migrate::Outcome::Manual;
-use isthmus_migrate::Plan;
+use isthmus_migrate::{Plan, WiderAccess};
 use serde_json::{Value, json};
 
-use crate::inspect::{defined, item, setting};
+use crate::inspect::{assert_imports, defined, item, setting, with_variables};
 use crate::jms::{assert_access, checked};
 
 const JAAS: &str = "<jaasAuthenticationPlugin configuration='a'/>";
@@ -107,7 +107,7 @@ fn an_unlisted_certificate_is_not_anonymous() {
         &[("login.config", config), ("users.properties", "app=CN=app")],
     );
     assert_eq!(setting(&plan, "listeners.anonymous_users"), json!({ "any": "guest-anonymous" }));
-    assert_eq!(item(&plan, "certificate logins").outcome, Manual);
+    withheld(plan, &[]);
 }
 
 #[test]
@@ -174,4 +174,112 @@ fn rabbitmqs_permissions_are_narrowed_without_its_plugins_too() {
     let plan = checked(&[("definitions.json", &definitions.to_string())]);
     assert_access(&plan, "+ eu/app consume q\n- eu/app subscribe news");
     assert_eq!(defined(&plan, "topic_permissions")[0]["write"], "^eu/app$");
+}
+
+/// The plan without its wider access, which must be of these kinds.
+#[track_caller]
+fn withheld(mut plan: Plan, expected: &[WiderAccess]) -> Plan {
+    plan.withhold_wider_access();
+    let manual = plan.items.iter().filter(|item| item.outcome == Manual);
+    assert_eq!(Vec::from_iter(manual.filter_map(|item| item.wider_access)), expected);
+    assert_imports(&plan);
+    plan
+}
+
+#[test]
+fn certificate_only_listeners_take_no_passwords() {
+    let config = "a { x.PropertiesLoginModule required; }; \
+                  b { x.TextFileCertificateLoginModule required x.user=subjects; };";
+    let files = [("login.config", config), USERS, ("subjects", "device=CN=device")];
+    let dual = "<jaasDualAuthenticationPlugin configuration='a' sslConfiguration='b'/>";
+    let both = format!("{TCP}{TLS}");
+    withheld(activemq(JAAS, &both, &files), &[]);
+    let plan = withheld(activemq(dual, &both, &files), &[WiderAccess::PasswordLogin]);
+    assert_eq!(setting(&plan, "listeners.anys"), "off");
+    assert_eq!(setting(&plan, "listeners.any"), "0.0.0.0:1");
+
+    for (offered, kinds) in
+        [("EXTERNAL", &[WiderAccess::PasswordLogin][..]), ("EXTERNAL,PLAIN", &[])]
+    {
+        let xml = format!(
+            "<core><acceptors><acceptor>tcp://0.0.0.0:1?saslMechanisms={offered}</acceptor>\
+             </acceptors></core>"
+        );
+        withheld(checked(&[("broker.xml", &xml), ("artemis-users.properties", "a=b")]), kinds);
+    }
+
+    let plan = rabbitmq("auth_mechanisms.1 = EXTERNAL\ndefault_user = app");
+    assert_access(&plan, "+ app consume q");
+    assert_access(&withheld(plan, &[WiderAccess::PasswordLogin]), "- app consume q\n- app send q");
+}
+
+#[test]
+fn rabbitmqs_tls_and_token_restrictions_fail_closed() {
+    let tls = "listeners.ssl.1 = 5671\nssl_options.certfile = c\nssl_options.cacertfile = a\n\
+               ssl_options.verify = verify_peer\n";
+    let oauth = "auth_backends.1 = oauth2\nauth_oauth2.resource_server_id = r\n\
+                 auth_oauth2.jwks_url = https://example.com/keys";
+    withheld(rabbitmq(&format!("{tls}ssl_options.depth = 10")), &[]);
+    for (lines, kind, key, value) in [
+        ("ssl_options.depth = 1", WiderAccess::CertificateDepth, "listeners.amqps", json!("off")),
+        ("listeners.tcp = none", WiderAccess::ConsoleWebsockets, "listeners.http", json!("off")),
+        (oauth, WiderAccess::OauthRoutingKeys, "auth.backends", json!(["internal"])),
+    ] {
+        let plan = rabbitmq(&format!("{tls}{lines}"));
+        assert_ne!(setting(&plan, key), value);
+        assert_eq!(setting(&withheld(plan, &[kind]), key), value);
+    }
+}
+
+#[test]
+fn the_anonymous_copy_of_a_user_is_restricted_too() {
+    let definitions = json!({
+        "users": [{ "name": "app", "password": "s3cret", "tags": "" }],
+        "permissions": [{ "user": "app", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
+        "topic_permissions": [{ "user": "app", "vhost": "/", "exchange": "amq.topic", "write": "^{client_id}$", "read": "^{vhost}$" }],
+    });
+    let conf =
+        "load_definitions = definitions.json\nmqtt.default_user = app\nmqtt.default_pass = s3cret";
+    let plan = checked(&[("rabbitmq.conf", conf), ("definitions.json", &definitions.to_string())]);
+    let plan = withheld(plan, &[WiderAccess::ClientIdNotation; 2]);
+    for permission in defined(&plan, "topic_permissions") {
+        assert_eq!([&permission["write"], &permission["read"]], ["", "^/$"]);
+    }
+}
+
+#[test]
+fn only_a_queues_creator_can_dead_letter_to_other_topics() {
+    let plugins = format!(
+        "{JAAS}<authorizationPlugin><map><authorizationMap><authorizationEntries>\
+         <authorizationEntry queue='q' read='*' write='*' admin='owners'/>\
+         <authorizationEntry topic='news' write='*'/>\
+         </authorizationEntries></authorizationMap></map></authorizationPlugin>"
+    );
+    let plan = activemq(&plugins, TCP, &[USERS, ("groups.properties", "owners=app")]);
+    let plan = withheld(plan, &[WiderAccess::DeadLetterRouting]);
+    assert_access(&plan, "- app publish news\n+ app send q\n+ app create q\n+ batch publish news");
+}
+
+#[test]
+fn artemis_subscriptions_stay_within_their_settings() {
+    let setting = |names: &str, types: &str| {
+        let mut xml = format!("<security-setting match='{names}'>");
+        xml.extend(types.split(' ').map(|it| format!("<permission type='{it}' roles='r'/>")));
+        xml + "</security-setting>"
+    };
+    let xml = format!(
+        "<core><security-settings>{}{}</security-settings></core>",
+        setting("*.news", "consume createNonDurableQueue"),
+        setting("log", "consume createNonDurableQueue createDurableQueue deleteDurableQueue"),
+    );
+    let files = [
+        ("broker.xml", xml.as_str()),
+        ("artemis-users.properties", "a=b"),
+        ("artemis-roles.properties", "r=a"),
+    ];
+    let plan = with_variables(&files, &[("client-ids.a", "c")]);
+    assert_access(&plan, "+ a subscribe *.news\n+ a create jms-subscription-c:s");
+    let plan = withheld(plan, &[WiderAccess::TemporaryTopics, WiderAccess::DurableSubscriptions]);
+    assert_access(&plan, "- a subscribe *.news\n- a create jms-subscription-c:s");
+    assert_access(&plan, "+ a subscribe eu.news log");
 }

@@ -133,7 +133,7 @@ class Planned(Broker):
 
 @contextmanager
 def planned(source, out, *options):
-    plan(source, out, *options)
+    plan(source, out, "--accept-wider-access", *options)
     broker = Planned(out).start()
     try:
         assert "left out" not in broker.log()

@@ -61,3 +61,27 @@ def test_apply_reports_the_access_that_the_broker_keeps(tmp_path, own_isthmus):
     output = manage(own_isthmus, "migrate", "apply", tmp_path / "out", status=2)
     assert "users name 'app': it differs" in output
     assert "keeps its user guest" in output
+
+
+def test_wider_access_needs_the_option(tmp_path, own_isthmus):
+    def subscribes(broker):
+        with Mqtt(broker.ports["mqtt"], client_id="c", user="app", password="secret") as client:
+            return client.subscribe("news") < 128
+
+    conf = "default_user = app\ndefault_pass = secret\ndefault_permissions.configure = ^$"
+    assert "WIDER ACCESS (withheld)\n  access of app in /" in plan(tmp_path, {"rabbitmq.conf": conf})
+    source, out, accept = tmp_path / "source", tmp_path / "out", "--accept-wider-access"
+    with planned(out, tmp_path / "withheld") as broker:
+        assert not subscribes(broker)
+    manage(own_isthmus, "migrate", "apply", out)
+    assert "written plan" in manage(own_isthmus, "migrate", "apply", out, accept, status=1)
+    apply = ("migrate", "apply", source, "--overwrite")
+    item, = json.loads(manage(own_isthmus, *apply, "--json", status=2))["wider_access"]
+    assert (item["wider_access"], item["outcome"]) == ("exchange_subscriptions", "manual")
+    assert not subscribes(own_isthmus)
+
+    assert "WIDER ACCESS (accepted)" in manage(own_isthmus, *apply, accept)
+    assert subscribes(own_isthmus)
+    isthmus("migrate", "plan", source, "--out", out, "--force", accept)
+    with planned(out, tmp_path / "accepted") as broker:
+        assert subscribes(broker)

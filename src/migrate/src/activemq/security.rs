@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use isthmus_auth::FilePassword;
 
 use crate::jms::jaas::{Realm, UserFiles};
+use crate::jms::listeners::ClientAuth;
 use crate::jms::permissions::{self, Grant, Rights};
 use crate::jms::placeholders::is_unresolved;
 use crate::jms::users::{self, Login, User};
@@ -106,8 +107,8 @@ fn users_of(plugin: &Node, files: &Files<'_>, plan: &mut Plan) -> Result<Vec<Use
     let mut users = realm(name, accepts_passwords).users(files, plan)?;
     if plugin.name == "jaasDualAuthenticationPlugin" {
         let name = plugin.value("sslConfiguration").unwrap_or("activemq-ssl-domain");
+        users.iter_mut().for_each(|user| user.refused_from = Some(ClientAuth::Off));
         users.extend(realm(name, false).users(files, plan)?);
-        users::note_certificate_realm(plan, plugin.origin());
     }
     Ok(users)
 }

@@ -224,6 +224,16 @@ impl<'a> Acl<'a> {
             writes_temporary: self.all_allow(&self.temporary, roles, SEND),
             reads_temporary: self.all_allow(&self.temporary, roles, SUBSCRIBE),
             subscribes_durably: !self.grants(roles, SUBSCRIBE_DURABLY, false).is_empty(),
+            has_non_durable_topics: roles
+                .iter()
+                .filter_map(|role| self.by_role.get(&**role))
+                .flatten()
+                .map(|at| &self.settings[*at])
+                .any(|it| {
+                    it.rank != QUALIFIED
+                        && it.allows(roles, SUBSCRIBE)
+                        && !it.allows(roles, SUBSCRIBE_DURABLY)
+                }),
         }
     }
 }

@@ -5,6 +5,7 @@ use super::acl::Acl;
 use super::addresses::Addresses;
 use super::settings::Settings;
 use crate::jms::jaas::Realm;
+use crate::jms::listeners::ClientAuth;
 use crate::jms::load;
 use crate::jms::permissions::{self, Rights};
 use crate::jms::users::{self, User};
@@ -101,8 +102,8 @@ fn read_users(core: &Node, files: &Files<'_>, plan: &mut Plan) -> Result<Vec<Use
     };
     let mut users = realm(jaas.value("domain").unwrap_or("activemq"), true).users(files, plan)?;
     if let Some(name) = jaas.value("certificate-domain") {
+        users.iter_mut().for_each(|user| user.refused_from = Some(ClientAuth::Required));
         users.extend(realm(name, false).users(files, plan)?);
-        users::note_certificate_realm(plan, jaas.origin());
     }
     Ok(users)
 }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use super::placeholders::is_unresolved;
 use super::unread::Catalog;
 use super::users::{Login, User};
+use crate::wider::{WiderAccess, Withheld};
 use crate::{Origin, Outcome, Plan};
 
 /// Isthmus's listeners for clients, without the `s` of their TLS variants.
@@ -58,8 +59,8 @@ impl<'a> Uri<'a> {
     }
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum ClientAuth {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ClientAuth {
     #[default]
     Off,
     Wanted,
@@ -70,6 +71,19 @@ enum ClientAuth {
 struct Listener {
     addresses: Vec<String>,
     client_auth: ClientAuth,
+    /// Its first connector, if it has TLS.
+    tls: Option<Origin>,
+    /// A connector whose `saslMechanisms` lack `PLAIN`.
+    without_plain: Option<Origin>,
+    /// Whether a connector's `saslMechanisms` lack both `PLAIN` and `ANONYMOUS`.
+    needs_login: bool,
+}
+
+impl Listener {
+    /// The connector at which the old broker checks another realm than that of `user`.
+    fn other_realm(&self, user: &User) -> Option<&Origin> {
+        self.tls.as_ref().filter(|_| user.refused_from.is_some_and(|it| it <= self.client_auth))
+    }
 }
 
 /// A connector or an acceptor.
@@ -103,6 +117,19 @@ impl Listeners {
         let name = format!("{listener}{}", if has_tls { "s" } else { "" });
         let (outcome, detail) = self.listen(&name, &uri, client_auth);
         plan.note(outcome, origin.clone(), &subject, detail);
+        if let Some(listener) = self.by_name.get_mut(&name) {
+            let lacks = |mechanism: &str| {
+                let mut lists = uri.options.iter().filter(|(key, _)| *key == "saslMechanisms");
+                lists.any(|(_, offered)| !super::list(offered).any(|it| it == mechanism))
+            };
+            listener.needs_login |= lacks("ANONYMOUS") && lacks("PLAIN");
+            if lacks("PLAIN") {
+                listener.without_plain = Some(origin.clone());
+            }
+            if has_tls {
+                listener.tls.get_or_insert_with(|| origin.clone());
+            }
+        }
         if has_tls {
             self.tls.get_or_insert_with(|| origin.clone());
         }
@@ -163,8 +190,18 @@ impl Listeners {
                 [address] => plan.set(&key, address.as_str()),
                 addresses => plan.set(&key, addresses.to_vec()),
             }
+            let refusing = users
+                .iter()
+                .filter(|user| matches!(user.login, Login::Password(_) | Login::Unknown(_)))
+                .find_map(|user| listener.other_realm(user).or(listener.without_plain.as_ref()));
+            if let Some(origin) = refusing {
+                let part = Withheld::Listener(name.clone());
+                plan.note_wider(WiderAccess::PasswordLogin, origin.clone(), part);
+            }
             // A certificate that is not listed would get the anonymous user.
             if let Some(user) = anonymous
+                && !listener.needs_login
+                && listener.other_realm(user).is_none()
                 && (!has_subjects || listener.client_auth == ClientAuth::Off)
             {
                 plan.set(&format!("listeners.anonymous_users.{name}"), user.name.as_str());

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::users::User;
 use super::wildcard::{Wildcard, escape};
 use super::{VHOST, list};
+use crate::wider::{ALL_FIELDS, Exclusion, WiderAccess, Withheld};
 use crate::{Files, Origin, Outcome, Plan};
 
 /// Queues and exchanges that hold topic messages or replies, which a queue wildcard must not reach.
@@ -43,6 +44,8 @@ pub(crate) struct Rights<'a> {
     pub(crate) writes_temporary: bool,
     pub(crate) reads_temporary: bool,
     pub(crate) subscribes_durably: bool,
+    /// Whether some of `read_topics` allow no durable subscriptions.
+    pub(crate) has_non_durable_topics: bool,
 }
 
 impl Rights<'_> {
@@ -58,8 +61,44 @@ impl Rights<'_> {
             writes_temporary: true,
             reads_temporary: true,
             subscribes_durably: true,
+            has_non_durable_topics: false,
         }
     }
+}
+
+/// The parts of a user's permissions that allow more than `rights`.
+fn wider_access(rights: &Rights<'_>, has_client_ids: bool) -> Vec<(WiderAccess, Exclusion)> {
+    let writes_all = is_everything(&rights.write_topics);
+    let has_subscriptions = has_client_ids
+        || rights.subscribes_durably && writes_all && is_everything(&rights.read_topics);
+    let is_readable = |created: &Grant<'_>| {
+        rights.read_queues.iter().any(|read| read.names.intersection(created.names).is_some())
+    };
+    let publishes = rights.writes_temporary || !rights.write_topics.is_empty();
+    let mut wider = Vec::new();
+    if publishes
+        && !(writes_all && rights.writes_temporary)
+        && (has_subscriptions || rights.create_queues.iter().any(is_readable))
+    {
+        let (names, effect) = (Some(escape("amq.topic")), "the user cannot publish to topics");
+        let part = Exclusion { exchange: None, fields: &["write"], names, effect };
+        wider.push((WiderAccess::DeadLetterRouting, part));
+    }
+    if !rights.reads_temporary
+        && rights.read_topics.iter().any(|it| it.names.first_word().is_none())
+    {
+        let (exchange, names) = (Some("amq.topic".to_owned()), Some("[*#](?s:.*)".to_owned()));
+        let effect = "such subscriptions are refused";
+        let part = Exclusion { exchange, fields: &["read"], names, effect };
+        wider.push((WiderAccess::TemporaryTopics, part));
+    }
+    if has_subscriptions && rights.has_non_durable_topics {
+        let names = Some(format!("{SUBSCRIPTIONS}.*"));
+        let effect = "the user has no durable subscriptions";
+        let part = Exclusion { exchange: None, fields: ALL_FIELDS, names, effect };
+        wider.push((WiderAccess::DurableSubscriptions, part));
+    }
+    wider
 }
 
 fn is_everything(grants: &[Grant<'_>]) -> bool {
@@ -237,9 +276,10 @@ pub(crate) fn define<'a>(
     let mut by_groups = HashMap::new();
     let mut is_restricted = false;
     for user in users {
-        let patterns = by_groups
-            .entry(&user.groups)
-            .or_insert_with(|| Patterns::new(&rights_of(&user.groups)));
+        let (patterns, rights) = by_groups.entry(&user.groups).or_insert_with(|| {
+            let rights = rights_of(&user.groups);
+            (Patterns::new(&rights), rights)
+        });
         let variable = format!("client-ids.{}", user.source_name);
         let ids = files.variables.get(&variable).filter(|_| patterns.needs_client_ids);
         let of_client = |id: &str| {
@@ -248,6 +288,11 @@ pub(crate) fn define<'a>(
         let subscriptions: Vec<_> = ids.iter().flat_map(|ids| list(ids)).map(of_client).collect();
         patterns.define(plan, &user.name, &subscriptions);
         is_restricted |= !patterns.is_unrestricted;
+        for (kind, part) in wider_access(rights, !subscriptions.is_empty()) {
+            let part =
+                Withheld::Permission { user: user.name.clone(), vhost: VHOST.to_owned(), part };
+            plan.note_wider(kind, user.origin.clone(), part);
+        }
 
         let mut note = |subject: &str, detail: String| {
             let subject = format!("{subject} of {}", user.source_name);
@@ -269,8 +314,7 @@ pub(crate) fn define<'a>(
     if is_restricted {
         let detail = "Topics and a connection's own temporary queues need no permission to create. \
                       A wildcard subscription is refused unless its user may read every topic that \
-                      it can match. A user who may read all topics also sees temporary ones. \
-                      More differences: docs/guides/migrate-activemq.md#permissions.";
+                      it can match. See docs/guides/migrate-activemq.md#permissions.";
         plan.note(Outcome::Changed, origin.clone(), "authorization", detail);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use isthmus_auth::{FilePassword, HashCost, Hashing, PasswordHash};
 use serde_json::json;
 
+use super::listeners::ClientAuth;
 use super::placeholders::is_unresolved;
 use crate::{Origin, Outcome, Plan};
 
@@ -34,13 +35,15 @@ pub(crate) struct User {
     pub(crate) origin: Origin,
     /// Whether it is unknown if the old broker accepts this user.
     pub(crate) is_assumed: bool,
+    /// TLS listeners with at least this requirement use another realm, which lacks this user.
+    pub(crate) refused_from: Option<ClientAuth>,
 }
 
 impl User {
     pub(crate) fn new(name: &str, login: Login, groups: &str, origin: Origin) -> User {
         let groups = super::list(groups).map(str::to_owned).collect();
         let (name, source_name) = (name.to_owned(), name.to_owned());
-        User { name, source_name, login, groups, origin, is_assumed: false }
+        User { name, source_name, login, groups, origin, is_assumed: false, refused_from: None }
     }
 }
 
@@ -51,13 +54,6 @@ pub(crate) fn without_authentication(plan: &mut Plan, origin: Origin) -> User {
     plan.note(Outcome::Manual, origin.clone(), "no authentication", detail);
     plan.set("auth.guest", true);
     User::new("anonymous", Login::Anonymous, "", origin)
-}
-
-/// For a broker that checks clients with certificates against another realm than the others.
-pub(crate) fn note_certificate_realm(plan: &mut Plan, origin: Origin) {
-    let detail = "All listeners have the same users, so a client with any trusted certificate can \
-                  also log in with a password. Set loopback_only for users that must stay local.";
-    plan.note(Outcome::Manual, origin, "certificate logins", detail);
 }
 
 /// Defines the users, and returns those that exist then. Of two with one name, the later one counts.

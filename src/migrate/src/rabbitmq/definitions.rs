@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::conf::placeholders::Syntax;
 use crate::conf::{Objects, nearest};
+use crate::wider::{Exclusion, WiderAccess};
 use crate::{Error, Files, Origin, Outcome, Plan, SourceFile};
 
 /// The sections in the order of an import: their names, what one object is called, and its fields.
@@ -39,6 +40,8 @@ pub(super) struct Object {
     pub(super) value: Value,
     pub(super) origin: Origin,
     pub(super) notes: Vec<(Outcome, String)>,
+    /// The parts of a permission that allow more than in RabbitMQ.
+    pub(super) wider: Vec<(WiderAccess, Exclusion)>,
     pub(super) is_dropped: bool,
     pub(super) vendor_default: bool,
 }
@@ -50,6 +53,7 @@ impl Object {
             value,
             origin,
             notes: Vec::new(),
+            wider: Vec::new(),
             is_dropped: false,
             vendor_default: false,
         }

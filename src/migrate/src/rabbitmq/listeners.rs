@@ -3,6 +3,7 @@
 use super::plugins::is_enabled;
 use super::source::Source;
 use crate::conf::{self, ClientAuth, Entry, Listeners, Tls};
+use crate::wider::{WiderAccess, Withheld};
 use crate::{Outcome, Plan};
 
 /// The plugin (none for AMQP), the listeners of Isthmus, and the default port.
@@ -24,6 +25,9 @@ const NO_PASSWORDS: &str = "it would accept passwords, which auth_mechanisms doe
                             certificates before you change that";
 const SERVES_AMQP: &str = "it also serves AMQP, which RabbitMQ offers only locally or with a client \
                            certificate; change that if all users may connect here";
+
+/// The most intermediate CAs that the TLS library accepts in a chain.
+const DEPTH_MAX: i64 = 6;
 
 /// A listener of the source.
 struct Wanted<'a> {
@@ -157,7 +161,7 @@ fn open<'a>(
     };
     let opened = open();
     if let Some(parent) = wanted.tls.as_ref().filter(|_| opened.is_ok()) {
-        describe_tls(source, parent, plan);
+        describe_tls(source, name, parent, plan);
     }
     let (outcome, detail) = match (opened, guard) {
         (Err(why), _) => (Outcome::Manual, format!("listeners.{name} is not opened: {why}")),
@@ -227,7 +231,7 @@ fn tls<'a>(source: &'a Source, parent: &str) -> Result<Tls<'a>, &'static str> {
     })
 }
 
-fn describe_tls(source: &Source, parent: &str, plan: &mut Plan) {
+fn describe_tls(source: &Source, listener: &str, parent: &str, plan: &mut Plan) {
     let say = |key, outcome, detail: &str| {
         if let Some(entry) = source.get(&format!("{parent}.{key}")) {
             entry.say(outcome, detail);
@@ -238,12 +242,14 @@ fn describe_tls(source: &Source, parent: &str, plan: &mut Plan) {
         Outcome::Same,
         "becomes tls.certificate; of several, a client's host name (SNI) selects one",
     );
-    if client_auth(source, parent) != ClientAuth::Off {
-        say(
-            "depth",
-            Outcome::Changed,
-            "is not enforced: longer chains to tls.client_ca are accepted",
-        );
+    if client_auth(source, parent) != ClientAuth::Off
+        && let Some(depth) = source.get(&format!("{parent}.depth"))
+    {
+        depth.say(Outcome::Changed, format!("the limit is always {DEPTH_MAX} intermediate CAs"));
+        if depth.number().is_none_or(|depth| depth < DEPTH_MAX) {
+            let part = Withheld::Listener(listener.to_owned());
+            plan.note_wider(WiderAccess::CertificateDepth, depth.origin.clone(), part);
+        }
     }
     say("keyfile", Outcome::Same, "becomes tls.key");
     say("verify", Outcome::Same, "becomes listeners.client_auth");
@@ -271,7 +277,7 @@ fn is_plain(mechanism: &Entry) -> bool {
     mechanism.text().is_some_and(|text| text.ends_with("PLAIN"))
 }
 
-fn accepts_passwords(source: &Source) -> bool {
+pub(super) fn accepts_passwords(source: &Source) -> bool {
     let mechanisms = source.below("auth_mechanisms");
     mechanisms.is_empty() || mechanisms.iter().any(|(_, entry)| is_plain(entry))
 }
@@ -279,7 +285,6 @@ fn accepts_passwords(source: &Source) -> bool {
 /// In Isthmus, a certificate replaces the password at all listeners or at none.
 fn certificate_logins(source: &Source, listeners: &Listeners<'_>, plan: &mut Plan) {
     let (mut switches, mut is_everywhere) = (Vec::new(), true);
-    let has_passwords = accepts_passwords(source);
     for (_, entry) in source.below("auth_mechanisms") {
         match entry.text() {
             Some("EXTERNAL") => switches.push(entry),
@@ -321,11 +326,7 @@ fn certificate_logins(source: &Source, listeners: &Listeners<'_>, plan: &mut Pla
         switches.iter().copied().chain(from.into_iter().flatten().filter(|_| !switches.is_empty()))
     {
         match field {
-            Some(_) if has_passwords => entry.say(Outcome::Same, "becomes auth.certificate_user"),
-            Some(_) => entry.say(
-                Outcome::Manual,
-                "becomes auth.certificate_user. Isthmus also accepts passwords; remove those of users who need none",
-            ),
+            Some(_) => entry.say(Outcome::Same, "becomes auth.certificate_user"),
             None => entry.say(
                 Outcome::Manual,
                 "certificate logins are off, because another listener needs passwords too, or the \

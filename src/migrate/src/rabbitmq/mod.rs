@@ -20,7 +20,7 @@ mod users;
 pub use running::plan_running;
 
 use self::source::Source;
-use crate::{Error, Files, Plan, SourceFile};
+use crate::{Error, Files, Plan, SourceFile, WiderAccess};
 
 pub(crate) fn detects(file: &SourceFile) -> bool {
     source::format(file).is_some()
@@ -43,5 +43,11 @@ fn translate(mut source: Source, plan: &mut Plan) -> Result<(), Error> {
     users::plan(&source, &listeners, has_internal_logins, &mut objects, plan);
     objects::add_implied(&mut objects, &source);
     keys::KEYS.report(&source.entries, plan);
-    objects::plan(objects, &source, plan)
+    objects::plan(objects, &source, plan)?;
+    if !listeners::accepts_passwords(&source) {
+        for part in plan.password_access() {
+            plan.note_wider(WiderAccess::PasswordLogin, source.origin.clone(), part);
+        }
+    }
+    Ok(())
 }

@@ -9,6 +9,7 @@ use super::definitions::{Object, SECTIONS};
 use super::permissions;
 use super::source::{Source, is_name};
 use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
+use crate::wider::Withheld;
 use crate::{Error, Plan};
 
 pub(super) const BUILT_IN: [&str; 5] =
@@ -31,6 +32,14 @@ pub(super) fn plan(
         let outcome = object.notes.iter().map(|(outcome, _)| *outcome).max().unwrap_or(Same);
         let details: Vec<&str> = object.notes.iter().map(|(_, detail)| &**detail).collect();
         let detail = if details.is_empty() { "is imported".to_owned() } else { details.join("; ") };
+        for (kind, part) in object.wider.iter().filter(|_| !object.is_dropped).cloned() {
+            let [user, vhost] = ["user", "vhost"].map(|field| object.text(field).to_owned());
+            plan.note_wider(
+                kind,
+                object.origin.clone(),
+                Withheld::Permission { user, vhost, part },
+            );
+        }
         let subject = object.subject();
         plan.note(outcome, object.origin, subject, detail).vendor_default =
             object.vendor_default && outcome <= Changed;

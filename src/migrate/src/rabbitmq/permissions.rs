@@ -9,9 +9,9 @@ use super::definitions::Object;
 use super::objects::BUILT_IN;
 use crate::Outcome;
 use crate::conf::placeholders::Syntax;
+use crate::wider::{Exclusion, WiderAccess, excluding};
 
-/// With more exchanges in a virtual host, only the built-in ones are excluded: the cost is their
-/// number times that of the users.
+/// The most exchanges that a pattern excludes by name.
 const EXCHANGES_MAX: usize = 200;
 
 pub(super) fn narrow(objects: &mut [Object]) {
@@ -19,6 +19,7 @@ pub(super) fn narrow(objects: &mut [Object]) {
     for object in objects {
         if object.is("topic_permissions") {
             escape_variables(object);
+            note_client_id(object);
         } else if object.is("permissions") {
             let own = exchanges.get(object.text("vhost"));
             withhold_subscriptions(object, own.unwrap_or(&BTreeSet::new()));
@@ -65,18 +66,34 @@ fn exchanges(objects: &[Object]) -> HashMap<String, BTreeSet<String>> {
     exchanges
 }
 
-/// `%u` and `%c` are variables only in Isthmus. Its `{username}` also matches in MQTT's notation, so
+/// `%u` and `%c` are variables only in Isthmus. Its other variables also match in MQTT's notation, so
 /// the user `a/b` would get keys of the user `a`.
 fn escape_variables(permission: &mut Object) {
-    let user = permission.text("user").to_owned();
+    let values = [("{username}", "user"), ("{vhost}", "vhost")]
+        .map(|(variable, field)| (variable, permission.text(field).to_owned()));
     for field in ["write", "read"] {
         if let Some(Value::String(pattern)) = permission.value.get_mut(field) {
-            if user.contains(['/', '*', '+']) {
-                *pattern = pattern.replace("{username}", &regex::escape(&user));
+            // RabbitMQ does not escape values, so a dot matches a slash there too.
+            for (variable, value) in values.iter().filter(|(_, it)| it.contains(['/', '*', '+'])) {
+                *pattern = pattern.replace(variable, &regex::escape(value));
             }
             *pattern = pattern.replace("%u", r"\x25u").replace("%c", r"\x25c");
         }
     }
+}
+
+fn note_client_id(permission: &mut Object) {
+    let has_id = ["write", "read"].map(|field| permission.text(field).contains("{client_id}"));
+    let fields: &[&str] = match has_id {
+        [true, true] => &["write", "read"],
+        [true, false] => &["write"],
+        [false, true] => &["read"],
+        [false, false] => return,
+    };
+    let exchange = Some(permission.text("exchange").to_owned());
+    let effect = "a pattern with {client_id} allows no routing key";
+    let part = Exclusion { exchange, fields, names: None, effect };
+    permission.wider.push((WiderAccess::ClientIdNotation, part));
 }
 
 /// In RabbitMQ, a subscriber needs permissions on its queue. Over MQTT and STOMP, Isthmus asks only for
@@ -87,25 +104,31 @@ fn withhold_subscriptions(permission: &mut Object, own: &BTreeSet<String>) {
     if !has("read") || has_write && has("configure") {
         return;
     }
-    let is_listed = own.len() <= EXCHANGES_MAX;
     let names = BUILT_IN.into_iter().chain(["amq.mqtt.system"]);
-    let names = names.chain(own.iter().filter(|_| is_listed).map(String::as_str));
+    let names = names.chain(own.iter().map(String::as_str));
     // A pattern with look-around may match any of them.
     let pattern = Regex::new(&read).ok();
     let readable =
         names.filter(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)));
-    let readable: Vec<String> = readable.map(regex::escape).collect();
-    if !has_write && !readable.is_empty() {
-        permission.value["read"] =
-            format!("^(?!(?:{})$)(?s:.*?)(?:{read})", readable.join("|")).into();
+    let readable: Vec<String> = readable.take(EXCHANGES_MAX + 1).map(regex::escape).collect();
+    let (names, effect) = match readable.len() {
+        0 => return,
+        1..=EXCHANGES_MAX => {
+            (Some(readable.join("|")), "the user cannot bind or subscribe to exchanges")
+        }
+        _ => (
+            None,
+            "the user has no read permission, because it matches too many exchanges to exclude",
+        ),
+    };
+    // With write it may bind an existing queue, which needs read permission on the exchange.
+    if let Some(names) = names.as_ref().filter(|_| !has_write) {
+        permission.value["read"] = excluding(&read, names).into();
         let detail = "read excludes the exchanges, because it would allow MQTT and STOMP subscriptions; \
                       exclude those that you add, too";
         permission.note(Outcome::Changed, detail);
-    }
-    // With write it may bind an existing queue, which needs read permission on the exchange.
-    if !is_listed || has_write && !readable.is_empty() {
-        let detail = "over MQTT and STOMP it can subscribe to the exchanges that read matches, without \
-                      permissions on a queue; narrow read if it must not";
-        permission.note(Outcome::Manual, detail);
+    } else {
+        let part = Exclusion { exchange: None, fields: &["read"], names, effect };
+        permission.wider.push((WiderAccess::ExchangeSubscriptions, part));
     }
 }

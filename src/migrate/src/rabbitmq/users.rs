@@ -200,7 +200,8 @@ fn anonymous(
                 value[field] =
                     object.text(field).replace("{username}", &regex::escape(original)).into();
             }
-            copies.push(Object::new(object.section, value, origin.clone()));
+            let wider = object.wider.clone();
+            copies.push(Object { wider, ..Object::new(object.section, value, origin.clone()) });
         }
     }
     for name in names {

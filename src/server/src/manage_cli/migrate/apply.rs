@@ -30,6 +30,11 @@ pub(super) struct ApplyArgs {
 
 pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<(), ManageError> {
     let plan = match args.source.path().filter(|path| folder::is_plan(path)) {
+        Some(_) if args.source.accept_wider_access => {
+            let text = "--accept-wider-access cannot change a written plan; pass it to `migrate \
+                        plan`, or apply the source";
+            return Err(ManageError::Usage(text.to_owned()));
+        }
         Some(path) => folder::read(path)?,
         None => args.source.plan(config)?,
     };
@@ -53,6 +58,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
     let (settings, open_items) = (keys(&plan.settings), report::open_items(&plan));
     let extra_guest = has_extra_guest(&plan, &after);
     if broker.json {
+        let wider = Vec::from_iter(plan.items.iter().filter(|item| item.wider_access.is_some()));
         say(&report::json_text(&json!({
             "created": created,
             "existing": selection.existing,
@@ -62,6 +68,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
             "settings": settings,
             "open_items": open_items,
             "extra_guest": extra_guest,
+            "wider_access": wider,
         })));
     } else {
         say(&match created.is_empty() {
@@ -88,6 +95,9 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
         }
         if open_items > 0 {
             say(&format!("Manual or unsupported items: {open_items}. `plan` lists them."));
+        }
+        for line in report::wider_access(&plan, &args.source.name()) {
+            say(&printable(&line));
         }
     }
     let differs = selection.kept.iter().any(|kept| kept.reason == Reason::Differs);

@@ -75,7 +75,8 @@ pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
         Outcome::Changed => is_verbose || !item.vendor_default,
         Outcome::Manual | Outcome::Unsupported => true,
     };
-    let (listed, others): (Vec<_>, Vec<_>) = plan.items.iter().partition(is_listed);
+    let (listed, others): (Vec<_>, Vec<_>) =
+        plan.items.iter().filter(|item| item.wider_access.is_none()).partition(is_listed);
     for (outcome, name) in OUTCOMES {
         let groups = by_detail(listed.iter().copied().filter(|item| item.outcome == outcome));
         if !groups.is_empty() {
@@ -92,6 +93,7 @@ pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
             }
         }
     }
+    lines.extend(wider_access(plan, source));
     lines.push(String::new());
     if !others.is_empty() {
         let defaults = others.iter().filter(|item| item.vendor_default).count();
@@ -101,6 +103,19 @@ pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
         lines.push(format!("Not listed: {}. --verbose lists all items.", parts.join(", ")));
     }
     lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// The lines of the section on wider access, which is never shortened.
+pub(super) fn wider_access(plan: &Plan, source: &str) -> Vec<String> {
+    let groups = by_detail(plan.items.iter().filter(|item| item.wider_access.is_some()));
+    let Some(first) = groups.first() else { return Vec::new() };
+    let state = if first[0].outcome == Outcome::Manual { "withheld" } else { "accepted" };
+    let mut lines = vec![String::new(), format!("WIDER ACCESS ({state})")];
+    for group in groups {
+        lines.extend(group.iter().map(|item| heading(item, source)));
+        lines.push(format!("      {}", group[0].detail));
+    }
+    lines
 }
 
 /// Such as `1 policy, 3 queues`.

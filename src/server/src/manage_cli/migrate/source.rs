@@ -35,6 +35,9 @@ pub(super) struct SourceArgs {
     /// which the broker then calls
     #[arg(long)]
     external_subscriptions: bool,
+    /// Also grant what the report lists under WIDER ACCESS, which allows more than the source does
+    #[arg(long)]
+    pub(super) accept_wider_access: bool,
 }
 
 impl SourceArgs {
@@ -89,6 +92,9 @@ impl SourceArgs {
                 }
             },
         };
+        if !self.accept_wider_access {
+            plan.withhold_wider_access();
+        }
         verify(&mut plan, &self.name())?;
         Ok(plan)
     }

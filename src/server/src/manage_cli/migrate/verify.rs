@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use isthmus_definitions::{Document, LeftOutCode};
-use isthmus_migrate::{Origin, Outcome, Plan};
+use isthmus_migrate::{Origin, Outcome, Plan, WiderAccess};
 use serde_json::Value;
 use toml::Table;
 
@@ -80,7 +80,11 @@ fn note_first_user(plan: &mut Plan, document: &Document, config: &Config, source
 /// The console's listener stays open for the CLI, and is a way around client certificates.
 fn note_websockets(plan: &mut Plan, source: &str) {
     let rules = plan.settings.get("listeners").and_then(|all| all.get("client_auth")?.as_table());
-    if rules.is_some_and(|rules| rules.values().any(|rule| rule.as_str() == Some("required"))) {
+    let is_reported =
+        plan.items.iter().any(|item| item.wider_access == Some(WiderAccess::ConsoleWebsockets));
+    if !is_reported
+        && rules.is_some_and(|rules| rules.values().any(|rule| rule.as_str() == Some("required")))
+    {
         let detail = "listeners.http serves WebSockets, where users with a password need no client \
                       certificate. Keep it on 127.0.0.1, or replace it by https with client_auth";
         plan.note(Outcome::Changed, Origin::whole(source), "console listener", detail);
