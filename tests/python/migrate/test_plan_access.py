@@ -85,3 +85,10 @@ def test_wider_access_needs_the_option(tmp_path, own_isthmus):
     isthmus("migrate", "plan", source, "--out", out, "--force", accept)
     with planned(out, tmp_path / "accepted") as broker:
         assert subscribes(broker)
+
+
+def test_no_default_listener_replaces_withheld_ones(tmp_path):
+    options = ["certfile = c", "cacertfile = a", "verify = verify_peer", "depth = 0"]
+    conf = ["listeners.tcp = none", "listeners.ssl.1 = 5671", *(f"ssl_options.{o}" for o in options)]
+    assert "does not start" in plan(tmp_path, {"rabbitmq.conf": "\n".join(conf)})
+    assert 'amqp = "off"' in (tmp_path / "out/isthmus.toml").read_text()

@@ -27,7 +27,7 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
         };
         let key = cause(&accepted, &problem)?;
         remove(&mut accepted, &key);
-        let action = if RESTRICTING.iter().any(|section| key.starts_with(section)) {
+        let action = if restricts(&plan.settings, &key) {
             "the broker does not start until you fix it in isthmus.toml"
         } else {
             remove(&mut plan.settings, &key);
@@ -54,6 +54,13 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
         plan.note(Outcome::Manual, origin, one.described(), detail);
     }
     Ok(())
+}
+
+/// Without its `off`, a listener would open at its default address.
+fn restricts(settings: &Table, key: &str) -> bool {
+    let address = |name: &str| settings.get("listeners")?.get(name)?.as_str();
+    key.strip_prefix("listeners.").and_then(address) == Some("off")
+        || RESTRICTING.iter().any(|section| key.starts_with(section))
 }
 
 /// Says who administers a new broker, if the plan has no administrator.
