@@ -170,6 +170,16 @@ pub trait Access: Send {
         Ok(())
     }
 
+    /// Applies topic permissions to a route by which the broker will publish to `exchange` for the
+    /// user: with the routing key `key`, or else with any key.
+    ///
+    /// # Errors
+    /// [`Denied`]
+    fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
+        let _ = (exchange, key);
+        Ok(())
+    }
+
     /// Whether it is time to check open consumers again; called when they get messages. For backends
     /// whose changes the broker is not notified of.
     fn take_recheck_due(&mut self) -> bool {

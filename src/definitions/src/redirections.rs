@@ -38,6 +38,14 @@ impl Definitions {
             if !self.covers(user, &key.vhost, need) {
                 return Err(refused(not_covered(user.name(), &key.vhost, need)));
             }
+            if let (Action::Write, Subject::Exchanges, Names::Exactly(exchange)) =
+                (need.action, need.subject, &need.names)
+            {
+                let routing_key = policy.definition().dead_letter_routing_key.as_deref();
+                let routing_key = routing_key.filter(|_| need.key == "dead-letter-exchange");
+                decide(&mut *access, |access| access.check_forwarding(exchange, routing_key))
+                    .await?;
+            }
         }
         Ok(())
     }

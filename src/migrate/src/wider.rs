@@ -24,8 +24,6 @@ pub enum WiderAccess {
     ExchangeSubscriptions,
     /// RabbitMQ's `{client_id}` has one notation.
     ClientIdNotation,
-    /// A queue's creator may publish only to some topics.
-    DeadLetterRouting,
     /// A wildcard subscriber may not read temporary topics.
     TemporaryTopics,
     /// Only some readable topics allow durable subscriptions.
@@ -47,9 +45,6 @@ impl WiderAccess {
             }
             Self::ClientIdNotation => {
                 "{client_id} matches in both notations, so the client a/b gets the keys of a.b"
-            }
-            Self::DeadLetterRouting => {
-                "A user who can create a queue and publish to a topic can dead-letter to any topic"
             }
             Self::TemporaryTopics => {
                 "A subscription that starts with a wildcard also matches temporary topics"

@@ -248,19 +248,6 @@ fn the_anonymous_copy_of_a_user_is_restricted_too() {
 }
 
 #[test]
-fn only_a_queues_creator_can_dead_letter_to_other_topics() {
-    let plugins = format!(
-        "{JAAS}<authorizationPlugin><map><authorizationMap><authorizationEntries>\
-         <authorizationEntry queue='q' read='*' write='*' admin='owners'/>\
-         <authorizationEntry topic='news' write='*'/>\
-         </authorizationEntries></authorizationMap></map></authorizationPlugin>"
-    );
-    let plan = activemq(&plugins, TCP, &[USERS, ("groups.properties", "owners=app")]);
-    let plan = withheld(plan, &[WiderAccess::DeadLetterRouting]);
-    assert_access(&plan, "- app publish news\n+ app send q\n+ app create q\n+ batch publish news");
-}
-
-#[test]
 fn artemis_subscriptions_stay_within_their_settings() {
     let setting = |names: &str, types: &str| {
         let mut xml = format!("<security-setting match='{names}'>");

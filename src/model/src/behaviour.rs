@@ -12,6 +12,8 @@ pub enum Behaviour {
     BridgeEnvelopes,
     /// Bridges to AWS keep the deduplication id of an SQS or SNS client, and all its attributes.
     BridgePassthrough,
+    /// Topic permissions also apply to dead-letter exchanges, alternates and exchange bindings.
+    ForwardingPermissions,
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
     /// Catch-all policies skip the queues of federation links and bridges.
@@ -49,6 +51,7 @@ impl Behaviour {
     pub const ALL: &[Behaviour] = &[
         Behaviour::BridgeEnvelopes,
         Behaviour::BridgePassthrough,
+        Behaviour::ForwardingPermissions,
         Behaviour::JmsDeadLetters,
         Behaviour::LinkBufferPolicies,
         Behaviour::LinkDiversion,
@@ -71,6 +74,7 @@ impl Behaviour {
         match self {
             Behaviour::BridgeEnvelopes => "bridge-envelopes",
             Behaviour::BridgePassthrough => "bridge-passthrough",
+            Behaviour::ForwardingPermissions => "forwarding-permissions",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::LinkBufferPolicies => "link-buffer-policies",
             Behaviour::LinkDiversion => "link-diversion",
@@ -97,6 +101,9 @@ impl Behaviour {
             }
             Behaviour::BridgePassthrough => {
                 "Bridges to AWS keep the sender's deduplication id, and more than ten attributes of an SNS client"
+            }
+            Behaviour::ForwardingPermissions => {
+                "Topic permissions also apply to dead-letter exchanges, alternate exchanges and exchange-to-exchange bindings"
             }
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
@@ -149,7 +156,8 @@ impl Behaviour {
     /// The data format from which on every member of a cluster knows the flag.
     pub fn format(self) -> u32 {
         match self {
-            Behaviour::LinkBufferPolicies
+            Behaviour::ForwardingPermissions
+            | Behaviour::LinkBufferPolicies
             | Behaviour::LinkDiversion
             | Behaviour::PolicyPermissions
             | Behaviour::ReservedUserNames

@@ -119,6 +119,7 @@ def run_standalone(node, program):
         standalone.stop()
 
 
+@pytest.mark.soak
 def test_a_member_that_the_previous_release_ran_standalone_does_not_rejoin(tmp_path):
     previous = release_binary_or_skip("b81cc1e0")
     with Cluster(tmp_path, SETTINGS, program=previous) as cluster:
@@ -137,6 +138,7 @@ def test_a_member_that_the_previous_release_ran_standalone_does_not_rejoin(tmp_p
         assert peek(cluster.transfer(stray.number), "invoices") == BODIES
 
 
+@pytest.mark.soak
 def test_a_node_stops_when_such_a_member_leads_with_the_previous_release(tmp_path):
     previous = release_binary_or_skip("b81cc1e0")
     with Cluster(tmp_path, SETTINGS, program=previous) as cluster:

@@ -166,6 +166,8 @@ def test_a_session_can_be_handed_over_with_its_messages(own_isthmus, how):
         assert client.receive().payload == b"m"
 
 
+@pytest.mark.heavy
+@pytest.mark.soak
 def test_orphans_of_an_earlier_release(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("ISTHMUS_BIN", str(release_binary_or_skip("b81cc1e0")))

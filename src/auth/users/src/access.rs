@@ -152,6 +152,22 @@ impl isthmus_broker::Access for Access {
         self.check_topic(Action::Write, "", queue)
     }
 
+    fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
+        self.refresh();
+        match key {
+            _ if !self.seen.checks_forwarding => Ok(()),
+            Some(key) => self.check_topic(Action::Write, exchange, key),
+            None if self.seen.covers_keys(&self.user, &self.vhost, Action::Write, exchange, "") => {
+                Ok(())
+            }
+            None => {
+                let what =
+                    format!("all topics in exchange '{}'", Resource::Exchange(exchange).name());
+                Err(self.refused(Action::Write, &what).into())
+            }
+        }
+    }
+
     fn check_topic(&mut self, action: Action, exchange: &str, key: &str) -> Result<(), Denied> {
         self.refresh();
         let mut patterns = self.topics.iter().flat_map(|topics| topics.of(action, exchange));

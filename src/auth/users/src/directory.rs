@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{Behaviour, SettingKey, SettingKind, Table};
 use rpds::HashTrieMapSync;
 
 use crate::iam::{self, Identity, Role};
@@ -24,6 +24,8 @@ pub struct Directory {
     access_keys: HashTrieMapSync<Arc<str>, Arc<StoredAccessKey>>,
     identities: HashTrieMapSync<Arc<str>, Arc<Identity>>,
     roles: HashTrieMapSync<VhostAndUser, Arc<Role>>,
+    /// Whether [`Behaviour::ForwardingPermissions`] is enabled.
+    pub(crate) checks_forwarding: bool,
 }
 
 /// The current directory.
@@ -61,6 +63,10 @@ impl Directory {
                 && let Err(error) = directory.add(key, table, &mut last)
             {
                 unreadable(key, &error);
+            }
+            if key.kind == SettingKind::Behaviour && *key == Behaviour::ForwardingPermissions.key()
+            {
+                directory.checks_forwarding = table.is_some();
             }
             if key.kind == SettingKind::AccessKey
                 && let Some((_, before)) = self.access_key(&key.name)

@@ -82,6 +82,10 @@ impl Access for AtDelivery {
         self.access.check_direct_send(queue)
     }
 
+    fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
+        self.access.check_forwarding(exchange, key)
+    }
+
     fn take_recheck_due(&mut self) -> bool {
         self.access.take_recheck_due()
     }

@@ -181,6 +181,7 @@ pub(super) fn check_change(
             {
                 access.check(Action::Read, exchange)?;
                 access.check(Action::Write, Resource::Exchange(alternate))?;
+                access.check_forwarding(alternate, None)?;
             }
             Ok(())
         }
@@ -215,9 +216,16 @@ pub(super) fn check_change(
             arguments,
             ..
         }) if owned.has(name) && arguments.get(MARK).is_none() => Ok(()),
-        TopologyChange::Bind(binding)
-        | TopologyChange::Unbind(binding)
-        | TopologyChange::LookUpBindings(binding) => check_binding(access, owned, binding),
+        TopologyChange::Bind(binding) => {
+            check_binding(access, owned, binding)?;
+            match &binding.destination {
+                Destination::Exchange(name) => access.check_forwarding(name, None),
+                Destination::Queue(_) => Ok(()),
+            }
+        }
+        TopologyChange::Unbind(binding) | TopologyChange::LookUpBindings(binding) => {
+            check_binding(access, owned, binding)
+        }
     }
 }
 
@@ -250,6 +258,7 @@ fn check_queue(access: &mut dyn Access, name: &str, def: &QueueDef) -> Result<()
         if let ("", Some(target)) = (&**exchange, &def.options.dead_letter_routing_key) {
             access.check_direct_send(target)?;
         }
+        access.check_forwarding(exchange, def.options.dead_letter_routing_key.as_deref())?;
     }
     Ok(())
 }

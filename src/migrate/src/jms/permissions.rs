@@ -71,19 +71,7 @@ fn wider_access(rights: &Rights<'_>, has_client_ids: bool) -> Vec<(WiderAccess, 
     let writes_all = is_everything(&rights.write_topics);
     let has_subscriptions = has_client_ids
         || rights.subscribes_durably && writes_all && is_everything(&rights.read_topics);
-    let is_readable = |created: &Grant<'_>| {
-        rights.read_queues.iter().any(|read| read.names.intersection(created.names).is_some())
-    };
-    let publishes = rights.writes_temporary || !rights.write_topics.is_empty();
     let mut wider = Vec::new();
-    if publishes
-        && !(writes_all && rights.writes_temporary)
-        && (has_subscriptions || rights.create_queues.iter().any(is_readable))
-    {
-        let (names, effect) = (Some(escape("amq.topic")), "the user cannot publish to topics");
-        let part = Exclusion { exchange: None, fields: &["write"], names, effect };
-        wider.push((WiderAccess::DeadLetterRouting, part));
-    }
     if !rights.reads_temporary
         && rights.read_topics.iter().any(|it| it.names.first_word().is_none())
     {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use isthmus_migrate::Plan;
+use isthmus_model::Behaviour;
 use serde_json::{Value, json};
 
 use super::existing::{self, Kept, Reason};
@@ -57,6 +58,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
     let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
     let (settings, open_items) = (keys(&plan.settings), report::open_items(&plan));
     let extra_guest = has_extra_guest(&plan, &after);
+    let open_forwarding = has_open_forwarding(&after);
     if broker.json {
         let wider = Vec::from_iter(plan.items.iter().filter(|item| item.wider_access.is_some()));
         say(&report::json_text(&json!({
@@ -68,6 +70,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
             "settings": settings,
             "open_items": open_items,
             "extra_guest": extra_guest,
+            "open_forwarding": open_forwarding,
             "wider_access": wider,
         })));
     } else {
@@ -87,6 +90,10 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
                 settings.join(", ")
             )));
         }
+        if open_forwarding {
+            say("On this broker, dead-lettering can bypass topic permissions. Run \
+                 `isthmus behaviours enable forwarding-permissions`.");
+        }
         if extra_guest {
             say(
                 "This broker keeps its user guest, which the source does not have. Create another \
@@ -102,6 +109,13 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
     }
     let differs = selection.kept.iter().any(|kept| kept.reason == Reason::Differs);
     if differs || open_items > 0 || !refused.is_empty() { Err(ManageError::Manual) } else { Ok(()) }
+}
+
+/// An export lists the behaviour flags that are disabled.
+fn has_open_forwarding(exported: &Value) -> bool {
+    let listed = |section: &str| exported[section].as_array().into_iter().flatten();
+    listed("topic_permissions").next().is_some()
+        && listed("behaviours").any(|flag| flag["name"] == Behaviour::ForwardingPermissions.name())
 }
 
 /// `auth.guest` applies only to a broker's first start.
