@@ -281,8 +281,8 @@ def test_without_its_flag_a_link_waits_for_a_full_queue(mesh):
         for queue, limit in [("inbox", 100), ("full", 1)]:
             member.declare(queue, x_max_length=limit, x_overflow="reject-publish")
             member.bind(queue, "amq.direct", "west" if member is west else "east")
-    east.wait_bound("amq.direct", "west")
-    west.wait_bound("amq.direct", "east")
+    until(lambda: "west" in east.bound_keys("amq.direct"))
+    until(lambda: "east" in west.bound_keys("amq.direct"))
     east.publish("west", numbers(3), "amq.direct")
     until(lambda: west.links(state="full"))
     # The link in the other direction starts to wait later, and shows when the time is up.
