@@ -446,7 +446,7 @@ mod tests {
         let tracker = &mut Tracker::new(stored, merged());
         let watermark = |tracker: &mut Tracker| {
             tracker.advance_watermark();
-            store(tracker).0.watermark_ms.unwrap()
+            store(tracker).0.watermark_ms.expect("a watermark")
         };
         started(tracker);
         read(tracker, "a", 30..30, false);

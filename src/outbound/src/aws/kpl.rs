@@ -172,11 +172,11 @@ mod tests {
         let mut tagged = b"\x08\x00\x22\x05\x0a\x03tag".to_vec();
         put_field(&mut tagged, 3, &[b'x'; 300]);
         put_field(&mut message, 3, &tagged);
-        let mut expected = deaggregate(&sealed(&message)).unwrap();
+        let mut expected = deaggregate(&sealed(&message)).expect("an aggregate");
         for record in &mut expected {
             record.explicit_hash_key = Some("16955237001963240173058271559858726497".into());
         }
-        let rekeyed = rekey(&sealed(&message), "a").unwrap();
+        let rekeyed = rekey(&sealed(&message), "a").expect("an aggregate");
         assert_eq!(deaggregate(&rekeyed), Some(expected));
         assert!(rekeyed.windows(3).any(|bytes| bytes == b"tag"));
         assert_eq!(rekey(&rekeyed, "a"), Some(rekeyed));

@@ -51,7 +51,8 @@ struct Repeats {
 
 impl Default for History {
     fn default() -> History {
-        let interval = Duration::from_millis(DEDUPLICATION_MS) + SWEEP_INTERVAL;
+        // Longer than they are stored, so that loading them again never changes the id of a retry.
+        let interval = Duration::from_millis(LATE_ID_MS) + SWEEP_INTERVAL;
         History {
             unmarked: Mutex::new(Recent::new(100_000, Duration::from_secs(3_600))),
             late: Mutex::new(Recent::new(400_000, interval)),
