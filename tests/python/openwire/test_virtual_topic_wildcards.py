@@ -71,3 +71,13 @@ def test_no_queue_is_created_without_a_policy_a_permission_or_the_flag(broker):
     api(broker, "PUT", "behaviours/virtual-topic-wildcards", {"enabled": False})
     subscribe(broker, "Sub.a.>")
     assert api(broker, "GET", "queues/%2F")[1] == []
+
+
+def test_a_permission_for_one_word_does_not_cover_longer_topics(broker):
+    permit(broker, "dora", read=r"^Sub\.dora\.[^.]+$")
+    subscribe(broker, "Sub.dora.*", "dora")
+    for queue in ("Sub.dora.>", "Sub.dora.#"):
+        with pytest.raises(wire.Refused, match="all queues that its wildcard matches"):
+            subscribe(broker, queue, "dora")
+    permit(broker, "dora", read=r"^Sub\.dora\.")
+    subscribe(broker, "Sub.dora.>", "dora")

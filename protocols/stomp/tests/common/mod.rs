@@ -205,6 +205,12 @@ impl Rig {
                 self.uses.extend(uses.iter().map(used));
                 format!("declare {}", described(def))
             }
+            TopologyChange::LookUpVirtualTopics { name } => {
+                return Err(CommandError::NotFound(name.to_string()));
+            }
+            TopologyChange::LookUpQueue { .. } => {
+                return self.refuse.take().map_or(Ok(Reply::Ok), Err);
+            }
             TopologyChange::DeclareOwnQueue(def) => format!("own {}", described(def)),
             TopologyChange::DeleteQueue { name, .. } => format!("delete {name}"),
             TopologyChange::LookUpExchange { name } => format!("look up {name}"),

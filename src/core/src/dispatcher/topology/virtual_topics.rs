@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, is_pattern, virtual_topic};
+use isthmus_model::jms::{
+    TOPIC_EXCHANGE, TOPIC_REFUSED, WILDCARD_REFUSED, binding_key, is_pattern, virtual_topic,
+};
 use isthmus_model::{
     BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
     TopologyChange, Value, attributes,
@@ -38,15 +40,17 @@ impl Queue {
         prefix.topic_of(&self.def.name).filter(|topic| !is_pattern(topic))
     }
 
-    /// The topic that its name binds it to. A queue that would pass messages on, or refuse the topic's
-    /// publishers, needs an explicit binding.
+    /// The topic that its name binds it to.
     fn topic_by_name(&self) -> Option<&str> {
-        let topic = virtual_topic(&self.def.name)?;
-        let is_plain = self.def.options.dead_letter_exchange.is_none()
+        virtual_topic(&self.def.name).filter(|_| self.is_plain())
+    }
+
+    /// False if it would pass messages on, or refuse the topic's publishers.
+    fn is_plain(&self) -> bool {
+        self.def.options.dead_letter_exchange.is_none()
             && self.def.options.overflow == Overflow::DropHead
             && self.attributes().is_none_or(|set| set.get(attributes::DEAD_LETTER_QUEUE).is_none())
-            && !matches!(self.def.lifetime, Lifetime::Exclusive(_));
-        is_plain.then_some(topic)
+            && !matches!(self.def.lifetime, Lifetime::Exclusive(_))
     }
 }
 
@@ -56,6 +60,9 @@ impl Catalog {
         let name = &queue.def.name;
         if let Some(topic) = queue.topic_by_policy() {
             return vec![binding(name, topic, BY_POLICY)];
+        }
+        if !queue.is_plain() {
+            return Vec::new();
         }
         // Without a scope, a wildcard would reach topics that the policy's pattern leaves out.
         let scoped = |(pattern, topic): (_, &str)| {
@@ -94,16 +101,26 @@ impl Catalog {
         queue: &Arc<str>,
         command: &Command,
     ) -> Option<CommandError> {
-        let topic = virtual_topic(queue)?;
-        let is_unchecked = match command {
-            Command::Attach(attach) => attach.arguments.get(TOPIC_REFUSED).is_some(),
+        let is_unchecked = |marker| match command {
+            Command::Attach(attach) => attach.arguments.get(marker).is_some(),
             Command::Take(_) => true,
             Command::Topology { change, .. } => {
                 matches!(change, TopologyChange::SetQueueAttributes { .. })
             }
             _ => false,
         };
-        (is_unchecked && !self.bound_by(vhost, queue, BY_NAME).is_empty()).then(|| {
+        let is_scoped = |def: &BindingDef| TopicScope::of(def).is_some();
+        if is_unchecked(WILDCARD_REFUSED)
+            && is_pattern(queue)
+            && self.bound_by(vhost, queue, BY_POLICY).iter().any(is_scoped)
+        {
+            return Some(CommandError::Refused(format!(
+                "queue '{queue}' collects virtual topics: consume as a user with read access to all \
+                 queues that its wildcard matches"
+            )));
+        }
+        let topic = virtual_topic(queue)?;
+        (is_unchecked(TOPIC_REFUSED) && !self.bound_by(vhost, queue, BY_NAME).is_empty()).then(|| {
             CommandError::Refused(format!(
                 "queue '{queue}' collects the topic '{topic}': consume as a user with read access to \
                  that topic, or have such a user bind the queue to it at '{TOPIC_EXCHANGE}'"
