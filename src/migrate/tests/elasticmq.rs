@@ -56,6 +56,7 @@ fn both_spellings_become_sqs_attributes() {
             "VisibilityTimeout": "120", "DelaySeconds": "3", "ContentBasedDeduplication": "true",
             "dead_letter_queue": "failed.fifo", "delivery_limit": 2, "groups": "strict",
             "deduplicates_by_group": false, "Tag.team": "shop", "Tag.a.b": "007",
+            "CreatedTimestamp": "0",
         });
         assert_eq!(attributes(&plan, "jobs.fifo"), &expected);
         assert_eq!(at(&plan, &format!("queues.jobs.{visibility}")), (Same, 4));
@@ -92,7 +93,7 @@ fn mistakes_are_items_with_their_lines() {
         assert_eq!(at(&plan, subject), (outcome, index + 1), "{subject}");
     }
     assert!(item(&plan, "queues.a.dealy").detail.ends_with("did you mean delay?"));
-    assert_eq!(attributes(&plan, "a"), &json!({ "DelaySeconds": "900" }));
+    assert_eq!(attributes(&plan, "a"), &json!({ "CreatedTimestamp": "0", "DelaySeconds": "900" }));
 }
 
 #[test]
@@ -151,7 +152,10 @@ fn placeholders_come_from_the_file_and_variables_only() {
     let disk = MemoryDisk([("elasticmq.conf".into(), text.into())].into());
     let files = Files { disk: &disk, variables: [("ENV".into(), "1".into())].into() };
     let plan = plan_path(Path::new("elasticmq.conf"), None, &files).expect("a plan");
-    assert_eq!(attributes(&plan, "b"), &json!({ "DelaySeconds": "1", "Tag.env": "x1" }));
+    assert_eq!(
+        attributes(&plan, "b"),
+        &json!({ "CreatedTimestamp": "0", "DelaySeconds": "1", "Tag.env": "x1" })
+    );
     let unresolved = plan.items.iter().filter(|item| item.subject.starts_with("placeholder"));
     assert_eq!(unresolved.map(|item| item.outcome).collect::<Vec<_>>(), [Changed, Manual]);
 }

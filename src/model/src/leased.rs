@@ -175,6 +175,8 @@ pub mod attributes {
     pub const GROUPS: &str = "groups";
     /// When SQS created the queue: seconds since 1970, as text. Such a queue stores every message.
     pub const CREATED: &str = "CreatedTimestamp";
+    /// When SQS last set its attributes, in the same form and with the same effect.
+    pub const MODIFIED: &str = "LastModifiedTimestamp";
     /// Milliseconds after which a message is deleted, and not dead-lettered, taken or not.
     pub const RETENTION_MS: &str = "retention_ms";
     /// The name of the queue that gets messages which were delivered too often.

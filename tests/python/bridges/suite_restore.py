@@ -74,7 +74,8 @@ def test_ids_and_receipt_handles_name_one_message(site, copy_of):
 
 def test_ids_of_transient_messages_do_not_repeat_after_a_restart(site):
     sqs = aws_client("sqs", site.aws_url)
-    url = sqs.create_queue(QueueName="q")["QueueUrl"]
+    site.declare("q")
+    url = sqs.get_queue_url(QueueName="q")["QueueUrl"]
     ids = []
     for _ in range(2):
         site.restart()

@@ -289,3 +289,15 @@ def test_without_its_flag_a_link_waits_for_a_full_queue(mesh):
     west.publish("east", numbers(3), "amq.direct")
     assert east.bodies("inbox", 3) == numbers(3)
     assert west.links(state="full", diverted=0)
+
+
+def test_a_buffer_stores_transient_messages_for_a_quorum_queue(mesh, exchange):
+    east, west = mesh
+    subscribe(mesh, exchange, x_queue_type="quorum")
+    with mesh.relays["west", "east"].outage():
+        with east.channel() as channel:
+            channel.confirm_delivery()
+            channel.basic_publish(exchange, "k", b"transient")
+        east.kill()
+        east.start()
+    assert west.bodies("inbox", 1) == [b"transient"]

@@ -135,3 +135,23 @@ def test_the_brokers_own_messages_are_stored(tmp_path, kind):
         crash(broker)
         with connect(broker) as connection:
             assert message_count(connection.channel(), "safe") >= stored
+
+
+def test_the_buffer_of_a_bridge_stores_transient_messages(own_isthmus):
+    create(own_isthmus, "quorum")
+    shovel = {"src-exchange": "amq.fanout", "src-exchange-key": "k", "dest-queue": "safe"}
+    api(own_isthmus, "PUT", "parameters/shovel/%2F/b", {"value": shovel})
+
+    def state():
+        return api(own_isthmus, "GET", "bridges/%2F/b")[1]["state"]
+
+    eventually(lambda: api(own_isthmus, "GET", "exchanges/%2F/amq.fanout/bindings/source")[1])
+    api(own_isthmus, "POST", "bridges/%2F/b/pause", {})
+    eventually(lambda: state() == "paused")
+    with closing(interop.speaker(own_isthmus, "AMQP 0-9-1")) as speaker:
+        speaker.send("k", [], b"buffered", "amq.fanout")
+    crash(own_isthmus)
+    api(own_isthmus, "POST", "bridges/%2F/b/resume", {})
+    with connect(own_isthmus) as connection:
+        channel = connection.channel()
+        eventually(lambda: message_count(channel, "safe") == 1)

@@ -17,7 +17,7 @@ pub(crate) const FIFO: &str = ".fifo";
 /// When a queue was made by SQS, in seconds since 1970.
 pub(crate) const CREATED: &str = attributes::CREATED;
 /// When its attributes were changed last.
-pub(crate) const MODIFIED: &str = "LastModifiedTimestamp";
+pub(crate) const MODIFIED: &str = attributes::MODIFIED;
 pub(crate) const POLICY: &str = "Policy";
 pub(crate) const RETENTION: &str = "MessageRetentionPeriod";
 pub(crate) const REDRIVE: &str = "RedrivePolicy";

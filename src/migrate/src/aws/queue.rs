@@ -26,6 +26,8 @@ pub(crate) struct Queue {
 impl Queue {
     pub(crate) fn new(name: &str, is_fifo: bool) -> Queue {
         let mut queue = Queue { name: name.to_owned(), attributes: Map::new() };
+        // Marks it as an SQS queue, which stores every message. 0 means that the time is unknown.
+        queue.set("CreatedTimestamp", "0");
         if is_fifo {
             queue.set("groups", "strict");
             queue.set("deduplicates_by_group", false);

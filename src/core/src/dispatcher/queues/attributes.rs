@@ -86,7 +86,8 @@ impl Queue {
             return;
         }
         self.ready.set_groups(Groups::of(set) == Groups::Strict);
-        self.stores_transient |= set.get(attributes::CREATED).is_some();
+        self.stores_transient |=
+            set.get(attributes::CREATED).or(set.get(attributes::MODIFIED)).is_some();
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
         rare.delay_ms = delay_ms_of(set);

@@ -5,6 +5,7 @@ mod consumers;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use isthmus_model::internal::Internal;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
     Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence,
@@ -28,7 +29,6 @@ use crate::dispatcher::streams::Stream;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
 use crate::policy::{Effective, Retry, is_quorum};
-use crate::topology::is_service_queue;
 use crate::{Ledger, MessageRun, Part, RunMap};
 
 /// The highest priority in a quorum queue that was declared without `x-max-priority`, as in RabbitMQ.
@@ -186,7 +186,11 @@ impl Queue {
         let rare = |stream| RareState { stream: Some(Box::new(stream)), ..RareState::default() };
         let delays = Delays::of(&def, encodings).map(Box::new);
         // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
-        let is_on_the_way = delays.is_some() || is_service_queue(&def.name);
+        let is_on_the_way = delays.is_some()
+            || matches!(
+                Internal::of(&def),
+                Some(Internal::Sns | Internal::Bridge | Internal::Federation | Internal::Mesh)
+            );
         Queue {
             id,
             vhost: Arc::clone(vhost),

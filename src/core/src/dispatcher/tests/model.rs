@@ -44,7 +44,7 @@ struct Copy {
     priority: u8,
     /// Who published it, and as which of all messages; `None` for dead letters.
     published: Option<(SessionId, u64)>,
-    /// Whether message and queue are durable.
+    /// Whether its queue stores it.
     logged: bool,
     /// What is committed: it is in the log, with so many failed deliveries.
     in_log: bool,
@@ -333,7 +333,7 @@ impl Model {
             self.taken_in += 1;
             let queues: &[usize] = if *target == 3 { &[0, V] } else { &[*target] };
             for queue in queues {
-                let logged = *is_durable && *queue != V;
+                let logged = *queue == A || *is_durable && *queue != V;
                 let published = Some((id, self.taken_in));
                 let copy = self.enter(*queue, body, published, logged);
                 if logged {

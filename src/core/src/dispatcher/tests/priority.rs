@@ -51,13 +51,13 @@ fn quorum_queue_needs_no_maximum() {
     rig.open("anna");
     rig.declare("anna", quorum_queue("q"));
     rig.publish("anna", of_priorities("q", &[0, 31, 5, 200, 5]));
-    rig.publish("anna", [transient("q", "6 in memory").priority(6)]);
+    rig.publish("anna", [transient("q", "6 before").priority(6)]);
     rig.run();
     rig.crash();
     rig.open("anna");
-    rig.publish("anna", [transient("q", "6 in memory").priority(6)]);
+    rig.publish("anna", [transient("q", "6 after").priority(6)]);
     rig.run();
-    let in_order = ["31.1", "200.3", "6 in memory", "5.2", "5.4", "0.0"];
+    let in_order = ["31.1", "200.3", "6 before", "6 after", "5.2", "5.4", "0.0"];
     assert_eq!(rig.drain("q"), in_order, "there are 32 priorities");
 }
 
