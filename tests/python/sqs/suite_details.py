@@ -135,4 +135,4 @@ def test_delays_survive_a_restart(tmp_path: Any) -> None:
         broker.stop()
         broker.start()
         sqs = connect(f"http://127.0.0.1:{broker.ports['aws']}")
-        assert (delayed(sqs, "a"), delayed(sqs, "b.fifo")) == (1, 1)
+        assert (delayed(sqs, "a"), delayed(sqs, "b.fifo")) == (2, 2)

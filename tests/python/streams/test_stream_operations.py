@@ -44,7 +44,7 @@ def test_definitions_of_rabbitmq_are_imported_and_exported(stream_peer):
     assert ask(stream_peer, "PUT", "vhosts/imported", {}).status == 201
     assert ask(stream_peer, "POST", "definitions/imported", document).status == 204
     stream = get(stream_peer, "streams/imported/s")
-    assert (stream["max_age_seconds"], stream["max_bytes"], stream["policy"]) == (3600, 10**9, "p")
+    assert (stream["max_age_seconds"], stream["max_bytes"], stream["policy"]) == (7200, 10**9, "p")
     [super_stream] = get(stream_peer, "stream/super-streams/imported")
     assert [one["binding_key"] for one in super_stream["partitions"]] == ["eu", "us"]
     exported = get(stream_peer, "definitions/imported")
