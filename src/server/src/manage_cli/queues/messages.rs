@@ -3,11 +3,11 @@
 use std::io;
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::{Number, Value, json};
 
 use super::settings::seconds;
 use crate::manage_cli::messages::printable;
-use crate::manage_cli::objects::headers;
+use crate::manage_cli::objects::texts;
 use crate::manage_cli::table::cell;
 use crate::manage_cli::{Broker, ManageError, say};
 
@@ -61,10 +61,10 @@ pub(super) fn send(broker: &Broker, queue: &str, args: &SendArgs) -> Result<(), 
         path: "standard input".to_owned(),
         what: error.to_string(),
     })?;
-    let mut attributes = headers(&args.attribute)?;
+    let mut attributes = texts(&args.attribute)?;
     // SQS has no booleans, and JSON would round a long number.
     for (name, text) in args.attribute.iter().filter_map(|pair| pair.split_once('=')) {
-        let kind = if attributes[name].is_number() { "Number" } else { "String" };
+        let kind = if serde_json::from_str::<Number>(text).is_ok() { "Number" } else { "String" };
         attributes[name] = json!({ "type": kind, "value": text });
     }
     let message = json!({
