@@ -184,7 +184,9 @@ def metrics(site):
     }
     for name, labels in re.findall(r"^(\w+)(\{.*})? \S+$", text, re.MULTILINE):
         for label, value in re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels):
-            found.setdefault(name, {}).setdefault(label, {})[value] = True
+            # The broker's own version changes with each release.
+            is_release = label.endswith("version") and value.startswith("0.")
+            found.setdefault(name, {}).setdefault(label, {})["0" if is_release else value] = True
     return found
 
 

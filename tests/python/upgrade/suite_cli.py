@@ -26,6 +26,9 @@ def commands(program, *words):
         if name in ("--url", "--user"):
             # These depend on the environment now; the script below relies on the default user.
             notes.pop("default", None)
+        if (*words, name) == ("users", "add", "--tags"):
+            # Its empty default removed the tags of an existing user.
+            notes.pop("default", None)
         values = dict.fromkeys(re.findall(r"[\w-]+", notes.pop("possible values", "")), True)
         options[name] = {"has value": bool(has_value), "values": values, **notes} | (
             {"short": short} if short else {}

@@ -200,8 +200,11 @@ def every_key(tmp_path, commit):
         keys["data_dir"] = str(tmp_path / "data")
         unset = {key for key, value in keys.items() if value in ("", [], {}, 0, "off", "0s")}
         # `jwks_file` excludes `jwks_url`; 6153206 has the keys of AWS's listeners, but no such service.
+        # The keys that came with format 4 are set to their defaults.
+        unset &= defaults("dfe51ce2").keys()
         assert unset <= {"auth.oauth2.jwks_file", "listeners.aws", "listeners.awss"}
-        yield keys
+        # An empty table has no form on the command line.
+        yield {key: value for key, value in keys.items() if value != {}}
 
 
 class Configured(Broker):

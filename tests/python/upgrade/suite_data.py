@@ -33,6 +33,9 @@ def store(site):
     def read_backlog():
         assert site.bodies("backlog", len(BACKLOG) - CONSUMED) == BACKLOG[CONSUMED:]
 
+    if "typed-selectors" in enabled_flags(site):
+        # The readers expect the selectors of format 3. A disabled flag must stay so, too.
+        site.api("PUT", "behaviours/typed-selectors", {"enabled": False})
     readers = store_all("checkpoint")
     backlog.fill(site, BACKLOG, [site.data_dir])
     backlog.take(site, CONSUMED)
@@ -90,8 +93,12 @@ def open_copy(site, directory, name):
     site.webhook.open()
 
 
-def read_all(readers):
+def read_all(site, readers):
     """What each reader saw, or its error: one failure must not hide the others."""
+    if RELEASES[site.commit].data_format >= 4:
+        # From that format on, a restored broker is paused.
+        url = f"http://127.0.0.1:{site.ports['http']}"
+        subprocess.run([binary(), "resume-outgoing", "--url", url], check=True)
     views = {}
     for name, read in readers.items():
         try:
@@ -112,13 +119,13 @@ def test_clients_see_what_the_old_release_shows_them(tmp_path, subtests, commit,
         directory = end(site, ending)
         open_copy(site, directory, "old")
         site.start()
-        views = {"old": read_all(readers)}
+        views = {"old": read_all(site, readers)}
         site.kill()
         site.program = None
         open_copy(site, directory, "new")
         site.start()
         assert enabled_flags(site) == flags
-        views["new"] = read_all(readers)
+        views["new"] = read_all(site, readers)
         site.kill()
         # The state must also survive a checkpoint in the new format.
         site.webhook.is_open = False
@@ -128,7 +135,7 @@ def test_clients_see_what_the_old_release_shows_them(tmp_path, subtests, commit,
         site.kill()
         site.webhook.open()
         site.start()
-        views["rewritten"] = read_all(readers)
+        views["rewritten"] = read_all(site, readers)
     for name in readers:
         for copy, view in views.items():
             with subtests.test(f"{name} in {copy}"):
