@@ -128,7 +128,7 @@ groups:
         expr: isthmus_findings{kind=~"federation_diverting|buffer_policy", severity!="note"} > 0
         labels: *by_severity
         annotations:
-          summary: "Full queues that links skip, or operator policies that can discard messages in transit: {{ $value }}"
+          summary: "Full queues that links skip, or policies that can discard messages in transit: {{ $value }}"
           description: *details
       - alert: IsthmusFederationInactive
         expr: isthmus_findings{kind=~"federation_paused|unknown_upstream", severity!="note"} > 0
