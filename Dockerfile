@@ -9,7 +9,7 @@ RUN apt-get update \
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package isthmus
-RUN cargo build --release --locked --manifest-path sql/Cargo.toml --target-dir target
+RUN cargo build --release --locked --manifest-path src/services/queries/worker/Cargo.toml --target-dir target
 
 FROM debian:trixie-slim
 LABEL org.opencontainers.image.title="Isthmus" \

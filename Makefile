@@ -43,7 +43,7 @@ PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/rel
 RABBITMQ_4 = $${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}
 FUZZ_SECONDS ?= 60
 # isthmus-sql is a workspace of its own.
-SQL := --manifest-path sql/Cargo.toml --locked --target-dir $(TARGET)/sql
+SQL := --manifest-path src/services/queries/worker/Cargo.toml --locked --target-dir $(TARGET)/sql
 
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
@@ -187,12 +187,12 @@ peers-tools: build $(VENV)/requirements.txt | $(RESULTS)
 check: tools
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo fmt --manifest-path sql/Cargo.toml --package isthmus-sql --package isthmus-sql-fuzz --check
+	cargo fmt --manifest-path src/services/queries/worker/Cargo.toml --package isthmus-sql --package isthmus-sql-fuzz --check
 	cargo clippy $(SQL) --workspace --all-targets -- -D warnings
 	cargo test --package isthmus-test-workspace --locked --quiet
 	tools/build/cargo-deny --locked check licenses
-	tools/build/cargo-deny --manifest-path sql/Cargo.toml --locked check licenses
-	tests/clients/node/node_modules/.bin/tsc --project src/admin/tsconfig.json
+	tools/build/cargo-deny --manifest-path src/services/queries/worker/Cargo.toml --locked check licenses
+	tests/clients/node/node_modules/.bin/tsc --project src/management/console/tsconfig.json
 	tools/build/lint-python
 	python3 tools/build/check_links.py
 
@@ -201,13 +201,13 @@ check-macos:
 
 audit:
 	tools/build/cargo-deny --locked check advisories
-	tools/build/cargo-deny --manifest-path sql/Cargo.toml --locked check advisories
+	tools/build/cargo-deny --manifest-path src/services/queries/worker/Cargo.toml --locked check advisories
 
 fix: tools
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 	cargo clippy $(SQL) --workspace --all-targets --fix --allow-dirty --allow-staged
-	cargo fmt --manifest-path sql/Cargo.toml --all
+	cargo fmt --manifest-path src/services/queries/worker/Cargo.toml --all
 	tools/build/lint-python --fix
 
 pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
@@ -337,8 +337,8 @@ fuzz:
 	for target in $$(cargo fuzz list --fuzz-dir tests/fuzz); do \
 	  cargo fuzz run --fuzz-dir tests/fuzz --sanitizer none $$target -- -max_total_time=$(FUZZ_SECONDS); \
 	done
-	mkdir -p sql/fuzz/corpus/queries
-	cd sql && cargo fuzz run --dev --sanitizer none queries fuzz/corpus/queries fuzz/seeds -- \
+	mkdir -p src/services/queries/worker/fuzz/corpus/queries
+	cd src/services/queries/worker && cargo fuzz run --dev --sanitizer none queries fuzz/corpus/queries fuzz/seeds -- \
 	  -max_total_time=$(FUZZ_SECONDS)
 
 $(RESULTS):

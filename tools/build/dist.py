@@ -128,7 +128,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=out) as scratch:
         documents = Path(scratch, "documents")
         install_documents(documents)
-        notices = third_party_notices(ROOT, [ROOT, ROOT / "sql"] if args.sql else [ROOT])
+        notices = third_party_notices(ROOT, [ROOT, ROOT / "src/services/queries/worker"] if args.sql else [ROOT])
         (documents / "THIRD-PARTY-NOTICES").write_text(notices, "utf-8")
         print(f"{tarball(documents, programs, version, out)}: the {args.build} build")
         if shutil.which("dpkg-shlibdeps"):

@@ -1,6 +1,6 @@
 """People with the web console open: what its pages ask the broker for, and how often.
 
-The requests are those of `src/admin/console`: where a page there asks for something else, it has to
+The requests are those of `src/management/console/assets`: where a page there asks for something else, it has to
 change here, too.
 """
 

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use crate::cli::complain;
 use crate::cluster::Certificates;
 use crate::config::{Config, ListenAddr, Sources};
 use crate::default_user::DefaultUser;
@@ -17,6 +16,7 @@ use crate::protocols::Protocols;
 use crate::tls::{self, Tls};
 use crate::traces::Collector;
 use crate::users::Users;
+use isthmus_cli::complain;
 
 /// Runs the command. Warnings make it fail only if `is_strict`: the configuration may be meant for
 /// another machine, which has the files and addresses.

@@ -1,23 +1,24 @@
 //! The command line.
 
-use std::fmt::Display;
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use isthmus_cli::cluster::{self, ClusterArgs};
+use isthmus_cli::{Host, ManageCommand, ManageError, complain};
+use isthmus_migrate::Plan;
+use isthmus_outbound::Network;
 
 use crate::certs_cli::{self, CertsCommand};
 use crate::check_cli;
-use crate::cluster_cli::{self, ClusterArgs};
-use crate::config::{Config, Problem, Sources};
+use crate::config::{Config, HTTP, Problem, Sources};
 use crate::default_user::DefaultUser;
 use crate::health_cli::{self, HealthArgs};
-use crate::manage_cli::{self, ManageCommand, ManageError};
 use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
-use crate::{logging, run};
+use crate::{logging, plan_check, run};
 
 /// The Isthmus message broker. Without a command it runs the broker, as `serve` does
 #[derive(Debug, Parser)]
@@ -140,7 +141,7 @@ pub(crate) fn main() -> ExitCode {
             }
         },
         Command::Cluster(args) => with_config(&config.sources(), |config| {
-            cluster_cli::run(&args, &config).map_err(|error| error.to_string())
+            cluster::run(&args, &config).map_err(|error| error.to_string())
         }),
         Command::Storage { command } => {
             let sources = config.sources();
@@ -168,7 +169,7 @@ fn usage_error(error: &clap::Error) -> ExitCode {
 
 fn manage(command: &ManageCommand, sources: &Sources) -> ExitCode {
     let mut is_manual = false;
-    let status = with_config(sources, |config| match manage_cli::run(command, &config) {
+    let status = with_config(sources, |config| match isthmus_cli::run(command, &config) {
         Err(ManageError::Manual) => {
             is_manual = true;
             Ok(())
@@ -213,9 +214,30 @@ fn summary(problems: &[Problem]) -> String {
     }
 }
 
-/// Writes a line to standard error. Unlike `eprintln!` it does not panic if that is closed.
-pub(crate) fn complain(line: &dyn Display) {
-    writeln!(io::stderr(), "{line}").ok();
+impl Host for Config {
+    fn local_url(&self) -> Option<String> {
+        let addr = self.listeners.addrs(HTTP.plain.name)?.0.first()?.clone();
+        // What listens at all addresses is reached at one.
+        let host = match &*addr.host {
+            "0.0.0.0" => "127.0.0.1".to_owned(),
+            "::" => "[::1]".to_owned(),
+            host if host.contains(':') => format!("[{host}]"),
+            host => host.to_owned(),
+        };
+        Some(format!("http://{host}:{}", addr.port))
+    }
+
+    fn cluster_token(&self) -> &str {
+        self.cluster.token.0.reveal()
+    }
+
+    fn network(&self) -> Result<Network, isthmus_outbound::Error> {
+        self.outgoing.network_with_variables()
+    }
+
+    fn check_plan(&self, plan: &mut Plan, source: &str) -> Result<(), ManageError> {
+        plan_check::verify(plan, source)
+    }
 }
 
 #[cfg(test)]

@@ -6,9 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use isthmus_admin::{Api, ApiError};
-use isthmus_definitions::objects::parameter::{BRIDGE_COMPONENT, UPSTREAM_COMPONENT};
 use isthmus_definitions::{Document, LeftOut, preview};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::config::Config;
 use crate::data_dir::has_started;
@@ -140,18 +139,8 @@ pub(crate) fn left_out(
 ) -> Result<Vec<LeftOut>, isthmus_definitions::Error> {
     let check_aws = |sections: &_| aws::preview(config, sections);
     let mut left_out = preview(document, &config.amqp.default_vhost, &check_aws)?;
-    left_out.retain(|one| paused_kind(&json!(one)).is_none());
+    left_out.retain(|one| isthmus_cli::paused_kind(&json!(one)).is_none());
     Ok(left_out)
-}
-
-/// The API lists a bridge or an upstream that it has imported and paused with what it has left out.
-pub(crate) fn paused_kind(entry: &Value) -> Option<&'static str> {
-    let kind = match entry["object"]["component"].as_str()? {
-        BRIDGE_COMPONENT => "bridge",
-        UPSTREAM_COMPONENT => "upstream",
-        _ => return None,
-    };
-    (entry["code"] == "unsupported" && entry["field"] == "value").then_some(kind)
 }
 
 /// The administrator whom the file brings at the first start, if it does.

@@ -13,9 +13,9 @@ use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
 use x509_parser::extensions::GeneralName;
 
-use crate::api_client::{TlsFiles, http_client};
 use crate::config::{Config, HTTP, ListenAddr};
-use crate::manage_cli::Address;
+use isthmus_cli::Address;
+use isthmus_cli::api_client::{TlsFiles, http_client};
 
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 

@@ -5,7 +5,6 @@
 
 mod alarms;
 mod any;
-mod api_client;
 mod aws;
 mod aws_streams;
 mod bridges;
@@ -15,7 +14,6 @@ mod check_cli;
 mod cli;
 mod cloudwatch;
 mod cluster;
-mod cluster_cli;
 mod config;
 mod connections;
 mod data_dir;
@@ -28,10 +26,10 @@ mod firehose;
 mod health_cli;
 mod listeners;
 mod logging;
-mod manage_cli;
 mod memory;
 mod mobile;
 mod net;
+mod plan_check;
 mod protocols;
 mod queries;
 mod ring_secret;

@@ -20,9 +20,9 @@ use isthmus_broker::{RecoveryError, storage::verify::PageReport};
 use serde_json::{Value, json};
 
 use self::keys::{KeyArgs, Keys};
-use crate::cli::complain;
 use crate::config::Config;
 use crate::data_dir;
+use isthmus_cli::complain;
 
 /// The exit code if something is damaged.
 const EXIT_DAMAGE: u8 = 1;

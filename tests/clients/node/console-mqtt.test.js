@@ -7,7 +7,7 @@ import { WebSocket } from 'ws'
 
 const PAGE = process.env.ISTHMUS_TEST_CONSOLE
 Object.assign(globalThis, { WebSocket, document: { baseURI: PAGE }, location: { origin: PAGE } })
-const { connect, packet, split } = await import('../../../src/admin/console/pages/mqtt/client.js')
+const { connect, packet, split } = await import('../../../src/management/console/assets/pages/mqtt/client.js')
 
 /** Resolves with the next message. */
 function inbox() {

@@ -11,7 +11,7 @@ from botocore.loaders import Loader
 from aws_mocks import NEW_KEY, Aws, first_error, openssl, outcome, self_signed, serving
 from sites import KEY, REGION, Site
 
-ENDPOINTS = Path(__file__).parents[3] / "src/outbound/src/aws/endpoints.txt"
+ENDPOINTS = Path(__file__).parents[3] / "src/support/outbound/src/aws/endpoints.txt"
 SERVICES = ("sqs", "sns", "s3", "sts", "sso", "sso-oidc", "lambda", "monitoring")
 
 

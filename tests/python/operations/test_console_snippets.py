@@ -17,7 +17,7 @@ from helpers import PATIENCE_S
 from test_management import ask
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = ROOT / "src" / "admin" / "console" / "pages" / "connect"
+PAGE = ROOT / "src" / "management" / "console" / "assets" / "pages" / "connect"
 # The others need Java, Mosquitto's clients or the AWS CLI.
 RUN = [f"python-{name}" for name in ("amqp", "amqp10", "mqtt", "stomp", "stream", "sqs", "sns")] + [
     f"node-{name}" for name in ("amqp", "amqp10", "sqs", "sns")

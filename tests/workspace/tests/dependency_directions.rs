@@ -7,7 +7,9 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// Each crate, and which of the others its code may use. The server puts everything together.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-allocator", &[]),
+    ("isthmus-api", &[]),
     ("isthmus-ciphers", &[]),
+    ("isthmus-console", &[]),
     ("isthmus-model", &[]),
     ("isthmus-platform", &[]),
     ("isthmus-contract", &["isthmus-model"]),
@@ -51,16 +53,23 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "isthmus-definitions",
-        &["isthmus-model", "isthmus-contract", "isthmus-auth", "isthmus-broker"],
+        &["isthmus-api", "isthmus-model", "isthmus-contract", "isthmus-auth", "isthmus-broker"],
     ),
     ("isthmus-query-protocol", &[]),
     (
         "isthmus-queries",
-        &["isthmus-model", "isthmus-broker", "isthmus-definitions", "isthmus-query-protocol"],
+        &[
+            "isthmus-api",
+            "isthmus-model",
+            "isthmus-broker",
+            "isthmus-definitions",
+            "isthmus-query-protocol",
+        ],
     ),
     (
         "isthmus-admin",
         &[
+            "isthmus-api",
             "isthmus-queries",
             "isthmus-definitions",
             "isthmus-model",
@@ -78,6 +87,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-aws",
         &[
+            "isthmus-api",
             "isthmus-aws-mapping",
             "isthmus-filter-policy",
             "isthmus-firehose",
@@ -93,6 +103,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-bridge",
         &[
+            "isthmus-api",
             "isthmus-model",
             "isthmus-contract",
             "isthmus-broker",
@@ -109,6 +120,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-federation",
         &[
+            "isthmus-api",
             "isthmus-model",
             "isthmus-contract",
             "isthmus-broker",
@@ -116,6 +128,25 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-amqp091",
             "isthmus-pattern",
             "isthmus-selector",
+        ],
+    ),
+    // The demo is a client of the protocols.
+    (
+        "isthmus-cli",
+        &[
+            "isthmus-amqp091",
+            "isthmus-amqp10",
+            "isthmus-api",
+            "isthmus-auth",
+            "isthmus-broker",
+            "isthmus-contract",
+            "isthmus-definitions",
+            "isthmus-migrate",
+            "isthmus-model",
+            "isthmus-mqtt",
+            "isthmus-notify",
+            "isthmus-outbound",
+            "isthmus-stomp",
         ],
     ),
     ("isthmus-migrate", &["isthmus-auth", "isthmus-definitions"]),

@@ -35,7 +35,7 @@ fn context() -> Vec<String> {
     let ignored = read(".dockerignore");
     let lines: Vec<&str> = ignored.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines.first(), Some(&"*"), ".dockerignore must begin by excluding everything");
-    lines[1..].iter().map(|line| line.trim_start_matches('!').to_owned()).collect()
+    lines.iter().filter_map(|line| line.strip_prefix('!')).map(str::to_owned).collect()
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value};
 use super::volume::AutoSize;
+use super::{ByteSize, TimeSpan};
 
 /// `[alarms]`
 #[derive(Clone, Debug, PartialEq)]

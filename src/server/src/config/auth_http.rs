@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use isthmus_auth_http::{Config, ConfigError, Method};
 
+use super::TimeSpan;
 use super::backends::{path, text};
-use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
 
 /// `[auth.http]`; an empty text or path means that it is not set.

@@ -7,9 +7,9 @@ use std::str::FromStr;
 use isthmus_ldap::{Bind, Query, Secret, ServiceAccount};
 use isthmus_oauth2::{Algorithm, Scopes};
 
+use super::TimeSpan;
 use super::keys::nearest;
 use super::structured::Structured;
-use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
 
 /// An authentication backend.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use isthmus_ldap::Secret;
 
+use super::TimeSpan;
 use super::backends::Password;
 use super::listen::{ListenAddr, ListenAddrs};
-use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
 use super::volume::AutoSize;
 

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use super::TimeSpan;
 use super::aws::Url;
-use super::units::TimeSpan;
 use super::value::{Setting, Value, span_or};
 
 /// `[encryption]`. Empty texts and paths are not set.

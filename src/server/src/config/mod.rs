@@ -30,7 +30,6 @@ mod stream;
 mod structured;
 mod tls;
 mod traces;
-mod units;
 mod value;
 mod volume;
 
@@ -50,6 +49,7 @@ pub(crate) use aws::firehose;
 pub(crate) use aws::mobile::{BodyFormat, Mobile};
 pub(crate) use backends::{Backend, Backends, Ldap, OAuth2};
 pub(crate) use cluster::{Cluster, NodeRole, Nodes, PeerTls, StandbyClients};
+pub(crate) use isthmus_api::units::{ByteSize, TimeSpan};
 use keys::Keys;
 pub(crate) use listen::{
     ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, Networks, ServerNames,
@@ -61,7 +61,6 @@ pub(crate) use sql::Sql;
 pub(crate) use stream::StreamProtocol;
 pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
 pub(crate) use traces::Traces;
-pub(crate) use units::{ByteSize, TimeSpan};
 use value::{Setting, Value, read_word};
 use volume::AutoSize;
 pub(crate) use volume::VolumeSizes;

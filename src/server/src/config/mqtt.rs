@@ -5,8 +5,8 @@ use std::time::Duration;
 use isthmus_contract::model::Overflow;
 
 use super::cluster::Nodes;
-use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value, read_word, span_or};
+use super::{ByteSize, TimeSpan};
 
 /// `[mqtt]`
 #[derive(Clone, Debug, PartialEq)]

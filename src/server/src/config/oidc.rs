@@ -7,9 +7,9 @@ use isthmus_auth::single_sign_on::LoginPage;
 use isthmus_ldap::Secret;
 use isthmus_oauth2::{Scopes, oidc};
 
+use super::TimeSpan;
 use super::backends::{OAuth2, Password, path, text};
 use super::structured::Structured;
-use super::units::TimeSpan;
 
 /// `[auth.oidc]`; an empty text or path means that it is not set. [`oidc::Config`] and [`LoginPage`]
 /// describe the fields.

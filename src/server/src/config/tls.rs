@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use super::TimeSpan;
 use super::listen::Listeners;
-use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
 
 /// The names of a certificate and its key in `tls.directory`: Kubernetes' and `isthmus certs dev`'s.

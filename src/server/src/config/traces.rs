@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use hyper::http::{HeaderName, HeaderValue, Uri};
 
+use super::TimeSpan;
 use super::structured::Structured;
-use super::units::TimeSpan;
 use super::value::{Setting, Value};
 
 /// `[traces]`

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use toml::de::DeValue;
 
-use super::units::{ByteSize, TimeSpan};
+use super::{ByteSize, TimeSpan};
 
 /// A value from a file, or the text of one from the environment or the command line.
 #[derive(Clone, Debug, PartialEq)]

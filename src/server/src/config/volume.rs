@@ -3,8 +3,8 @@
 //! The log keeps its segments for reuse. With the defaults for a large disk it would fill a small
 //! volume by itself, and the disk alarm would never clear.
 
+use super::ByteSize;
 use super::Config;
-use super::units::ByteSize;
 use super::value::{Setting, Value};
 
 /// A size, or `None` for `"auto"`.

@@ -4,6 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::config::HTTP;
 
+/// The embedded files of the console.
+pub(super) fn files() -> isthmus_admin::Console {
+    isthmus_admin::Console::new(isthmus_console::PAGE, isthmus_console::FILES)
+}
+
 /// The console's address for a browser on this machine, if any of the listeners serves it.
 pub(super) fn url<'a>(listening: impl Iterator<Item = (&'static str, &'a str)>) -> Option<String> {
     let schemes = [(HTTP.plain.name, "http"), (HTTP.tls.name, "https")];

@@ -75,7 +75,7 @@ impl Management {
         api.set_metrics(figures.clone());
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
-        let router = isthmus_admin::router(admin, Some(Arc::clone(&api)));
+        let router = isthmus_admin::router(admin, super::console::files(), Some(Arc::clone(&api)));
         let operations = peers.map(|peers| {
             let token = config.cluster.token.0.clone();
             Arc::new(Operations::new(token, Arc::clone(peers.forming())))

@@ -129,8 +129,12 @@ fn serve_health(config: &Config, (http, https, tls): Http<'_>) -> io::Result<Htt
     let status = Status::new(super::initial_role(config), VERSION);
     let status = Arc::new(status.with_reason(WAITING));
     let waiting = Json(json!({ "error": "unavailable", "reason": WAITING }));
-    let router = isthmus_admin::router(Admin::new(status, Arc::new(NoMetrics)), None)
-        .route("/api/{*path}", any((StatusCode::SERVICE_UNAVAILABLE, waiting)));
+    let router = isthmus_admin::router(
+        Admin::new(status, Arc::new(NoMetrics)),
+        super::console::files(),
+        None,
+    )
+    .route("/api/{*path}", any((StatusCode::SERVICE_UNAVAILABLE, waiting)));
     Ok(HttpServer::start(share(http)?, share(https)?, tls, &router, config))
 }
 

@@ -8,8 +8,8 @@ use isthmus_outbound::{Connector, HttpClient, Tls, add_default_headers, within};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::api_client::trusting;
 use crate::config::Traces;
+use isthmus_cli::api_client::trusting;
 
 /// Where collectors take spans, if the URL has no path.
 const PATH: &str = "/v1/traces";

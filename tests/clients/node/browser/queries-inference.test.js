@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 
-import { inferTable } from '../../../../src/admin/console/pages/queries/infer-table.js'
-import { withSource, withTarget } from '../../../../src/admin/console/pages/queries/sql-text.js'
+import { inferTable } from '../../../../src/management/console/assets/pages/queries/infer-table.js'
+import { withSource, withTarget } from '../../../../src/management/console/assets/pages/queries/sql-text.js'
 import { api } from './console.js'
 
 const ask = (...request) => api(process.env.ISTHMUS_TEST_CONSOLE, ...request)

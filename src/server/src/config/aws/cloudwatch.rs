@@ -7,8 +7,8 @@ use isthmus_pattern::Pattern;
 
 use super::Url;
 use crate::cloudwatch::{METRICS, QUEUE_DIMENSION};
+use crate::config::TimeSpan;
 use crate::config::structured::Structured;
-use crate::config::units::TimeSpan;
 
 /// CloudWatch allows 30, and one is the queue's name.
 const DIMENSIONS_MAX: usize = 29;

@@ -6,8 +6,8 @@ use isthmus_aws::notify::outbound::aws::CredentialSource;
 
 use super::Url;
 use super::sns::Ports;
+use crate::config::ByteSize;
 use crate::config::structured::Structured;
-use crate::config::units::ByteSize;
 
 /// `[aws.firehose]`, with `[aws.firehose.lambda]`
 #[derive(Clone, Debug, PartialEq)]

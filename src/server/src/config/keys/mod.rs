@@ -16,9 +16,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::elsewhere::instead_of;
-use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value, read_word};
 use super::volume::AutoSize;
+use super::{ByteSize, TimeSpan};
 use super::{Config, LogFormat, LogLevel};
 use crate::protocols::Protocols;
 

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 
 import amqp from 'amqplib'
 
-import { parseJson, stringifyJson } from '../../../../../src/admin/console/json.js'
+import { parseJson, stringifyJson } from '../../../../../src/management/console/assets/json.js'
 import { checkLayout, open, session } from '../console.js'
 
 const s = session()

@@ -1,0 +1,39 @@
+//! Health, metrics and the management API.
+//!
+//! [`router`] serves `/health/live`, `/health/ready` and `/metrics`, which need no login and show
+//! only totals, and the management API ([`Api`]), which needs one. [`serve_connection`] runs it on
+//! an accepted socket, with limits on time and size.
+
+mod api;
+mod console;
+mod health;
+mod http;
+mod internal;
+pub mod jolokia_syntax;
+mod metrics;
+mod mirror;
+mod names;
+mod origin;
+mod pace;
+mod process;
+mod traffic;
+
+pub use api::{
+    Api, ApiError, AwsStreams, BridgeAction, Bridges, EncryptionFailure, EncryptionOperation,
+    EncryptionRequest, EncryptionRequests, EncryptionResult, Federation, FederationLink,
+    KeyProblems, LinkState, Mesh, MqttMapping, OtherNodes, RequestedFor, SnsList, Sqs, SqsCaller,
+    StreamService, TopicMetrics, Topics, local_worker_router,
+};
+pub use axum::Router;
+pub use console::Console;
+pub use health::{Role, Status};
+pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};
+pub use metrics::{
+    Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, ReplicaState, Snapshot,
+    Traces,
+};
+pub use mirror::{
+    BridgeEnd, BridgeReading, BridgeSource, DeliveryCounts, DeliveryReading, ShardReader,
+    ShardUsage, StreamSource, Subscriber, TopicSource,
+};
+pub use traffic::{ProtocolTraffic, SnsTotals, StreamTotals};

@@ -1,0 +1,418 @@
+//! A client of the management API, for the commands that ask a running broker.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base64::Engine;
+use bytes::Bytes;
+use hyper::Request;
+use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
+use rustix::process::{Signal, getpid, kill_process};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use serde_json::Value;
+
+/// The variable that can have the password.
+pub const PASSWORD_VARIABLE: &str = "ISTHMUS_PASSWORD";
+
+/// How long connecting to the broker may take. An answer has no time limit: some requests are long
+/// work.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest accepted answer, in bytes: definitions may be long.
+const ANSWER_BYTES_MAX: usize = 1 << 30;
+
+/// The longest line that a terminal gives, in bytes.
+const LINE_BYTES_MAX: usize = 4096;
+
+/// Why there is no answer.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    /// There is no password.
+    #[error("no password: set {PASSWORD_VARIABLE} or give it on standard input ({0})")]
+    Password(io::Error),
+    /// A file with a password or a secret, of whichever option, cannot be used.
+    #[error("{path}: {what}")]
+    PasswordFile {
+        /// Which.
+        path: String,
+        /// Why.
+        what: String,
+    },
+    /// The file with the authority cannot be used.
+    #[error("--ca {path}: {reason}")]
+    Authority {
+        /// Which.
+        path: String,
+        /// Why.
+        reason: String,
+    },
+    /// The client certificate cannot be used.
+    #[error("--client-cert: {0}")]
+    Identity(String),
+    /// The URL cannot be used.
+    #[error("--url {0}: use http://…, or https://… together with --ca")]
+    Url(String),
+    /// The URL is that of a page, to which the API's paths cannot be appended.
+    #[error("--url {0}: remove the query or fragment (from '?' or '#' on)")]
+    PageUrl(String),
+    /// The broker does not answer.
+    #[error("{url}: {error}")]
+    Ask {
+        /// What was asked.
+        url: String,
+        /// What went wrong.
+        error: isthmus_outbound::Error,
+    },
+    /// Something other than the management API has answered.
+    #[error("{0} did not respond with JSON: check that --url is the management API")]
+    NotJson(String),
+    /// The broker refuses.
+    #[error("the broker refused the {what} ({status}): {reason}")]
+    Refused {
+        /// What was asked for.
+        what: &'static str,
+        /// The status of its answer.
+        status: u16,
+        /// What it says.
+        reason: String,
+    },
+}
+
+impl ApiError {
+    /// Adds what the API's response leaves open.
+    pub fn with_hint(mut self, path: &str) -> ApiError {
+        if let ApiError::Refused { status, reason, .. } = &mut self {
+            let (path, _query) = path.split_once('?').unwrap_or((path, ""));
+            match *status {
+                401 => reason.push_str("; check the password, and --user, which defaults to guest"),
+                404 if reason == "Not Found" => *reason = format!("Not Found: {path}"),
+                405 if path.ends_with('/') || path.contains("//") => {
+                    "a name must not be empty".clone_into(reason);
+                }
+                _ => {}
+            }
+        }
+        self
+    }
+}
+
+/// An answer that is read while it comes.
+pub type Lines = io::Lines<BufReader<BlockingBody>>;
+
+/// The PEM files for https.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TlsFiles<'a> {
+    /// The CA of the broker's certificate.
+    pub ca: Option<&'a Path>,
+    /// The client certificate.
+    pub certificate: Option<&'a Path>,
+    /// Its private key, unless that is in the same file.
+    pub key: Option<&'a Path>,
+}
+
+/// A broker's management API, and who asks.
+pub struct ApiClient {
+    client: BlockingClient,
+    base: String,
+    authorization: String,
+}
+
+impl ApiClient {
+    /// The API at `url`.
+    ///
+    /// # Errors
+    /// If the URL or the file cannot be used.
+    pub fn new(
+        url: &str,
+        files: TlsFiles<'_>,
+        user: &str,
+        password: &str,
+    ) -> Result<ApiClient, ApiError> {
+        let credentials =
+            base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
+        Ok(ApiClient {
+            client: http_client(url, files)?,
+            base: url.trim_end_matches('/').to_owned(),
+            authorization: format!("Basic {credentials}"),
+        })
+    }
+
+    /// Asks for `path`, which begins with a slash; `what` is said if the broker refuses. The answer
+    /// is null if it has no content.
+    ///
+    /// # Errors
+    /// If the broker does not answer, or refuses.
+    pub fn ask(
+        &self,
+        what: &'static str,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, ApiError> {
+        let body = body.map(|body| body.to_string().into_bytes());
+        self.send(what, method, path, body)
+    }
+
+    /// The same with a body that is JSON already.
+    ///
+    /// # Errors
+    /// As for [`ApiClient::ask`].
+    pub fn send(
+        &self,
+        what: &'static str,
+        method: &str,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<Value, ApiError> {
+        let (status, text) = self.exchange(method, path, body)?;
+        let value = serde_json::from_slice::<Value>(&text);
+        match value {
+            _ if !(200..300).contains(&status) => {
+                Err(refused(what, status, &value.unwrap_or_default()).with_hint(path))
+            }
+            // The login page of a proxy, for example, must not count as success.
+            Err(_) if !text.is_empty() => Err(ApiError::NotJson(self.url(path))),
+            _ => Ok(value.unwrap_or_default()),
+        }
+    }
+
+    /// The lines of an answer, each as soon as it comes.
+    ///
+    /// # Errors
+    /// As for [`ApiClient::ask`].
+    pub fn lines(&self, what: &'static str, path: &str) -> Result<Lines, ApiError> {
+        let answer = self.request("GET", path, None).and_then(|request| self.client.open(request));
+        let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
+        let status = answer.status().as_u16();
+        let mut reader = BufReader::new(answer.into_body());
+        if (200..300).contains(&status) {
+            return Ok(reader.lines());
+        }
+        let mut text = Vec::new();
+        // What cannot be read does not say why.
+        reader.by_ref().take(ANSWER_BYTES_MAX as u64).read_to_end(&mut text).ok();
+        Err(refused(what, status, &serde_json::from_slice(&text).unwrap_or_default()))
+    }
+
+    /// The status and the JSON of an answer, whatever it is.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub fn answer(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<(u16, Value), ApiError> {
+        let (status, text) = self.exchange(method, path, body)?;
+        Ok((status, serde_json::from_slice(&text).unwrap_or_default()))
+    }
+
+    fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<(u16, Bytes), ApiError> {
+        let request = self.request(method, path, body);
+        let answer = request.and_then(|request| self.client.send(request, None));
+        let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
+        Ok((answer.status().as_u16(), answer.into_body()))
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("{}{path}", self.base)
+    }
+
+    fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<Request<Bytes>, isthmus_outbound::Error> {
+        Request::builder()
+            .method(method)
+            .uri(self.url(path))
+            .header("authorization", &self.authorization)
+            .header("content-type", "application/json")
+            .body(body.unwrap_or_default().into())
+            .map_err(|error| isthmus_outbound::Error::Invalid(error.to_string()))
+    }
+}
+
+/// The refusal in an answer.
+pub fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
+    let reason = answer["reason"].as_str().or(answer["error"].as_str());
+    let reason = reason.unwrap_or("no reason given").to_owned();
+    ApiError::Refused { what, status, reason }
+}
+
+/// An HTTP client for the broker at `url`.
+///
+/// # Errors
+/// If the URL or a file cannot be used.
+pub fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClient, ApiError> {
+    let TlsFiles { ca, certificate, key } = files;
+    let is_https = url.starts_with("https://");
+    if !(url.starts_with("http://") || is_https && ca.is_some()) {
+        return Err(ApiError::Url(url.to_owned()));
+    }
+    // The console would answer every request with its start page.
+    if url.contains(['#', '?']) {
+        return Err(ApiError::PageUrl(url.to_owned()));
+    }
+    let tls = match ca {
+        Some(path) => trusting(path)
+            .map_err(|reason| ApiError::Authority { path: path.display().to_string(), reason })?,
+        // The URL is plain HTTP.
+        None => Tls::system(),
+    };
+    let unusable = |why: &str| ApiError::Identity(why.to_owned());
+    let tls = match (certificate, key) {
+        (None, None) => tls,
+        (None, Some(_)) => return Err(unusable("--client-key needs it")),
+        (Some(_), _) if !is_https => return Err(unusable("requires an https:// --url")),
+        (Some(certificate), key) => Tls::new(ca, Some((certificate, key.unwrap_or(certificate))))
+            .map_err(|error| match key {
+            Some(_) => unusable(&error.to_string()),
+            None => unusable(&format!("{error}; a key in another file needs --client-key")),
+        })?,
+    };
+    BlockingClient::new(Connector::new(tls).with_timeout(CONNECT_TIMEOUT), ANSWER_BYTES_MAX)
+        .map_err(|error| ApiError::Ask { url: url.to_owned(), error })
+}
+
+/// TLS settings that trust the CAs in a PEM file, or why it cannot be used.
+pub fn trusting(ca_file: &Path) -> Result<Tls, String> {
+    let pem = std::fs::read(ca_file).map_err(|error| error.to_string())?;
+    Tls::from_ca_pem(&pem).ok_or_else(|| "the file contains no certificate".to_owned())
+}
+
+/// A segment of a path: everything that has a meaning in URLs is encoded.
+pub fn segment(text: &str) -> String {
+    isthmus_contract::url_encoded(text)
+}
+
+/// The password in the environment or on standard input. It is never an argument, since every user
+/// of the machine can read those.
+///
+/// # Errors
+/// If there is none.
+pub fn password_from_input() -> Result<String, ApiError> {
+    if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
+        return Ok(password);
+    }
+    let mut line = String::new();
+    let read = io::stdin().lock().read_line(&mut line).map_err(ApiError::Password)?;
+    if read == 0 {
+        return Err(ApiError::Password(io::ErrorKind::UnexpectedEof.into()));
+    }
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// The first line of a file that only its owner can read.
+///
+/// # Errors
+/// If it cannot be read, or others can.
+pub fn password_from_file(path: &PathBuf) -> Result<String, ApiError> {
+    let failed = |what: String| ApiError::PasswordFile { path: path.display().to_string(), what };
+    let metadata = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?;
+    if metadata.permissions().mode() & 0o077 != 0 {
+        return Err(failed("the file is readable by other users; run chmod 600 on it".to_owned()));
+    }
+    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    Ok(text.lines().next().unwrap_or_default().to_owned())
+}
+
+/// Asks for a password at the terminal, without showing it. An interrupt ends the process, as it
+/// does elsewhere.
+///
+/// # Errors
+/// If there is no terminal.
+pub fn password_from_terminal(prompt: &str) -> io::Result<String> {
+    let mut terminal = std::fs::File::options().read(true).write(true).open("/dev/tty")?;
+    let before = tcgetattr(&terminal)?;
+    let signals = [SpecialCodeIndex::VINTR, SpecialCodeIndex::VQUIT, SpecialCodeIndex::VSUSP];
+    let signals = signals.map(|index| before.special_codes[index]);
+    let mut silent = before.clone();
+    // The terminal must show again what is typed before the process ends: an interrupt ends the
+    // line instead.
+    silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    silent.local_modes.insert(LocalModes::ICANON);
+    silent.special_codes[SpecialCodeIndex::VEOL] = signals[0];
+    write!(terminal, "{prompt}: ")?;
+    tcsetattr(&terminal, OptionalActions::Flush, &silent)?;
+    let mut line = [0; LINE_BYTES_MAX];
+    // A terminal gives one line at a time.
+    let read = loop {
+        match terminal.read(&mut line) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            read => break read,
+        }
+    };
+    tcsetattr(&terminal, OptionalActions::Flush, &before)?;
+    writeln!(terminal)?;
+    let password = typed(&line[..read?], signals);
+    if password.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
+        kill_process(getpid(), Signal::INT)?;
+    }
+    password
+}
+
+/// The text of a line from a terminal, unless one of its characters stands for a signal.
+fn typed(line: &[u8], signals: [u8; 3]) -> io::Result<String> {
+    if line.iter().any(|byte| signals.contains(byte)) {
+        return Err(io::ErrorKind::Interrupted.into());
+    }
+    let text = std::str::from_utf8(line)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_are_encoded() {
+        assert_eq!(segment("/"), "%2F");
+        assert_eq!(segment("a b?é~"), "a%20b%3F%C3%A9~");
+    }
+
+    #[test]
+    fn urls_of_console_pages_are_refused() {
+        for url in ["http://127.0.0.1:15672/#/queues", "http://127.0.0.1:15672/?a=b"] {
+            assert!(
+                matches!(http_client(url, TlsFiles::default()), Err(ApiError::PageUrl(_))),
+                "{url}"
+            );
+        }
+        assert!(http_client("http://127.0.0.1:15672/broker/", TlsFiles::default()).is_ok());
+    }
+
+    #[test]
+    fn interrupts_are_no_passwords() {
+        let signals = [3, 28, 26];
+        assert_eq!(typed("sécret \n".as_bytes(), signals).expect("a password"), "sécret ");
+        assert_eq!(typed(b"", signals).expect("the end of the input"), "");
+        for line in [&b"sec\x03"[..], b"\x03", b"sec\x1a\n"] {
+            let error = typed(line, signals).expect_err("interrupted");
+            assert_eq!(error.kind(), io::ErrorKind::Interrupted);
+        }
+    }
+
+    #[test]
+    fn password_files_must_be_private() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), "secret\nmore\n").expect("written");
+        let path = file.path().to_owned();
+        let mode = |mode| std::fs::set_permissions(&path, PermissionsExt::from_mode(mode));
+        mode(0o644).expect("set");
+        let refused = password_from_file(&path).expect_err("others may read it");
+        assert!(refused.to_string().contains("chmod 600"), "{refused}");
+        mode(0o600).expect("set");
+        assert_eq!(password_from_file(&path).expect("read"), "secret");
+    }
+}

@@ -1,0 +1,44 @@
+//! Behaviour flags.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::{Broker, ManageError, Target, say};
+use crate::api_client::segment;
+
+#[derive(Debug, Args)]
+pub struct BehavioursArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    #[command(subcommand)]
+    command: Option<BehavioursCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum BehavioursCommand {
+    /// Switch to the new behaviour
+    Enable {
+        /// The name of the flag
+        flag: String,
+    },
+    /// Switch to the behaviour of earlier releases
+    Disable {
+        /// The name of the flag
+        flag: String,
+    },
+}
+
+pub(super) fn run(broker: &Broker, args: &BehavioursArgs) -> Result<(), ManageError> {
+    let (flag, enabled) = match &args.command {
+        Some(BehavioursCommand::Enable { flag }) => (flag, true),
+        Some(BehavioursCommand::Disable { flag }) => (flag, false),
+        None => {
+            let columns = ["name", "enabled", "description"].map(|field| (field, field));
+            broker.show(&broker.get("/api/behaviours")?, &columns);
+            return Ok(());
+        }
+    };
+    broker.put(&format!("/api/behaviours/{}", segment(flag)), &json!({ "enabled": enabled }))?;
+    say(&format!("{flag} is {}", if enabled { "enabled" } else { "disabled" }));
+    Ok(())
+}

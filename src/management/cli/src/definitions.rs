@@ -1,0 +1,133 @@
+//! `isthmus definitions`.
+
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use isthmus_api::definitions::BYTES_MAX;
+use isthmus_definitions::objects::parameter::{BRIDGE_COMPONENT, UPSTREAM_COMPONENT};
+use serde_json::Value;
+
+use super::access::failed;
+use super::objects::list_path;
+use super::table::cell;
+use super::{Broker, ManageError, Target, say};
+
+#[derive(Debug, Args)]
+pub struct DefinitionsArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Only this virtual host
+    #[arg(long, value_name = "NAME", global = true)]
+    vhost: Option<String>,
+    #[command(subcommand)]
+    command: DefinitionsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DefinitionsCommand {
+    /// Write all definitions to a file, or to standard output
+    Export {
+        /// The file
+        file: Option<PathBuf>,
+    },
+    /// Import a file that Isthmus or RabbitMQ has exported
+    Import {
+        /// The file; "-" for standard input
+        file: PathBuf,
+        /// Exit with 1 if anything is left out; the rest is still imported
+        #[arg(long)]
+        strict: bool,
+    },
+}
+
+pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
+    let path = list_path("/api/definitions", args.vhost.as_deref());
+    match &args.command {
+        DefinitionsCommand::Export { file } => {
+            let text = format!("{:#}\n", broker.get(&path)?);
+            match file {
+                // It contains password hashes.
+                Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,
+                None => say(text.trim_end()),
+            }
+        }
+        DefinitionsCommand::Import { file, strict } => {
+            let content = read(file).map_err(|error| failed(file, &error))?;
+            let answer = broker.api.send("import", "POST", &path, Some(content))?;
+            let listed = answer["left_out"].as_array().into_iter().flatten();
+            let (paused, left_out): (Vec<_>, Vec<_>) =
+                listed.partition(|one| paused_kind(one).is_some());
+            if broker.json {
+                say(&format!("{answer:#}"));
+            } else {
+                report(&paused, &left_out);
+                say(&match left_out.len() {
+                    0 => "all definitions are imported".to_owned(),
+                    1 => "the other definitions are imported; 1 was left out".to_owned(),
+                    count => format!("the other definitions are imported; {count} were left out"),
+                });
+            }
+            if *strict && !left_out.is_empty() {
+                let what = "not all definitions were imported, and --strict is set".to_owned();
+                return Err(ManageError::File { path: file.display().to_string(), what });
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match file.as_os_str() == "-" {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(std::fs::File::open(file)?),
+    };
+    let mut content = Vec::new();
+    source.take(BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
+    if content.len() > BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "larger than the limit of {} MiB; split it, for example by virtual host",
+            BYTES_MAX >> 20
+        )));
+    }
+    Ok(content)
+}
+
+/// Prints a line for each entry of an import's `left_out`.
+pub(super) fn report(paused: &[&Value], left_out: &[&Value]) {
+    for one in paused {
+        let [vhost, name] = ["vhost", "name"].map(|part| cell(&one["object"][part]));
+        let (kind, action) = (paused_kind(one).unwrap_or_default(), cell(&one["action"]));
+        say(&format!("{kind} '{name}' in virtual host '{vhost}' is imported and paused; {action}"));
+    }
+    for one in left_out {
+        // If only a field is left out, the rest of the object is imported.
+        let field = match &one["field"] {
+            Value::Null => String::new(),
+            field => format!("{} of ", cell(field)),
+        };
+        let names = one["object"].as_object().into_iter().flatten();
+        let names = names.map(|(name, value)| format!(" {name} '{}'", cell(value)));
+        let object = names.collect::<Vec<_>>().join(",");
+        let [section, reason, action] =
+            ["section", "reason", "action"].map(|part| cell(&one[part]));
+        say(&format!("left out: {field}{section}{object}: {reason}; {action}"));
+    }
+}
+
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(text.as_bytes())
+}
+
+/// The API lists a bridge or an upstream that it has imported and paused with what it has left out.
+pub fn paused_kind(entry: &Value) -> Option<&'static str> {
+    let kind = match entry["object"]["component"].as_str()? {
+        BRIDGE_COMPONENT => "bridge",
+        UPSTREAM_COMPONENT => "upstream",
+        _ => return None,
+    };
+    (entry["code"] == "unsupported" && entry["field"] == "value").then_some(kind)
+}

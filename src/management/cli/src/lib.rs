@@ -1,0 +1,365 @@
+//! `isthmus status`, `queues`, `publish` and the other commands that operate a running broker over
+//! its management API.
+
+mod access;
+mod address;
+pub mod api_client;
+mod backup;
+mod behaviours;
+mod bridges;
+pub mod cluster;
+mod data_streams;
+mod definitions;
+mod delivery_streams;
+mod demo;
+mod encryption;
+mod federation;
+mod iam;
+mod json_file;
+mod keys;
+mod messages;
+mod migrate;
+mod mobile;
+mod objects;
+mod queries;
+mod queues;
+mod routing;
+mod scheduled;
+mod search;
+mod status;
+mod streams;
+mod table;
+mod topics;
+mod trace;
+mod transactions;
+mod user_import;
+mod users;
+mod vhosts;
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use isthmus_migrate::Plan;
+use isthmus_outbound::Network;
+use serde_json::Value;
+
+pub use self::address::Address;
+pub use self::definitions::paused_kind;
+pub use self::migrate::setting_keys;
+use crate::api_client::{
+    ApiClient, ApiError, PASSWORD_VARIABLE, password_from_file, password_from_terminal,
+};
+
+/// The user and password of a broker that is new. The broker accepts them from its own machine only.
+pub const GUEST: &str = "guest";
+
+/// The broker to connect to, and the credentials.
+#[derive(Debug, Args)]
+pub struct Target {
+    #[command(flatten)]
+    address: Address,
+    /// The user, by default guest; the password is read from ISTHMUS_PASSWORD or --password-file,
+    /// or prompted for
+    // Not `user`: that is the argument of some commands.
+    #[arg(id = "as", long = "user", value_name = "NAME", env = "ISTHMUS_USER", global = true)]
+    user: Option<String>,
+    /// A file containing the password; must be readable only by its owner
+    #[arg(long, value_name = "FILE", global = true)]
+    password_file: Option<PathBuf>,
+    /// Print the broker's response as JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+impl Target {
+    fn user(&self) -> &str {
+        let in_url = self.address.url.as_ref().and_then(|url| url.user.as_deref());
+        self.user.as_deref().or(in_url).unwrap_or(GUEST)
+    }
+
+    /// The password in the URL, unless it belongs to another user than `--user`.
+    fn password_in_url(&self) -> Option<&str> {
+        let url =
+            self.address.url.as_ref().filter(|url| url.user.as_deref() == Some(self.user()))?;
+        url.password.as_ref().map(|password| &*password.0)
+    }
+}
+
+#[derive(Debug, Subcommand)]
+#[allow(missing_docs, reason = "clap would print it as the description of the program")]
+pub enum ManageCommand {
+    /// Show a running broker's health; exits with 1 if it is not ready or has an alarm
+    Status(status::StatusArgs),
+    /// List, declare, edit and delete queues, and send and receive as SQS clients do
+    Queues(queues::QueuesArgs),
+    /// List, create, browse and delete streams, and reset their stored offsets
+    Streams(streams::StreamsArgs),
+    /// List, create, reshard and delete Kinesis data streams, and put records
+    #[command(alias = "kinesis")]
+    DataStreams(data_streams::DataStreamsArgs),
+    /// List, create, update and delete Firehose delivery streams, and put test records
+    #[command(alias = "firehose")]
+    DeliveryStreams(delivery_streams::FirehoseArgs<delivery_streams::StreamsCommand>),
+    /// List, store and delete the table schemas of Firehose's Parquet files
+    TableSchemas(delivery_streams::FirehoseArgs<delivery_streams::SchemasCommand>),
+    /// List, create, check, preview, pause and delete continuous SQL queries
+    Queries(queries::QueriesArgs),
+    /// List, declare and delete exchanges
+    Exchanges(routing::ExchangesArgs),
+    /// List, create and delete bindings
+    Bindings(routing::BindingsArgs),
+    /// List, create and delete virtual hosts
+    Vhosts(vhosts::VhostsArgs),
+    /// Show or change the name of the cluster
+    ClusterName(vhosts::ClusterNameArgs),
+    /// List and change the topics and subscriptions of SNS, and test their filters
+    Topics(topics::TopicsArgs),
+    /// List and change the platform applications and endpoints of mobile push
+    Push(mobile::MobileArgs<mobile::PushCommand>),
+    /// Show and change the SMS attributes and opt-outs
+    Sms(mobile::MobileArgs<mobile::SmsCommand>),
+    /// Show the SMS messages, push notifications and emails captured by aws.sns.capture
+    Captured(mobile::MobileArgs<mobile::CapturedCommand>),
+    /// Find queues, clients, topics, users and more by name
+    Search(search::SearchArgs),
+    /// List and close connections
+    Connections(objects::ConnectionsArgs),
+    /// List consumers
+    Consumers(objects::ConsumersArgs),
+    /// List and remove scheduled messages
+    Scheduled(scheduled::ScheduledArgs),
+    /// List prepared XA transactions, and commit or roll back abandoned ones
+    Transactions(transactions::TransactionsArgs),
+    /// List, add, import and delete users
+    Users(users::UsersArgs),
+    /// List, create and revoke access keys, which AWS SDKs use to sign requests
+    AccessKeys(keys::AccessKeysArgs),
+    /// List and change IAM policies of users, and roles
+    Iam(iam::IamArgs),
+    /// List, set and clear permissions
+    Permissions(access::PermissionsArgs),
+    /// List, set and delete policies
+    Policies(access::PoliciesArgs),
+    /// List, define, test, pause and drain bridges to other brokers and AWS
+    #[command(alias = "bridge")]
+    Bridges(bridges::BridgesArgs),
+    /// List and restart federation links, and define and resume upstreams
+    Federation(federation::FederationArgs),
+    /// Show the members of the mesh and their links
+    Mesh(federation::MeshArgs),
+    /// Export and import definitions
+    Definitions(definitions::DefinitionsArgs),
+    /// Plan and carry out a migration from ActiveMQ, Artemis, RabbitMQ, Mosquitto, ElasticMQ or AWS
+    Migrate(migrate::MigrateArgs),
+    /// Show or rotate the key ring that encrypts console sessions and access keys
+    Keys(keys::KeysArgs),
+    /// Show the state of encryption at rest, rotate its keys, and generate a master key
+    Encryption(encryption::EncryptionArgs),
+    /// Back up the data of a running broker
+    Backup(backup::BackupArgs),
+    /// Resume the bridges, queries and outgoing deliveries that a restore has paused
+    ResumeOutgoing(Target),
+    /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
+    #[command(alias = "behaviors")]
+    Behaviours(behaviours::BehavioursArgs),
+    /// Publish a message
+    Publish(messages::PublishArgs),
+    /// Show messages of a queue; they stay in it unless --take is given
+    Get(messages::GetArgs),
+    /// Trace messages live: publishing, routing, delivery and acknowledgement
+    Trace(trace::TraceArgs),
+    /// Fill a local broker with live sample traffic, to explore the console
+    Demo(demo::DemoArgs),
+}
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ManageError {
+    /// The broker's address is not known.
+    #[error("listeners.http is off: give the URL of the management API with --url")]
+    NoUrl,
+    /// There is no password.
+    #[error("no password for {user}: set {PASSWORD_VARIABLE} or --password-file ({source})")]
+    Password {
+        /// Whose.
+        user: String,
+        /// Why it cannot be asked for.
+        source: io::Error,
+    },
+    /// The broker does not do it.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// A file cannot be read or written.
+    #[error("{path}: {what}")]
+    File {
+        /// Which.
+        path: String,
+        /// Why.
+        what: String,
+    },
+    /// An argument does not make sense.
+    #[error("{0}")]
+    Usage(String),
+    /// A key was not rotated on some or all nodes.
+    #[error("the rotation failed: {0}")]
+    Rotation(String),
+    /// These nodes have plain data.
+    #[error("not all data is encrypted on {0}")]
+    NotEncrypted(String),
+    /// The broker is not well; the output says why.
+    #[error("the broker needs attention")]
+    Unwell,
+    /// The source of a migration cannot be read.
+    #[error("{}", table::printable(&.0.to_string()))]
+    Source(#[from] isthmus_migrate::Error),
+    /// The output lists what is left to the operator. The exit status is 2.
+    #[error("some items need manual work")]
+    Manual,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// [`ManageError`]
+pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> {
+    let to = |target| Broker::new(target, host);
+    match command {
+        ManageCommand::Status(args) => status::status(&to(&args.target)?, args),
+        ManageCommand::Queues(args) => queues::run(&to(&args.target)?, args),
+        ManageCommand::Streams(args) => streams::run(&to(&args.target)?, args),
+        ManageCommand::DataStreams(args) => data_streams::run(&to(&args.target)?, args),
+        ManageCommand::DeliveryStreams(args) => delivery_streams::streams(&to(&args.target)?, args),
+        ManageCommand::TableSchemas(args) => delivery_streams::schemas(&to(&args.target)?, args),
+        ManageCommand::Queries(args) => queries::run(&to(&args.target)?, args),
+        ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
+        ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),
+        ManageCommand::Vhosts(args) => vhosts::run(&to(&args.target)?, args),
+        ManageCommand::ClusterName(args) => vhosts::cluster_name(&to(&args.target)?, args),
+        ManageCommand::Topics(args) => topics::topics(&to(&args.target)?, args),
+        ManageCommand::Push(args) => mobile::push(&to(&args.target)?, args),
+        ManageCommand::Sms(args) => mobile::sms(&to(&args.target)?, args),
+        ManageCommand::Captured(args) => mobile::captured(&to(&args.target)?, args),
+        ManageCommand::Search(args) => search::run(&to(&args.target)?, args),
+        ManageCommand::Connections(args) => objects::connections(&to(&args.target)?, args),
+        ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
+        ManageCommand::Scheduled(args) => scheduled::run(&to(&args.target)?, args),
+        ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),
+        ManageCommand::Users(args) => users::run(&to(&args.target)?, args),
+        ManageCommand::AccessKeys(args) => keys::access_keys(&to(&args.target)?, args),
+        ManageCommand::Iam(args) => iam::run(&to(&args.target)?, args),
+        ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),
+        ManageCommand::Permissions(args) => access::permissions(&to(&args.target)?, args),
+        ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
+        ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
+        ManageCommand::Federation(args) => federation::federation(&to(&args.target)?, args),
+        ManageCommand::Mesh(args) => federation::mesh(&to(&args.target)?, args),
+        ManageCommand::Definitions(args) => definitions::run(&to(&args.target)?, args),
+        ManageCommand::Migrate(args) => migrate::run(args, host),
+        ManageCommand::Encryption(args) => encryption::run(args, host),
+        ManageCommand::Backup(args) => backup::back_up(args, host),
+        ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
+        ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
+        ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
+        ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),
+        ManageCommand::Demo(args) => demo::run(args, host),
+        ManageCommand::Trace(args) => trace::follow(&to(&args.target)?, args),
+    }
+}
+
+/// The broker that is asked.
+struct Broker {
+    api: ApiClient,
+    /// Whether answers are printed as they are.
+    json: bool,
+}
+
+impl Broker {
+    fn new(target: &Target, host: &dyn Host) -> Result<Broker, ManageError> {
+        Broker::with_password(target, host, &password(target)?)
+    }
+
+    fn with_password(
+        target: &Target,
+        host: &dyn Host,
+        password: &str,
+    ) -> Result<Broker, ManageError> {
+        let url = target.address.url(host).ok_or(ManageError::NoUrl)?;
+        let api = ApiClient::new(&url, target.address.tls_files(), target.user(), password)?;
+        Ok(Broker { api, json: target.json })
+    }
+
+    fn get(&self, path: &str) -> Result<Value, ManageError> {
+        Ok(self.api.ask("request", "GET", path, None)?)
+    }
+
+    fn put(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
+        Ok(self.api.ask("change", "PUT", path, Some(body))?)
+    }
+
+    fn post(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
+        Ok(self.api.ask("request", "POST", path, Some(body))?)
+    }
+
+    fn delete(&self, path: &str) -> Result<(), ManageError> {
+        self.api.ask("change", "DELETE", path, None)?;
+        Ok(())
+    }
+
+    /// Prints a list: as a table with `columns` (heading and field), or as JSON.
+    fn show(&self, list: &Value, columns: &[(&str, &str)]) {
+        if self.json {
+            return say(&format!("{list:#}"));
+        }
+        say(table::text(list.as_array().map_or(&[], Vec::as_slice), columns).trim_end());
+    }
+}
+
+/// What commands need from the broker's configuration and code, which the server provides.
+pub trait Host {
+    /// The URL of the management API on this machine; `None` if its listener is off.
+    fn local_url(&self) -> Option<String>;
+
+    /// The token that the members of the cluster share.
+    fn cluster_token(&self) -> &str;
+
+    /// The proxy and CAs for connections to AWS.
+    ///
+    /// # Errors
+    /// If the CA file cannot be used.
+    fn network(&self) -> Result<Network, isthmus_outbound::Error>;
+
+    /// Adds a manual item for everything in `plan` that a broker would refuse.
+    ///
+    /// # Errors
+    /// If the check itself fails.
+    fn check_plan(&self, plan: &mut Plan, source: &str) -> Result<(), ManageError>;
+}
+
+fn password(target: &Target) -> Result<String, ManageError> {
+    if let Some(file) = &target.password_file {
+        return Ok(password_from_file(file)?);
+    }
+    if let Some(password) = target.password_in_url() {
+        return Ok(password.to_owned());
+    }
+    if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
+        return Ok(password);
+    }
+    if target.user() == GUEST {
+        return Ok(GUEST.to_owned());
+    }
+    let prompt = format!("Password for {}", target.user());
+    password_from_terminal(&prompt)
+        .map_err(|source| ManageError::Password { user: target.user().to_owned(), source })
+}
+
+fn say(text: &str) {
+    // An error means that the reader has closed the pipe.
+    writeln!(io::stdout(), "{text}").ok();
+}
+
+/// Writes a line to standard error. Unlike `eprintln!` it does not panic if that is closed.
+pub fn complain(line: &dyn std::fmt::Display) {
+    writeln!(io::stderr(), "{line}").ok();
+}

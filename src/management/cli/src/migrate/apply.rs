@@ -1,0 +1,144 @@
+//! `isthmus migrate apply`.
+
+use clap::Args;
+use isthmus_migrate::Plan;
+use isthmus_model::Behaviour;
+use serde_json::{Value, json};
+
+use super::existing::{self, Kept, Reason};
+use super::setting_keys;
+use super::source::SourceArgs;
+use super::{aws, folder, report};
+use crate::Host;
+use crate::definitions;
+use crate::definitions::paused_kind;
+use crate::table::{cell, printable};
+use crate::{Broker, GUEST, ManageError, Target, say};
+
+const PATH: &str = "/api/definitions";
+
+#[derive(Debug, Args)]
+#[command(mut_arg("source", |source| source.value_name("DIR|SOURCE").help(
+    "The folder that `plan --out` wrote, or a source as for `plan`"
+)))]
+pub(super) struct ApplyArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Replace users, permissions, policies and bridges that exist; never your own login
+    #[arg(long)]
+    overwrite: bool,
+}
+
+pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<(), ManageError> {
+    let plan = match args.source.path().filter(|path| folder::is_plan(path)) {
+        Some(_) if args.source.accept_wider_access => {
+            let text = "--accept-wider-access cannot change a written plan; pass it to `migrate \
+                        plan`, or apply the source";
+            return Err(ManageError::Usage(text.to_owned()));
+        }
+        Some(path) => folder::read(path)?,
+        None => args.source.plan(host)?,
+    };
+    let broker = Broker::new(target, host)?;
+    // RabbitMQ has the same port, default user and import.
+    if broker.get("/api/overview")?["product_name"] != "Isthmus" {
+        let text = "the broker at this address is not Isthmus; give Isthmus's address with --url";
+        return Err(ManageError::Usage(text.to_owned()));
+    }
+    let whoami = broker.get("/api/whoami")?;
+    let operator = whoami["name"].as_str().unwrap_or(target.user());
+    let before = broker.get(PATH)?;
+    aws::check_accounts(&broker, &plan, &before)?;
+    let selection = existing::select(&plan.definitions, &before, operator, args.overwrite);
+    let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
+    let after = broker.get(PATH)?;
+    let created = existing::created(&before, &after);
+    let listed = response["left_out"].as_array().into_iter().flatten();
+    let listed = listed.filter(|one| one["code"] != "reserved");
+    let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
+    let (settings, open_items) = (setting_keys(&plan.settings), report::open_items(&plan));
+    let extra_guest = has_extra_guest(&plan, &after);
+    let open_forwarding = has_open_forwarding(&after);
+    if broker.json {
+        let wider = Vec::from_iter(plan.items.iter().filter(|item| item.wider_access.is_some()));
+        say(&report::json_text(&json!({
+            "created": created,
+            "existing": selection.existing,
+            "kept": selection.kept,
+            "paused": paused,
+            "left_out": refused,
+            "settings": settings,
+            "open_items": open_items,
+            "extra_guest": extra_guest,
+            "open_forwarding": open_forwarding,
+            "wider_access": wider,
+        })));
+    } else {
+        say(&match created.is_empty() {
+            true => "Created nothing.".to_owned(),
+            false => format!("Created {}.", report::counted(&created)),
+        });
+        if !selection.existing.is_empty() {
+            say(&printable(&format!("Already there: {}.", report::counted(&selection.existing))));
+        }
+        say_kept(&selection.kept);
+        definitions::report(&paused, &refused);
+        if !settings.is_empty() {
+            say(&printable(&format!(
+                "These settings take effect only in the configuration file, after a restart: {}. \
+                 Copy them from the isthmus.toml that `plan --out` writes.",
+                settings.join(", ")
+            )));
+        }
+        if open_forwarding {
+            say("On this broker, dead-lettering can bypass topic permissions. Run \
+                 `isthmus behaviours enable forwarding-permissions`.");
+        }
+        if extra_guest {
+            say(
+                "This broker keeps its user guest, which the source does not have. Create another \
+                 administrator, and run `isthmus users delete guest`.",
+            );
+        }
+        if open_items > 0 {
+            say(&format!("Manual or unsupported items: {open_items}. `plan` lists them."));
+        }
+        for line in report::wider_access(&plan, &args.source.name()) {
+            say(&printable(&line));
+        }
+    }
+    let differs = selection.kept.iter().any(|kept| kept.reason == Reason::Differs);
+    if differs || open_items > 0 || !refused.is_empty() { Err(ManageError::Manual) } else { Ok(()) }
+}
+
+/// An export lists the behaviour flags that are disabled.
+fn has_open_forwarding(exported: &Value) -> bool {
+    let listed = |section: &str| exported[section].as_array().into_iter().flatten();
+    listed("topic_permissions").next().is_some()
+        && listed("behaviours").any(|flag| flag["name"] == Behaviour::ForwardingPermissions.name())
+}
+
+/// `auth.guest` applies only to a broker's first start.
+fn has_extra_guest(plan: &Plan, exported: &Value) -> bool {
+    let has_guest =
+        |users: &Value| users.as_array().into_iter().flatten().any(|user| user["name"] == GUEST);
+    plan.settings.get("auth").and_then(|auth| auth.get("guest")?.as_bool()) == Some(false)
+        && has_guest(&exported["users"])
+        && !plan.definitions.get("users").is_some_and(has_guest)
+}
+
+fn say_kept(kept: &[Kept<'_>]) {
+    if kept.iter().any(|one| one.reason == Reason::Password) {
+        say("Existing users keep their passwords; --overwrite sets those of the plan.");
+    }
+    for Kept { section, object, reason } in kept {
+        let why = match reason {
+            Reason::Password => continue,
+            Reason::OwnLogin => "it is your own login; change it as another administrator",
+            Reason::Differs => "it differs from the plan; --overwrite replaces it",
+        };
+        let field = |(name, value): (&String, &Value)| format!("{name} '{}'", cell(value));
+        let fields: Vec<_> = object.iter().map(field).collect();
+        say(&format!("kept: {} {}: {why}", printable(section), fields.join(", ")));
+    }
+}

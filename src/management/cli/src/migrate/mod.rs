@@ -1,0 +1,65 @@
+//! `isthmus migrate`.
+
+mod apply;
+mod aws;
+mod existing;
+mod folder;
+mod moves;
+mod plan;
+mod progress;
+mod report;
+mod running;
+mod source;
+mod status;
+
+use clap::{Args, Subcommand};
+
+use super::{Broker, ManageError, Target};
+use crate::Host;
+
+#[derive(Debug, Args)]
+pub struct MigrateArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: MigrateCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum MigrateCommand {
+    /// Show what becomes of another broker's configuration, and change nothing; exits with 2 if an
+    /// item is manual or unsupported
+    Plan(plan::PlanArgs),
+    /// Create a plan's users, queues and other definitions on a running Isthmus; exits with 2 if
+    /// something is left to do
+    Apply(apply::ApplyArgs),
+    /// Move queues from the old broker with their backlog, and keep forwarding what arrives there
+    Move(moves::MoveArgs),
+    /// Show what is left of each move, its counts and checksums, and the old broker's clients
+    Status(status::StatusArgs),
+    /// Move queues back to the old broker, and keep forwarding what arrives here
+    Rollback(moves::RollbackArgs),
+    /// Stop forwarding, once nothing is left
+    Finish(moves::FinishArgs),
+}
+
+pub(super) fn run(args: &MigrateArgs, host: &dyn Host) -> Result<(), ManageError> {
+    let target = &args.target;
+    match &args.command {
+        MigrateCommand::Plan(args) => plan::run(args, target.json, host),
+        MigrateCommand::Apply(args) => apply::run(args, target, host),
+        MigrateCommand::Move(args) => moves::start(&Broker::new(target, host)?, args),
+        MigrateCommand::Status(args) => status::run(&Broker::new(target, host)?, args),
+        MigrateCommand::Rollback(args) => moves::roll_back(&Broker::new(target, host)?, args),
+        MigrateCommand::Finish(args) => moves::finish(&Broker::new(target, host)?, args),
+    }
+}
+
+/// The paths of all keys, such as `listeners.mqtt`.
+pub fn setting_keys(table: &toml::Table) -> Vec<String> {
+    let paths = |(name, value): (&String, &toml::Value)| match value.as_table() {
+        Some(inner) => setting_keys(inner).iter().map(|key| format!("{name}.{key}")).collect(),
+        None => vec![name.clone()],
+    };
+    table.iter().flat_map(paths).collect()
+}

@@ -1,0 +1,257 @@
+//! `isthmus migrate move`, `rollback` and `finish`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Map, Value, json};
+
+use super::running::source_password;
+use super::{progress, status};
+use crate::api_client::{ApiError, segment};
+use crate::table::{cell, printable};
+use crate::{Broker, ManageError, say};
+
+const MANAGEMENT_PASSWORD_VARIABLE: &str = "ISTHMUS_MANAGEMENT_PASSWORD";
+
+const USUAL_PORTS: [(&str, u64); 6] = [
+    ("amqp", 5672),
+    ("amqps", 5671),
+    ("mqtt", 1883),
+    ("mqtts", 8883),
+    ("tcp", 61616),
+    ("ssl", 61617),
+];
+
+/// Which moves a command is for.
+#[derive(Debug, Args)]
+pub(super) struct Chosen {
+    /// Queues. From ActiveMQ also topic://NAME, client://CLIENT_ID for durable subscriptions, and
+    /// scheduler:// for scheduled messages; from Mosquitto, topic filters
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// All of them
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+    /// The virtual host of this broker
+    #[arg(long, value_name = "NAME", default_value = "/")]
+    vhost: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct MoveArgs {
+    #[command(flatten)]
+    chosen: Chosen,
+    /// The old broker: tcp:// or ssl://USER@HOST, amqp(s)://USER@HOST/VHOST, mqtt(s)://USER@HOST, or
+    /// an SQS queue URL without the queue's name. Repeat it for a failover pair. Without it, existing
+    /// moves are resumed
+    #[arg(long, value_name = "URI")]
+    from: Vec<String>,
+    /// RabbitMQ's management API or ActiveMQ's Jolokia, as http(s)://USER@HOST:PORT. It lists queues
+    /// and clients. ISTHMUS_MANAGEMENT_PASSWORD has its password, if that is another one
+    #[arg(long, value_name = "URL", requires = "from")]
+    management: Option<String>,
+    /// A file containing the password for the old broker; otherwise it is read from
+    /// ISTHMUS_SOURCE_PASSWORD, or prompted for
+    #[arg(long, value_name = "FILE")]
+    source_password_file: Option<PathBuf>,
+    /// A durable subscription, if there is no management API. ActiveMQ discards its backlog unless
+    /// the topic and the selector ('' for none) are exactly the subscriber's
+    #[arg(long, num_args = 4, value_names = ["CLIENT_ID", "NAME", "TOPIC", "SELECTOR"])]
+    #[arg(requires = "from", conflicts_with = "management")]
+    subscription: Vec<String>,
+    /// The user that durable subscribers log in as on this broker
+    #[arg(long, value_name = "USER", requires = "from")]
+    owner: Option<String>,
+    /// Another key for the bridges, such as aws-credentials=instance
+    #[arg(long, value_name = "KEY=VALUE", requires = "from")]
+    option: Vec<String>,
+    /// Turn a rollback around even if it is failing; duplicates may then lack their marker
+    #[arg(long, conflicts_with = "from")]
+    force: bool,
+    /// Return at once, instead of waiting for the backlog
+    #[arg(long)]
+    detach: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RollbackArgs {
+    #[command(flatten)]
+    chosen: Chosen,
+    /// Also while the move is failing or paused; duplicates may then lack their marker
+    #[arg(long)]
+    force: bool,
+    /// Return at once, instead of waiting for the backlog
+    #[arg(long)]
+    detach: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct FinishArgs {
+    #[command(flatten)]
+    chosen: Chosen,
+    /// Also if the move is paused, or messages or clients are left
+    #[arg(long)]
+    force: bool,
+}
+
+/// The user and the server in `uri`, if it has a user and no password.
+fn lacks_password(uri: &str) -> Option<(&str, &str)> {
+    let authority = uri.split_once("://")?.1.split(['/', '?']).next()?;
+    authority.rsplit_once('@').filter(|(login, _)| !login.contains(':'))
+}
+
+fn option(text: &str) -> Result<(String, Value), ManageError> {
+    let usage = || ManageError::Usage("--option needs KEY=VALUE".to_owned());
+    let (key, value) = text.split_once('=').ok_or_else(usage)?;
+    Ok((key.to_owned(), value.parse::<bool>().map_or_else(|_| value.into(), Value::Bool)))
+}
+
+impl MoveArgs {
+    fn request(&self) -> Result<Value, ManageError> {
+        let management_password = std::env::var(MANAGEMENT_PASSWORD_VARIABLE).ok();
+        let management = self.management.iter().filter(|_| management_password.is_none());
+        let login = self.from.iter().chain(management).find_map(|uri| lacks_password(uri));
+        let file = self.source_password_file.as_ref();
+        let password = login.map(|(user, server)| source_password(file, None, user, server));
+        let subscriptions = self.subscription.as_chunks().0.iter().map(|[client, name, topic, selector]| {
+            json!({ "client_id": client, "name": name, "topic": topic, "selector": selector })
+        });
+        Ok(json!({
+            "from": self.from,
+            "password": password.transpose()?,
+            "management": self.management,
+            "management_password": management_password,
+            "names": self.chosen.names,
+            "all": self.chosen.all,
+            "subscriptions": subscriptions.collect::<Vec<_>>(),
+            "owner": self.owner,
+            "options": self.option.iter().map(|text| option(text)).collect::<Result<Map<_, _>, _>>()?,
+        }))
+    }
+}
+
+/// The name of each move, and why the broker refused if it did.
+type Results = Vec<(String, Option<String>)>;
+
+impl Chosen {
+    fn path(&self) -> String {
+        format!("/api/migrations/{}", segment(&self.vhost))
+    }
+
+    /// Does `action` to existing moves.
+    fn act(&self, broker: &Broker, action: &str, force: bool) -> Result<Results, ManageError> {
+        let mut names = self.names.clone();
+        if self.all {
+            names = status::list(broker, &self.path())?.iter().map(status::name).collect();
+        }
+        if names.is_empty() {
+            let text = if self.all { "there are no moves" } else { "name a queue, or use --all" };
+            return Err(ManageError::Usage(text.to_owned()));
+        }
+        let (mut display, count) = (progress::Display::new(), names.len());
+        let each = names.into_iter().enumerate().map(|(done, name)| {
+            display.show(&format!("{action}: {done} of {count}; if interrupted, run it again"));
+            let path = format!("{}/{}/{action}", self.path(), segment(&name));
+            match broker.post(&path, &json!({ "force": force })) {
+                Ok(_) => Ok((name, None)),
+                Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
+                    Ok((name, Some(format!("vhost '{}' has no such move", self.vhost))))
+                }
+                Err(ManageError::Api(ApiError::Refused { status: 400, reason, .. })) => {
+                    Ok((name, Some(reason)))
+                }
+                Err(error) => Err(error),
+            }
+        });
+        each.collect()
+    }
+
+    /// Reports refusals, and unless `detaches` waits for the other moves.
+    fn follow(
+        &self,
+        broker: &Broker,
+        results: &Results,
+        detaches: bool,
+    ) -> Result<(), ManageError> {
+        let outcome = report(results);
+        let started = results.iter().filter(|(_, error)| error.is_none());
+        let started: Vec<&str> = started.map(|(name, _)| name.as_str()).collect();
+        if !started.is_empty() {
+            let moves = match detaches {
+                true => status::of(broker, &self.path(), &started)?,
+                false => progress::wait(broker, &self.path(), &started)?,
+            };
+            status::print(broker, &moves);
+        }
+        outcome
+    }
+}
+
+fn report(results: &Results) -> Result<(), ManageError> {
+    let failed: Vec<_> =
+        results.iter().filter_map(|(name, it)| Some((name, it.as_ref()?))).collect();
+    for (name, error) in &failed {
+        crate::complain(&printable(&format!("{name}: {error}")));
+    }
+    match failed.len() {
+        0 => Ok(()),
+        count => Err(ManageError::Usage(format!("{count} of {} refused", results.len()))),
+    }
+}
+
+/// With both brokers on one machine, a forgotten port would make the queue feed itself.
+fn refuse_own_listeners(broker: &Broker, uris: &[String]) -> Result<(), ManageError> {
+    let overview = broker.get("/api/overview")?;
+    let listeners = overview["listeners"].as_array().into_iter().flatten();
+    let own = listeners.filter(|it| {
+        matches!(it["ip_address"].as_str(), Some("127.0.0.1" | "::1" | "0.0.0.0" | "::"))
+    });
+    let ports: Vec<u64> = own.filter_map(|listener| listener["port"].as_u64()).collect();
+    match uris.iter().filter_map(|uri| loopback_port(uri)).find(|port| ports.contains(port)) {
+        Some(port) => Err(ManageError::Usage(format!(
+            "port {port} on the broker's machine is Isthmus itself; give the old broker's port"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The port of a URI that names a loopback address.
+fn loopback_port(uri: &str) -> Option<u64> {
+    let (scheme, rest) = uri.split_once("://")?;
+    let server = rest.split(['/', '?']).next()?.rsplit('@').next()?;
+    let port = ["localhost", "127.0.0.1", "[::1]"].iter().find_map(|it| server.strip_prefix(it))?;
+    let usual = USUAL_PORTS.iter().find(|(name, _)| *name == scheme).filter(|_| port.is_empty());
+    usual.map(|(_, port)| *port).or_else(|| port.strip_prefix(':')?.parse().ok())
+}
+
+pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
+    let results = if args.from.is_empty() {
+        args.chosen.act(broker, "resume", args.force)?
+    } else {
+        refuse_own_listeners(broker, &args.from)?;
+        let answer = broker.post(&args.chosen.path(), &args.request()?)?;
+        let each = answer.as_array().into_iter().flatten();
+        each.map(|one| (status::name(one), one["error"].as_str().map(str::to_owned))).collect()
+    };
+    args.chosen.follow(broker, &results, args.detach)
+}
+
+pub(super) fn roll_back(broker: &Broker, args: &RollbackArgs) -> Result<(), ManageError> {
+    args.chosen.follow(broker, &args.chosen.act(broker, "rollback", args.force)?, args.detach)
+}
+
+pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageError> {
+    // Finishing deletes the counts.
+    let before = status::list(broker, &args.chosen.path())?;
+    let results = args.chosen.act(broker, "finish", args.force)?;
+    let is_finished = |one: &&Value| results.contains(&(status::name(one), None));
+    let finished: Vec<_> = before.iter().filter(is_finished).collect();
+    if broker.json {
+        say(&format!("{:#}", json!(finished)));
+    } else {
+        for one in finished {
+            say(&format!("{}: finished; {}", cell(&one["name"]), status::totals(one).join("; ")));
+        }
+    }
+    report(&results)
+}

@@ -1,0 +1,161 @@
+//! A plan as text and as JSON. Values of settings and definitions may be secret, and are not shown.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+
+use isthmus_migrate::{Item, Outcome, Plan};
+use serde_json::{Value, json};
+
+use super::setting_keys;
+use crate::table::printable;
+
+/// What needs the most attention comes last, where it stays on the screen.
+const OUTCOMES: [(Outcome, &str); 4] = [
+    (Outcome::Same, "same"),
+    (Outcome::Changed, "changed"),
+    (Outcome::Manual, "manual"),
+    (Outcome::Unsupported, "unsupported"),
+];
+
+/// How many changed items with the same detail are listed without `--verbose`.
+const ALIKE_MAX: usize = 5;
+
+/// How many items are manual or unsupported.
+pub(super) fn open_items(plan: &Plan) -> usize {
+    count(plan, Outcome::Manual) + count(plan, Outcome::Unsupported)
+}
+
+fn count(plan: &Plan, outcome: Outcome) -> usize {
+    plan.items.iter().filter(|item| item.outcome == outcome).count()
+}
+
+/// The number of objects in each section that has any.
+fn sections(plan: &Plan) -> BTreeMap<&str, usize> {
+    let lists = plan.definitions.iter();
+    let lists = lists.filter_map(|(name, list)| Some((name.as_str(), list.as_array()?.len())));
+    lists.filter(|(_, count)| *count > 0).collect()
+}
+
+pub(super) fn json(plan: &Plan, source: &str) -> Value {
+    let counts = OUTCOMES.map(|(outcome, name)| (name, count(plan, outcome)));
+    json!({
+        "product": plan.product,
+        "source": source,
+        "counts": BTreeMap::from(counts),
+        "items": plan.items,
+        "settings": setting_keys(&plan.settings),
+        "definitions": sections(plan),
+    })
+}
+
+/// JSON escapes only the first 32 control characters, but terminals also act on the others.
+pub(super) fn json_text(value: &Value) -> String {
+    let mut text = String::new();
+    for c in format!("{value:#}").chars() {
+        match c.is_control() && c != '\n' {
+            true => text.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => text.push(c),
+        }
+    }
+    text
+}
+
+pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
+    let counts = OUTCOMES.map(|(outcome, name)| format!("{} {name}", count(plan, outcome)));
+    let mut lines = vec![
+        format!("{} ({source})", plan.product),
+        format!("Items:        {}", counts.join(", ")),
+    ];
+    if !sections(plan).is_empty() {
+        lines.push(format!("Definitions:  {}", counted(&sections(plan))));
+    }
+    // What makes the exit status 2 is always listed.
+    let is_listed = |item: &&Item| match item.outcome {
+        Outcome::Same => is_verbose,
+        Outcome::Changed => is_verbose || !item.vendor_default,
+        Outcome::Manual | Outcome::Unsupported => true,
+    };
+    let (listed, others): (Vec<_>, Vec<_>) =
+        plan.items.iter().filter(|item| item.wider_access.is_none()).partition(is_listed);
+    for (outcome, name) in OUTCOMES {
+        let groups = by_detail(listed.iter().copied().filter(|item| item.outcome == outcome));
+        if !groups.is_empty() {
+            lines.extend([String::new(), name.to_uppercase()]);
+        }
+        let most = if is_verbose || outcome != Outcome::Changed { usize::MAX } else { ALIKE_MAX };
+        for group in groups {
+            lines.extend(group.iter().take(most).map(|item| heading(item, source)));
+            if group.len() > most {
+                lines.push(format!("  and {} more", group.len() - most));
+            }
+            if !group[0].detail.is_empty() {
+                lines.push(format!("      {}", group[0].detail));
+            }
+        }
+    }
+    lines.extend(wider_access(plan, source));
+    lines.push(String::new());
+    if !others.is_empty() {
+        let defaults = others.iter().filter(|item| item.vendor_default).count();
+        let parts = [(others.len() - defaults, "same"), (defaults, "at the vendor's default")];
+        let parts = parts.iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<_> = parts.map(|(count, what)| format!("{count} {what}")).collect();
+        lines.push(format!("Not listed: {}. --verbose lists all items.", parts.join(", ")));
+    }
+    lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// The lines of the section on wider access, which is never shortened.
+pub(super) fn wider_access(plan: &Plan, source: &str) -> Vec<String> {
+    let groups = by_detail(plan.items.iter().filter(|item| item.wider_access.is_some()));
+    let Some(first) = groups.first() else { return Vec::new() };
+    let state = if first[0].outcome == Outcome::Manual { "withheld" } else { "accepted" };
+    let mut lines = vec![String::new(), format!("WIDER ACCESS ({state})")];
+    for group in groups {
+        lines.extend(group.iter().map(|item| heading(item, source)));
+        lines.push(format!("      {}", group[0].detail));
+    }
+    lines
+}
+
+/// Such as `1 policy, 3 queues`.
+pub(super) fn counted(sections: &BTreeMap<&str, usize>) -> String {
+    let one = |(section, count): (&&str, &usize)| {
+        let name = match (*count, *section) {
+            (1, "policies") => "policy",
+            (1, section) => section.strip_suffix('s').unwrap_or(section),
+            (_, section) => section,
+        };
+        format!("{count} {}", name.replace('_', " "))
+    };
+    sections.iter().map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// Groups items with the same detail, in the order of their first.
+fn by_detail<'p>(items: impl Iterator<Item = &'p Item>) -> Vec<Vec<&'p Item>> {
+    let (mut groups, mut positions) = (Vec::<Vec<&Item>>::new(), HashMap::new());
+    for item in items {
+        let position = *positions.entry(&item.detail).or_insert(groups.len());
+        match groups.get_mut(position) {
+            Some(group) => group.push(item),
+            None => groups.push(vec![item]),
+        }
+    }
+    groups
+}
+
+/// The subject and its place, without the part of the path that the first line shows.
+fn heading(item: &Item, source: &str) -> String {
+    let path = Path::new(&item.origin.file);
+    let file = match (path.strip_prefix(source), item.origin.line) {
+        (Ok(rest), _) if !rest.as_os_str().is_empty() => rest.to_string_lossy(),
+        (Ok(_), Some(_)) => path.file_name().unwrap_or_default().to_string_lossy(),
+        (Ok(_), None) => return format!("  {}", item.subject),
+        (Err(_), _) => path.to_string_lossy(),
+    };
+    let line = item.origin.line.map(|line| format!(":{line}")).unwrap_or_default();
+    if line.is_empty() && item.subject == format!("file {file}") {
+        return format!("  {}", item.subject);
+    }
+    format!("  {}  ({file}{line})", item.subject)
+}

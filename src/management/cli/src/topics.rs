@@ -1,0 +1,276 @@
+//! The topics and subscriptions of SNS.
+
+use std::io::Write;
+
+use clap::{Args, Subcommand};
+use serde_json::{Map, Value, json};
+
+use super::table::cell;
+use super::{Broker, ManageError, Target, say};
+use crate::api_client::segment;
+
+#[derive(Debug, Args)]
+pub struct TopicsArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// The virtual host; lists show all without it, and other commands use "/"
+    #[arg(long, value_name = "NAME", global = true)]
+    vhost: Option<String>,
+    #[command(subcommand)]
+    command: Option<TopicsCommand>,
+}
+
+#[derive(Debug, Args)]
+struct Topic {
+    /// The topic's name
+    topic: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Attributes {
+    /// An SNS attribute; can be repeated
+    #[arg(long = "attribute", short = 'a', value_name = "NAME=VALUE", value_parser = pair)]
+    attributes: Vec<(String, String)>,
+}
+
+impl Attributes {
+    fn with(&self, value: fn(&str) -> Value) -> Map<String, Value> {
+        object(&self.attributes, value)
+    }
+
+    pub(super) fn texts(&self) -> Map<String, Value> {
+        self.with(|text| text.into())
+    }
+}
+
+fn object(pairs: &[(String, String)], value: fn(&str) -> Value) -> Map<String, Value> {
+    pairs.iter().map(|(name, text)| (name.clone(), value(text))).collect()
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+#[derive(Debug, Args)]
+struct Publish {
+    #[command(flatten)]
+    of: Topic,
+    /// The message's body
+    message: String,
+    /// The subject of envelopes and e-mails
+    #[arg(long)]
+    subject: Option<String>,
+    /// The message group; required for FIFO topics
+    #[arg(long, value_name = "ID")]
+    group_id: Option<String>,
+    /// Required for FIFO topics without content-based deduplication
+    #[arg(long, value_name = "ID")]
+    deduplication_id: Option<String>,
+    /// A message attribute: a number or a list if it is one in JSON, or else a string; can be
+    /// repeated
+    #[arg(long = "attribute", short = 'a', value_name = "NAME=VALUE", value_parser = pair)]
+    attributes: Vec<(String, String)>,
+    /// Another body for the subscribers of one protocol, such as sqs or email; can be repeated
+    #[arg(long = "protocol-message", value_name = "PROTOCOL=BODY", value_parser = pair)]
+    protocol_messages: Vec<(String, String)>,
+}
+
+impl Publish {
+    fn body(&self) -> Value {
+        let typed = |text: &str| match serde_json::from_str(text) {
+            Ok(list @ Value::Array(_)) => list,
+            // As text, so that no digit is lost.
+            Ok(Value::Number(_)) => json!({ "DataType": "Number", "StringValue": text }),
+            Ok(quoted @ Value::String(_)) => quoted,
+            _ => text.into(),
+        };
+        json!({
+            "message": self.message,
+            "subject": self.subject,
+            "group_id": self.group_id,
+            "deduplication_id": self.deduplication_id,
+            "attributes": object(&self.attributes, typed),
+            "protocol_messages": object(&self.protocol_messages, |text| text.into()),
+        })
+    }
+}
+
+#[derive(Debug, Subcommand)]
+enum TopicsCommand {
+    /// Create a topic, or set its attributes and tags. A name that ends with .fifo creates a FIFO
+    /// topic
+    #[command(visible_alias = "create")]
+    Declare {
+        #[command(flatten)]
+        of: Topic,
+        /// The region in its ARN; us-east-1 if not given
+        #[arg(long)]
+        region: Option<String>,
+        #[command(flatten)]
+        with: Attributes,
+        /// A tag to set; can be repeated
+        #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = pair)]
+        tags: Vec<(String, String)>,
+        /// A tag to remove; can be repeated
+        #[arg(long = "untag", value_name = "KEY")]
+        untagged: Vec<String>,
+    },
+    /// Show a topic's ARN, attributes and tags
+    Show(Topic),
+    /// Delete a topic with its subscriptions
+    Delete(Topic),
+    /// Publish a message, and print its id
+    Publish(Box<Publish>),
+    /// List subscriptions with their delivery status
+    Subscriptions {
+        /// The topic's name; all topics without it
+        topic: Option<String>,
+    },
+    /// Subscribe an endpoint, and print the id of the subscription
+    Subscribe {
+        #[command(flatten)]
+        of: Topic,
+        /// sqs, http, https, email, email-json, lambda, firehose, sms or application
+        protocol: String,
+        /// A queue's name or ARN, a URL, an e-mail address, a phone number, or the ARN of a function
+        /// or a platform endpoint
+        endpoint: String,
+        #[command(flatten)]
+        with: Attributes,
+    },
+    /// Set attributes of a subscription; an empty value removes one
+    Change {
+        #[command(flatten)]
+        of: Topic,
+        /// The subscription's id
+        id: String,
+        #[command(flatten)]
+        with: Attributes,
+    },
+    /// Delete a subscription
+    Unsubscribe {
+        #[command(flatten)]
+        of: Topic,
+        /// The subscription's id
+        id: String,
+    },
+    /// Show which subscriptions a message would match, and which are blocked. Nothing is published
+    Test {
+        #[command(flatten)]
+        of: Topic,
+        /// The message's body
+        #[arg(default_value = "")]
+        body: String,
+        #[command(flatten)]
+        with: Attributes,
+    },
+}
+
+const TOPIC_COLUMNS: [(&str, &str); 6] = [
+    ("vhost", "vhost"),
+    ("name", "name"),
+    ("subscriptions", "subscriptions_confirmed"),
+    ("pending", "subscriptions_pending"),
+    ("failing", "subscriptions_failing"),
+    ("arn", "arn"),
+];
+
+pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageError> {
+    let in_vhost = format!("/api/topics/{}", segment(args.vhost.as_deref().unwrap_or("/")));
+    let topic = |of: &Topic| format!("{in_vhost}/{}", segment(&of.topic));
+    let subscription = |of, id: &str| format!("{}/subscriptions/{}", topic(of), segment(id));
+    match &args.command {
+        None => {
+            let path = if args.vhost.is_some() { &in_vhost } else { "/api/topics" };
+            broker.show(&broker.get(path)?, &TOPIC_COLUMNS);
+        }
+        Some(TopicsCommand::Declare { of, region, with, tags, untagged }) => {
+            let mut tags = object(tags, |text| text.into());
+            tags.extend(untagged.iter().map(|key| (key.clone(), Value::Null)));
+            let body = json!({ "region": region, "attributes": with.texts(), "tags": tags });
+            broker.put(&topic(of), &body)?;
+            say(&format!("topic {} declared", of.topic));
+        }
+        Some(TopicsCommand::Show(of)) => {
+            show(broker, &broker.get(&format!("{}?subscriptions=false", topic(of)))?);
+        }
+        Some(TopicsCommand::Publish(message)) => {
+            let sent = broker.post(&format!("{}/publish", topic(&message.of)), &message.body())?;
+            say(&if broker.json { format!("{sent:#}") } else { cell(&sent["message_id"]) });
+        }
+        Some(TopicsCommand::Delete(of)) => {
+            broker.delete(&topic(of))?;
+            say(&format!("topic {} deleted", of.topic));
+        }
+        Some(TopicsCommand::Subscriptions { topic }) => {
+            subscriptions(broker, args.vhost.as_deref(), topic.as_deref())?;
+        }
+        Some(TopicsCommand::Subscribe { of, protocol, endpoint, with }) => {
+            let body =
+                json!({ "protocol": protocol, "endpoint": endpoint, "attributes": with.texts() });
+            let made = broker.post(&format!("{}/subscriptions", topic(of)), &body)?;
+            say(&if broker.json { format!("{made:#}") } else { cell(&made["id"]) });
+            // SNS accepts a queue that does not exist, so a typo would go unnoticed.
+            if protocol == "sqs" && !endpoint.contains(':') {
+                let queues = in_vhost.replacen("/topics/", "/queues/", 1);
+                let path = format!("{queues}/{}", segment(endpoint));
+                if matches!(broker.api.answer("GET", &path, None), Ok((404, _))) {
+                    let warning = "does not exist; messages are dropped until you create it";
+                    writeln!(std::io::stderr(), "warning: queue {endpoint} {warning}").ok();
+                }
+            }
+        }
+        Some(TopicsCommand::Change { of, id, with }) => {
+            broker.put(&subscription(of, id), &json!({ "attributes": with.texts() }))?;
+            say(&format!("subscription {id} changed"));
+        }
+        Some(TopicsCommand::Unsubscribe { of, id }) => {
+            broker.delete(&subscription(of, id))?;
+            say(&format!("subscription {id} deleted"));
+        }
+        Some(TopicsCommand::Test { of, body, with }) => {
+            let typed =
+                with.with(|text| serde_json::from_str(text).unwrap_or_else(|_| text.into()));
+            let message = json!({ "body": body, "attributes": typed });
+            let verdicts = broker.post(&format!("{}/test", topic(of)), &message)?;
+            let columns = ["endpoint", "matches", "reason", "blocked"];
+            broker.show(&verdicts, &columns.map(|name| (name, name)));
+        }
+    }
+    Ok(())
+}
+
+fn show(broker: &Broker, topic: &Value) {
+    if broker.json {
+        return say(&format!("{topic:#}"));
+    }
+    let row = |name: &str, value: &Value| json!({ "name": name, "value": value });
+    let fields = ["arn", "fifo", "subscriptions_confirmed", "subscriptions_pending"];
+    let mut rows = Vec::from(fields.map(|name| row(name, &topic[name])));
+    for (field, prefix) in [("attributes", ""), ("tags", "tag ")] {
+        let members = topic[field].as_object().into_iter().flatten();
+        rows.extend(members.map(|(name, value)| row(&format!("{prefix}{name}"), value)));
+    }
+    broker.show(&rows.into(), &["name", "value"].map(|name| (name, name)));
+}
+
+fn subscriptions(
+    broker: &Broker,
+    vhost: Option<&str>,
+    topic: Option<&str>,
+) -> Result<(), ManageError> {
+    let path = match (vhost.map(segment), topic.map(segment)) {
+        (vhost, Some(topic)) => {
+            let vhost = vhost.unwrap_or_else(|| segment("/"));
+            format!("/api/topics/{vhost}/{topic}/subscriptions?sort=endpoint")
+        }
+        (Some(vhost), None) => format!("/api/topic-subscriptions/{vhost}"),
+        (None, None) => "/api/topic-subscriptions".to_owned(),
+    };
+    let columns =
+        ["vhost", "topic", "id", "protocol", "endpoint", "state", "waiting", "dropped", "problem"];
+    let first = if topic.is_some() { 2 } else { 0 };
+    broker.show(&broker.get(&path)?, &columns.map(|name| (name, name))[first..]);
+    Ok(())
+}

@@ -1,0 +1,243 @@
+//! Following messages live.
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde_json::Value;
+
+use super::table::cell;
+use super::{Broker, ManageError, Target};
+use crate::api_client::{ApiError, Lines, segment};
+use crate::complain;
+
+/// What is asked for, as errors say it.
+const WHAT: &str = "trace";
+
+/// How long another node may take to become the leader.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The longest request, in seconds. Another one follows on it.
+const SECONDS_MAX: u32 = 3600;
+
+#[derive(Debug, Args)]
+pub struct TraceArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Only messages of this queue
+    #[arg(long, value_name = "NAME")]
+    queue: Option<String>,
+    /// Only messages published to this exchange
+    #[arg(long, value_name = "NAME")]
+    exchange: Option<String>,
+    /// Only events of this connection; `isthmus connections` lists the names
+    #[arg(long, value_name = "NAME")]
+    connection: Option<String>,
+    /// Only events of this user
+    #[arg(long, value_name = "USER")]
+    of: Option<String>,
+    /// The virtual host
+    #[arg(long, value_name = "NAME", default_value = "/")]
+    vhost: String,
+    /// Show message bodies, up to 4 KiB each, for queues that you may read
+    #[arg(long)]
+    payload: bool,
+    /// Stop after this many seconds; by default, run until interrupted
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=3600))]
+    seconds: Option<u32>,
+    /// Stop after this many events
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+}
+
+impl TraceArgs {
+    /// The request, up to a time and for `left` events.
+    fn path(&self, until: Option<Instant>, left: Option<u64>) -> String {
+        let rest = until.map(|until| until.saturating_duration_since(Instant::now()));
+        let seconds = rest.map_or(SECONDS_MAX.into(), |rest| rest.as_secs_f64().ceil().max(1.0));
+        let mut path = format!("/api/trace/{}?seconds={seconds}", segment(&self.vhost));
+        let names = [
+            ("queue", &self.queue),
+            ("exchange", &self.exchange),
+            ("connection", &self.connection),
+            ("user", &self.of),
+        ];
+        for (filter, name) in names {
+            if let Some(name) = name {
+                path += &format!("&{filter}={}", segment(name));
+            }
+        }
+        if let Some(left) = left {
+            path += &format!("&count={left}");
+        }
+        if self.payload {
+            path += "&payload=true";
+        }
+        path
+    }
+}
+
+/// Why an answer has ended.
+enum End {
+    /// There were so many events as were asked for, or nobody reads them any more.
+    Enough,
+    /// The time of the request is over.
+    Time,
+    /// The node has stopped or does not lead any more.
+    Lost,
+}
+
+pub(super) fn follow(broker: &Broker, args: &TraceArgs) -> Result<(), ManageError> {
+    let seconds = args.seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    let until = seconds.map(|seconds| Instant::now() + seconds);
+    let mut left = args.count;
+    let mut lines = broker.api.lines(WHAT, &args.path(until, left))?;
+    loop {
+        match show(broker, lines, &mut left) {
+            End::Enough => return Ok(()),
+            End::Time => {}
+            End::Lost => complain(&"connection lost; messages until the next line are missing"),
+        }
+        if until.is_some_and(|until| Instant::now() >= until) {
+            return Ok(());
+        }
+        lines = follow_again(broker, || args.path(until, left))?;
+    }
+}
+
+/// Goes on after an answer has ended; waits for another node to lead, if it must.
+fn follow_again(broker: &Broker, path: impl Fn() -> String) -> Result<Lines, ManageError> {
+    let begun = Instant::now();
+    loop {
+        match broker.api.lines(WHAT, &path()) {
+            Err(ApiError::Ask { .. } | ApiError::Refused { status: 503, .. })
+                if begun.elapsed() < PATIENCE =>
+            {
+                std::thread::sleep(PAUSE);
+            }
+            lines => return Ok(lines?),
+        }
+    }
+}
+
+/// Prints the events of an answer.
+fn show(broker: &Broker, lines: Lines, left: &mut Option<u64>) -> End {
+    for line in lines.map_while(Result::ok) {
+        let Ok(event) = serde_json::from_str::<Value>(&line) else { continue };
+        match (event["event"].as_str(), event["reason"].as_str()) {
+            (Some("end"), Some("count")) => return End::Enough,
+            (Some("end"), Some("time")) => return End::Time,
+            (Some("end"), _) => return End::Lost,
+            (Some("left_out"), _) => {}
+            _ => *left = left.map(|left| left.saturating_sub(1)),
+        }
+        let shown = if broker.json { line } else { text(&event) };
+        // An error means that the reader has closed the pipe.
+        if writeln!(io::stdout(), "{shown}").is_err() {
+            return End::Enough;
+        }
+    }
+    End::Lost
+}
+
+/// An event in a line for people, and the body behind it.
+fn text(event: &Value) -> String {
+    let of = |field: &str| cell(&event[field]);
+    let kind = event["event"].as_str().unwrap_or_default();
+    if kind == "left_out" {
+        return format!("({} messages skipped: the message rate is too high)", of("messages"));
+    }
+    let queue = || format!("{} #{}", of("queue"), of("sequence"));
+    let mut what = match kind {
+        "publish" => format!("{} → {}", address(event), queues(event)),
+        "refuse" => format!("{}: {}", address(event), of("reason")),
+        "deliver" => format!("{} from {}", queue(), address(event)),
+        "dead_letter" => format!("{} ({}) → {}", queue(), of("reason"), queues(event)),
+        _ => match event["messages"].as_u64() {
+            Some(count) if count > 1 => format!("{} and {} after it", queue(), count - 1),
+            _ => queue(),
+        },
+    };
+    if event["redelivered"] == true {
+        what += ", delivered before";
+    }
+    if event["died"].is_object() {
+        let died = &event["died"];
+        what +=
+            &format!(", dead-lettered from {} ({})", cell(&died["queue"]), cell(&died["reason"]));
+    }
+    if event["transaction"] == true {
+        what += ", in a transaction";
+    }
+    if !event["user"].is_null() {
+        let preposition = if kind == "deliver" { "to" } else { "by" };
+        what += &format!("  {preposition} {} {}", of("user"), of("connection"));
+    }
+    let mut line = format!("{}  {kind:<11}  {what}", time(&event["timestamp"]));
+    if let Some(payload) = event["payload"].as_str() {
+        line += &format!("\n    {}", cell(&payload.into()));
+    }
+    line
+}
+
+/// Where a message was published to.
+fn address(event: &Value) -> String {
+    let key = cell(&event["routing_key"]);
+    match event["exchange"].as_str() {
+        None | Some("") => key,
+        Some(exchange) => format!("{}/{key}", cell(&exchange.into())),
+    }
+}
+
+fn queues(event: &Value) -> String {
+    match event["queues"].as_array() {
+        _ if event["delayed"] == true => "held until its delay is over".to_owned(),
+        Some(queues) if !queues.is_empty() => cell(&event["queues"]),
+        _ => "no queue".to_owned(),
+    }
+}
+
+/// The time of the day, in UTC.
+fn time(timestamp_ms: &Value) -> String {
+    let ms = timestamp_ms.as_u64().unwrap_or(0) % 86_400_000;
+    let (seconds, ms) = (ms / 1000, ms % 1000);
+    format!("{:02}:{:02}:{:02}.{ms:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn events_are_lines_for_people() {
+        let publish = json!({
+            "timestamp": 1_766_275_201_007_u64, "event": "publish", "exchange": "orders",
+            "routing_key": "eu\u{1b}", "queues": ["a", "b"], "user": "anna",
+            "connection": "[::1]:5-7", "payload": "x\ny",
+        });
+        assert_eq!(
+            text(&publish),
+            "00:00:01.007  publish      orders/eu\\u{1b} → a,b  by anna [::1]:5-7\n    x\\ny"
+        );
+        let deliver = json!({
+            "timestamp": 0, "event": "deliver", "exchange": "", "routing_key": "a", "queue": "a",
+            "sequence": 3, "redelivered": true, "user": "bert", "connection": "c",
+        });
+        assert_eq!(
+            text(&deliver),
+            "00:00:00.000  deliver      a #3 from a, delivered before  to bert c"
+        );
+        let ack = json!({
+            "timestamp": 0, "event": "ack", "queue": "a", "sequence": 3, "messages": 4,
+            "user": "bert", "connection": "c",
+        });
+        assert_eq!(text(&ack), "00:00:00.000  ack          a #3 and 3 after it  by bert c");
+        let lost = json!({ "timestamp": 0, "event": "publish", "routing_key": "x", "queues": [] });
+        assert_eq!(text(&lost), "00:00:00.000  publish      x → no queue");
+    }
+}

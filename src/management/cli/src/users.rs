@@ -1,0 +1,257 @@
+//! `isthmus users`
+
+use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::access::{failed, permission};
+use super::user_import::{ImportArgs, import};
+use super::{Broker, ManageError, Target, say};
+use crate::api_client::{ApiError, password_from_file, password_from_terminal, segment};
+
+const NEW_PASSWORD_VARIABLE: &str = "ISTHMUS_NEW_PASSWORD";
+
+const ADMINISTRATOR: &str = "administrator";
+
+#[derive(Debug, Args)]
+pub struct UsersArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    #[command(subcommand)]
+    command: Option<UsersCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum UsersCommand {
+    /// Add users, or update existing ones. The password is read from ISTHMUS_NEW_PASSWORD or
+    /// --new-password-file, or prompted for
+    Add(AddArgs),
+    /// Change a user's password and keep its tags. The password is read from ISTHMUS_NEW_PASSWORD or
+    /// --new-password-file, or prompted for
+    SetPassword {
+        /// The user name
+        name: String,
+        /// A file containing the password; must be readable only by its owner
+        #[arg(long, value_name = "FILE")]
+        new_password_file: Option<PathBuf>,
+    },
+    /// Replace a user's tags and keep its password
+    SetTags {
+        /// The user name
+        name: String,
+        /// Tags like administrator or monitoring, separated by commas; "" for none
+        tags: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Import users from a password file of Mosquitto, Artemis or ActiveMQ
+    Import(ImportArgs),
+    /// Delete a user and close its connections
+    Delete {
+        /// The user name
+        name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Args)]
+struct AddArgs {
+    /// The user names
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// A file with additional names, one per line
+    #[arg(long = "names", value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Tags like administrator or monitoring, separated by commas. If omitted, existing users keep
+    /// their tags
+    #[arg(long, value_name = "TAGS")]
+    tags: Option<String>,
+    /// Create the users without a password, for certificate logins and anonymous clients
+    #[arg(long, visible_alias = "no-password")]
+    certificate: bool,
+    /// A file containing the password; must be readable only by its owner
+    #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
+    new_password_file: Option<PathBuf>,
+    /// Grant the users full permissions in this virtual host
+    #[arg(long, value_name = "NAME")]
+    full_access: Option<String>,
+    /// Hand over the sessions, subscriptions, bridges and queries of deleted users with these names
+    #[arg(long)]
+    adopt: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Debug, Args)]
+struct Confirmation {
+    /// Do not ask before removing the last administrator
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> {
+    match &args.command {
+        None => {
+            let list = broker.get("/api/users")?;
+            let columns =
+                [("name", "name"), ("tags", "tags"), ("this machine only", "loopback_only")];
+            broker.show(&list, &columns);
+        }
+        Some(UsersCommand::Add(args)) => add(broker, args)?,
+        Some(UsersCommand::SetPassword { name, new_password_file }) => {
+            existing(broker, name)?;
+            let password = new_password(new_password_file.as_ref(), "")?;
+            if password.is_empty() {
+                return Err(ManageError::Usage("the new password is empty".to_owned()));
+            }
+            // Earlier releases remove tags that are omitted. They may have changed during the prompt.
+            let body = json!({ "password": password, "tags": existing(broker, name)?["tags"] });
+            broker.put(&path(name), &body)?;
+            say(&format!("password of {name} changed"));
+        }
+        Some(UsersCommand::SetTags { name, tags, confirmation }) => {
+            let (user, tags) = (existing(broker, name)?, split(tags));
+            if !tags.contains(&ADMINISTRATOR) {
+                confirmation.before_removing(broker, [&user])?;
+            }
+            broker.put(&format!("{}/tags", path(name)), &json!({ "tags": tags }))?;
+            say(&format!("tags of {name} set"));
+        }
+        Some(UsersCommand::Import(args)) => import(broker, args)?,
+        Some(UsersCommand::Delete { name, confirmation }) => {
+            confirmation.before_removing(broker, &find(broker, name)?)?;
+            broker.delete(&path(name))?;
+            say(&format!("user {name} deleted"));
+        }
+    }
+    Ok(())
+}
+
+fn add(broker: &Broker, args: &AddArgs) -> Result<(), ManageError> {
+    let mut names = args.names.clone();
+    if let Some(file) = &args.file {
+        let text = std::fs::read_to_string(file).map_err(|error| failed(file, &error))?;
+        names.extend(text.lines().map(str::trim).filter(|l| !l.is_empty()).map(str::to_owned));
+    }
+    if names.is_empty() {
+        return Err(ManageError::Usage("specify at least one user".to_owned()));
+    }
+    let mut body = if args.certificate {
+        json!({ "password_hash": "" })
+    } else {
+        let file = args.new_password_file.as_ref();
+        json!({ "password": new_password(file, ", or use --certificate")? })
+    };
+    let before = names.iter().map(|name| find(broker, name)).collect::<Result<Vec<_>, _>>()?;
+    let tags = args.tags.as_deref().map(split);
+    if args.certificate || tags.as_ref().is_some_and(|tags| !tags.contains(&ADMINISTRATOR)) {
+        args.confirmation.before_removing(broker, before.iter().flatten())?;
+    }
+    let query = if args.adopt { "?adopt=true" } else { "" };
+    for (name, before) in names.iter().zip(&before) {
+        body["tags"] = match (&tags, before) {
+            (Some(tags), _) => json!(tags),
+            (None, Some(before)) => before["tags"].clone(),
+            (None, None) => json!([]),
+        };
+        broker.put(&format!("{}{query}", path(name)), &body)?;
+        if let Some(vhost) = &args.full_access {
+            let all = json!({ "configure": ".*", "write": ".*", "read": ".*" });
+            broker.put(&permission(vhost, name), &all)?;
+        }
+    }
+    say(&match (&names[..], before.iter().flatten().count()) {
+        ([name], 0) => format!("user {name} added"),
+        ([name], _) => format!("user {name} updated"),
+        (names, 0) => format!("{} users added", names.len()),
+        (names, updated) => format!("{} users added, {updated} updated", names.len() - updated),
+    });
+    Ok(())
+}
+
+impl Confirmation {
+    /// Warns if no administrator with a password is left without `users`. It asks only on a terminal:
+    /// scripts may remove the last one on purpose, when administrators come from LDAP or OAuth 2.0.
+    fn before_removing<'u>(
+        &self,
+        broker: &Broker,
+        users: impl IntoIterator<Item = &'u Value>,
+    ) -> Result<(), ManageError> {
+        let removed: Vec<&Value> = users
+            .into_iter()
+            .filter(|user| is_administrator(user))
+            .map(|user| &user["name"])
+            .collect();
+        if removed.is_empty() {
+            return Ok(());
+        }
+        let remains = |user: &Value| {
+            is_administrator(user)
+                && user["password_hash"] != ""
+                && !removed.contains(&&user["name"])
+        };
+        if broker.get("/api/users")?.as_array().into_iter().flatten().any(remains) {
+            return Ok(());
+        }
+        let mut stderr = io::stderr();
+        let _ = writeln!(
+            stderr,
+            "warning: this removes the last administrator. No local user will be able to manage users \
+             and permissions, and recovery needs a restart of every node."
+        );
+        if self.yes || !io::stdin().is_terminal() {
+            return Ok(());
+        }
+        let _ = write!(stderr, "Continue? [y/N] ");
+        let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+        if matches!(&*answer.trim().to_lowercase(), "y" | "yes") {
+            return Ok(());
+        }
+        Err(ManageError::Usage(
+            "nothing was changed; create another administrator first".to_owned(),
+        ))
+    }
+}
+
+fn is_administrator(user: &Value) -> bool {
+    user["tags"].as_array().is_some_and(|tags| tags.iter().any(|tag| tag == ADMINISTRATOR))
+}
+
+fn split(tags: &str) -> Vec<&str> {
+    tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect()
+}
+
+fn path(name: &str) -> String {
+    format!("/api/users/{}", segment(name))
+}
+
+fn find(broker: &Broker, name: &str) -> Result<Option<Value>, ManageError> {
+    match broker.get(&path(name)) {
+        Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn existing(broker: &Broker, name: &str) -> Result<Value, ManageError> {
+    find(broker, name)?.ok_or_else(|| {
+        ManageError::Usage(format!("there is no user '{name}'; create it with `isthmus users add`"))
+    })
+}
+
+/// `alternative` ends the advice if there is no password.
+fn new_password(file: Option<&PathBuf>, alternative: &str) -> Result<String, ManageError> {
+    if let Some(file) = file {
+        return Ok(password_from_file(file)?);
+    }
+    if let Ok(password) = std::env::var(NEW_PASSWORD_VARIABLE) {
+        return Ok(password);
+    }
+    password_from_terminal("New password").map_err(|error| {
+        ManageError::Usage(format!(
+            "no password: set {NEW_PASSWORD_VARIABLE} or --new-password-file{alternative} ({error})"
+        ))
+    })
+}

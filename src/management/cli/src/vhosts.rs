@@ -1,0 +1,106 @@
+//! `isthmus vhosts` and `isthmus cluster-name`.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::table::cell;
+use super::{Broker, ManageError, Target, say};
+use crate::api_client::segment;
+
+#[derive(Debug, Args)]
+pub struct VhostsArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    #[command(subcommand)]
+    command: Option<VhostsCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum VhostsCommand {
+    /// Create a virtual host, or change its properties; its creator gets full permissions
+    #[command(visible_alias = "add", alias = "declare")]
+    Create {
+        /// The name
+        name: String,
+        /// A description
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
+        /// Tags, separated by commas
+        #[arg(long, value_name = "TAGS")]
+        tags: Option<String>,
+        /// The type of queues that are declared without one
+        #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum"])]
+        default_queue_type: Option<String>,
+    },
+    /// Delete a virtual host with all its queues, messages, exchanges and permissions
+    Delete {
+        /// The name
+        name: String,
+    },
+    /// Enable deletion protection
+    Protect {
+        /// The name
+        name: String,
+    },
+    /// Disable deletion protection
+    Unprotect {
+        /// The name
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct ClusterNameArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// The new name
+    name: Option<String>,
+}
+
+pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError> {
+    let path = |name: &str| format!("/api/vhosts/{}", segment(name));
+    match &args.command {
+        None => broker.show(
+            &broker.get("/api/vhosts")?,
+            &[
+                ("name", "name"),
+                ("ready", "messages_ready"),
+                ("unacked", "messages_unacknowledged"),
+                ("default queue type", "default_queue_type"),
+                ("protected", "protected_from_deletion"),
+                ("tags", "tags"),
+                ("description", "description"),
+            ],
+        ),
+        Some(VhostsCommand::Create { name, description, tags, default_queue_type }) => {
+            // Null leaves a property as it is.
+            let body = json!({
+                "description": description, "tags": tags, "default_queue_type": default_queue_type,
+            });
+            broker.put(&path(name), &body)?;
+            say(&format!("virtual host {name} declared"));
+        }
+        Some(VhostsCommand::Delete { name }) => {
+            broker.delete(&path(name))?;
+            say(&format!("virtual host {name} deleted"));
+        }
+        Some(VhostsCommand::Protect { name }) => {
+            broker.post(&format!("{}/deletion/protection", path(name)), &json!({}))?;
+            say(&format!("virtual host {name} protected from deletion"));
+        }
+        Some(VhostsCommand::Unprotect { name }) => {
+            broker.delete(&format!("{}/deletion/protection", path(name)))?;
+            say(&format!("virtual host {name} is no longer protected"));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<(), ManageError> {
+    if let Some(name) = &args.name {
+        broker.put("/api/cluster-name", &json!({ "name": name }))?;
+    }
+    let answer = broker.get("/api/cluster-name")?;
+    say(&if broker.json { format!("{answer:#}") } else { cell(&answer["name"]) });
+    Ok(())
+}
