@@ -167,7 +167,7 @@ fn every_statement_test_is_listed() {
         fs::read_to_string(here.join("../../docs/reference/conformance/mqtt.md")).unwrap();
     let tables = ["refused_v5", "refused_v3"];
     let sessions =
-        ["session", "subscriptions", "exactly_once", "lasting", "flow", "losses", "statements"];
+        ["session", "subscriptions", "exactly_once", "persistent", "flow", "losses", "statements"];
     for file in tables.iter().chain(&sessions) {
         let source = fs::read_to_string(here.join(format!("tests/{file}.rs"))).unwrap();
         for line in source.lines() {

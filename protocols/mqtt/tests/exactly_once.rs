@@ -19,7 +19,7 @@ fn subscribed(mut rig: Rig) -> Rig {
 
 #[test]
 fn mqtt5_4_3_3_8_publish_and_identifier_are_stored_together() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     let bytes = [publish(0x34, 1, "1"), publish(0x32, 2, "2"), publish(0x34, 3, "3")].concat();
     assert_eq!(rig.send(&bytes), b"", "nothing before it is safe");
@@ -61,7 +61,7 @@ fn short_lived_sessions_store_no_notes() {
 
 #[test]
 fn mqtt5_4_3_3_10_repeated_publishes_are_stored_once() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     // Before the first is answered, and after.
     rig.send(&publish(0x34, 1, "1"));
@@ -79,7 +79,7 @@ fn mqtt5_4_3_3_10_repeated_publishes_are_stored_once() {
 
 #[test]
 fn mqtt5_4_3_3_9_identifiers_of_refused_publishes_are_free_again() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     rig.send(&[publish(0x34, 1, "1"), publish(0x34, 2, "2")].concat());
     rig.confirm(&[]);
@@ -129,7 +129,7 @@ fn repeated_publishes_are_refused_again() {
 #[test]
 fn only_forbidden_publishes_are_refused() {
     let to = |topic: &str, id: u8| p(0x34, &[&s(topic), &[0, id, 0], b"m"]);
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     rig.send(&[to("a", 1), to("x", 2), to("b", 3)].concat());
     rig.confirm(&[]);
@@ -140,7 +140,7 @@ fn only_forbidden_publishes_are_refused() {
 
 #[test]
 fn uncommitted_publishes_are_not_acknowledged() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     rig.send(&publish(0x34, 1, "1"));
     rig.confirm(&[]);
@@ -149,7 +149,7 @@ fn uncommitted_publishes_are_not_acknowledged() {
     assert_eq!((written[0], written[2]), (0xE0, 0x9C));
     assert!(rig.session.is_closed());
     // Nor if the note alone has failed.
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     rig.send(&publish(0x34, 1, "1"));
     rig.confirm(&[]);
@@ -172,7 +172,7 @@ fn mqtt5_2_2_1_5_releasing_an_unknown_identifier_is_reported() {
 
 #[test]
 fn mqtt5_4_3_3_4_pubrel_follows_once_the_pubrec_is_stored() {
-    let mut rig = subscribed(Rig::lasting());
+    let mut rig = subscribed(Rig::persistent());
     rig.answers = false;
     assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 1)), publish(0x34, 2, "m"));
     assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 2)), publish(0x34, 3, "m"));
@@ -192,7 +192,7 @@ fn mqtt5_4_3_3_4_pubrel_follows_once_the_pubrec_is_stored() {
 
 #[test]
 fn refused_deliveries_are_settled() {
-    let mut rig = subscribed(Rig::lasting());
+    let mut rig = subscribed(Rig::persistent());
     rig.event(delivery(1, Qos::ExactlyOnce, "a", 1));
     rig.event(delivery(1, Qos::AtLeastOnce, "a", 2));
     assert_eq!(rig.send(&[0x50, 3, 0, 2, 0x80]), b"", "nothing is to be released");
@@ -221,7 +221,7 @@ fn wrong_kind_of_acknowledgement_is_a_protocol_error() {
 #[test]
 fn mqtt5_4_4_0_1_publishes_are_stored_once_whatever_is_lost() {
     for lost in ["PUBLISH", "Done", "PUBREC", "PUBREL", "PUBCOMP"] {
-        let mut rig = Rig::lasting();
+        let mut rig = Rig::persistent();
         rig.answers = lost != "Done";
         if lost != "PUBLISH" {
             let told = rig.send(&publish(0x34, 1, "1"));
@@ -233,7 +233,7 @@ fn mqtt5_4_4_0_1_publishes_are_stored_once_whatever_is_lost() {
         rig.session.handle_eof(common::rig::NOW);
         rig.pump();
 
-        let mut rig = rig.again().connected(&Rig::lasting_connect());
+        let mut rig = rig.again().connected(&Rig::persistent_connect());
         // A client that has the PUBREC goes on with the PUBREL.
         if !["PUBREL", "PUBCOMP"].contains(&lost) {
             assert_eq!(rig.send(&publish(0x3C, 1, "1")), [0x50, 2, 0, 1], "lost at {lost}");
@@ -252,7 +252,7 @@ fn mqtt5_4_4_0_1_publishes_are_stored_once_whatever_is_lost() {
 fn mqtt5_4_4_0_1_deliveries_keep_their_identifier_whatever_is_lost() {
     for lost in ["PUBREC", "PUBREL", "PUBCOMP", "nothing"] {
         let is = |others: &[&str]| others.contains(&lost);
-        let mut rig = subscribed(Rig::lasting());
+        let mut rig = subscribed(Rig::persistent());
         assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 41)), publish(0x34, 42, "m"));
         if !is(&["PUBREC"]) {
             assert_eq!(rig.send(&[0x50, 2, 0, 42]), [0x62, 2, 0, 42]);
@@ -264,7 +264,7 @@ fn mqtt5_4_4_0_1_deliveries_keep_their_identifier_whatever_is_lost() {
         rig.pump();
 
         let mut rig = rig.again();
-        let written = rig.send(&Rig::lasting_connect());
+        let written = rig.send(&Rig::persistent_connect());
         assert_eq!(written[..4], [0x20, written[1], 1, 0], "it is there [MQTT-3.2.2-3]");
         let told = written.ends_with(&[0x62, 2, 0, 42]);
         assert_eq!(told, is(&["PUBREL", "PUBCOMP"]), "lost at {lost}");
@@ -287,7 +287,7 @@ fn mqtt5_4_4_0_1_deliveries_keep_their_identifier_whatever_is_lost() {
 #[test]
 fn clients_cannot_publish_to_system_topics() {
     let topic = |first: u8, id: &[u8]| p(first, &[&s("$SYS/a"), id, &[0], b"m"]);
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     assert_eq!(rig.send(&topic(0x30, &[])), b"");
     assert_eq!(rig.send(&topic(0x32, &[0, 1])), [0x40, 3, 0, 1, 0x87]);
     assert_eq!(rig.send(&topic(0x34, &[0, 2])), [0x50, 3, 0, 2, 0x87]);
@@ -326,7 +326,7 @@ fn seeded_faults_are_noticed() {
 fn mqtt5_2_2_1_3_identifiers_in_use_are_refused() {
     let publish = |first: u8, id: u8| p(first, &[&s("a"), &[0, id, 0], b"m"]);
     let subscribe = |id: u8| p(0x82, &[&[0, id, 0], &s("a"), &[1], &s("b"), &[1]]);
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.answers = false;
     rig.send(&publish(0x32, 1));
     rig.send(&publish(0x34, 2));
@@ -374,7 +374,7 @@ fn shared(first: u8, id: u16) -> Vec<u8> {
 
 #[test]
 fn mqtt5_4_8_2_4_group_messages_are_claimed_before_they_are_sent() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     member(&mut rig);
     rig.answers = false;
     assert_eq!(rig.event(delivery(4, Qos::ExactlyOnce, "a", 7)), b"");
@@ -383,7 +383,7 @@ fn mqtt5_4_8_2_4_group_messages_are_claimed_before_they_are_sent() {
     // Wherever the connection is lost: it is completed to this client, and to nobody else.
     let lost = |rig: &Rig| {
         let mut again = rig.again();
-        let written = again.send(&Rig::lasting_connect());
+        let written = again.send(&Rig::persistent_connect());
         let at = written.iter().position(|byte| *byte == 0x3C || *byte == 0x62);
         (again, at.map(|at| written[at..].to_vec()))
     };
@@ -403,7 +403,7 @@ fn mqtt5_4_8_2_4_group_messages_are_claimed_before_they_are_sent() {
 
 #[test]
 fn uncommitted_claims_are_not_sent() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     member(&mut rig);
     rig.answers = false;
     rig.event(delivery(4, Qos::ExactlyOnce, "a", 7));
@@ -417,7 +417,7 @@ fn uncommitted_claims_are_not_sent() {
 
 #[test]
 fn earlier_claims_are_sent_first() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     member(&mut rig);
     for first in [7, 8, 9] {
         rig.event(delivery(4, Qos::ExactlyOnce, "a", first));
@@ -452,7 +452,7 @@ fn mqtt5_4_8_2_5_short_lived_sessions_settle_group_messages_at_once() {
 
 #[test]
 fn messages_too_large_to_claim_are_settled_at_their_pubrec() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     member(&mut rig);
     let message = isthmus_mqtt::convert::stored::Message {
         qos: Qos::ExactlyOnce,
@@ -491,7 +491,7 @@ fn oversized_claims_do_not_block_later_messages() {
 
 #[test]
 fn qos_0_does_not_wait_for_claims() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     member(&mut rig);
     rig.send(&p(0x82, &[&[0, 2, 0], &s("a"), &[0]]));
     for first in [7, 8] {

@@ -108,7 +108,7 @@ struct Line {
 impl Line {
     /// The first connection, subscribed to everything.
     fn first() -> Line {
-        let mut rig = Rig::lasting();
+        let mut rig = Rig::persistent();
         rig.send(&p(0x82, &[&[0, 99, 0], &common::s("#"), &[0x22]]));
         rig.answers = false;
         Line { rig, delivered: BTreeSet::new() }
@@ -117,7 +117,7 @@ impl Line {
     /// Another one, on which the client goes on.
     fn again(&self, client: &mut Client) -> Line {
         let mut rig = self.rig.again();
-        let written = rig.send(&Rig::lasting_connect());
+        let written = rig.send(&Rig::persistent_connect());
         client.is_back();
         client.hear(&written);
         rig.answers = false;
@@ -209,7 +209,7 @@ proptest! {
         lasts in any::<bool>(),
         steps in vec((0u8..16, 1u8..4), 0..80),
     ) {
-        let mut rig = if lasts { Rig::lasting() } else { Rig::accepted() };
+        let mut rig = if lasts { Rig::persistent() } else { Rig::accepted() };
         rig.answers = false;
         let (mut sequence, mut is_over) = (0, false);
         for (step, id) in steps {

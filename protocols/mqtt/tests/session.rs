@@ -150,7 +150,7 @@ fn before_5_0_a_refused_publish_ends_the_connection() {
 /// Packets of every kind, of a client whose session lasts.
 fn conversation() -> Vec<u8> {
     [
-        Rig::lasting_connect(),
+        Rig::persistent_connect(),
         p(0x82, &[&[0, 11, 0], &s("a/+"), &[2], &s("#"), &[0], &s("$share/g/x"), &[1]]),
         publish5(0x32, "a/b", &[0, 1], "1"),
         p(0x30, &[&s("long/topic"), &props(&[&[0x23, 0, 1]]), b"2"]),

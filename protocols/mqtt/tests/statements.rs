@@ -16,7 +16,7 @@ fn connect_as(version: Version, id: &str) -> Vec<u8> {
 }
 
 /// The CONNECT of a client of 3.1.1 whose session outlives its connection.
-fn lasting4() -> Vec<u8> {
+fn persistent4() -> Vec<u8> {
     connect4(0xC0, &[&s("u"), &s("p")])
 }
 
@@ -188,10 +188,10 @@ fn mqtt311_3_1_2_17_wills_are_retained_on_request_and_dropped_at_disconnect() {
 #[test]
 fn mqtt311_3_2_2_3_missing_sessions_are_created() {
     let mut rig = Rig::new();
-    assert_eq!(rig.send(&lasting4()), [0x20, 2, 0, 0]);
+    assert_eq!(rig.send(&persistent4()), [0x20, 2, 0, 0]);
     assert!(rig.asked()[2].starts_with("open id false "));
     // By its identifier it is found again [MQTT-3.1.3-2].
-    assert_eq!(rig.again().send(&lasting4()), [0x20, 2, 1, 0]);
+    assert_eq!(rig.again().send(&persistent4()), [0x20, 2, 1, 0]);
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn mqtt311_4_3_2_2_identifiers_are_free_again_after_their_puback() {
 
 #[test]
 fn mqtt311_4_3_3_2_repeated_publishes_are_stored_once_until_pubrel() {
-    let mut rig = Rig::new().connected(&lasting4());
+    let mut rig = Rig::new().connected(&persistent4());
     assert_eq!(rig.send(&publish4(0x34, &[1, 2], "1")), [0x50, 2, 1, 2]);
     assert_eq!(rig.send(&publish4(0x3C, &[1, 2], "1")), [0x50, 2, 1, 2]);
     assert_eq!(rig.world.published, ["amq.topic a 1 durable"]);
@@ -256,7 +256,7 @@ fn mqtt311_4_3_3_2_repeated_publishes_are_stored_once_until_pubrel() {
 
 #[test]
 fn mqtt311_4_3_3_1_deliveries_are_repeated_only_after_a_reconnect() {
-    let mut rig = Rig::new().connected(&lasting4());
+    let mut rig = Rig::new().connected(&persistent4());
     rig.send(&p(0x82, &[&[0, 1], &s("#"), &[2]]));
     // [MQTT-2.3.1-4]: identifiers that are not in use; [MQTT-4.3.1-1]: QoS 0 has none.
     assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 1)), publish4(0x34, &[0, 2], "m"));
@@ -268,7 +268,7 @@ fn mqtt311_4_3_3_1_deliveries_are_repeated_only_after_a_reconnect() {
     assert_eq!(rig.written(), b"");
     rig.session.handle_eof(NOW);
     let mut rig = rig.again();
-    let written = rig.send(&lasting4());
+    let written = rig.send(&persistent4());
     // Not the message that it has, whose release comes again.
     assert_eq!(written, [&[0x20, 2, 1, 0][..], &[0x62, 2, 0, 2]].concat());
     // [MQTT-3.3.1-1], with the identifier that it had.

@@ -88,7 +88,7 @@ fn mqtt5_3_8_4_5_subscriptions_become_bindings() {
 
 #[test]
 fn mqtt5_3_8_4_3_subscribing_again_replaces_the_subscription() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&subscribe(1, "a/+", 0x21));
     assert_eq!(rig.asked().last().unwrap(), "note q1 s:a/+:21");
     assert_eq!(rig.send(&subscribe(2, "a/+", 0x20)), [0x90, 4, 0, 2, 0, 0]);
@@ -113,7 +113,7 @@ fn mqtt5_3_8_4_3_subscribing_again_replaces_the_subscription() {
 
 #[test]
 fn refused_subscriptions_leave_the_earlier_one() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&subscribe(1, "a/+", 0x21));
     let bind = "bind amq.topic a.* to mqtt-subscription-idqos1.nolocal";
     rig.refused.push((bind, REFUSED()));
@@ -135,7 +135,7 @@ fn reached_limits_are_reported_as_quota_exceeded() {
 
 #[test]
 fn sessions_whose_notes_are_refused_are_closed() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.refused.push(("note", CommandError::Limit("too many".to_owned())));
     let written = rig.send(&subscribe(1, "a", 1));
     // Without a SUBACK, and with nothing behind it [MQTT-3.14.4-1].
@@ -233,7 +233,7 @@ fn dollar_topics_need_the_system_exchange() {
 
 #[test]
 fn mqtt5_4_8_2_3_group_members_share_a_queue() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     assert_eq!(rig.send(&subscribe(1, "$share/g/a/+", 1)), [0x90, 4, 0, 1, 0, 1]);
     let expected = [
         "window 1000",
@@ -282,7 +282,7 @@ fn short_lived_sessions_do_not_keep_group_queues() {
 
 #[test]
 fn groups_that_refuse_a_member_are_left() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.refused.push(("attach 4", REFUSED()));
     assert_eq!(rig.send(&subscribe(1, "$share/g/a", 1)), [0x90, 4, 0, 1, 0, 0x87]);
     assert!(rig.asked().contains(&"release mqtt-shared-g/a".to_owned()));
@@ -292,7 +292,7 @@ fn groups_that_refuse_a_member_are_left() {
 
 #[test]
 fn filters_are_limited_to_16_mib_in_total() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     let filter = |number: usize| format!("{number:03}{}", "x".repeat(65_530));
     let granted = |rig: &mut Rig, number| rig.send(&subscribe(1, &filter(number), 1))[5];
     for number in 0..256 {

@@ -33,11 +33,11 @@ pub enum Denied {
     /// It is not allowed.
     Refused(CommandError),
     /// Somebody must be asked: once this is over, the answer is known to whoever is asked again.
-    Asking(Asking),
+    Pending(PendingCheck),
 }
 
 /// A question to somebody who takes his time.
-pub type Asking = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type PendingCheck = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Runs `check` until it has an answer, and waits for the user's backend in between.
 ///
@@ -51,7 +51,7 @@ pub async fn decide(
         match check(access) {
             Ok(()) => break Ok(()),
             Err(Denied::Refused(error)) => break Err(error),
-            Err(Denied::Asking(asking)) => asking.await,
+            Err(Denied::Pending(asking)) => asking.await,
         }
     };
     access.decided();
@@ -62,7 +62,7 @@ impl fmt::Debug for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Denied::Refused(error) => f.debug_tuple("Refused").field(error).finish(),
-            Denied::Asking(_) => f.write_str("Asking"),
+            Denied::Pending(_) => f.write_str("Asking"),
         }
     }
 }
@@ -200,7 +200,7 @@ pub trait Access: Send {
         let _ = client;
     }
 
-    /// A command has been decided on. What was asked for its sake ([`Denied::Asking`]) is needed
+    /// A command has been decided on. What was asked for its sake ([`Denied::Pending`]) is needed
     /// until then, however long that takes: each time the command is looked at from its beginning.
     fn decided(&mut self) {}
 }

@@ -31,9 +31,9 @@ use tokio::sync::watch;
 use crate::blocking::blocking;
 use crate::checkpointer::{ENTRY_BYTES, write_entries};
 use crate::driver::Driver;
+use crate::engine::{Input, Snapshot};
 use crate::pager::Pager;
 use crate::restore::pausing_entry;
-use crate::shard::{Input, Snapshot};
 
 /// Size of the copy's only segment, in bytes: it holds nothing, and the next one is as large as the
 /// broker that starts on it wants.
@@ -132,8 +132,8 @@ impl Backups {
 pub(crate) async fn hold(driver: &dyn Driver, pager: &Arc<Pager>) -> Option<Source> {
     let (tell, told) = tokio::sync::oneshot::channel();
     let pager = Arc::clone(pager);
-    driver.submit(Input::Inspect(Box::new(move |shard| {
-        let source = shard.copy().map(|snapshot| {
+    driver.submit(Input::Inspect(Box::new(move |engine| {
+        let source = engine.copy().map(|snapshot| {
             let files = pager.files(snapshot.ledger.page_files().into_keys());
             Source { snapshot, files }
         });

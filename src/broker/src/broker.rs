@@ -1,4 +1,4 @@
-//! What the server starts, hands connections to, asks for figures and stops.
+//! What the server starts, hands connections to, asks for statistics and stops.
 
 mod assembly;
 
@@ -31,11 +31,12 @@ use crate::access::{Access, Authenticate, DeliveryChecks, User, with_delivery_ch
 use crate::backup::{Backup, BackupError, Backups};
 use crate::changes::NewChanges;
 use crate::checkpointer::{PagingOptions, ask};
-use crate::client::{Client, Opening, Visitor};
+use crate::client::{Client, Opening, Principal};
 use crate::closing::Requested;
 use crate::connection::{Common, Connection};
 use crate::driver::Driver;
 use crate::encryption::{Encryption, EncryptionStatus};
+use crate::engine::{Engine, Input, Leader, OnSettings, TurnTimes};
 use crate::formats::FormatStatus;
 use crate::logins::LoginCounts;
 use crate::member::Membership;
@@ -46,7 +47,6 @@ use crate::recovery::{RecoveryError, recover};
 use crate::refusals::RefusalLog;
 use crate::registry::ConnectionStatus;
 use crate::scrub::ScrubOptions;
-use crate::shard::{Input, Leader, OnSettings, Shard, TurnTimes};
 use crate::stream::Stream;
 use crate::trace::{Feed, Trace};
 
@@ -106,9 +106,9 @@ impl BrokerOptions {
     }
 }
 
-/// Figures for operators.
+/// Statistics for operators.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct Stats {
     /// Counts since the start.
     pub counters: Counters,
     /// Traffic by protocol.
@@ -121,9 +121,9 @@ pub struct Figures {
     pub retained: Size,
     /// Scheduled messages.
     pub scheduled: u64,
-    /// Connections that have a lasting session open.
+    /// Connections that have a persistent session open.
     pub sessions_open: usize,
-    /// Lasting sessions that are kept for clients that are away.
+    /// Persistent sessions that are kept for clients that are away.
     pub sessions_kept: usize,
     /// Entries proposed to the log.
     pub log_entries: u64,
@@ -131,7 +131,7 @@ pub struct Figures {
     pub log_syncs: u64,
     /// The longest time for which operators' requests have held up a turn ([`Broker::inspect`]).
     pub longest_look: Duration,
-    /// How long the shard's turns took.
+    /// How long the engine's turns took.
     pub turn_times: TurnTimes,
 }
 
@@ -200,14 +200,14 @@ pub(crate) struct Inner {
 
 impl Broker {
     /// Recovers what is in the storage and begins to lead, alone. Blocks while it reads the log; to
-    /// be called within a tokio runtime, on a thread that may block. `drive` puts the shard under
+    /// be called within a tokio runtime, on a thread that may block. `drive` puts the engine under
     /// its driver.
     ///
     /// # Errors
     /// If the data is damaged or cannot be read, or a thread cannot be started.
     pub fn start<D: Driver>(
         options: BrokerOptions,
-        drive: impl FnOnce(Shard) -> Arc<D>,
+        drive: impl FnOnce(Engine) -> Arc<D>,
     ) -> Result<Broker, RecoveryError> {
         let mut node = options.node.clone();
         node.writer.threads = options.threads.clone();
@@ -229,7 +229,7 @@ impl Broker {
             WriterEvent::Failed(error) => on_log_failure.call(error),
         })?;
         let prepared = assembly.prepare(recovered, None);
-        let driver = drive(Shard::lead(prepared.recovered, node, prepared.around));
+        let driver = drive(Engine::lead(prepared.recovered, node, prepared.context));
         let committed = reports.lock().begin(&driver);
         let driver: Arc<dyn Driver> = driver;
         driver.submit(Input::Committed { index: committed });
@@ -310,7 +310,7 @@ impl Broker {
         protocol: &'static str,
     ) -> Result<Client, CommandError> {
         let vhost = Arc::from(vhost);
-        self.open_client(Opening::User(Visitor { user, vhost, peer, protocol })).await
+        self.open_client(Opening::User(Principal { user, vhost, peer, protocol })).await
     }
 
     async fn open_client(&self, opening: Opening) -> Result<Client, CommandError> {
@@ -333,13 +333,13 @@ impl Broker {
     }
 
     /// Waits until the log is in the newest format that this node reads, or for as long as
-    /// `patience`. A new cluster takes about a second, and until then cannot store what came with
+    /// `timeout`. A new cluster takes about a second, and until then cannot store what came with
     /// that format.
-    pub async fn wait_for_newest_format(&self, patience: Duration) {
+    pub async fn wait_for_newest_format(&self, timeout: Duration) {
         let newest = self.format().newest;
         let mut formats = self.0.formats.clone();
         let begins = formats.wait_for(|formats| formats.in_use() >= newest);
-        if tokio::time::timeout(patience, begins).await.is_err() {
+        if tokio::time::timeout(timeout, begins).await.is_err() {
             tracing::debug!(newest, "the log is not in the newest format yet");
         }
     }
@@ -467,37 +467,37 @@ impl Broker {
         &self,
         look: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
     ) -> Option<T> {
-        self.look(move |shard| shard.leader().map(|leader| look(&leader))).await
+        self.look(move |engine| engine.leader().map(|leader| look(&leader))).await
     }
 
     /// Takes out up to `max` queues that have changed; see
     /// [`Dispatcher::take_queue_changes`](isthmus_core::Dispatcher::take_queue_changes).
     /// `None` if this node does not lead, or the broker has stopped.
     pub async fn take_queue_changes(&self, watch: Watch, max: usize) -> Option<QueueChanges> {
-        self.look(move |shard| Some(shard.dispatcher_mut()?.take_queue_changes(watch, max))).await
+        self.look(move |engine| Some(engine.dispatcher_mut()?.take_queue_changes(watch, max))).await
     }
 
     /// Takes the links along which messages have moved, and leaves `empty` in their place. `None` if
     /// this node does not lead.
     pub async fn take_links(&self, empty: Links) -> Option<Links> {
-        self.look(move |shard| Some(shard.dispatcher_mut()?.take_links(empty))).await
+        self.look(move |engine| Some(engine.dispatcher_mut()?.take_links(empty))).await
     }
 
     /// Takes up to `max` exchanges and `max` topics whose counters have changed. `None` if this node
     /// does not lead.
     pub async fn take_routing_changes(&self, max: usize) -> Option<RoutingChanges> {
-        self.look(move |shard| Some(shard.dispatcher_mut()?.take_routing_changes(max))).await
+        self.look(move |engine| Some(engine.dispatcher_mut()?.take_routing_changes(max))).await
     }
 
     pub(crate) async fn look<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&mut Shard) -> Option<T> + Send + 'static,
+        look: impl FnOnce(&mut Engine) -> Option<T> + Send + 'static,
     ) -> Option<T> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let longest = Arc::clone(&self.0.longest_look_ns);
-        let inspect = move |shard: &mut Shard| {
+        let inspect = move |engine: &mut Engine| {
             let started = Instant::now();
-            let seen = look(shard);
+            let seen = look(engine);
             let ns = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             longest.fetch_max(ns, Ordering::Relaxed);
             // Whoever asked may have gone.
@@ -511,7 +511,7 @@ impl Broker {
     /// sent to whoever is bound for it, and kept for who asks later. Its messages must be transient.
     /// Nothing happens where this node does not lead.
     pub fn announce(&self, batch: Batch) {
-        let announce = move |shard: &mut Shard| shard.announce(&batch);
+        let announce = move |engine: &mut Engine| engine.announce(&batch);
         self.0.driver.submit(Input::Inspect(Box::new(announce)));
     }
 
@@ -576,11 +576,11 @@ impl Broker {
         self.0.pressure.set(shortage);
     }
 
-    /// Figures of now. Blocks for a turn: not for async code.
-    pub fn figures(&self) -> Figures {
-        let figures = ask(&self.0.threads, &*self.0.driver, |shard| {
-            let dispatcher = shard.leader()?.dispatcher();
-            Some(Figures {
+    /// Statistics of now. Blocks for a turn: not for async code.
+    pub fn stats(&self) -> Stats {
+        let stats = ask(&self.0.threads, &*self.0.driver, |engine| {
+            let dispatcher = engine.leader()?.dispatcher();
+            Some(Stats {
                 counters: dispatcher.counters(),
                 protocols: dispatcher.protocol_counters().to_vec(),
                 queues: dispatcher.queue_totals(),
@@ -589,15 +589,15 @@ impl Broker {
                 scheduled: dispatcher.scheduled_count(),
                 sessions_open: dispatcher.open_clients(),
                 sessions_kept: dispatcher.kept_clients(),
-                log_entries: shard.entries_proposed(),
+                log_entries: engine.entries_proposed(),
                 log_syncs: 0,
                 longest_look: Duration::ZERO,
-                turn_times: shard.turn_times(),
+                turn_times: engine.turn_times(),
             })
         });
         let log_syncs = self.0.log_syncs.load(Ordering::Relaxed);
         let longest_look = Duration::from_nanos(self.0.longest_look_ns.load(Ordering::Relaxed));
-        Figures { log_syncs, longest_look, ..figures.flatten().unwrap_or_default() }
+        Stats { log_syncs, longest_look, ..stats.flatten().unwrap_or_default() }
     }
 
     /// Writes what is proposed, seals the log and stops. Blocks: not for async code. Connections
@@ -611,7 +611,7 @@ impl Broker {
         // The directory is not left to others while a checkpoint is written into it. Nothing is
         // ever sent: the end is what is waited for.
         self.0.checkpoints_end.lock().recv().unwrap_or_default();
-        let node = ask(&self.0.threads, &*self.0.driver, Shard::stop).flatten();
+        let node = ask(&self.0.threads, &*self.0.driver, Engine::stop).flatten();
         self.0.traced.end();
         if let Some(membership) = &self.0.membership {
             return membership.stop();

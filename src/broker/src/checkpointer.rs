@@ -38,11 +38,11 @@ use crate::broker::OnFailure;
 use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::encryption::Encryption;
+use crate::engine::{Due, Engine, Input};
 use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::pressure::Pressure;
 use crate::rounds::{Latest, Rounds};
-use crate::shard::{Due, Input, Shard};
 
 /// How often it is asked whether a round is due.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -269,7 +269,7 @@ impl Checkpointer {
 
     fn tell_paging_fails(&self, fails: bool) {
         if let Some(driver) = self.driver.upgrade() {
-            let tell = move |shard: &mut Shard| shard.set_paging_fails(fails);
+            let tell = move |engine: &mut Engine| engine.set_paging_fails(fails);
             driver.submit(Input::Inspect(Box::new(tell)));
         }
     }
@@ -277,8 +277,8 @@ impl Checkpointer {
     /// The disk has failed: nothing is confirmed any more.
     fn fail(self, error: Error) {
         let Some(driver) = self.driver.upgrade() else { return };
-        driver.submit(Input::Inspect(Box::new(move |shard| {
-            shard.fail();
+        driver.submit(Input::Inspect(Box::new(move |engine| {
+            engine.fail();
             self.on_failure.call(error);
         })));
     }
@@ -297,9 +297,9 @@ pub(crate) fn is_final(error: &Error) -> bool {
 
 async fn look(driver: &Arc<dyn Driver>, young_bytes: u64) -> Option<Due> {
     let (tell, told) = tokio::sync::oneshot::channel();
-    driver.submit(Input::Inspect(Box::new(move |shard| {
+    driver.submit(Input::Inspect(Box::new(move |engine| {
         // Nobody listens any more only if this task is gone.
-        tell.send(shard.due(young_bytes)).ok();
+        tell.send(engine.due(young_bytes)).ok();
     })));
     told.await.ok()
 }
@@ -325,23 +325,23 @@ pub(crate) fn write_entries(
     Ok(())
 }
 
-/// Runs `inspect` on the shard and waits for what it says; from a thread that may block.
+/// Runs `inspect` on the engine and waits for what it says; from a thread that may block.
 pub(crate) fn ask<T: Send + 'static>(
     threads: &Threads,
     driver: &dyn Driver,
-    inspect: impl FnOnce(&mut Shard) -> T + Send + 'static,
+    inspect: impl FnOnce(&mut Engine) -> T + Send + 'static,
 ) -> Option<T> {
     put(threads, driver, inspect).recv().ok()
 }
 
-/// Has `inspect` run on the shard; what it says will be there.
+/// Has `inspect` run on the engine; what it says will be there.
 fn put<T: Send + 'static>(
     threads: &Threads,
     driver: &dyn Driver,
-    inspect: impl FnOnce(&mut Shard) -> T + Send + 'static,
+    inspect: impl FnOnce(&mut Engine) -> T + Send + 'static,
 ) -> Receiver<T> {
     let (tell, told) = threads.channel();
-    driver.submit(Input::Inspect(Box::new(move |shard| drop(tell.send(inspect(shard))))));
+    driver.submit(Input::Inspect(Box::new(move |engine| drop(tell.send(inspect(engine))))));
     told
 }
 

@@ -68,7 +68,7 @@ pub use self::consumer::{Consumer, ConsumerEnd};
 pub use self::inbox::Answer;
 pub use self::message::Message;
 use self::session::ClientSession;
-pub(crate) use self::session::{Opening, Visitor};
+pub(crate) use self::session::{Opening, Principal};
 pub use self::streams::FIREHOSE_OFFSET_PREFIX;
 use crate::changes::Author;
 use crate::clock::monotonic;
@@ -230,8 +230,9 @@ impl Client {
         for batch in batches {
             self.0.wait_to_publish(batch).await?;
             let (bytes, batch) = (batch.chunk.len() as u64, Arc::clone(batch));
-            let publish =
-                |token| Command::Publish(Publish { token, batch, transaction: None, apart: true });
+            let publish = |token| {
+                Command::Publish(Publish { token, batch, transaction: None, independent: true })
+            };
             answers.push(self.0.begin(bytes, publish).await?.1);
         }
         let mut refused = Vec::with_capacity(answers.len());
@@ -266,8 +267,9 @@ impl Client {
 
     async fn publish_now(&self, batch: Arc<Batch>) -> Result<Vec<PublishException>, CommandError> {
         let bytes = batch.chunk.len() as u64;
-        let publish =
-            |token| Command::Publish(Publish { token, batch, transaction: None, apart: true });
+        let publish = |token| {
+            Command::Publish(Publish { token, batch, transaction: None, independent: true })
+        };
         match self.0.request(bytes, publish).await? {
             Reply::Published { exceptions } => Ok(exceptions),
             _ => Ok(Vec::new()),

@@ -36,11 +36,12 @@ use self::rare::Rare;
 use self::recheck::RECHECK;
 use self::requests::SERVICE;
 pub(crate) use self::requests::{Requester, check_now};
-use crate::access::{Access, Asking, Authenticate, DeliveryChecks, Refused, User, check};
+use crate::access::{Access, Authenticate, DeliveryChecks, PendingCheck, Refused, User, check};
 use crate::changes::Changes;
 use crate::clock::monotonic;
 use crate::closing::Requested;
 use crate::driver::Driver;
+use crate::engine::Input;
 use crate::logins::LoginCounts;
 use crate::owned::Owned;
 use crate::peer::Peer;
@@ -50,7 +51,6 @@ use crate::quota::{Share, read_bytes_max};
 use crate::read_line::ReadLine;
 use crate::refusals::{RefusalKind, RefusalLog};
 use crate::registry::{Registered, Registry};
-use crate::shard::Input;
 use crate::stream::Stream;
 
 /// Bytes read at a time from a client that has not logged in.
@@ -97,7 +97,7 @@ pub(crate) struct Common {
     pub(crate) pressure: Arc<Pressure>,
     /// How the properties of messages are read.
     pub(crate) encodings: Encodings,
-    /// Evaluates the filters of bindings before publishes reach the shard.
+    /// Evaluates the filters of bindings before publishes reach the engine.
     pub(crate) prefilter: Arc<Prefilter>,
     /// Where refused clients are logged.
     pub(crate) refusals: Arc<RefusalLog>,
@@ -136,7 +136,7 @@ pub(crate) struct Connection {
     owned: Owned,
     /// A command that waits until it is known whether it is allowed, or a request that is being
     /// served; what comes after it waits with it.
-    held: Option<Box<(Command, Asking)>>,
+    held: Option<Box<(Command, PendingCheck)>>,
     registered: Registered,
     /// What it shares with other connections, once it has entered.
     share: Option<Share>,
@@ -144,7 +144,7 @@ pub(crate) struct Connection {
     throttle: Option<Pin<Box<Sleep>>>,
     /// Where it has entered.
     vhost: Option<Arc<str>>,
-    /// The session is, or was, known to the shard.
+    /// The session is, or was, known to the engine.
     entered: bool,
     /// The token of the request to enter; [`Token::SILENT`] once that is answered.
     entry: Token,

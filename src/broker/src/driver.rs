@@ -6,9 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::shard::{Input, Shard, Wakes};
+use crate::engine::{Engine, Input, Wakes};
 
-/// Brings inputs to the shard. Never blocks for longer than a turn.
+/// Brings inputs to the engine. Never blocks for longer than a turn.
 pub trait Driver: Send + Sync + 'static {
     /// Hands `input` over; inputs of one caller are taken in order.
     fn submit(&self, input: Input);
@@ -18,13 +18,13 @@ pub trait Driver: Send + Sync + 'static {
     fn submit_elsewhere(&self, input: Input);
 }
 
-/// An inbox, and a lock around the shard: whoever submits tries the lock and, if it is free, runs
+/// An inbox, and a lock around the engine: whoever submits tries the lock and, if it is free, runs
 /// the turns until the inbox is empty. So under low load a message goes from its publisher to its
 /// consumer's mailbox on one thread without any wake in between, and under high load one thread
 /// does the work of many while the others go on reading and writing sockets.
 pub struct Combining {
     inbox: Mutex<Inbox>,
-    shard: Mutex<Work>,
+    engine: Mutex<Work>,
     /// Wakes the task that runs turns for those who will not.
     helper: Arc<Notify>,
 }
@@ -37,7 +37,7 @@ struct Inbox {
 }
 
 struct Work {
-    shard: Shard,
+    engine: Engine,
     inputs: Vec<Input>,
 }
 
@@ -58,12 +58,12 @@ const INBOX_BYTES_MAX: usize = 512 << 10;
 const WAIT_MAX: Duration = Duration::from_millis(2);
 
 impl Combining {
-    /// Drives `shard`; its helper runs on the current tokio runtime until the driver is dropped.
-    pub fn start(shard: Shard) -> Arc<Combining> {
+    /// Drives `engine`; its helper runs on the current tokio runtime until the driver is dropped.
+    pub fn start(engine: Engine) -> Arc<Combining> {
         let helper = Arc::new(Notify::new());
         let driver = Arc::new(Combining {
             inbox: Mutex::default(),
-            shard: Mutex::new(Work { shard, inputs: Vec::new() }),
+            engine: Mutex::new(Work { engine, inputs: Vec::new() }),
             helper: Arc::clone(&helper),
         });
         tokio::spawn(help(Arc::downgrade(&driver), helper));
@@ -81,10 +81,10 @@ impl Combining {
         let (mut wakes, mut busy) = (Wakes::default(), Duration::ZERO);
         for _ in 0..TURNS_MAX {
             {
-                let Some(mut work) = self.shard.try_lock() else { return false };
-                let Work { shard, inputs } = &mut *work;
+                let Some(mut work) = self.engine.try_lock() else { return false };
+                let Work { engine, inputs } = &mut *work;
                 self.inbox.lock().take(inputs);
-                busy += abort_on_panic(|| shard.turn(inputs, &mut wakes));
+                busy += abort_on_panic(|| engine.turn(inputs, &mut wakes));
             }
             wakes.wake();
             if self.inbox.lock().inputs.is_empty() {
@@ -116,7 +116,7 @@ impl Driver for Combining {
         let waits = bytes > 0 && inbox.bytes >= INBOX_BYTES_MAX;
         drop(inbox);
         if waits {
-            drop(self.shard.try_lock_for(WAIT_MAX));
+            drop(self.engine.try_lock_for(WAIT_MAX));
         }
         self.drain();
     }

@@ -12,7 +12,7 @@ use isthmus_storage::threads::Signal;
 use parking_lot::Mutex;
 
 /// After this it is looked whether waiting still makes sense.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// See the module's documentation.
 pub(crate) struct Durable {
@@ -35,7 +35,7 @@ impl Durable {
                 return false;
             }
             // A notice that comes between is made up for by the limit.
-            self.news.wait_for(&mut waiting, PATIENCE);
+            self.news.wait_for(&mut waiting, TIMEOUT);
         }
         true
     }

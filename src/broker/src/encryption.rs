@@ -26,10 +26,10 @@ use crate::blocking::blocking;
 use crate::broker::OnFailure;
 use crate::checkpointer::is_final;
 use crate::driver::Driver;
+use crate::engine::Input;
 use crate::pager::Pager;
 use crate::pressure::Pressure;
 use crate::rounds::Rounds;
-use crate::shard::Input;
 
 /// The pause between passes while files are outdated.
 const PASS_EVERY: Duration = Duration::from_millis(500);
@@ -180,8 +180,8 @@ impl Encryption {
             if let Some(error) = result.as_ref().err().filter(|error| is_final(error)).cloned()
                 && let Some(driver) = driver.upgrade()
             {
-                driver.submit(Input::Inspect(Box::new(move |shard| {
-                    shard.fail();
+                driver.submit(Input::Inspect(Box::new(move |engine| {
+                    engine.fail();
                     on_failure.call(error);
                 })));
             }

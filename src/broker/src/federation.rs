@@ -52,8 +52,8 @@ impl Broker {
 
     /// Starts or stops reporting the demand of queues.
     pub async fn set_federated(&self, queues: Vec<(QueueId, Option<Federated>)>) -> Option<()> {
-        self.look(move |shard| {
-            let dispatcher = shard.dispatcher_mut()?;
+        self.look(move |engine| {
+            let dispatcher = engine.dispatcher_mut()?;
             queues.into_iter().for_each(|(id, federated)| dispatcher.set_federated(id, federated));
             Some(())
         })
@@ -62,19 +62,19 @@ impl Broker {
 
     /// Cancels the consumers of `queue` that are links of other mesh members.
     pub async fn cancel_links(&self, queue: QueueId) -> Option<()> {
-        self.look(move |shard| {
-            shard.dispatcher_mut().map(|dispatcher| dispatcher.cancel_links(queue))
+        self.look(move |engine| {
+            engine.dispatcher_mut().map(|dispatcher| dispatcher.cancel_links(queue))
         })
         .await
     }
 
     /// The demand of up to `max` federated queues in which something has happened.
     pub async fn take_demands(&self, max: usize) -> Option<Vec<(QueueId, Demand)>> {
-        self.look(move |shard| Some(shard.dispatcher_mut()?.take_demands(max))).await
+        self.look(move |engine| Some(engine.dispatcher_mut()?.take_demands(max))).await
     }
 
     /// The current demand of one federated queue.
     pub async fn demand(&self, queue: QueueId) -> Option<Demand> {
-        self.look(move |shard| Some(shard.dispatcher_mut()?.demand(queue))).await
+        self.look(move |engine| Some(engine.dispatcher_mut()?.demand(queue))).await
     }
 }

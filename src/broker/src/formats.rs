@@ -18,8 +18,8 @@ use isthmus_storage::FORMAT_VERSION;
 use tokio::sync::watch;
 
 use crate::driver::Driver;
+use crate::engine::Input;
 use crate::member::Membership;
-use crate::shard::Input;
 
 /// How often the leader looks whether the members read a later format. A new cluster serves
 /// clients only after three such steps.
@@ -50,7 +50,7 @@ impl FormatStatus {
     }
 }
 
-/// Lets the log go over to the newest format that all members read, for as long as the shard is there.
+/// Lets the log go over to the newest format that all members read, for as long as the engine is there.
 pub(crate) async fn agree(
     member: Member,
     driver: Weak<dyn Driver>,
@@ -74,9 +74,9 @@ pub(crate) async fn agree(
             }
             () = tokio::time::sleep(LOOK_EVERY), if !is_done => {
                 let Some(driver) = driver.upgrade() else { return };
-                if member.standing().borrow().role == Role::Leader {
+                if member.role_state().borrow().role == Role::Leader {
                     let heard = heard(member.formats());
-                    let agree = move |shard: &mut crate::Shard| shard.agree_on_format(&heard);
+                    let agree = move |engine: &mut crate::Engine| engine.agree_on_format(&heard);
                     driver.submit(Input::Inspect(Box::new(agree)));
                 }
             }

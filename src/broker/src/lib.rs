@@ -1,11 +1,11 @@
-//! The running whole: shard, drivers, connections, authentication, recovery and checkpoints.
+//! The running whole: engine, drivers, connections, authentication, recovery and checkpoints.
 //!
-//! - [`Broker`] is what the server starts, hands connections to, asks for figures and stops.
+//! - [`Broker`] is what the server starts, hands connections to, asks for statistics and stops.
 //! - A [`Connection`](connection) owns a socket and a protocol's session; it is one task.
 //! - An [`Authenticate`] finds out who a client is, an [`Access`] what he may do; every command is
-//!   compared with it before it reaches the shard.
+//!   compared with it before it reaches the engine.
 //! - A [`Client`] is a session without a socket, for what acts within the process.
-//! - The [`Shard`] holds ledger and dispatcher. It works in turns: a turn takes what has come in,
+//! - The [`Engine`] holds ledger and dispatcher. It works in turns: a turn takes what has come in,
 //!   lets it take effect, proposes what must be logged and posts what there is to say.
 //! - A [`ServiceRunner`] starts and stops the background work that only the leader does.
 //! - A [`Trace`] follows messages, for operators.
@@ -26,14 +26,15 @@ mod connection;
 mod driver;
 mod durable;
 mod encryption;
+mod engine;
 mod environment;
 mod federation;
 mod formats;
 mod leader_services;
 mod log_owner;
+mod log_positions;
 mod logins;
 mod mailbox;
-mod marks;
 mod member;
 mod noted;
 mod notices;
@@ -57,7 +58,6 @@ mod restore;
 mod rounds;
 mod scheduler;
 mod scrub;
-mod shard;
 mod stream;
 mod stream_reads;
 mod trace;
@@ -68,26 +68,27 @@ pub use isthmus_core::policy::{Effective, Policies};
 pub use isthmus_core::topology::{QueueEntry, Topology};
 pub use isthmus_core::{
     Backlog, ClientStatus, ConsumerStatus, Counters, ExchangeCounters, Link, LinkCount, Links,
-    Named, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus, QueueTotals,
+    Named, ProtocolCounters, QueueChanges, QueueCounters, QueueStats, QueueStatus, QueueTotals,
     ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Watch,
 };
 pub use isthmus_core::{branches, clients, filtering, policy, retained, topology};
 pub use isthmus_storage as storage;
 
 pub use access::{
-    Access, Asking, Authenticate, DeliveryChecks, Denied, Entering, Limits, Login, Rates,
+    Access, Authenticate, DeliveryChecks, Denied, Entering, Limits, Login, PendingCheck, Rates,
     Unrestricted, User, decide,
 };
 pub use activemq::{DestinationStatistics, Destinations};
 pub use backup::{Backup, BackupError};
 pub use blocking::blocking;
-pub use broker::{Broker, BrokerOptions, Figures};
+pub use broker::{Broker, BrokerOptions, Stats};
 pub use changes::{Author, Change, NewChanges};
 pub use checkpointer::PagingOptions;
 pub use client::{Answer, Client, Consume, Consumer, ConsumerEnd, Message, Receive};
 pub use closing::{Closing, Requested};
 pub use driver::{Combining, Driver, abort_on_panic};
 pub use encryption::EncryptionStatus;
+pub use engine::{Engine, Input, Leader, OnSettings, TurnTimes, Wakes};
 pub use environment::Environment;
 pub use federation::FederationNotices;
 pub use formats::FormatStatus;
@@ -107,6 +108,5 @@ pub use registry::ConnectionStatus;
 pub use restore::RestorePause;
 pub use scheduler::{JobFilter, Manage, Scheduler};
 pub use scrub::ScrubOptions;
-pub use shard::{Input, Leader, OnSettings, Shard, TurnTimes, Wakes};
 pub use stream::Stream;
 pub use trace::{Trace, TraceEvent, Traced, TracedClient};

@@ -1,8 +1,8 @@
 //! A broker that is a member of a cluster.
 //!
-//! Between consensus, on a runtime of its own, and the shard, whose turns run elsewhere:
-//! - [`Applier`] takes committed entries to the shard, and snapshots from it and to it;
-//! - [`leadership`] tells the shard when the node leads, and when no more;
+//! Between consensus, on a runtime of its own, and the engine, whose turns run elsewhere:
+//! - [`Applier`] takes committed entries to the engine, and snapshots from it and to it;
+//! - [`leadership`] tells the engine when the node leads, and when no more;
 //! - [`purging`] reports checkpoints, so that the log forgets what they hold.
 
 mod leadership;
@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_cluster::member::{
-    ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, PeerStatus, Point, Replica,
-    Role, Standing,
+    ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, PeerStatus, Point, Role,
+    RoleState, StateMachine,
 };
 use isthmus_cluster::peer::Network;
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
@@ -35,21 +35,21 @@ use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
 use crate::driver::Driver;
 use crate::durable::Durable;
+use crate::engine::{Engine, Input, point_of};
 use crate::formats;
 use crate::log_owner::LogOwner;
 use crate::pager::Pager;
 use crate::recovery::{RecoveryError, recover_member};
 use crate::rounds::{Latest, Rounds};
-use crate::shard::{Input, Shard, point_of};
 use crate::transfer::{self, ChunkReader, Target};
 
-/// Bytes of entries that are committed and wait for the shard, in units of [`ROOM_BYTES`].
+/// Bytes of entries that are committed and wait for the engine, in units of [`ROOM_BYTES`].
 const ROOM: usize = 1 << 16;
 
 /// What one unit of room is good for, in bytes.
 const ROOM_BYTES: usize = 1 << 10;
 
-/// How often a leader's lease is looked at. The shard looks at it in each turn; this is for turns
+/// How often a leader's lease is looked at. The engine looks at it in each turn; this is for turns
 /// that do not come by themselves.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -132,22 +132,22 @@ impl Membership {
     ///
     /// # Errors
     /// If this node does not lead, there is nobody to hand over to, or nobody else leads after
-    /// `patience`.
+    /// `timeout`.
     pub async fn hand_over(
         &self,
         to: Option<MemberId>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<MemberId, HandOverError> {
-        let deadline = Instant::now() + patience;
-        let mut standing = self.member.standing();
-        let term = standing.borrow().term;
+        let deadline = Instant::now() + timeout;
+        let mut role_state = self.member.role_state();
+        let term = role_state.borrow().term;
         let heir = self.heir(to, deadline).await?;
         if heir == self.member.id() {
             return Ok(heir);
         }
         self.member.transfer(heir).await.map_err(|_| HandOverError::Refused)?;
-        let is_led = |standing: &Standing| standing.term > term && standing.leader.is_some();
-        let led = tokio::time::timeout_at(deadline, standing.wait_for(is_led)).await;
+        let is_led = |role_state: &RoleState| role_state.term > term && role_state.leader.is_some();
+        let led = tokio::time::timeout_at(deadline, role_state.wait_for(is_led)).await;
         let Ok(Ok(led)) = led else { return Err(HandOverError::Refused) };
         match led.leader {
             Some((leader, _)) if leader == heir || to.is_none() => Ok(leader),
@@ -223,7 +223,7 @@ impl Broker {
         cluster: ClusterOptions,
         network: Network,
         runtime: &Handle,
-        drive: impl FnOnce(Shard) -> Arc<D>,
+        drive: impl FnOnce(Engine) -> Arc<D>,
     ) -> Result<Broker, RecoveryError> {
         let ClusterOptions { member, mut log, hold, replica_log_bytes } = cluster;
         log.writer.threads = options.threads.clone();
@@ -255,7 +255,7 @@ impl Broker {
         }
         let (checkpoints, reported) = mpsc::unbounded_channel();
         let prepared = assembly.prepare(recovered, Some(checkpoints));
-        let driver: Arc<dyn Driver> = drive(Shard::follow(prepared.recovered, prepared.around));
+        let driver: Arc<dyn Driver> = drive(Engine::follow(prepared.recovered, prepared.context));
         let applier = Arc::new(Applier {
             start,
             driver: Arc::downgrade(&driver),
@@ -268,7 +268,7 @@ impl Broker {
             threads: assembly.options().threads.clone(),
             stop: assembly.stopping(),
         });
-        let replica: Arc<dyn Replica> = Arc::clone(&applier) as _;
+        let state_machine: Arc<dyn StateMachine> = Arc::clone(&applier) as _;
         let threads = assembly.options().threads.clone();
         let (on_failure, stop) = (Arc::clone(&assembly.on_failure), assembly.stopping());
         let is_leaving = Arc::new(AtomicBool::new(false));
@@ -278,8 +278,8 @@ impl Broker {
             let driver = Arc::downgrade(&driver);
             let formats = prepared.services.formats.clone();
             async move {
-                let member = Member::start(member, network, log, replica).await?;
-                tokio::spawn(end_with(member.standing(), on_failure, stop));
+                let member = Member::start(member, network, log, state_machine).await?;
+                tokio::spawn(end_with(member.role_state(), on_failure, stop));
                 tokio::spawn(formats::agree(member.clone(), Weak::clone(&driver), formats));
                 tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving));
                 tokio::spawn(purging::report(member.clone(), driver, reported, replica_log_bytes));
@@ -308,12 +308,12 @@ fn run_on<T: Send + 'static>(
 /// Waits until consensus ends. If the broker does not stop, the node has failed: it would never
 /// vote or learn anything again, and look alive.
 async fn end_with(
-    mut standing: watch::Receiver<Standing>,
+    mut role_state: watch::Receiver<RoleState>,
     on_failure: Arc<OnFailure>,
     stop: watch::Receiver<bool>,
 ) {
-    let why = match standing.wait_for(|standing| standing.ended.is_some()).await {
-        Ok(standing) => standing.ended.clone(),
+    let why = match role_state.wait_for(|role_state| role_state.ended.is_some()).await {
+        Ok(role_state) => role_state.ended.clone(),
         // Whoever tells it has gone with the runtime.
         Err(_) => return,
     };
@@ -333,13 +333,13 @@ async fn end_with(
     });
 }
 
-/// Between consensus and the shard.
+/// Between consensus and the engine.
 struct Applier {
     start: Point,
     driver: Weak<dyn Driver>,
     pager: Arc<Pager>,
     storage: SharedStorage,
-    /// Room for entries that wait for the shard.
+    /// Room for entries that wait for the engine.
     room: Arc<Semaphore>,
     rounds: Rounds,
     checkpoint: Arc<Latest>,
@@ -356,7 +356,7 @@ fn failed() -> io::Error {
     io::Error::other("the snapshot's thread has failed")
 }
 
-impl Replica for Applier {
+impl StateMachine for Applier {
     fn start(&self) -> Point {
         self.start.clone()
     }
@@ -407,8 +407,8 @@ impl Applier {
         move |number, error| {
             let is_needed = !pager.files([number]).is_empty();
             if let Some(driver) = driver.upgrade().filter(|_| is_needed) {
-                driver.submit(Input::Inspect(Box::new(move |shard| {
-                    shard.fail();
+                driver.submit(Input::Inspect(Box::new(move |engine| {
+                    engine.fail();
                     on_failure.call(error);
                 })));
             }
@@ -463,8 +463,8 @@ impl Applier {
         self.checkpoint.set(point_of(&snapshot.ledger, snapshot.index, snapshot.term));
         let driver = self.driver.upgrade().ok_or_else(stopped)?;
         let (tell, told) = oneshot::channel();
-        driver.submit(Input::Inspect(Box::new(move |shard| {
-            shard.install(snapshot);
+        driver.submit(Input::Inspect(Box::new(move |engine| {
+            engine.install(snapshot);
             // Nobody waits any more if the node is shutting down.
             tell.send(()).ok();
         })));

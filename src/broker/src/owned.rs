@@ -1,12 +1,12 @@
 //! Queues that a connection may use without a permission: those that it has declared as its own, and
-//! those that its lasting session holds.
+//! those that its persistent session holds.
 
 use std::sync::Arc;
 
 use isthmus_model::Token;
 use tokio::sync::oneshot;
 
-use crate::access::Asking;
+use crate::access::PendingCheck;
 
 /// See the module's documentation. A queue belongs to a connection once the request for it is
 /// answered: if that is refused, the queue may be somebody else's.
@@ -92,7 +92,7 @@ impl Owned {
     }
 
     /// Waits for the answer about a queue; `None` if nothing was asked for.
-    pub(crate) fn wait_for(&mut self, queue: &str) -> Option<Asking> {
+    pub(crate) fn wait_for(&mut self, queue: &str) -> Option<PendingCheck> {
         let asked = self.asked.as_mut()?.iter_mut().find(|asked| *asked.queue == *queue)?;
         let (tell, told) = oneshot::channel();
         asked.waiting.push(tell);

@@ -1,4 +1,4 @@
-//! Reading pages: the files that are open, and the thread that reads what the shard asks for.
+//! Reading pages: the files that are open, and the thread that reads what the engine asks for.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::broker::OnFailure;
 use crate::driver::Driver;
-use crate::shard::{Input, Shard};
+use crate::engine::{Engine, Input};
 
 /// Page files by their numbers.
 #[derive(Debug, Default)]
@@ -135,15 +135,15 @@ impl Pager {
             while let Ok(key) = asked.recv() {
                 let read = pager.read(key);
                 let Some(driver) = driver.upgrade() else { return };
-                let answer: Box<dyn FnOnce(&mut Shard) + Send> = match read {
-                    Ok(Some(content)) => Box::new(move |shard| shard.page_read(key, content)),
+                let answer: Box<dyn FnOnce(&mut Engine) + Send> = match read {
+                    Ok(Some(content)) => Box::new(move |engine| engine.page_read(key, content)),
                     // Since it was asked for, its messages have gone, or into another page.
-                    Ok(None) => Box::new(move |shard| shard.page_gone(key)),
+                    Ok(None) => Box::new(move |engine| engine.page_gone(key)),
                     // What cannot be read cannot be delivered, nor passed over.
                     Err(error) => {
                         let on_failure = Arc::clone(&on_failure);
-                        Box::new(move |shard| {
-                            shard.fail();
+                        Box::new(move |engine| {
+                            engine.fail();
                             on_failure.call(error);
                         })
                     }

@@ -20,7 +20,7 @@ pub(crate) struct Prefilter {
     topology: Mutex<Option<Topology>>,
 }
 
-/// Looks up the types of exchanges without waiting for the shard.
+/// Looks up the types of exchanges without waiting for the engine.
 pub struct ExchangeKinds(Arc<Prefilter>);
 
 impl ExchangeKinds {

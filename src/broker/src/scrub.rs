@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use crate::broker::OnFailure;
 use crate::driver::Driver;
+use crate::engine::Input;
 use crate::pager::Pager;
-use crate::shard::Input;
 
 /// How often it is looked whether a file is due, once none is.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -105,8 +105,8 @@ impl Scrub {
     /// What is in a damaged page can neither be delivered nor passed over.
     fn fail(self, error: Error) {
         let Some(driver) = self.driver.upgrade() else { return };
-        driver.submit(Input::Inspect(Box::new(move |shard| {
-            shard.fail();
+        driver.submit(Input::Inspect(Box::new(move |engine| {
+            engine.fail();
             self.on_failure.call(error);
         })));
     }

@@ -7,13 +7,13 @@ use isthmus_storage::threads::{Receiver, Sender, Threads};
 
 use crate::broker::OnFailure;
 use crate::driver::Driver;
+use crate::engine::{Engine, Input};
 use crate::pager::{Pager, read_failure};
-use crate::shard::{Input, Shard};
 
 /// Enough to keep a disk busy while one of them evaluates a slow filter.
 const THREADS: usize = 3;
 
-/// Where the shard leaves its reads.
+/// Where the engine leaves its reads.
 pub(crate) struct StreamReads {
     threads: Vec<Sender<StreamRead>>,
     next: usize,
@@ -36,7 +36,7 @@ impl StreamReads {
 }
 
 impl StreamReaders {
-    /// Starts the threads. They end with the shard.
+    /// Starts the threads. They end with the engine.
     pub(crate) fn start(
         self,
         threads: &Threads,
@@ -72,13 +72,15 @@ fn serve(
         let Some(driver) = driver.upgrade() else { return };
         let on_failure = Arc::clone(on_failure);
         // A turn on a thread of low priority would hold up everybody.
-        driver.submit_elsewhere(Input::Inspect(Box::new(move |shard: &mut Shard| match result {
-            Ok(result) => shard.stream_read(result),
-            // Skipping the messages would leave a gap that no consumer expects.
-            Err(error) => {
-                shard.fail();
-                on_failure.call(read_failure(error));
-            }
-        })));
+        driver.submit_elsewhere(Input::Inspect(Box::new(
+            move |engine: &mut Engine| match result {
+                Ok(result) => engine.stream_read(result),
+                // Skipping the messages would leave a gap that no consumer expects.
+                Err(error) => {
+                    engine.fail();
+                    on_failure.call(read_failure(error));
+                }
+            },
+        )));
     }
 }

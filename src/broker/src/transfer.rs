@@ -46,9 +46,9 @@ use self::plan::{Inventory, Plan, read_u64};
 use crate::backup::Source;
 use crate::blocking::blocking;
 use crate::checkpointer::{ENTRY_BYTES, write_entries};
+use crate::engine::Snapshot;
 use crate::pager::Pager;
 use crate::recovery::read_checkpoint;
-use crate::shard::Snapshot;
 
 const PAGE_FILE: u8 = 1;
 const ENTRIES: u8 = 2;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::common::client::Client;
 use crate::common::disk::{Gate, Watched};
 use crate::common::world::{Broken, Workers, World};
-use crate::common::{Node, Setup, eventually, in_jumping_time, patiently};
+use crate::common::{Node, Setup, eventually, in_jumping_time, with_timeout};
 use isthmus_broker::storage::fs::Fault;
 use isthmus_broker::storage::{SimStorage, Storage};
 use isthmus_broker::{Backup, BackupError};
@@ -101,6 +101,6 @@ async fn second_backup_at_once_is_refused() {
     let second = node.broker.back_up(Arc::new(SimStorage::new(3))).await;
     assert!(matches!(second, Err(BackupError::Busy)), "{second:?}");
     gate.open();
-    patiently(first).await.unwrap().unwrap();
+    with_timeout(first).await.unwrap().unwrap();
     node.broker.back_up(Arc::new(SimStorage::new(4))).await.unwrap();
 }

@@ -96,8 +96,8 @@ fn content(disk: &SimStorage) -> Result<Content, RecoveryError> {
         let node = Node::start(disk)?;
         let mut content = Content::new();
         let names = node
-            .look(|shard| {
-                let statuses = shard.leader().unwrap().dispatcher().queue_statuses();
+            .look(|engine| {
+                let statuses = engine.leader().unwrap().dispatcher().queue_statuses();
                 statuses.iter().map(|queue| queue.name.to_string()).collect::<Vec<_>>()
             })
             .await;

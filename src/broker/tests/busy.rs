@@ -10,7 +10,7 @@ use tokio::task::{unconstrained, yield_now};
 use tokio::time::{advance, sleep};
 
 use crate::common::client::{Client, Manners};
-use crate::common::{Node, Patience, in_jumping_time};
+use crate::common::{Node, Stopwatch, in_jumping_time};
 use crate::connections::roomy;
 
 const MIB: usize = 1 << 20;
@@ -23,9 +23,9 @@ const PIECES: [usize; 2] = [MIB, 4096];
 
 /// Waits without a timer, so that a paused clock stands still.
 async fn until(is_so: impl Fn() -> bool) {
-    let patience = Patience::begin();
+    let timeout = Stopwatch::begin();
     while !is_so() {
-        assert!(!patience.is_over(), "a client is not read");
+        assert!(!timeout.is_over(), "a client is not read");
         yield_now().await;
     }
 }

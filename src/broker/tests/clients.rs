@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::common::client::{batch, durable_queue};
 use crate::common::log::Lines;
-use crate::common::{Node, Setup, VHOST, in_jumping_time, patiently};
+use crate::common::{Node, Setup, VHOST, in_jumping_time, with_timeout};
 use crate::{connections, members};
 use isthmus_broker::storage::SimStorage;
 use isthmus_broker::{
@@ -77,12 +77,12 @@ async fn consumer_gets_its_credit_and_more_once_it_settles() {
     let mut consumer = client.consume("q", window(3)).await.unwrap();
     let mut messages = Vec::new();
     while messages.len() < 3 {
-        messages.push(patiently(consumer.next()).await.unwrap());
+        messages.push(with_timeout(consumer.next()).await.unwrap());
     }
     assert!(is_idle(&mut consumer).await);
     client.settle(accept(&messages[..2])).await.unwrap();
     while messages.len() < 5 {
-        messages.extend(patiently(consumer.next_up_to(100)).await.unwrap());
+        messages.extend(with_timeout(consumer.next_up_to(100)).await.unwrap());
     }
     assert_eq!(numbers(&messages), [0, 1, 2, 3, 4]);
     assert!(is_idle(&mut consumer).await);
@@ -95,11 +95,11 @@ async fn cancelled_consumer_hands_over_what_it_has_not_read() {
     declare(&client, "q").await;
     publish(&client, "q", 0..10).await;
     let mut consumer = client.consume("q", window(4)).await.unwrap();
-    let first = patiently(consumer.next()).await.unwrap();
+    let first = with_timeout(consumer.next()).await.unwrap();
     let unread = consumer.cancel().await.unwrap();
     assert_eq!((first.body(), numbers(&unread)), (&[0][..], vec![1, 2, 3]));
     let mut next = client.consume("q", window(100)).await.unwrap();
-    assert_eq!(numbers(&patiently(next.next_up_to(100)).await.unwrap()), [4, 5, 6, 7, 8, 9]);
+    assert_eq!(numbers(&with_timeout(next.next_up_to(100)).await.unwrap()), [4, 5, 6, 7, 8, 9]);
 }
 
 #[tokio::test]
@@ -109,15 +109,15 @@ async fn dropped_consumer_gives_back_what_it_has_not_read() {
     declare(&client, "q").await;
     publish(&client, "q", 0..4).await;
     let mut consumer = client.consume("q", window(100)).await.unwrap();
-    let read = patiently(consumer.next()).await.unwrap();
+    let read = with_timeout(consumer.next()).await.unwrap();
     drop(consumer);
     let mut other = client.consume("q", window(100)).await.unwrap();
-    let again = patiently(other.next_up_to(100)).await.unwrap();
+    let again = with_timeout(other.next_up_to(100)).await.unwrap();
     assert_eq!(numbers(&again), [1, 2, 3]);
     assert!(again.iter().all(|message| message.delivery().delivery_count == 0));
     // What it has read is still the client's.
     client.settle([read.settled(Outcome::Requeue)]).await.unwrap();
-    let again = patiently(other.next()).await.unwrap();
+    let again = with_timeout(other.next()).await.unwrap();
     assert_eq!((again.body(), again.delivery().delivery_count), (&[0][..], 1));
 }
 
@@ -128,14 +128,14 @@ async fn dropped_client_gives_back_what_it_holds() {
     declare(&leaving, "q").await;
     publish(&leaving, "q", 0..3).await;
     let mut consumer = leaving.consume("q", window(2)).await.unwrap();
-    patiently(consumer.next()).await.unwrap();
+    with_timeout(consumer.next()).await.unwrap();
     assert_eq!(node.broker.connections().len(), 2);
     drop((leaving, consumer));
     assert_eq!(node.broker.connections().len(), 1);
     let mut other = staying.consume("q", window(100)).await.unwrap();
     let mut again = Vec::new();
     while again.len() < 3 {
-        again.extend(patiently(other.next_up_to(100)).await.unwrap());
+        again.extend(with_timeout(other.next_up_to(100)).await.unwrap());
     }
     // What was read counts as delivered, and is ready once that is logged: the others may be first.
     again.sort_by_key(|message| message.body()[0]);
@@ -162,7 +162,7 @@ async fn consumer_that_is_not_read_holds_no_more_than_an_outbox() {
     drop(quick);
     let mut received = 0;
     while received + others < 200 {
-        received += patiently(slow.next_up_to(1000)).await.unwrap().len();
+        received += with_timeout(slow.next_up_to(1000)).await.unwrap().len();
     }
     assert!((160..200).contains(&others), "{others} of 200 went to the quick one");
 }
@@ -176,7 +176,7 @@ async fn dropped_consumer_frees_the_outbox_that_it_has_filled() {
     client.publish(batch("", "q", &vec![vec![7; 20_000]; 3])).await.unwrap();
     drop(client.consume("q", window(10)).await.unwrap());
     let mut next = client.consume("q", window(10)).await.unwrap();
-    patiently(next.next()).await.unwrap();
+    with_timeout(next.next()).await.unwrap();
 }
 
 #[tokio::test]
@@ -188,14 +188,14 @@ async fn receive_takes_what_is_there_up_to_its_limit() {
     let lease = Some(Duration::from_secs(30));
     let receive =
         Receive { max: 10, wait: Duration::from_secs(20), mode: AttachMode::Consume, lease };
-    let messages = patiently(client.receive("q", receive)).await.unwrap();
+    let messages = with_timeout(client.receive("q", receive)).await.unwrap();
     assert_eq!(numbers(&messages), Vec::from_iter(0..10));
     // Whoever has a receipt may settle.
     let other = connect(&node.broker).await;
     other.settle(accept(&messages)).await.unwrap();
     let now = Receive { wait: Duration::ZERO, ..receive };
-    assert_eq!(numbers(&patiently(client.receive("q", now)).await.unwrap()), [10, 11]);
-    assert!(patiently(client.receive("q", now)).await.unwrap().is_empty());
+    assert_eq!(numbers(&with_timeout(client.receive("q", now)).await.unwrap()), [10, 11]);
+    assert!(with_timeout(client.receive("q", now)).await.unwrap().is_empty());
 }
 
 #[test]
@@ -266,7 +266,7 @@ impl Access for Undecided {
     fn check(&mut self, _: Action, resource: Resource<'_>) -> Result<(), Denied> {
         match resource {
             Resource::Exchange("slow") => {
-                Err(Denied::Asking(Box::pin(std::future::pending::<()>())))
+                Err(Denied::Pending(Box::pin(std::future::pending::<()>())))
             }
             _ => Ok(()),
         }
@@ -290,7 +290,7 @@ async fn publish_that_was_given_up_holds_up_no_other() {
     // As much as may be unanswered.
     let large = client.publish(batch("slow", "q", &[vec![0; 1 << 20]]));
     assert!(tokio::time::timeout(Duration::from_millis(20), large).await.is_err());
-    patiently(publish(&client, "q", 0..1)).await;
+    with_timeout(publish(&client, "q", 0..1)).await;
 }
 
 #[tokio::test]
@@ -368,7 +368,7 @@ async fn publishing_waits_while_memory_is_short() {
     let soon = Duration::from_millis(20);
     assert!(tokio::time::timeout(soon, publishing.as_mut()).await.is_err());
     node.broker.set_shortage(Shortage::NONE);
-    patiently(publishing).await;
+    with_timeout(publishing).await;
 }
 
 #[tokio::test]
@@ -380,12 +380,12 @@ async fn consumer_is_told_when_its_queue_or_its_session_ends() {
     let change =
         TopologyChange::DeleteQueue { name: "q".into(), if_unused: false, if_empty: false };
     client.ask(|token| Command::Topology { token, change }).await.unwrap();
-    assert_eq!(patiently(consumer.next()).await.unwrap_err(), ConsumerEnd::QueueDeleted);
+    assert_eq!(with_timeout(consumer.next()).await.unwrap_err(), ConsumerEnd::QueueDeleted);
     declare(&client, "q").await;
     let mut consumer = client.consume("q", Consume::default()).await.unwrap();
     assert!(!client.is_closed());
     assert!(node.broker.close_connection(node.broker.connections()[0].id));
-    let end = patiently(consumer.next()).await.unwrap_err();
+    let end = with_timeout(consumer.next()).await.unwrap_err();
     assert_eq!(end, ConsumerEnd::Closed(CloseReason::Forced));
     assert!(client.is_closed());
     let refused = client.publish(batch("", "q", &[vec![1]])).await.unwrap_err();
@@ -398,19 +398,19 @@ async fn client_goes_on_after_a_change_of_leader() {
     let (broker, _) = members::start_on(&disk).await;
     let member = broker.membership().unwrap().member().clone();
     member.initialize(&[members::only_peer()]).await.unwrap();
-    patiently(broker.leads().wait_for(|leads| *leads)).await.unwrap();
+    with_timeout(broker.leads().wait_for(|leads| *leads)).await.unwrap();
     let client = connect(&broker).await;
     declare(&client, "q").await;
     publish(&client, "q", 0..3).await;
     let mut consumer = client.consume("q", window(100)).await.unwrap();
-    let message = patiently(consumer.next()).await.unwrap();
+    let message = with_timeout(consumer.next()).await.unwrap();
     client.settle([message.settled(Outcome::Accept)]).await.unwrap();
-    let message = patiently(consumer.next()).await.unwrap();
+    let message = with_timeout(consumer.next()).await.unwrap();
     // The node leads no more.
     member.shutdown().await.unwrap();
     // What has come before may still be read.
     let end = loop {
-        if let Err(end) = patiently(consumer.next()).await {
+        if let Err(end) = with_timeout(consumer.next()).await {
             break end;
         }
     };
@@ -421,10 +421,10 @@ async fn client_goes_on_after_a_change_of_leader() {
     members::stop(broker).await;
 
     let (broker, _) = members::start_on(&disk).await;
-    patiently(broker.leads().wait_for(|leads| *leads)).await.unwrap();
+    with_timeout(broker.leads().wait_for(|leads| *leads)).await.unwrap();
     let client = connect(&broker).await;
     let mut consumer = client.consume("q", window(100)).await.unwrap();
-    let again = patiently(consumer.next_up_to(100)).await.unwrap();
+    let again = with_timeout(consumer.next_up_to(100)).await.unwrap();
     assert_eq!(numbers(&again), [1, 2]);
     assert!(again.iter().all(|message| message.delivery().redelivered));
     drop((client, consumer));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::client::{Client, Manners, bodies, window};
 use crate::common::disk::{Gate, Watched};
-use crate::common::{Node, Setup, eventually, in_jumping_time, patiently};
+use crate::common::{Node, Setup, eventually, in_jumping_time, with_timeout};
 use isthmus_broker::storage::SimStorage;
 use isthmus_contract::{CloseReason, Credit, Event};
 use isthmus_model::{Outcome, Time};
@@ -116,10 +116,12 @@ async fn slow_reader_gets_one_outbox_and_delays_nobody() {
     // It goes on when it reads again.
     quick.publish("q", &messages).await;
     let mut wire = vec![0; 1000 * received as usize];
-    patiently(slow.wire.read_exact(&mut wire)).await.unwrap();
+    with_timeout(slow.wire.read_exact(&mut wire)).await.unwrap();
     assert!(wire.iter().all(|byte| *byte == 7));
     let more = slow.deliveries().await;
-    patiently(slow.wire.read_exact(&mut vec![0; bodies(&more[0]).concat().len()])).await.unwrap();
+    with_timeout(slow.wire.read_exact(&mut vec![0; bodies(&more[0]).concat().len()]))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -132,7 +134,7 @@ async fn input_held_by_a_full_outbox_is_decoded_once_it_drains() {
         client.publish_later("nowhere", &[vec![0; 10]], None).await;
     }
     // Two answers come before the first publish is answered: to the login and to the entry.
-    patiently(client.wire.read_exact(&mut vec![0; 3000 * 22])).await.unwrap();
+    with_timeout(client.wire.read_exact(&mut vec![0; 3000 * 22])).await.unwrap();
     assert_eq!(client.unheard(), 0);
 }
 
@@ -142,7 +144,7 @@ async fn largest_configurable_frame_is_read() {
     let large = 16 << 20;
     let manners = Manners { pads_to_bytes: large, ..Manners::default() };
     let mut client = Client::with(&node.broker, manners).await;
-    patiently(client.wire.write_all(&vec![0; large - 1])).await.unwrap();
+    with_timeout(client.wire.write_all(&vec![0; large - 1])).await.unwrap();
     client.declare("q").await;
 }
 
@@ -152,9 +154,9 @@ async fn goodbye_is_written_before_the_socket_closes() {
     let mut client = Client::connect(&node.broker).await;
     // What it says meanwhile does not take the goodbye from it.
     client.close();
-    patiently(client.wire.write_all(&[b'.'; 3000])).await.unwrap();
+    with_timeout(client.wire.write_all(&[b'.'; 3000])).await.unwrap();
     let mut heard = Vec::new();
-    patiently(client.wire.read_to_end(&mut heard)).await.unwrap();
+    with_timeout(client.wire.read_to_end(&mut heard)).await.unwrap();
     assert_eq!(heard, b"goodbye");
     assert!(matches!(client.event().await, Event::Closed(CloseReason::Shutdown)));
     assert!(!client.is_over(), "a client gets time to hear it");
@@ -169,7 +171,7 @@ async fn session_without_a_goodbye_closes_the_socket() {
     let mut client = Client::with(&node.broker, manners).await;
     a_moment().await;
     client.close();
-    assert_eq!(patiently(client.wire.read(&mut [0])).await.unwrap(), 0);
+    assert_eq!(with_timeout(client.wire.read(&mut [0])).await.unwrap(), 0);
 }
 
 #[tokio::test]
@@ -249,11 +251,11 @@ async fn half_closed_client_still_gets_answers() {
     client.wire.shutdown().await.unwrap();
     // To the login, the entry, the declaration and the publish.
     let mut answers = [0; 4];
-    patiently(client.wire.read_exact(&mut answers)).await.unwrap();
+    with_timeout(client.wire.read_exact(&mut answers)).await.unwrap();
     assert_eq!(&answers, b"!!!!");
     client.close();
     let mut rest = Vec::new();
-    patiently(client.wire.read_to_end(&mut rest)).await.unwrap();
+    with_timeout(client.wire.read_to_end(&mut rest)).await.unwrap();
     assert_eq!(rest, b"goodbye");
     eventually("it is over", || client.is_over()).await;
 }

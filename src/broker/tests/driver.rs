@@ -86,7 +86,7 @@ async fn no_wake_is_lost_between_connections() {
         pair.await.unwrap();
     }
     assert_eq!(
-        node.look(|shard| shard.leader().unwrap().dispatcher().counters().acknowledged).await,
+        node.look(|engine| engine.leader().unwrap().dispatcher().counters().acknowledged).await,
         8 * 200
     );
 }
@@ -126,8 +126,8 @@ async fn log_thread_may_drop_the_last_broker_handle() {
     let (sim, gate) = (SimStorage::new(1), Arc::new(Gate::default()));
     let keeps = Arc::clone(&gate);
     let storage = Arc::new(sim.clone());
-    let drive = |shard| {
-        let (combining, reported) = (Combining::start(shard), AtomicU64::new(0));
+    let drive = |engine| {
+        let (combining, reported) = (Combining::start(engine), AtomicU64::new(0));
         Arc::new(Keeping { combining, gate: keeps, reported })
     };
     let (broker, failures) = setup().start_with(storage, drive).unwrap();
@@ -156,7 +156,7 @@ async fn other_tasks_run_between_long_turns() {
         })));
     }
     let mut driver = None;
-    let drive = |shard| Arc::clone(driver.insert(Combining::start(shard)));
+    let drive = |engine| Arc::clone(driver.insert(Combining::start(engine)));
     let (_broker, _) = setup().start_with(Arc::new(SimStorage::new(1)), drive).unwrap();
     let turns = Arc::new(AtomicU64::new(0));
     let driver = driver.unwrap();
@@ -180,7 +180,7 @@ async fn publishers_of_many_bytes_wait_for_a_turn_but_not_for_long() {
     let turning = std::thread::spawn(move || driver.submit(long_turn));
     has_begun.recv().unwrap();
     let batch = Arc::new(Batch::new(EncodingId::AMQP_0_9_1, vec![0; 1 << 20].into(), Vec::new()));
-    let publish = Publish { token: Token::SILENT, batch, transaction: None, apart: false };
+    let publish = Publish { token: Token::SILENT, batch, transaction: None, independent: false };
     let commands = vec![Command::Publish(publish)];
     let start = Instant::now();
     node.driver().submit(Input::Commands { session: SessionId(u64::MAX), commands });

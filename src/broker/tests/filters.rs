@@ -1,4 +1,4 @@
-//! Filters on bindings are evaluated outside the shard's turns.
+//! Filters on bindings are evaluated outside the engine's turns.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ async fn connections_transactions_and_clients_in_the_process_bring_their_verdict
     let (mut options, _) = Setup::default().options(Arc::new(SimStorage::new(1)));
     options.filters = BindingFilters(&[(SELECTOR, |_| Ok(Arc::new(Odd)))]);
     let broker =
-        Broker::start(options, |shard| Arc::new(Checking(Combining::start(shard)))).unwrap();
+        Broker::start(options, |engine| Arc::new(Checking(Combining::start(engine)))).unwrap();
     let mut client = Client::connect(&broker).await;
     client.declare("q").await;
     let change = TopologyChange::Bind(BindingDef {
@@ -69,7 +69,8 @@ async fn connections_transactions_and_clients_in_the_process_bring_their_verdict
     let transact = |op| move |token| Command::Transact { token, transaction: id, op };
     client.ask(transact(TransactOp::Begin)).await.unwrap();
     for (batch, transaction) in [(pair(1), None), (pair(3), Some(id))] {
-        let publish = |token| Command::Publish(Publish { token, batch, transaction, apart: false });
+        let publish =
+            |token| Command::Publish(Publish { token, batch, transaction, independent: false });
         client.ask(publish).await.unwrap();
     }
     client.ask(transact(TransactOp::Commit)).await.unwrap();

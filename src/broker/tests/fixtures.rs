@@ -57,7 +57,7 @@ fn texts(what: &str, count: usize) -> Vec<Vec<u8>> {
 
 async fn publish(client: &mut Client, batch: Arc<Batch>) {
     let publish =
-        |token| Command::Publish(Publish { token, batch, transaction: None, apart: false });
+        |token| Command::Publish(Publish { token, batch, transaction: None, independent: false });
     client.ask(publish).await.unwrap();
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clients::{connect, connect_as, declare, publish, start};
 use crate::common::client::batch;
-use crate::common::{in_jumping_time, patiently};
+use crate::common::{in_jumping_time, with_timeout};
 use isthmus_broker::{Access, Denied};
 use isthmus_contract::{Command, CommandError, TopologyChange};
 use isthmus_model::{
@@ -44,11 +44,11 @@ async fn anybody_ends_the_leases_of_a_client_that_has_gone() {
     let client = connect(&node.broker).await;
     declare(&client, "q").await;
     publish(&client, "q", 0..3).await;
-    let taken = patiently(client.take(ten(0))).await.unwrap();
+    let taken = with_timeout(client.take(ten(0))).await.unwrap();
     assert_eq!(numbers(&taken), [0, 1, 2]);
     drop(client);
     let other = connect(&node.broker).await;
-    assert!(patiently(other.take(ten(0))).await.unwrap().deliveries.is_empty());
+    assert!(with_timeout(other.take(ten(0))).await.unwrap().deliveries.is_empty());
     let answers = other.change_leases("q", deleted(&taken)).await.unwrap();
     assert_eq!(answers, [LeaseAnswer::Done; 3]);
     let described = other.describe_queue("q").await.unwrap();

@@ -74,9 +74,9 @@ async fn end_of_consensus_is_a_failure() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_a_member_is_no_failure() {
     let (broker, failures) = start().await;
-    let mut standing = broker.membership().unwrap().member().standing();
+    let mut role_state = broker.membership().unwrap().member().role_state();
     stop(broker).await;
-    standing.wait_for(|standing| standing.ended.is_some()).await.unwrap();
+    role_state.wait_for(|role_state| role_state.ended.is_some()).await.unwrap();
     // Whoever would report it was woken by the same.
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert!(failures.lock().is_empty());

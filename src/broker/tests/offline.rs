@@ -32,7 +32,7 @@ fn worked_on() -> (SimStorage, Vec<(String, u64)>) {
         let named = || !read(&sim.fork()).page_files().is_empty();
         eventually("a checkpoint with pages", named).await;
         let statuses =
-            node.look(|shard| shard.leader().unwrap().dispatcher().queue_statuses()).await;
+            node.look(|engine| engine.leader().unwrap().dispatcher().queue_statuses()).await;
         node.stop().await.unwrap();
         statuses.iter().map(|q| (q.name.to_string(), q.ready + q.unacked)).collect()
     });

@@ -39,12 +39,12 @@ struct Message {
 async fn contents(sim: &SimStorage, setup: &Setup) -> Contents {
     let node = setup.start(Arc::new(sim.clone())).unwrap();
     let (queues, bindings) = node
-        .look(|shard| {
-            let topology = shard.leader().unwrap().dispatcher().topology();
+        .look(|engine| {
+            let topology = engine.leader().unwrap().dispatcher().topology();
             let bindings = topology.bindings(common::VHOST).into_iter().flatten();
             let mut bindings: Vec<String> = bindings.map(|b| format!("{b:?}")).collect();
             bindings.sort();
-            (shard.leader().unwrap().dispatcher().queue_statuses(), bindings)
+            (engine.leader().unwrap().dispatcher().queue_statuses(), bindings)
         })
         .await;
     let mut client = Client::connect(&node.broker).await;

@@ -53,9 +53,9 @@ fn unrestricted() -> Node {
     Setup::granting(|| Box::new(Unrestricted)).start(Arc::new(SimStorage::new(1))).unwrap()
 }
 
-fn publish(token: Token, apart: bool) -> Command {
+fn publish(token: Token, independent: bool) -> Command {
     let batch = batch("", "q", &[b"body".to_vec()]);
-    Command::Publish(Publish { token, batch, transaction: None, apart })
+    Command::Publish(Publish { token, batch, transaction: None, independent })
 }
 
 fn log_in(user: &str) -> impl FnOnce(Token) -> Command {
@@ -121,12 +121,12 @@ async fn missing_permission_is_logged_while_the_connection_goes_on() {
     let node = read_only();
     let mut client = Client::connect(&node.broker).await;
     let parts = ["permission refused", "tester", "vhost=\"/\"", "write access refused"];
-    for apart in [false, true] {
-        let answer = client.ask(|token| publish(token, apart)).await;
-        assert_eq!(answer.is_err(), !apart, "{answer:?}");
+    for independent in [false, true] {
+        let answer = client.ask(|token| publish(token, independent)).await;
+        assert_eq!(answer.is_err(), !independent, "{answer:?}");
         eventually("it is logged", || is_one_with(&log.take(), &parts)).await;
         // A client that does not ask for an answer is not told, but operators are.
-        client.send(publish(Token::SILENT, apart)).await;
+        client.send(publish(Token::SILENT, independent)).await;
         eventually("it is logged", || is_one_with(&log.take(), &parts)).await;
     }
     let lines = end(client, &log).await;

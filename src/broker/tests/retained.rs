@@ -22,7 +22,7 @@ async fn retain(client: &mut Client, flags: RecordFlags, key: &str, body: &[u8])
     let batch = batch_of(flags.with(RecordFlags::RETAIN), EXCHANGE, key, &[body.to_vec()]);
     client
         .request(|token| {
-            Command::Publish(Publish { token, batch, transaction: None, apart: false })
+            Command::Publish(Publish { token, batch, transaction: None, independent: false })
         })
         .await
 }

@@ -48,14 +48,14 @@ fn xid() -> Xid {
 async fn a_branch_with_a_forbidden_publish_leaves_nothing() {
     let (_node, mut client) = connected().await;
     let ends = [TwoPhaseOp::Prepare(xid()), TwoPhaseOp::Commit { xid: xid(), one_phase: true }];
-    for (op, apart) in ends.into_iter().flat_map(|op| [(op.clone(), false), (op, true)]) {
+    for (op, independent) in ends.into_iter().flat_map(|op| [(op.clone(), false), (op, true)]) {
         let id = TransactionId(1);
         let begin = |token| Command::Transact { token, transaction: id, op: TransactOp::Begin };
         client.ask(begin).await.unwrap();
         for exchange in ["", "amq.direct"] {
             let (batch, transaction) = (batch(exchange, "q", &[vec![1]]), Some(id));
             client
-                .ask(|token| Command::Publish(Publish { token, batch, transaction, apart }))
+                .ask(|token| Command::Publish(Publish { token, batch, transaction, independent }))
                 .await
                 .ok();
         }

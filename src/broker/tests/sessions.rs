@@ -1,4 +1,4 @@
-//! Lasting sessions in the whole broker: what power cuts leave of them, who has them open, and
+//! Persistent sessions in the whole broker: what power cuts leave of them, who has them open, and
 //! what their clients may do.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::client::{Client, batch, bodies, durable_queue, window};
-use crate::common::{Node, Setup, eventually, in_jumping_time, patiently, simulated};
+use crate::common::{Node, Setup, eventually, in_jumping_time, simulated, with_timeout};
 use isthmus_broker::storage::SimStorage;
 use isthmus_broker::storage::fs::{Fault, Rng};
 use isthmus_broker::{Access, Denied};
@@ -216,9 +216,9 @@ fn a_will_outlives_a_power_cut_and_is_published_once() {
         tokio::time::sleep(Duration::from_secs(4)).await;
         assert!(client.take_all("wills", 1).await.is_empty());
         client.consume("wills", 2, window(10)).await;
-        let got = patiently(client.deliveries()).await;
+        let got = with_timeout(client.deliveries()).await;
         assert_eq!(bodies(&got[0]), [b"gone"]);
-        node.look(|shard| assert!(shard.ledger().clients().is_empty())).await;
+        node.look(|engine| assert!(engine.ledger().clients().is_empty())).await;
         left.crash(2)
     });
     in_jumping_time(async {
@@ -245,7 +245,7 @@ fn connection_closes_when_another_opens_its_session() {
         let expected = BTreeMap::from([("k".to_owned(), 1)]);
         assert_eq!(begin(&mut second, "c").await, (true, expected));
         loop {
-            if let Event::Closed(reason) = patiently(first.event()).await {
+            if let Event::Closed(reason) = with_timeout(first.event()).await {
                 assert_eq!(reason, CloseReason::TakenOver);
                 break;
             }
@@ -257,9 +257,9 @@ fn connection_closes_when_another_opens_its_session() {
             is_last: false,
         };
         second.ask(goodbye).await.unwrap();
-        node.look(|shard| {
-            assert!(shard.ledger().clients().is_empty());
-            assert!(shard.leader().unwrap().dispatcher().queue_statuses().is_empty());
+        node.look(|engine| {
+            assert!(engine.ledger().clients().is_empty());
+            assert!(engine.leader().unwrap().dispatcher().queue_statuses().is_empty());
         })
         .await;
     });
@@ -365,7 +365,7 @@ fn sessions_need_no_permission_for_their_own_queues() {
         bad.push(client.request(attach("other", 3)).await);
         let mut answers = BTreeMap::new();
         while answers.len() < good.len() + bad.len() {
-            if let Event::Done { token, result } = patiently(client.event()).await {
+            if let Event::Done { token, result } = with_timeout(client.event()).await {
                 answers.insert(token, result);
             }
         }
@@ -392,7 +392,9 @@ fn sessions_need_no_permission_for_their_own_queues() {
 
         let publish = |key: &'static str| {
             let batch = batch("amq.topic", key, &[Vec::new()]);
-            move |token| Command::Publish(Publish { token, batch, transaction: None, apart: false })
+            move |token| {
+                Command::Publish(Publish { token, batch, transaction: None, independent: false })
+            }
         };
         client.ask(publish("c.y")).await.unwrap();
         let answer = client.ask(publish("d.y")).await;

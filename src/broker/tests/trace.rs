@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::client::{batch, batch_of, durable_queue};
-use crate::common::{Node, Setup, VHOST, patiently};
+use crate::common::{Node, Setup, VHOST, with_timeout};
 use isthmus_broker::storage::SimStorage;
 use isthmus_broker::{Broker, Client, Consume, Peer, Trace, TraceEvent, Traced};
 use isthmus_contract::Command;
@@ -54,7 +54,7 @@ fn told(traced: &Traced) -> String {
 async fn next(trace: &mut Trace, count: usize) -> Vec<String> {
     let mut all = Vec::new();
     while all.len() < count {
-        all.extend(patiently(trace.next()).await.unwrap().iter().map(told));
+        all.extend(with_timeout(trace.next()).await.unwrap().iter().map(told));
     }
     all
 }
@@ -74,8 +74,8 @@ async fn way_of_a_message_is_told_up_to_its_dead_letter_queue() {
     anna.publish(batch("", "q", &[vec![1], vec![2]])).await.unwrap();
     let mut consumer =
         bert.consume("q", Consume { credit: 2, ..Consume::default() }).await.unwrap();
-    let first = patiently(consumer.next()).await.unwrap();
-    let second = patiently(consumer.next()).await.unwrap();
+    let first = with_timeout(consumer.next()).await.unwrap();
+    let second = with_timeout(consumer.next()).await.unwrap();
     bert.settle([first.settled(Outcome::Accept), second.settled(Outcome::Reject)]).await.unwrap();
     assert_eq!(
         next(&mut trace, 6).await,
@@ -96,7 +96,7 @@ async fn way_of_a_message_is_told_up_to_its_dead_letter_queue() {
     );
     assert_eq!(trace.take_skipped(), 0);
     node.stop().await.unwrap();
-    assert!(patiently(trace.next()).await.is_none());
+    assert!(with_timeout(trace.next()).await.is_none());
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn slow_watcher_misses_messages_and_holds_up_none() {
     }
     let mut seen = 0;
     while seen < 15 {
-        let events = patiently(trace.next()).await.unwrap();
+        let events = with_timeout(trace.next()).await.unwrap();
         let published = |traced: &&Traced| matches!(traced.event, TraceEvent::Published { .. });
         seen += events.iter().filter(published).count() as u64;
     }
@@ -165,7 +165,7 @@ async fn messages_taken_by_a_lease_are_told_as_deliveries() {
         let (queue, max, wait_ms, lease_ms, attempt) = ("q".into(), 10, 0, 60_000, 0);
         Take { token, queue, max, wait_ms, lease_ms, attempt }
     };
-    let taken = patiently(anna.take(take)).await.unwrap();
+    let taken = with_timeout(anna.take(take)).await.unwrap();
     let run = &taken.deliveries[0];
     let (queue, sequence, epoch) = (run.queue, run.first, run.epoch);
     let change = |to| vec![LeaseChange { queue, sequence, salt: run.salt, epoch, to }];

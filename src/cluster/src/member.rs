@@ -1,9 +1,9 @@
 //! A member of a cluster: openraft over the node's log, with the interface that the broker needs.
 //!
-//! - The broker implements [`Replica`]: it applies committed entries, and sends and receives
+//! - The broker implements [`StateMachine`]: it applies committed entries, and sends and receives
 //!   snapshots.
 //! - It uses [`Member`] to propose ([`Member::proposer`]), to learn whether it leads
-//!   ([`Member::standing`], [`Lease`]), and to change the membership or hand over leadership.
+//!   ([`Member::role_state`], [`Lease`]), and to change the membership or hand over leadership.
 //!
 //! openraft's tasks run on the tokio runtime in which [`Member::start`] is called. Use a separate
 //! runtime with a single thread: elections take milliseconds, and other work would delay them.
@@ -21,7 +21,7 @@ mod machine;
 mod membership;
 mod proposer;
 mod replicas;
-mod standing;
+mod role_state;
 
 use std::io;
 use std::sync::Arc;
@@ -45,11 +45,11 @@ pub use self::lease::Lease;
 use self::machine::Machine;
 pub use self::membership::{ChangeError, ClusterStatus, MemberAddress, MemberFormats, PeerStatus};
 pub use self::proposer::{Encode, Proposer};
-pub use self::standing::{Role, Standing};
+pub use self::role_state::{Role, RoleState};
 pub use crate::peer::MemberId;
 pub use crate::raft::Drain;
 
-/// openraft with a state machine that passes entries to a [`Replica`].
+/// openraft with a state machine that passes entries to a [`StateMachine`].
 pub type Raft = openraft::Raft<RaftTypes, Machine>;
 
 /// A committed entry of the log.
@@ -91,7 +91,7 @@ pub fn end_of(meta: &crate::peer::SnapshotMeta) -> LogId {
 }
 
 /// Applies committed entries and provides snapshots; implemented by the broker.
-pub trait Replica: Send + Sync + 'static {
+pub trait StateMachine: Send + Sync + 'static {
     /// How much of the log is applied when the member starts; later committed entries follow.
     fn start(&self) -> Point;
 
@@ -123,7 +123,7 @@ pub struct MemberOptions {
 pub struct Member {
     raft: Raft,
     id: MemberId,
-    standing: watch::Receiver<Standing>,
+    role_state: watch::Receiver<RoleState>,
     lease: Arc<Lease>,
     directory: Directory,
     /// The newest log format that this node reads.
@@ -164,20 +164,20 @@ impl Member {
         options: MemberOptions,
         network: Network,
         log: RaftLog,
-        replica: Arc<dyn Replica>,
+        state_machine: Arc<dyn StateMachine>,
     ) -> BoxFuture<'static, io::Result<Member>> {
-        Box::pin(Member::build(options, network, log, replica))
+        Box::pin(Member::build(options, network, log, state_machine))
     }
 
     async fn build(
         options: MemberOptions,
         network: Network,
         log: RaftLog,
-        replica: Arc<dyn Replica>,
+        state_machine: Arc<dyn StateMachine>,
     ) -> io::Result<Member> {
         let config = options.config()?;
         let is_built = Arc::new(AtomicBool::new(false));
-        let machine = Machine::new(replica, Arc::clone(&is_built));
+        let machine = Machine::new(state_machine, Arc::clone(&is_built));
         let (history, cutoff) = (Arc::clone(&machine.history), network.cutoff().clone());
         let id = options.id.0;
         let heard = network.heard().clone();
@@ -187,12 +187,12 @@ impl Member {
         let raft = raft.map_err(io::Error::other)?;
         is_built.store(true, Ordering::Release);
         let lease = Arc::new(Lease::new(options.lease()));
-        let standing = standing::watch(&raft, heard, &lease);
+        let role_state = role_state::watch(&raft, heard, &lease);
         raft.run();
         Ok(Member {
             raft,
             id: options.id,
-            standing,
+            role_state,
             lease,
             directory,
             newest_format,
@@ -212,8 +212,8 @@ impl Member {
     }
 
     /// The current role of this member, and the leader.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.clone()
+    pub fn role_state(&self) -> watch::Receiver<RoleState> {
+        self.role_state.clone()
     }
 
     /// Whether this member may act as the leader.

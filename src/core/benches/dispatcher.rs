@@ -110,7 +110,7 @@ impl Core {
     fn pass(&mut self, batch: &Arc<Batch>) -> u32 {
         let token = self.token();
         let (batch, transaction) = (Arc::clone(batch), None);
-        self.execute(Command::Publish(Publish { token, batch, transaction, apart: false }));
+        self.execute(Command::Publish(Publish { token, batch, transaction, independent: false }));
         let mut settlements = Vec::new();
         for output in self.turn() {
             if let Output::Delivery { delivery, bytes } = output {

@@ -1,4 +1,4 @@
-//! Lasting sessions of clients, which outlive their connections.
+//! Persistent sessions of clients, which outlive their connections.
 //!
 //! The ledger has them as the log states them. The dispatcher decides by a copy that includes what is
 //! proposed and not committed. Both change through [`Clients::apply`], and share their common parts in
@@ -118,7 +118,7 @@ impl Client {
     }
 }
 
-/// Every lasting session, in the order of the keys. A copy costs nothing.
+/// Every persistent session, in the order of the keys. A copy costs nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
     map: RedBlackTreeMapSync<ClientKey, Arc<Client>>,

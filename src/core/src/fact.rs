@@ -355,7 +355,7 @@ pub enum Fact {
     },
     /// The number of the term's latest entry, in a checkpoint.
     EntryNumber(u64),
-    /// A lasting session has changed.
+    /// A persistent session has changed.
     Client {
         /// Whose it is.
         key: ClientKey,

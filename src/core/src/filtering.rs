@@ -158,13 +158,13 @@ impl Routed<'_> {
     }
 
     /// Its route depends on more than its address, so its neighbours may go elsewhere.
-    pub(crate) fn set_apart(&mut self) {
+    pub(crate) fn route_individually(&mut self) {
         self.alike_until = self.record + 1;
     }
 
     /// Reads the head, which sets the message apart.
     fn read<T: Default>(&mut self, read: impl FnOnce(&dyn Encoding, &[u8]) -> T) -> T {
-        self.set_apart();
+        self.route_individually();
         let Filtered { encodings, batch, record, .. } = self.message;
         encodings.get(batch.encoding).map(|e| read(e, batch.head(record))).unwrap_or_default()
     }
@@ -191,11 +191,11 @@ impl Routed<'_> {
     }
 
     /// The marks of the bindings that it has followed.
-    pub(crate) fn into_marks(mut self) -> Marks {
+    pub(crate) fn into_marks(mut self) -> QueueAnnotations {
         // A queue gets one copy, with the mark of the first of its bindings.
         self.marks.sort_by_key(|(queue, _)| *queue);
         self.marks.dedup_by_key(|(queue, _)| *queue);
-        Marks(self.marks)
+        QueueAnnotations(self.marks)
     }
 
     /// The verdict that came with the batch.
@@ -219,7 +219,7 @@ impl Routed<'_> {
 
     pub(crate) fn passes(&mut self, filter: &Arc<dyn BindingFilter>) -> bool {
         self.verdict(filter).unwrap_or_else(|| {
-            self.set_apart();
+            self.route_individually();
             let passes = filter.passes(&mut self.message);
             self.evaluated.push((Arc::clone(filter), passes));
             passes
@@ -237,7 +237,7 @@ impl Properties for Routed<'_> {
     }
 
     fn seed(&mut self) -> u32 {
-        self.set_apart();
+        self.route_individually();
         let of_batch = &self.message.batch.seed;
         let seed = match self.chance {
             Chance::Recorded => of_batch.get().unwrap_or(0),
@@ -261,9 +261,9 @@ impl Properties for Routed<'_> {
 /// The queues whose copies of a message are marked, in order, each with annotations that hold only the
 /// mark, and the address of a forwarded copy.
 #[derive(Debug, Default)]
-pub(crate) struct Marks(Vec<(QueueId, Arc<Annotations>)>);
+pub(crate) struct QueueAnnotations(Vec<(QueueId, Arc<Annotations>)>);
 
-impl Marks {
+impl QueueAnnotations {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

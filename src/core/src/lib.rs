@@ -42,7 +42,7 @@ pub mod topology;
 pub use dispatcher::{
     Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
     DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link, LinkCount,
-    Links, Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus,
+    Links, Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueStats, QueueStatus,
     QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};

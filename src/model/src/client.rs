@@ -10,7 +10,7 @@ pub const NEVER_EXPIRES: u64 = u64::MAX;
 /// What the client ids of bridges begin with. Clients may not use such ids.
 pub const BRIDGE_CLIENT_PREFIX: &str = "isthmus-bridge:";
 
-/// A request to open the lasting session of a client (a session of MQTT, a durable subscriber of
+/// A request to open the persistent session of a client (a session of MQTT, a durable subscriber of
 /// JMS). It has the queues that it holds ([`TopologyChange::HoldQueue`]) and what its protocol
 /// notes in it ([`Note`]), outlives the connection by its expiry, and is open on one connection at
 /// a time: see [`IfOpen`]. Answer: [`Reply::Session`].

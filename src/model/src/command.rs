@@ -34,9 +34,9 @@ pub enum Command {
         /// The virtual host's name.
         vhost: Arc<str>,
     },
-    /// Open the lasting session of a client, once in a connection and after [`Command::Enter`].
+    /// Open the persistent session of a client, once in a connection and after [`Command::Enter`].
     OpenSession(OpenSession),
-    /// The client says goodbye, which closes its lasting session.
+    /// The client says goodbye, which closes its persistent session.
     CloseSession {
         /// Names the answer.
         token: Token,
@@ -50,7 +50,7 @@ pub enum Command {
         /// wait for that.
         is_last: bool,
     },
-    /// Note something in the lasting session.
+    /// Note something in the persistent session.
     Note {
         /// Names the answer.
         token: Token,
@@ -226,7 +226,7 @@ pub struct Publish {
     /// [`PublishRefusal::Forbidden`](crate::PublishRefusal::Forbidden), and the others are
     /// published. Otherwise the first that is not allowed refuses the command, and what is behind
     /// it is not published; nothing of the transaction takes effect then.
-    pub apart: bool,
+    pub independent: bool,
 }
 
 /// What to do with a transaction.
@@ -291,7 +291,7 @@ pub enum ManageOp {
         /// What to do.
         op: JobOp,
     },
-    /// End the lasting session of a client, whoever has it open.
+    /// End the persistent session of a client, whoever has it open.
     EndSession {
         /// Its virtual host.
         vhost: Arc<str>,

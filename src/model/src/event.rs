@@ -58,13 +58,13 @@ impl Shortage {
     /// Whether anything is short.
     #[inline]
     pub fn is_any(self) -> bool {
-        self.is_lasting() || self.paging
+        self.is_persistent() || self.paging
     }
 
     /// Whether anything is short of which clients are told: it lasts until somebody consumes, or
     /// an operator does something.
     #[inline]
-    pub fn is_lasting(self) -> bool {
+    pub fn is_persistent(self) -> bool {
         self.memory || self.disk
     }
 
@@ -95,7 +95,7 @@ pub enum CloseReason {
     Revoked,
     /// Its user has lost a permission that one of its consumers, or its will, needs.
     PermissionRevoked,
-    /// The lasting session that it had open was opened by another connection.
+    /// The persistent session that it had open was opened by another connection.
     TakenOver,
     /// Its virtual host was deleted.
     VhostDeleted,

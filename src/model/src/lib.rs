@@ -69,7 +69,7 @@ pub use leased::{
     ChangeLeases, Enqueue, EnqueueOptions, Enqueued, Identity, LeaseAnswer, LeaseChange, LeaseEnd,
     QueueDescription, Take, Taken, attributes,
 };
-pub use marks::{BatchMarks, Halt, Stamp};
+pub use marks::{BatchAnnotations, Halt, Stamp};
 pub use message::{
     Annotations, Batch, Death, DeathReason, NO_TTL, Record, RecordFlags, Span, TtlMs,
 };

@@ -19,7 +19,7 @@ pub struct Stamp {
 /// Carries marked annotations with a batch to the dispatcher, when a client within the process
 /// forwards marked messages. The mark of a binding overrides them.
 #[derive(Clone, Debug, Default)]
-pub struct BatchMarks(Option<Arc<Carried>>);
+pub struct BatchAnnotations(Option<Arc<Carried>>);
 
 #[derive(Debug)]
 struct Carried {
@@ -65,12 +65,16 @@ impl Halt {
     }
 }
 
-impl BatchMarks {
+impl BatchAnnotations {
     /// Takes one item for each record.
-    pub fn new<'a>(each: impl Iterator<Item = Option<&'a Arc<Annotations>>> + Clone) -> BatchMarks {
+    pub fn new<'a>(
+        each: impl Iterator<Item = Option<&'a Arc<Annotations>>> + Clone,
+    ) -> BatchAnnotations {
         let has_any = each.clone().any(|marked| marked.is_some());
         let marked = || each.map(Option::<&_>::cloned).collect();
-        BatchMarks(has_any.then(|| Arc::new(Carried { marked: marked(), relay: None, halt: None })))
+        BatchAnnotations(
+            has_any.then(|| Arc::new(Carried { marked: marked(), relay: None, halt: None })),
+        )
     }
 
     /// For a batch that has crossed a federation link. `marked` has one item for each record.
@@ -78,11 +82,11 @@ impl BatchMarks {
         relay: Relay,
         halt: Option<Halt>,
         mut marked: Vec<Option<Arc<Annotations>>>,
-    ) -> BatchMarks {
+    ) -> BatchAnnotations {
         if marked.iter().all(Option::is_none) {
             marked = Vec::new();
         }
-        BatchMarks(Some(Arc::new(Carried { marked, relay: Some(relay), halt })))
+        BatchAnnotations(Some(Arc::new(Carried { marked, relay: Some(relay), halt })))
     }
 
     /// The federation link that the batch has crossed, if any.
@@ -111,21 +115,21 @@ impl BatchMarks {
 
     /// The marks for a batch of these records alone.
     #[must_use]
-    pub fn part(&self, records: Range<u32>) -> BatchMarks {
+    pub fn part(&self, records: Range<u32>) -> BatchAnnotations {
         match self.relay() {
-            Some(relay) => BatchMarks::relayed(
+            Some(relay) => BatchAnnotations::relayed(
                 relay.clone(),
                 self.halt().cloned(),
                 records.map(|at| self.of(at).cloned()).collect(),
             ),
-            None => BatchMarks::new(records.map(|record| self.of(record))),
+            None => BatchAnnotations::new(records.map(|record| self.of(record))),
         }
     }
 }
 
 /// They are not part of the stored batch.
-impl PartialEq for BatchMarks {
-    fn eq(&self, _: &BatchMarks) -> bool {
+impl PartialEq for BatchAnnotations {
+    fn eq(&self, _: &BatchAnnotations) -> bool {
         true
     }
 }

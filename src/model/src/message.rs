@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::binding::BatchVerdicts;
-use crate::{BatchBuilder, BatchMarks, EncodingId, Forms, Stamp, Table, Time};
+use crate::{BatchAnnotations, BatchBuilder, EncodingId, Forms, Stamp, Table, Time};
 
 /// A range of bytes of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -191,7 +191,7 @@ pub struct Batch {
     /// What the filters of bindings decided about it, until it is routed.
     pub verdicts: BatchVerdicts,
     /// The marks of forwarded messages.
-    pub marks: BatchMarks,
+    pub marks: BatchAnnotations,
     /// What random exchanges route it by.
     pub seed: crate::BatchSeed,
 }
@@ -205,7 +205,7 @@ impl Batch {
             records,
             forms: Forms::default(),
             verdicts: BatchVerdicts::default(),
-            marks: BatchMarks::default(),
+            marks: BatchAnnotations::default(),
             seed: crate::BatchSeed::default(),
         }
     }

@@ -37,7 +37,7 @@ pub enum Reply {
         /// Whether it was not there before.
         is_new: bool,
     },
-    /// A lasting session is open.
+    /// A persistent session is open.
     Session {
         /// Whether it was there before.
         present: bool,
@@ -129,7 +129,7 @@ pub enum PublishRefusal {
 pub enum DetachReason {
     /// Its queue was deleted.
     QueueDeleted,
-    /// The lasting session that its queue belongs to consumes from it itself again.
+    /// The persistent session that its queue belongs to consumes from it itself again.
     Reclaimed,
     /// It has held a message for longer than its queue allows. The message is in its queue again.
     TimedOut,

@@ -116,7 +116,7 @@ pub enum TopologyChange {
         /// Only if no message is ready in it.
         if_empty: bool,
     },
-    /// Hold a queue for the lasting session that is open: a queue that sessions hold is in use
+    /// Hold a queue for the persistent session that is open: a queue that sessions hold is in use
     /// ([`QueueOptions::expires_ms`](crate::QueueOptions)), is not deleted with its last consumer,
     /// and is deleted when the last that holds it releases it or ends, unless somebody consumes.
     /// A durable queue of [`TopologyChange::DeclareOwnQueue`] is held from the beginning. A session

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::program::amqp::{BLOCKED, Client, DELIVER, UNBLOCKED, publish, publish_as};
 use crate::program::{GUEST, Program};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An idle debug build has about 80 MiB resident, most of it code.
 const MEMORY_LIMIT: u64 = 160 << 20;
@@ -21,7 +21,7 @@ fn publish_until_stopped(program: &Program, client: &mut Client, queue: &str) {
     let message = publish_as(1, queue, &[7; 4096]);
     let messages = message.repeat(16);
     client.stream.set_write_timeout(Some(Duration::from_secs(1))).expect("set");
-    let deadline = Instant::now() + PATIENCE * 3;
+    let deadline = Instant::now() + TIMEOUT * 3;
     let mut written = 0;
     while Instant::now() < deadline {
         match client.stream.write(&messages[written..]) {

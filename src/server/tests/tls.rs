@@ -18,7 +18,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A certificate authority, with a directory for its files.
 struct Authority {
@@ -139,7 +139,7 @@ type Stream = StreamOwned<ClientConnection, TcpStream>;
 fn connect(port: u16, config: &Arc<ClientConfig>, name: &str) -> io::Result<Stream> {
     let name = ServerName::try_from(name.to_owned()).expect("a name");
     let socket = TcpStream::connect(("127.0.0.1", port))?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let session = ClientConnection::new(Arc::clone(config), name).expect("a session");
     let mut stream = StreamOwned::new(session, socket);
     stream.write_all(b"AMQP\0\0\x09\x01")?;
@@ -338,7 +338,7 @@ fn clients_that_are_revoked_during_their_handshake_are_refused() {
     let name = ServerName::try_from("localhost").expect("a name");
     let mut session = ClientConnection::new(client, name).expect("a session");
     let mut socket = TcpStream::connect(("127.0.0.1", program.port("amqps"))).expect("connected");
-    socket.set_read_timeout(Some(PATIENCE)).expect("set");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("set");
     session.write_tls(&mut socket).expect("sent");
     while session.is_handshaking() {
         assert_ne!(session.read_tls(&mut socket).expect("an answer"), 0, "disconnected");
@@ -372,7 +372,7 @@ fn clients_that_are_revoked_before_their_first_words_are_disconnected() {
     let client = authority.client(Some((&authority, "lost")));
     let name = ServerName::try_from("localhost").expect("a name");
     let socket = TcpStream::connect(("127.0.0.1", program.port("anys"))).expect("connected");
-    socket.set_read_timeout(Some(PATIENCE)).expect("set");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("set");
     let session = ClientConnection::new(client, name).expect("a session");
     let mut stream = StreamOwned::new(session, socket);
     while stream.conn.is_handshaking() {
@@ -527,7 +527,7 @@ fn slow_handshakes_are_closed() {
     let program = authority.start("server", &[("tls.handshake_timeout", "300ms".to_owned())]);
     for port in [program.port("amqps"), program.port("https")] {
         let mut slow = TcpStream::connect(("127.0.0.1", port)).expect("connected");
-        slow.set_read_timeout(Some(PATIENCE)).expect("set");
+        slow.set_read_timeout(Some(TIMEOUT)).expect("set");
         let began = Instant::now();
         let mut answer = Vec::new();
         slow.read_to_end(&mut answer).ok();

@@ -5,19 +5,19 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use crate::common::peers::{KeptPort, TestHandler, identity, local, serve};
 use futures_util::future::BoxFuture;
 use isthmus_cluster::{
-    member::{Committed, Member, MemberAddress, MemberOptions, Point, Replica, Role},
+    member::{Committed, Member, MemberAddress, MemberOptions, Point, Role, StateMachine},
     peer::{Dialer, MemberId, Network, PeerServer, Security, TcpDial, TcpListen},
     raft::{Outgoing, RaftLog, RaftLogOptions},
 };
 use isthmus_storage::SimStorage;
 use tokio::{net::TcpListener, task::JoinHandle, time::sleep};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A replica without state, and so without snapshots.
 struct Nothing;
 
-impl Replica for Nothing {
+impl StateMachine for Nothing {
     fn start(&self) -> Point {
         Point::default()
     }
@@ -69,9 +69,9 @@ impl Node {
         let all: Vec<MemberAddress> = [self].iter().chain(others).map(|node| node.peer()).collect();
         self.member.initialize(&all).await.expect("a new cluster");
         self.member.elect().await.expect("it runs");
-        let mut standing = self.member.standing();
-        let led = standing.wait_for(|standing| standing.role == Role::Leader);
-        drop(tokio::time::timeout(PATIENCE, led).await.expect("elected").expect("it runs"));
+        let mut role_state = self.member.role_state();
+        let led = role_state.wait_for(|role_state| role_state.role == Role::Leader);
+        drop(tokio::time::timeout(TIMEOUT, led).await.expect("elected").expect("it runs"));
     }
 
     /// Makes the node unreachable.
@@ -112,10 +112,10 @@ async fn joining_removes_earlier_incarnations() {
         sleep(Duration::from_millis(10)).await;
     }
     let two = Node::start(2, 7).await;
-    let joined = tokio::time::timeout(PATIENCE, one.member.join(&two.peer())).await;
+    let joined = tokio::time::timeout(TIMEOUT, one.member.join(&two.peer())).await;
     joined.expect("soon").expect("joined");
     assert_eq!(one.members(), [(one.member.id(), true), (two.member.id(), true)]);
-    let ended = tokio::time::timeout(PATIENCE, abandoned).await.expect("the first join ends");
+    let ended = tokio::time::timeout(TIMEOUT, abandoned).await.expect("the first join ends");
     ended.expect("no panic").expect_err("it was replaced");
 }
 
@@ -132,7 +132,7 @@ async fn join_waits_for_a_running_change() {
         two.listen_again().await;
     };
     let joined = async { tokio::join!(one.member.join(&third), one.member.join(&fourth), back) };
-    let (third, fourth, ()) = tokio::time::timeout(PATIENCE, joined).await.expect("soon");
+    let (third, fourth, ()) = tokio::time::timeout(TIMEOUT, joined).await.expect("soon");
     third.expect("the first one joined");
     fourth.expect("the second one joined after it");
     assert_eq!(one.members().iter().filter(|(_, votes)| *votes).count(), 4);
@@ -154,7 +154,7 @@ async fn absent_replica_never_votes_and_delays_no_change() {
     one.member.add_replica(&one.peer()).await.expect_err("a voter stays a voter");
 
     let two = Node::start(2, 7).await;
-    let joined = tokio::time::timeout(PATIENCE, one.member.join(&two.peer())).await;
+    let joined = tokio::time::timeout(TIMEOUT, one.member.join(&two.peer())).await;
     joined.expect("soon").expect("joined");
     assert_eq!(one.members(), [(one.member.id(), true), (id, false), (two.member.id(), true)]);
     let agreeing: Vec<MemberId> = one.member.formats().members.iter().map(|one| one.0).collect();

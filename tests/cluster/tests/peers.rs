@@ -9,7 +9,7 @@ use std::{
 
 use crate::common::{
     load::{converge, proposal, propose},
-    nodes::{PATIENCE, lead},
+    nodes::{TIMEOUT, lead},
     peers::{Holes, KeptPort, LongWire, Start, initialize, listener},
 };
 use bytes::Bytes;
@@ -50,11 +50,11 @@ async fn life_of_a_cluster(root: &Path, security: Security) {
     propose(&one.raft, 6000, 9000).await;
     one.raft.trigger().snapshot().await.expect("openraft runs");
     let applied = one.fold.folded().applied.expect("much").index;
-    let wait = one.raft.wait(Some(PATIENCE));
+    let wait = one.raft.wait(Some(TIMEOUT));
     let built = |m: &openraft::RaftMetrics<_>| m.snapshot.is_some_and(|id| id.index >= applied);
     wait.metrics(built, "a snapshot").await.expect("built");
     one.raft.trigger().purge_log(applied).await.expect("openraft runs");
-    let wait = one.raft.wait(Some(PATIENCE));
+    let wait = one.raft.wait(Some(TIMEOUT));
     let purged = |m: &openraft::RaftMetrics<_>| m.purged.is_some_and(|id| id.index >= applied);
     wait.metrics(purged, "a purge").await.expect("purged");
     let back = TcpListener::bind(address).await.expect("the port is kept");
@@ -78,7 +78,7 @@ async fn life_of_a_cluster(root: &Path, security: Security) {
     let elected = |m: &openraft::RaftMetrics<_>| {
         m.current_term > term && matches!(m.current_leader, Some(1 | 3))
     };
-    let metrics = one.raft.wait(Some(PATIENCE)).metrics(elected, "a leader among two").await;
+    let metrics = one.raft.wait(Some(TIMEOUT)).metrics(elected, "a leader among two").await;
     let leader = match metrics.expect("elected").current_leader {
         Some(1) => &one,
         _ => &three,
@@ -201,7 +201,7 @@ fn recovers_from_a_silent_partition() {
         let elected = |m: &openraft::RaftMetrics<_>| {
             m.current_term > term && matches!(m.current_leader, Some(2 | 3))
         };
-        let metrics = two.raft.wait(Some(PATIENCE)).metrics(elected, "a leader among two").await;
+        let metrics = two.raft.wait(Some(TIMEOUT)).metrics(elected, "a leader among two").await;
         let leader =
             if metrics.expect("elected").current_leader == Some(2) { &two } else { &three };
         lead(leader, term).await;

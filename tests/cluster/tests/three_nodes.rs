@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::common::{
     load::{converge, propose},
     network::Switch,
-    nodes::{Node, PATIENCE, initialize, lead, start, test_settings},
+    nodes::{Node, TIMEOUT, initialize, lead, start, test_settings},
 };
 use isthmus_cluster::raft::RaftLogOptions;
 use isthmus_storage::{LogOptions, RealStorage, SharedStorage, SimStorage};
@@ -79,7 +79,7 @@ async fn life_of_a_cluster(mut disks: impl Disks) {
     // The third node dies during proposals; the other two continue.
     let third = PROPOSALS / 3;
     let dies = async {
-        let wait = three.raft.wait(Some(PATIENCE));
+        let wait = three.raft.wait(Some(TIMEOUT));
         wait.applied_index_at_least(Some(third / 2), "half of them").await.expect("it follows");
         kill(three, &mut disks, &switch).await;
     };
@@ -95,7 +95,7 @@ async fn life_of_a_cluster(mut disks: impl Disks) {
     let term = one.raft.metrics().borrow_watched().current_term;
     one.raft.trigger().transfer_leader(3).await.expect("openraft runs");
     for node in [&one, &two, &three] {
-        node.raft.wait(Some(PATIENCE)).current_leader(3, "the new leader").await.expect("led");
+        node.raft.wait(Some(TIMEOUT)).current_leader(3, "the new leader").await.expect("led");
     }
     lead(&three, term).await;
     propose(&three.raft, PROPOSALS - 1000, PROPOSALS - 500).await;
@@ -106,7 +106,7 @@ async fn life_of_a_cluster(mut disks: impl Disks) {
     let elected = |m: &openraft::RaftMetrics<_>| {
         m.current_term > term && matches!(m.current_leader, Some(1 | 2))
     };
-    let metrics = two.raft.wait(Some(PATIENCE)).metrics(elected, "a leader among two").await;
+    let metrics = two.raft.wait(Some(TIMEOUT)).metrics(elected, "a leader among two").await;
     let elected = metrics.expect("elected").current_leader;
     let leader = if elected == Some(1) { &one } else { &two };
     lead(leader, term).await;

@@ -14,7 +14,7 @@ use isthmus_test_users::AcceptAll;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::client::{Disconnected, PATIENCE};
+use crate::client::{Disconnected, TIMEOUT};
 use crate::node::{Node, VHOST};
 use crate::runtime::wall_clock;
 
@@ -114,7 +114,7 @@ pub(crate) async fn request(
         wire.write_all(request.as_bytes()).await?;
         wire.read_to_string(&mut answer).await
     };
-    timeout(PATIENCE, exchange).await.map_err(|_| Disconnected)?.map_err(|_| Disconnected)?;
+    timeout(TIMEOUT, exchange).await.map_err(|_| Disconnected)?.map_err(|_| Disconnected)?;
     if !answer.starts_with("HTTP/1.1 200") || !answer.trim_end().ends_with("Response>") {
         tracing::debug!(?parameters, answer, "request failed");
         return Err(Disconnected);

@@ -22,7 +22,7 @@ const SOURCE: &str = "bridge source";
 const DESTINATION: &str = "bridge destination";
 
 /// Above the longest pause of a bridge that was refused, as it is while an old member is there.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the bridge whenever `broker` leads.
 pub(crate) fn start(
@@ -90,9 +90,9 @@ impl Feeder {
             let first = self.last + 1;
             self.last += 1 + rng.below(6);
             let ids: Vec<u64> = (first..=self.last).collect();
-            let (batch, transaction, apart) = (batch(SOURCE, &ids), None, false);
+            let (batch, transaction, independent) = (batch(SOURCE, &ids), None, false);
             client
-                .ask(|token| Command::Publish(Publish { token, batch, transaction, apart }))
+                .ask(|token| Command::Publish(Publish { token, batch, transaction, independent }))
                 .await?;
             self.confirmed.extend(ids);
             sleep(Duration::from_millis(rng.below(200))).await;
@@ -124,7 +124,7 @@ impl Feeder {
                 context.oracle.bridged(known.len());
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 return Err(format!("the bridge stays at message {}", self.confirmed[known.len()]));
             }
             sleep(Duration::from_millis(500)).await;

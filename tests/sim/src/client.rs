@@ -26,7 +26,7 @@ use crate::node::VHOST;
 const WIRE_BYTES: usize = 4 << 10;
 
 /// How long a client waits for an answer that it needs to continue.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How much padding most bodies have, in bytes.
 const PADDING: usize = 40;
@@ -148,7 +148,7 @@ impl Client {
         let wanted = self.token();
         self.send(command(wanted)).await;
         loop {
-            match self.event(PATIENCE).await? {
+            match self.event(TIMEOUT).await? {
                 Some(Event::Done { token, result }) if token == wanted => {
                     return result.map_err(|_: CommandError| Disconnected);
                 }
@@ -182,8 +182,13 @@ impl Client {
     /// Publishes messages with these numbers to a queue; the answer has `token`.
     pub(crate) async fn publish(&mut self, token: Token, queue: &str, ids: &[u64]) {
         let batch = batch(queue, ids);
-        self.send(Command::Publish(Publish { token, batch, transaction: None, apart: false }))
-            .await;
+        self.send(Command::Publish(Publish {
+            token,
+            batch,
+            transaction: None,
+            independent: false,
+        }))
+        .await;
     }
 
     /// Starts a consumer without waiting for the answer.

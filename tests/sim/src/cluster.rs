@@ -21,7 +21,7 @@ use crate::node::{Node, NodeIncarnation, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
 
 /// How long healed nodes may take until all of them are voters.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often the leader is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -68,9 +68,9 @@ pub(crate) async fn watch_leaders(running: Running, oracle: Oracle) {
         }
         for (_, node) in running.all() {
             let Some(membership) = node.broker.membership() else { continue };
-            let standing = membership.member().standing().borrow().clone();
-            if standing.role == Role::Leader {
-                oracle.leads(standing.term, membership.member().id().0);
+            let role_state = membership.member().role_state().borrow().clone();
+            if role_state.role == Role::Leader {
+                oracle.leads(role_state.term, membership.member().id().0);
             }
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -313,13 +313,13 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until all nodes are running voters and have all committed entries. Returns the leader,
-    /// or `None` if that takes longer than `patience`.
+    /// or `None` if that takes longer than `timeout`.
     pub(crate) async fn wait_until_replicated(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<usize>, Violation> {
         let begun = Instant::now();
-        while begun.elapsed() < patience {
+        while begun.elapsed() < timeout {
             self.run_until(Instant::now() + LOOK_EVERY).await?;
             let leader = self.running.acting().first().copied();
             if let Some(leader) = leader.filter(|_| self.down.is_empty() && self.is_settled())
@@ -468,14 +468,14 @@ impl<'a> Cluster<'a> {
             if self.members.of(node).is_old {
                 // As whoever upgrades a cluster does: who restarts all members at once may lose what
                 // only a disk that has lost its tail had.
-                self.wait_until_replicated(PATIENCE).await?;
+                self.wait_until_replicated(TIMEOUT).await?;
                 self.end(node, false, Duration::ZERO);
                 self.start(node).await?;
             }
         }
         let begun = Instant::now();
         while !self.is_settled() {
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > TIMEOUT {
                 let joining = self.members.0.lock().joining.clone();
                 return Err(format!("nodes could not join: {joining:?}"));
             }

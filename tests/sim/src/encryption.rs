@@ -25,7 +25,7 @@ use crate::oracle::Violation;
 use crate::run::Faults;
 
 /// How long a healthy cluster may take until all members have all entries.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How much was done with encryption.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -225,7 +225,7 @@ pub(crate) async fn operate(
 ) -> Result<(), Violation> {
     for _ in 0..2 {
         // A node that restarts forgets what a node with a lost tail had acknowledged.
-        if faults == Faults::LostTails && cluster.wait_until_replicated(PATIENCE).await?.is_none() {
+        if faults == Faults::LostTails && cluster.wait_until_replicated(TIMEOUT).await?.is_none() {
             return Ok(());
         }
         let node = rng.below(cluster.nodes() as u64) as usize;

@@ -11,7 +11,7 @@ use crate::oracle::{Oracle, Violation};
 use crate::run::{Faults, Plan};
 
 /// How long a healthy cluster may take until all members have all entries.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Injects the planned number of faults at random times, the first `later` than usual.
 pub(crate) async fn inject_faults(
@@ -149,7 +149,7 @@ fn cut(cluster: &Cluster<'_>, rng: &mut Rng, one: usize, drawn: u64) {
 /// loss, but may end before it has sent the entries again, while the third node returns.
 async fn lose_tail(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Result<Duration, Violation> {
     cluster.net.block(Vec::new());
-    let Some(leader) = cluster.wait_until_replicated(PATIENCE).await? else {
+    let Some(leader) = cluster.wait_until_replicated(TIMEOUT).await? else {
         return Ok(Duration::ZERO);
     };
     let nodes = cluster.nodes();
@@ -161,7 +161,7 @@ async fn lose_tail(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Result<Duration,
     cluster.run_until(Instant::now() + Duration::from_millis(50 + rng.below(250))).await?;
     cluster.lose_tail(loser, 1 + rng.below(1500), Duration::from_millis(20 + rng.below(400)));
     let begun = Instant::now();
-    while !cluster.has_reported(loser, knows) && begun.elapsed() < PATIENCE {
+    while !cluster.has_reported(loser, knows) && begun.elapsed() < TIMEOUT {
         cluster.run_until(Instant::now() + Duration::from_millis(1)).await?;
     }
     if rng.chance(80) {

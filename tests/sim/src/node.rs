@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use isthmus_aws::Endpoint;
 use isthmus_broker::storage::threads::{Simulation, Threads};
 use isthmus_broker::{
-    Broker, BrokerOptions, ClusterOptions, Combining, Driver, Environment, Input, PagingOptions,
-    RecoveryError, ScrubOptions, ServiceRunner, Shard,
+    Broker, BrokerOptions, ClusterOptions, Combining, Driver, Engine, Environment, Input,
+    PagingOptions, RecoveryError, ScrubOptions, ServiceRunner,
 };
 use isthmus_cluster::SingleOptions;
 use isthmus_cluster::member::{self, MemberOptions};
@@ -274,8 +274,8 @@ impl Node {
         let runtime = Handle::current();
         threads.spawn("start", move || {
             let mut driver = Weak::new();
-            let drive = |shard| {
-                let combining = Combining::start(shard);
+            let drive = |engine| {
+                let combining = Combining::start(engine);
                 driver = Arc::downgrade(&combining);
                 combining
             };
@@ -375,14 +375,14 @@ impl Node {
         Threads::simulated(simulation).spawn("zombie", stopping).map(drop).unwrap_or_default();
     }
 
-    /// Runs `look` on the shard and returns its result.
+    /// Runs `look` on the engine and returns its result.
     pub(crate) async fn look<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&mut Shard) -> T + Send + 'static,
+        look: impl FnOnce(&mut Engine) -> T + Send + 'static,
     ) -> Option<T> {
         let (tell, told) = oneshot::channel();
         let look =
-            move |shard: &mut Shard| tell.send(look(shard)).map_err(drop).unwrap_or_default();
+            move |engine: &mut Engine| tell.send(look(engine)).map_err(drop).unwrap_or_default();
         self.driver.upgrade()?.submit(Input::Inspect(Box::new(look)));
         told.await.ok()
     }
@@ -406,9 +406,9 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// The content of the ledger of a shard.
-    pub(crate) fn of(shard: &Shard) -> Held {
-        let ledger = shard.ledger();
+    /// The content of the ledger of an engine.
+    pub(crate) fn of(engine: &Engine) -> Held {
+        let ledger = engine.ledger();
         let rest =
             ledger.entries(u64::MAX).flat_map(|entry| entry.facts).filter(|fact| match fact {
                 Fact::Restore { .. }
@@ -422,7 +422,7 @@ impl Held {
         let queues = (1..ledger.next_queue().0)
             .filter_map(|id| Some((id, HeldQueue::of(ledger, QueueId(id))?)));
         Held {
-            applied: shard.applied(),
+            applied: engine.applied(),
             rest: rest.map(|fact| format!("{fact:?}")).collect(),
             queues: queues.collect(),
         }

@@ -25,7 +25,7 @@ use crate::two_phase::Coordinator;
 use crate::workload::{ClientContext, consumer, publisher, queue_contents};
 
 /// How long a healed cluster may take until it is usable.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The plan for a run.
 #[derive(Clone, Copy, Debug)]
@@ -220,7 +220,7 @@ impl Clients {
 
 async fn ended(clients: Vec<JoinHandle<()>>) -> Result<(), Violation> {
     for client in clients {
-        let ended = tokio::time::timeout(PATIENCE, client).await;
+        let ended = tokio::time::timeout(TIMEOUT, client).await;
         ended.map_err(|_| "a client does not end")?.map_err(|error| error.to_string())?;
     }
     Ok(())
@@ -249,7 +249,7 @@ async fn check(
     };
     let begun = Instant::now();
     let held = loop {
-        let left = PATIENCE.saturating_sub(begun.elapsed());
+        let left = TIMEOUT.saturating_sub(begun.elapsed());
         match tokio::time::timeout(left, queue_contents(&context, rng)).await {
             Ok(Ok(held)) => break held,
             Ok(Err(_)) => {}
@@ -305,7 +305,7 @@ async fn compare(cluster: &Cluster<'_>) -> Result<(), Violation> {
             let first = differences.map(|what| format!("two ledgers differ: {what}")).next();
             return first.map_or(Ok(()), Err);
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             let applied: Vec<u64> = all.iter().map(|held| held.applied).collect();
             return Err(if are_upgraded {
                 format!("a node does not catch up: {applied:?}")

@@ -48,8 +48,9 @@ impl Jobs {
             (batch.address("", QUEUE), RecordFlags::DURABLE.with(RecordFlags::DELAYED));
         batch.add(address, head.as_bytes(), &body(self.last), flags.into());
         let batch = Arc::new(batch.finish());
-        let publish =
-            |token| Command::Publish(Publish { token, batch, transaction: None, apart: false });
+        let publish = |token| {
+            Command::Publish(Publish { token, batch, transaction: None, independent: false })
+        };
         if matches!(client.ask(publish).await?, Reply::Published { exceptions } if exceptions.is_empty())
         {
             self.confirmed.insert(self.last);

@@ -39,7 +39,7 @@ pub(crate) const SUBSCRIBING: Duration = Duration::from_secs(2);
 
 /// How long a queue may yield nothing new. A leader that ends in the middle of a delivery holds up a
 /// FIFO topic for the lease of 25 s, and the next leader may do so again.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What the client was told.
 #[derive(Default)]
@@ -209,7 +209,7 @@ impl Publisher {
                     progressed = Instant::now();
                 }
                 let ids: Vec<u64> = got.values().copied().collect();
-                let is_over = progressed.elapsed() > PATIENCE;
+                let is_over = progressed.elapsed() > TIMEOUT;
                 match self.missing(queue, &ids)? {
                     None if is_empty => break,
                     missing if is_over => {

@@ -10,7 +10,7 @@ use isthmus_model::{
 };
 use isthmus_storage::fs::Rng;
 
-use crate::client::{Client, Disconnected, PATIENCE, batch, id_of, ids, settlement};
+use crate::client::{Client, Disconnected, TIMEOUT, batch, id_of, ids, settlement};
 use crate::oracle::{Oracle, Violation};
 use crate::workload::ClientContext;
 
@@ -48,7 +48,7 @@ pub(crate) async fn fetch(
     client.consume(queue, 1, Credit::Explicit { credit, drain: true, deadline: Time(0) }).await;
     let (mut got, mut settlements) = (Vec::new(), Vec::new());
     loop {
-        match client.event(PATIENCE).await?.ok_or(Disconnected)? {
+        match client.event(TIMEOUT).await?.ok_or(Disconnected)? {
             Event::Deliveries(runs) => {
                 for run in &runs {
                     got.extend(ids(run));
@@ -132,7 +132,9 @@ impl Coordinator {
             .await?;
         client.ask(|token| Command::Settle { token, settlements, transaction }).await?;
         client
-            .ask(|token| Command::Publish(Publish { token, batch, transaction, apart: false }))
+            .ask(|token| {
+                Command::Publish(Publish { token, batch, transaction, independent: false })
+            })
             .await?;
         step(client, TwoPhaseOp::End { transaction: id, xid: xid(number) }).await?;
         let answer = step(client, TwoPhaseOp::Prepare(xid(number))).await?;

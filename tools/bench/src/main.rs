@@ -1,5 +1,5 @@
 //! A load generator for AMQP 0-9-1, MQTT, STOMP and streams that checks the delivery of every
-//! message. `docs/reference/bench.md` describes its use and its figures.
+//! message. `docs/reference/bench.md` describes its use and its statistics.
 
 mod cli;
 mod net;

@@ -289,14 +289,14 @@ impl Record {
         is_confirmed && self.missing(plan).1 == 0
     }
 
-    /// Waits until everything sent was received and confirmed, or nothing arrived for `patience`.
-    pub(crate) async fn drained(&self, plan: &Plan, patience: Duration) {
+    /// Waits until everything sent was received and confirmed, or nothing arrived for `timeout`.
+    pub(crate) async fn drained(&self, plan: &Plan, timeout: Duration) {
         let progress = || {
             let counts = self.counts();
             counts.received + counts.confirmed + counts.refused
         };
         let mut last = (progress(), Instant::now());
-        while !self.is_complete(plan) && last.1.elapsed() < patience {
+        while !self.is_complete(plan) && last.1.elapsed() < timeout {
             tokio::time::sleep(Duration::from_millis(10)).await;
             let now = progress();
             if now != last.0 {

@@ -18,7 +18,7 @@ use crate::window::Gate;
 use crate::wire::{self, Fault};
 use crate::worker::{self, Phase, Shared};
 
-/// The figures of one sample, about a second long.
+/// The statistics of one sample, about a second long.
 #[derive(Debug, Clone)]
 pub(crate) struct Sample {
     /// When the sample ends, since the start of the load.

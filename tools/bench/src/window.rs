@@ -139,7 +139,7 @@ pub(crate) struct Gate {
 }
 
 /// If no message arrives for this time, the gate counts those in flight as lost.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Gate {
     pub(crate) fn new(max: u64) -> Gate {
@@ -172,7 +172,7 @@ impl Gate {
                 continue;
             }
             let before = self.received.load(Ordering::SeqCst);
-            let is_silent = tokio::time::timeout(PATIENCE, notified).await.is_err();
+            let is_silent = tokio::time::timeout(TIMEOUT, notified).await.is_err();
             if is_silent && self.received.load(Ordering::SeqCst) == before {
                 // Whatever was under way is gone. Several producers may say so at once; that the
                 // figure then is a little off lets them go ahead a little more.

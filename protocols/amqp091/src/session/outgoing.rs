@@ -150,5 +150,5 @@ pub(super) fn publish(
     records: Vec<Record>,
 ) -> Command {
     let batch = Arc::new(Batch::new(EncodingId::AMQP_0_9_1, chunk, records));
-    Command::Publish(Publish { token, batch, transaction, apart: false })
+    Command::Publish(Publish { token, batch, transaction, independent: false })
 }

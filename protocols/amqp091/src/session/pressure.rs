@@ -50,7 +50,7 @@ impl Amqp091Session {
     /// Tells a client that publishes when a shortage begins to hold it back, and when it is over.
     fn tell_pressure(&mut self) {
         let (shortage, Blocked { publishes, told }) = (self.gate.shortage(), self.blocked);
-        let blocked = shortage.is_lasting() && publishes;
+        let blocked = shortage.is_persistent() && publishes;
         if blocked == told || !self.peer.blocked || !matches!(self.phase, Phase::Running) {
             return;
         }

@@ -218,7 +218,7 @@ impl Amqp10Session {
         // Without credit a client sends no message that would hold up its settlements in the input.
         // Commits and management requests go on, because they may free what is short.
         let is_blocked =
-            self.gate.shortage().is_lasting() && matches!(publisher.node, Node::Messages(_));
+            self.gate.shortage().is_persistent() && matches!(publisher.node, Node::Messages(_));
         let flow = Flow {
             handle: Some(publisher.place.handle),
             delivery_count: Some(publisher.delivery_count),
@@ -245,11 +245,11 @@ impl Amqp10Session {
     }
 
     pub(super) fn pressure(&mut self, shortage: Shortage) {
-        let was_blocked = self.gate.shortage().is_lasting();
+        let was_blocked = self.gate.shortage().is_persistent();
         self.gate.set_shortage(shortage);
         // The client's heartbeats were not read while it was held back.
         self.peer.idle.reset(self.now);
-        if was_blocked != shortage.is_lasting() {
+        if was_blocked != shortage.is_persistent() {
             for id in self.publishers.keys().copied().collect::<Vec<_>>() {
                 self.send_publisher_flow(id);
             }

@@ -91,7 +91,7 @@ impl Operation {
         };
         let command = loop {
             match step.take() {
-                Some((Step::Ask(change), setup)) => {
+                Some((Step::Request(change), setup)) => {
                     if let TopologyChange::DeclareOwnQueue(def) = &change {
                         self.own_queue = Some(Arc::clone(&def.name));
                     }

@@ -198,13 +198,13 @@ impl Amqp10Session {
     pub(super) fn publish_run(&mut self, run: Run, chunk: Bytes) {
         let Run { received, transaction, drafts, .. } = run;
         // A transaction, and a message to several destinations, is allowed as a whole or not at all.
-        let apart = transaction.is_none() && drafts.len() == received.len as usize;
+        let independent = transaction.is_none() && drafts.len() == received.len as usize;
         let batch = Arc::new(drafts.seal(chunk));
         if let Some(permit) = self.permit(received.place) {
             permit.published(received.len.into(), !received.settled);
         }
         self.ask(Pending::Publish(received), |token| {
-            Service::command(Publish { token, batch, transaction, apart })
+            Service::command(Publish { token, batch, transaction, independent })
         });
     }
 

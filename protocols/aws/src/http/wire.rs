@@ -408,7 +408,7 @@ mod tests {
     }
 
     /// After how long the wait for a request times out.
-    async fn patience(wire: &mut Wire, is_known: bool) -> Duration {
+    async fn timeout(wire: &mut Wire, is_known: bool) -> Duration {
         let began = Instant::now();
         let error = wire.next(is_known).await.expect_err("no request comes");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
@@ -418,8 +418,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_known_clients_may_be_idle() {
         let (_client, mut wire) = connect(64);
-        assert_eq!(patience(&mut wire, true).await, IDLE_MAX);
-        assert_eq!(patience(&mut wire, false).await, HEAD_TIMEOUT);
+        assert_eq!(timeout(&mut wire, true).await, IDLE_MAX);
+        assert_eq!(timeout(&mut wire, false).await, HEAD_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
@@ -430,7 +430,7 @@ mod tests {
                 sleep(HEAD_TIMEOUT / 5).await;
             }
         });
-        assert_eq!(patience(&mut wire, true).await, HEAD_TIMEOUT);
+        assert_eq!(timeout(&mut wire, true).await, HEAD_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]

@@ -31,7 +31,7 @@ use crate::stats::Discard;
 const BATCH_MAX: usize = 200;
 
 /// How long a publisher waits for its stored messages to be passed on.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the end of a subscription waits for that.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -84,7 +84,7 @@ pub(super) async fn publish(
     let last = new.map(|stored| stored.sequence).max().unwrap_or_default();
     topic.intake.stored.fetch_max(last, Ordering::Relaxed);
     // They are safe already. The wait lets the publisher's next request find them in their queues.
-    drop(tokio::time::timeout(PATIENCE, passed.wait_for(|passed| *passed >= last)).await);
+    drop(tokio::time::timeout(TIMEOUT, passed.wait_for(|passed| *passed >= last)).await);
     Ok(results.into_iter().map(|result| result.map_err(send::refusal)).collect())
 }
 
@@ -127,8 +127,12 @@ async fn pass_on(
         shared.counts.discard(Discard::NotPublished, (messages.len() - batch.records.len()) as u64);
         let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
         let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
-        let publish =
-            |token: Token| Publish { token, batch: Arc::clone(&batch), transaction, apart: true };
+        let publish = |token: Token| Publish {
+            token,
+            batch: Arc::clone(&batch),
+            transaction,
+            independent: true,
+        };
         client.ask(|token| Command::Publish(publish(token))).await?;
         client.ask(|token| Command::Settle { token, settlements, transaction }).await?;
         let op = TransactOp::Commit;

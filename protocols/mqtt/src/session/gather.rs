@@ -160,7 +160,8 @@ impl MqttSession {
             pending.published.push(Published { token, batch: Arc::clone(&batch), refused: None });
             self.pendings.push_back(pending);
         }
-        let publish = isthmus_contract::Publish { token, batch, transaction: None, apart: true };
+        let publish =
+            isthmus_contract::Publish { token, batch, transaction: None, independent: true };
         self.commands.push_back(Command::Publish(publish));
     }
 
@@ -212,7 +213,8 @@ impl MqttSession {
             }
             let published = Published { token, batch: Arc::clone(&batch), refused: None };
             pending.published.push(published);
-            let publish = isthmus_contract::Publish { token, batch, transaction, apart: true };
+            let publish =
+                isthmus_contract::Publish { token, batch, transaction, independent: true };
             self.commands.push_back(Command::Publish(publish));
         }
         for (notes, of) in about {

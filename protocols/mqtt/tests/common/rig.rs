@@ -121,13 +121,13 @@ impl Rig {
     }
 
     /// The CONNECT of a client of 5.0 whose session outlives its connection.
-    pub fn lasting_connect() -> Vec<u8> {
+    pub fn persistent_connect() -> Vec<u8> {
         connect5(0xC0, &[&[0x11, 0, 0, 1, 0]], &[&s("u"), &s("p")])
     }
 
     /// That client.
-    pub fn lasting() -> Rig {
-        Rig::new().connected(&Rig::lasting_connect())
+    pub fn persistent() -> Rig {
+        Rig::new().connected(&Rig::persistent_connect())
     }
 
     /// Sends `bytes`; returns what comes back.

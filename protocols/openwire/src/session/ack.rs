@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use isthmus_contract::jms::Failure;
-use isthmus_contract::{Command as Ask, push_merged};
+use isthmus_contract::{Command as BrokerCommand, push_merged};
 use isthmus_model::{Outcome, Settlement, Token};
 
 use super::OpenWireSession;
@@ -14,14 +14,14 @@ use crate::fault::Exception;
 
 /// Adds a settlement to the last command if that settles too, and to a new command otherwise.
 #[inline]
-fn settle_quietly(commands: &mut VecDeque<Ask>, settlement: Settlement) {
+fn settle_quietly(commands: &mut VecDeque<BrokerCommand>, settlement: Settlement) {
     match commands.back_mut() {
-        Some(Ask::Settle { token: Token::SILENT, settlements, transaction: None }) => {
+        Some(BrokerCommand::Settle { token: Token::SILENT, settlements, transaction: None }) => {
             push_merged(settlements, settlement);
         }
         _ => {
             let settlements = vec![settlement];
-            commands.push_back(Ask::Settle {
+            commands.push_back(BrokerCommand::Settle {
                 token: Token::SILENT,
                 settlements,
                 transaction: None,
@@ -88,7 +88,7 @@ impl OpenWireSession {
     /// Settles deliveries, and responds once that is stored.
     pub(super) fn settle(&mut self, request: Request, settlements: Vec<Settlement>) {
         if request.waits {
-            self.ask(Wait::Respond(request), |token| Ask::Settle {
+            self.ask(Wait::Respond(request), |token| BrokerCommand::Settle {
                 token,
                 settlements,
                 transaction: None,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_contract::jms::{Setup, Step, TOPIC_EXCHANGE};
 use isthmus_model::{CommandError, ConsumerId, Reply, Token, TopologyChange, Xid};
 
@@ -56,7 +56,7 @@ pub(super) enum AfterSetup {
 }
 
 impl OpenWireSession {
-    pub(super) fn ask(&mut self, wait: Wait, ask: impl FnOnce(Token) -> Ask) -> Token {
+    pub(super) fn ask(&mut self, wait: Wait, ask: impl FnOnce(Token) -> BrokerCommand) -> Token {
         let token = self.tokens.make();
         self.waits.insert(token, wait);
         self.commands.push_back(ask(token));
@@ -65,14 +65,14 @@ impl OpenWireSession {
 
     /// Asks for something that the client's next commands depend on. A failover client sends those
     /// without waiting for responses.
-    pub(super) fn ask_first(&mut self, wait: Wait, ask: impl FnOnce(Token) -> Ask) {
+    pub(super) fn ask_first(&mut self, wait: Wait, ask: impl FnOnce(Token) -> BrokerCommand) {
         self.blocked_by = Some(self.ask(wait, ask));
     }
 
     /// Takes no input until all earlier commands are stored, acknowledgements included.
     pub(super) fn wait_for_broker(&mut self, wait: Wait) {
         let change = TopologyChange::LookUpExchange { name: TOPIC_EXCHANGE.into() };
-        self.ask_first(wait, |token| Ask::Topology { token, change });
+        self.ask_first(wait, |token| BrokerCommand::Topology { token, change });
     }
 
     pub(super) fn done(&mut self, token: Token, answer: Answer) {
@@ -119,9 +119,9 @@ impl OpenWireSession {
 
     fn go_on_with_setup(&mut self, setup: Box<Setup>, step: Step, after: AfterSetup) {
         let result: Result<Arc<str>, CommandError> = match step {
-            Step::Ask(change) => {
+            Step::Request(change) => {
                 let wait = Wait::Setup(setup, after);
-                return self.ask_first(wait, |token| Ask::Topology { token, change });
+                return self.ask_first(wait, |token| BrokerCommand::Topology { token, change });
             }
             Step::Done(queue) => Ok(queue),
             Step::Failed(error) => Err(error),

@@ -5,7 +5,9 @@ use std::task::Waker;
 use std::time::Duration;
 
 use isthmus_contract::jms::{self, NAME_BYTES_MAX};
-use isthmus_contract::{Command as Ask, Description, HANDSHAKE_GRACE, HeartbeatTimer, IdleTimer};
+use isthmus_contract::{
+    Command as BrokerCommand, Description, HANDSHAKE_GRACE, HeartbeatTimer, IdleTimer,
+};
 use isthmus_model::{
     CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time, Value,
 };
@@ -189,7 +191,7 @@ impl OpenWireSession {
             self.peer.deadline = self.now + HANDSHAKE_GRACE.max(self.config.connect_timeout);
         }
         let wait = Wait::Login(request, Login::Authenticate);
-        self.ask_first(wait, |token| Ask::Authenticate { token, credentials });
+        self.ask_first(wait, |token| BrokerCommand::Authenticate { token, credentials });
     }
 
     fn credentials(&self, info: &ConnectionInfo<'_>) -> Result<Credentials, Fault> {
@@ -232,7 +234,7 @@ impl OpenWireSession {
                 self.peer.user = user;
                 self.peer.deadline = self.peer.deadline.max(self.now + HANDSHAKE_GRACE);
                 let vhost = Arc::clone(&self.config.vhost);
-                self.ask_first(Wait::Login(request, Login::Enter), |token| Ask::Enter {
+                self.ask_first(Wait::Login(request, Login::Enter), |token| BrokerCommand::Enter {
                     token,
                     vhost,
                 });
@@ -243,7 +245,7 @@ impl OpenWireSession {
                 let if_open = IfOpen::TakeOverSame(Arc::clone(&self.peer.connection_id));
                 let (clean, expiry_ms) = (!self.failover.reconnects, self.failover.expiry_ms());
                 self.ask_first(Wait::Login(request, Login::ClaimClientId), |token| {
-                    Ask::OpenSession(OpenSession {
+                    BrokerCommand::OpenSession(OpenSession {
                         token,
                         client,
                         clean,
@@ -297,7 +299,7 @@ impl OpenWireSession {
         self.sessions.clear();
         self.sending.windowed.clear();
         self.phase = Phase::Connecting;
-        self.ask(Wait::Nothing, |token| Ask::CloseSession {
+        self.ask(Wait::Nothing, |token| BrokerCommand::CloseSession {
             token,
             expiry_ms: Some(0),
             publish_will: false,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_model::{ConsumerId, Credit, Time, WindowId};
 
 use super::OpenWireSession;
@@ -39,7 +39,7 @@ impl OpenWireSession {
                 self.consumers.sources.get_mut(&consumer).filter(|s| needs(s.flow))
             {
                 source.flow = Flow::Open;
-                self.commands.push_back(Ask::Credit { consumer, credit });
+                self.commands.push_back(BrokerCommand::Credit { consumer, credit });
             }
         }
     }
@@ -64,8 +64,10 @@ impl OpenWireSession {
             return;
         }
         if consumer.is_composite {
-            self.commands
-                .push_back(Ask::Window { window: WindowId(key as u32), limit: Some(window) });
+            self.commands.push_back(BrokerCommand::Window {
+                window: WindowId(key as u32),
+                limit: Some(window),
+            });
         } else {
             self.grant(key, |_| true);
         }

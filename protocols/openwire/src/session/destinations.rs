@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use blake2::digest::consts::U16;
 use blake2::{Blake2s, Digest};
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_contract::jms::{Destination, Kind, Setup, Step, stream_options};
 use isthmus_model::{Action, CommandError};
 
@@ -157,9 +157,9 @@ impl OpenWireSession {
             self.register_temporary(&key, true);
             let queue = Destination::queue(&key);
             if queue.kind() == Kind::TemporaryQueue
-                && let Step::Ask(change) = Setup::delete_temporary(&queue).start()
+                && let Step::Request(change) = Setup::delete_temporary(&queue).start()
             {
-                self.ask(Wait::Nothing, |token| Ask::Topology { token, change });
+                self.ask(Wait::Nothing, |token| BrokerCommand::Topology { token, change });
             }
         }
     }

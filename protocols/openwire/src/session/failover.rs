@@ -12,7 +12,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_model::{Note, Time, Token, TransactOp, TransactionId};
 
 use super::OpenWireSession;
@@ -93,14 +93,14 @@ impl OpenWireSession {
         failover.noted.extend(failover.stored.keys());
         if failover.is_used {
             let (token, op) = (Token::SILENT, TransactOp::Begin);
-            self.commands.push_back(Ask::Transact { token, transaction: NOTED, op });
+            self.commands.push_back(BrokerCommand::Transact { token, transaction: NOTED, op });
         }
     }
 
     pub(super) fn forget_sends_of(&mut self, session: i64) {
         if self.failover.noted.remove(&session) {
             let notes = vec![note(&session.to_be_bytes(), None)];
-            self.ask(Wait::Nothing, |token| Ask::Note {
+            self.ask(Wait::Nothing, |token| BrokerCommand::Note {
                 token,
                 notes,
                 of: None,
@@ -118,7 +118,7 @@ impl OpenWireSession {
         let later = self.failover.started_last.filter(|last| last.wrapping_sub(start.id) > 0);
         let last = self.failover.started_last.insert(later.unwrap_or(start.id));
         let notes = vec![note(XA_KEY, Some(&last.to_be_bytes()))];
-        self.ask(Wait::Respond(start), |token| Ask::Note {
+        self.ask(Wait::Respond(start), |token| BrokerCommand::Note {
             token,
             notes,
             of: None,

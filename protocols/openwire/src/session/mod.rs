@@ -29,8 +29,8 @@ use std::sync::Arc;
 use std::task::Context;
 
 use isthmus_contract::{
-    ChannelPermit, ChannelQuota, Command as Ask, Description, Event, Input, Outbox, PublishGate,
-    Session, TokenCounter, is_congested,
+    ChannelPermit, ChannelQuota, Command as BrokerCommand, Description, Event, Input, Outbox,
+    PublishGate, Session, TokenCounter, is_congested,
 };
 use isthmus_model::{IdMap, Time, Token};
 
@@ -48,7 +48,7 @@ pub struct OpenWireSession {
     peer: Peer,
     large: input::LargeFrame,
     outbox: Outbox,
-    commands: VecDeque<Ask>,
+    commands: VecDeque<BrokerCommand>,
     tokens: TokenCounter,
     /// What follows on each answer of the broker.
     waits: IdMap<Token, answers::Wait>,
@@ -170,7 +170,7 @@ impl Session for OpenWireSession {
         }
     }
 
-    fn poll_command(&mut self) -> Option<Ask> {
+    fn poll_command(&mut self) -> Option<BrokerCommand> {
         self.commands.pop_front()
     }
 

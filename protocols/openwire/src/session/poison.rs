@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_contract::jms::{DEAD_LETTER_QUEUE, Destination, Failure, Setup};
 use isthmus_model::{
     CommandError, ManageOp, Outcome, Reply, Settlement, Table, TopologyChange, Transfer, Value,
@@ -58,8 +58,10 @@ impl OpenWireSession {
         if let Some(cause) = cause {
             let cause = Value::String(cause.chars().take(CAUSE_CHARS_MAX).collect());
             let headers = Table(vec![(FAILURE_CAUSE.to_owned(), cause)]);
-            self.commands
-                .push_back(Ask::Annotate { deliveries: in_runs(&rest, Outcome::Reject), headers });
+            self.commands.push_back(BrokerCommand::Annotate {
+                deliveries: in_runs(&rest, Outcome::Reject),
+                headers,
+            });
         }
         self.next_poison(Box::new(Poisoned { request, rest, is_duplicate, ..Poisoned::default() }));
     }
@@ -77,9 +79,8 @@ impl OpenWireSession {
                 Some((_, queue)) => {
                     poisoned.queue = Arc::clone(queue);
                     let change = TopologyChange::DescribeQueue { name: Arc::clone(queue) };
-                    return self.ask_first(Wait::Poisoned(poisoned), |token| Ask::Topology {
-                        token,
-                        change,
+                    return self.ask_first(Wait::Poisoned(poisoned), |token| {
+                        BrokerCommand::Topology { token, change }
                     });
                 }
                 None => {
@@ -137,6 +138,6 @@ impl OpenWireSession {
         let (from, messages) =
             (Arc::clone(&poisoned.queue), in_runs(&poisoned.current, Outcome::Accept));
         let op = ManageOp::Transfer(Transfer { from, to, messages, copies: false });
-        self.ask_first(Wait::Poisoned(poisoned), |token| Ask::Manage { token, op });
+        self.ask_first(Wait::Poisoned(poisoned), |token| BrokerCommand::Manage { token, op });
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_contract::jms::Destination;
 use isthmus_model::advisory::{AdvisoryOp, ProducerId, TEMPORARY_TOPIC_PREFIX, Target};
 
@@ -31,7 +31,7 @@ impl OpenWireSession {
             && producers.len() < self.config.consumers_max
             && producers.insert(id)
         {
-            let open = |target| Ask::Advisory(AdvisoryOp::OpenProducer(id, target));
+            let open = |target| BrokerCommand::Advisory(AdvisoryOp::OpenProducer(id, target));
             self.commands.extend(targets.into_iter().map(open));
         }
     }
@@ -41,14 +41,14 @@ impl OpenWireSession {
         let closed: Vec<ProducerId> = producers.range(ids.clone()).copied().collect();
         if !closed.is_empty() {
             closed.iter().for_each(|id| _ = producers.remove(id));
-            self.commands.push_back(Ask::Advisory(AdvisoryOp::CloseProducers(ids)));
+            self.commands.push_back(BrokerCommand::Advisory(AdvisoryOp::CloseProducers(ids)));
         }
     }
 
     /// A temporary destination was created or deleted. The broker knows about queues by itself.
     pub(super) fn register_temporary(&mut self, key: &Arc<str>, is_removed: bool) {
         if key.starts_with(TEMPORARY_TOPIC_PREFIX) {
-            self.commands.push_back(Ask::Advisory(match is_removed {
+            self.commands.push_back(BrokerCommand::Advisory(match is_removed {
                 true => AdvisoryOp::DeleteTemporaryTopic(Arc::clone(key)),
                 false => AdvisoryOp::CreateTemporaryTopic(Arc::clone(key)),
             }));

@@ -363,7 +363,7 @@ impl OpenWireSession {
 
     fn publish_batch(&mut self, run: &mut Run) {
         // The user must be allowed all parts of a composite destination, and all of a transaction.
-        let (transaction, apart) =
+        let (transaction, independent) =
             (run.transaction, run.transaction.is_none() && run.addresses.len() <= 1);
         run.addresses.clear();
         let (batch, last) = (Arc::new(run.batch.take()), self.tokens.make());
@@ -373,12 +373,12 @@ impl OpenWireSession {
                 token: last,
                 batch,
                 transaction,
-                apart,
+                independent,
             }));
         } else {
             let transaction = Some(NOTED);
             let publish = self.ask(Wait::PartOf(last), |token| {
-                Command::Publish(Publish { token, batch, transaction, apart })
+                Command::Publish(Publish { token, batch, transaction, independent })
             });
             let note = |(session, (id, record))| (self.failover.note_of(session, id), record);
             let (notes, records) = std::mem::take(&mut run.last_of).into_iter().map(note).unzip();

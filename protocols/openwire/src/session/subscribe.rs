@@ -9,7 +9,7 @@ use isthmus_contract::jms::{
     Destination, Kind, NAME_BYTES_MAX, Setup, Subscription, SubscriptionName, binding_key,
     is_pattern, stream_options,
 };
-use isthmus_contract::{Command as Ask, is_congested};
+use isthmus_contract::{Command as BrokerCommand, is_congested};
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, AttachMode, CommandError, ConsumerId, Credit, DetachReason, Recall, Reply,
@@ -253,7 +253,9 @@ impl OpenWireSession {
     fn go_on_opening(&mut self, mut opening: Box<Opening>) {
         if let Some(stream) = opening.stream.take() {
             let (wait, op) = (Wait::Stream(opening, Arc::clone(&stream)), StreamOp::Describe);
-            return self.ask_first(wait, |token| Ask::Stream(StreamCommand { token, stream, op }));
+            return self.ask_first(wait, |token| {
+                BrokerCommand::Stream(StreamCommand { token, stream, op })
+            });
         }
         if let Some((setup, origin)) = opening.setups.pop_front() {
             opening.origin = origin;
@@ -262,7 +264,7 @@ impl OpenWireSession {
         if let Some(pattern) = opening.patterns.pop() {
             let (wait, change) =
                 (Wait::Found(opening.id, Some(opening)), TopologyChange::FindQueues { pattern });
-            return self.ask_first(wait, |token| Ask::Topology { token, change });
+            return self.ask_first(wait, |token| BrokerCommand::Topology { token, change });
         }
         self.respond(opening.request);
         if let Some(key) = self.consumers.key_of(opening.id)
@@ -300,10 +302,12 @@ impl OpenWireSession {
             let (exchange, queue) = (Arc::clone(&topic.exchange), Arc::clone(&queue));
             let pattern = binding_key(&topic.key).into();
             self.ask(Wait::Nothing, |token| {
-                Ask::Recall(Recall { token, exchange, pattern, queue })
+                BrokerCommand::Recall(Recall { token, exchange, pattern, queue })
             });
         }
-        self.ask_first(Wait::Attached(opening), |token| Ask::Attach(Attach { token, ..attach }));
+        self.ask_first(Wait::Attached(opening), |token| {
+            BrokerCommand::Attach(Attach { token, ..attach })
+        });
     }
 
     pub(super) fn attached(&mut self, opening: Box<Opening>, answer: Answer) {
@@ -356,7 +360,7 @@ impl OpenWireSession {
             let id = consumer.id;
             for pattern in consumer.patterns.clone() {
                 let change = TopologyChange::FindQueues { pattern };
-                self.ask(Wait::Found(id, None), |token| Ask::Topology { token, change });
+                self.ask(Wait::Found(id, None), |token| BrokerCommand::Topology { token, change });
             }
         }
     }
@@ -388,7 +392,9 @@ impl OpenWireSession {
 
     fn attach_found(&mut self, key: usize, queue: &Arc<str>, origin: Origin) {
         let attach = self.add_source(key, queue, origin);
-        self.ask(Wait::Matched(attach.consumer), |token| Ask::Attach(Attach { token, ..attach }));
+        self.ask(Wait::Matched(attach.consumer), |token| {
+            BrokerCommand::Attach(Attach { token, ..attach })
+        });
     }
 
     pub(super) fn matched(&mut self, id: ConsumerId, answer: &Answer) {
@@ -485,12 +491,13 @@ impl OpenWireSession {
             self.consumers.by_id.remove(&closed.id);
             self.consumers.patterns -= closed.patterns.len();
             for &consumer in &closed.sources {
-                self.commands.push_back(Ask::Detach { token: Token::SILENT, consumer });
+                self.commands.push_back(BrokerCommand::Detach { token: Token::SILENT, consumer });
                 let source = self.consumers.sources.remove(&consumer);
                 if let Some(Source { origin: Origin::Subscription, queue, .. }) = source {
                     // The queue is gone, but the broker remembers it as this connection's own.
                     let change = TopologyChange::ReleaseQueue { name: queue };
-                    self.commands.push_back(Ask::Topology { token: Token::SILENT, change });
+                    self.commands
+                        .push_back(BrokerCommand::Topology { token: Token::SILENT, change });
                 }
             }
             if !closed.browses() {

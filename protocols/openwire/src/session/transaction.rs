@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_model::{Outcome, Reply, Token, TransactOp, TransactionId};
 
 use super::OpenWireSession;
@@ -87,7 +87,7 @@ impl OpenWireSession {
                     return Err(rolled_back(&why));
                 }
                 let (transaction, op) = (open.id, TransactOp::Commit);
-                self.ask(Wait::Committed(request, open.held), |token| Ask::Transact {
+                self.ask(Wait::Committed(request, open.held), |token| BrokerCommand::Transact {
                     token,
                     transaction,
                     op,
@@ -116,7 +116,7 @@ impl OpenWireSession {
             // If none is free, the ids from 1 to `count` are in use.
             let id = free.pop().unwrap_or(TransactionId(count as u32 + 1));
             let (token, op) = (Token::SILENT, TransactOp::Begin);
-            self.commands.push_back(Ask::Transact { token, transaction: id, op });
+            self.commands.push_back(BrokerCommand::Transact { token, transaction: id, op });
             Open { id, held: Vec::new(), failure: None, is_repeated: false, starts: 0 }
         }))
     }
@@ -134,10 +134,14 @@ impl OpenWireSession {
         }
         let (token, transaction) = (Token::SILENT, open.id);
         if !keep || open.failure.is_some() {
-            self.commands.push_back(Ask::Transact { token, transaction, op: TransactOp::Rollback });
+            self.commands.push_back(BrokerCommand::Transact {
+                token,
+                transaction,
+                op: TransactOp::Rollback,
+            });
         } else if !open.held.is_empty() {
             let settlements = in_runs(&open.held, Outcome::Accept);
-            self.commands.push_back(Ask::Settle {
+            self.commands.push_back(BrokerCommand::Settle {
                 token,
                 settlements,
                 transaction: Some(transaction),

@@ -1,6 +1,6 @@
 //! XA transactions. The broker keeps their branches; this translates the steps and the errors.
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command as BrokerCommand;
 use isthmus_model::{BranchState, CommandError, Reply, TwoPhaseOp, Xid};
 
 use super::OpenWireSession;
@@ -57,7 +57,10 @@ impl OpenWireSession {
         };
         // In case the client has not ended it. A failure shows in the answer to this step.
         self.end_xa(Request::default(), &xid).ok();
-        self.ask(Wait::Branch(request, xid, op), |token| Ask::TwoPhase { token, op: step });
+        self.ask(Wait::Branch(request, xid, op), |token| BrokerCommand::TwoPhase {
+            token,
+            op: step,
+        });
         Ok(())
     }
 
@@ -108,7 +111,7 @@ impl OpenWireSession {
         let Some(why) = open.failure else {
             let op = TwoPhaseOp::End { transaction: open.id, xid: xid.clone() };
             self.ask(Wait::Branch(request, xid.clone(), TransactionOp::End), |token| {
-                Ask::TwoPhase { token, op }
+                BrokerCommand::TwoPhase { token, op }
             });
             return Ok(());
         };
@@ -116,7 +119,7 @@ impl OpenWireSession {
         // prepared already, and then it must stay so.
         if !open.is_repeated {
             let op = TwoPhaseOp::Rollback(xid.clone());
-            self.ask(Wait::Nothing, |token| Ask::TwoPhase { token, op });
+            self.ask(Wait::Nothing, |token| BrokerCommand::TwoPhase { token, op });
         }
         Err(xa_fault(XA_RBROLLBACK, &format!("the transaction was rolled back: {why}")))
     }
@@ -171,7 +174,7 @@ impl OpenWireSession {
     }
 
     pub(super) fn recover(&mut self, request: Request) {
-        self.ask(Wait::Recovered(request), |token| Ask::TwoPhase {
+        self.ask(Wait::Recovered(request), |token| BrokerCommand::TwoPhase {
             token,
             op: TwoPhaseOp::Recover,
         });

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_contract::{
-    CloseReason, Command as Ask, CommandError, Credentials, HANDSHAKE_GRACE, HeartbeatTimer,
-    IdleTimer, Reply, Secret,
+    CloseReason, Command as BrokerCommand, CommandError, Credentials, HANDSHAKE_GRACE,
+    HeartbeatTimer, IdleTimer, Reply, Secret,
 };
 use isthmus_model::{Time, Token, TopologyChange};
 
@@ -145,7 +145,7 @@ impl StompSession {
         }
         let token = self.tokens.make();
         self.phase = Phase::Authenticating { token, deadline };
-        self.commands.push_back(Ask::Authenticate { token, credentials });
+        self.commands.push_back(BrokerCommand::Authenticate { token, credentials });
         Ok(())
     }
 
@@ -158,7 +158,7 @@ impl StompSession {
                     let deadline = deadline.max(self.now + HANDSHAKE_GRACE);
                     self.phase = Phase::Entering { token, deadline };
                     let vhost = self.config.vhost.clone();
-                    self.commands.push_back(Ask::Enter { token, vhost });
+                    self.commands.push_back(BrokerCommand::Enter { token, vhost });
                 }
                 Err(error) if error.is_temporary() => self.fail(&Fault::refused(error)),
                 Err(error) => {
@@ -175,7 +175,7 @@ impl StompSession {
                     self.config.vhost = self.peer.fallback.take().unwrap_or_default();
                     let (token, vhost) = (self.tokens.make(), self.config.vhost.clone());
                     self.phase = Phase::Entering { token, deadline };
-                    self.commands.push_back(Ask::Enter { token, vhost });
+                    self.commands.push_back(BrokerCommand::Enter { token, vhost });
                 }
                 Err(error) => {
                     let detail = format!(
@@ -220,7 +220,7 @@ impl StompSession {
         self.phase = Phase::Disconnecting;
         // The answer to this look-up comes after those to all earlier commands, also silent ones.
         let change = TopologyChange::LookUpExchange { name: TOPIC_EXCHANGE.into() };
-        self.ask(number, |token| Ask::Topology { token, change });
+        self.ask(number, |token| BrokerCommand::Topology { token, change });
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use isthmus_contract::{Command as Ask, Delivery, Stencils};
+use isthmus_contract::{Command as BrokerCommand, Delivery, Stencils};
 use isthmus_model::stream::Offset;
 use isthmus_model::{
     Annotations, Batch, Candidate, ConsumerId, EncodingId, Encodings, FilterContext, Outcome,
@@ -78,7 +78,7 @@ impl StompSession {
         write_id_of(out, id_prefix, consumer);
         write_number(out, subscription.unacked.skip(1));
         out.extend_from_slice(b"\nbrowser:end\ncontent-length:0\n\n\0");
-        self.commands.push_back(Ask::Detach { token: Token::SILENT, consumer });
+        self.commands.push_back(BrokerCommand::Detach { token: Token::SILENT, consumer });
     }
 }
 

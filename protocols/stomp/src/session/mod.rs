@@ -22,8 +22,8 @@ mod unsubscribe;
 use std::collections::VecDeque;
 
 use isthmus_contract::{
-    Command as Ask, CommandError, Description, Event, Input, Outbox, PublishGate, Reply, Session,
-    TokenCounter, is_congested,
+    Command as BrokerCommand, CommandError, Description, Event, Input, Outbox, PublishGate, Reply,
+    Session, TokenCounter, is_congested,
 };
 use isthmus_model::{PublishException, PublishRefusal, Time, Token};
 
@@ -46,7 +46,7 @@ pub struct StompSession {
     peer: Peer,
     decoder: Decoder,
     outbox: Outbox,
-    commands: VecDeque<Ask>,
+    commands: VecDeque<BrokerCommand>,
     tokens: TokenCounter,
     pending: Pending,
     queues: Queues,
@@ -111,11 +111,16 @@ impl StompSession {
     }
 
     /// Asks the broker for something that `frame` waits for.
-    fn ask(&mut self, frame: FrameNumber, ask: impl FnOnce(Token) -> Ask) {
+    fn ask(&mut self, frame: FrameNumber, ask: impl FnOnce(Token) -> BrokerCommand) {
         self.ask_for(frame, Purpose::Done, ask);
     }
 
-    fn ask_for(&mut self, frame: FrameNumber, purpose: Purpose, ask: impl FnOnce(Token) -> Ask) {
+    fn ask_for(
+        &mut self,
+        frame: FrameNumber,
+        purpose: Purpose,
+        ask: impl FnOnce(Token) -> BrokerCommand,
+    ) {
         let token = self.tokens.make();
         self.pending.wait(frame, token, purpose);
         self.commands.push_back(ask(token));
@@ -383,7 +388,7 @@ impl Session for StompSession {
         self.timeout();
     }
 
-    fn poll_command(&mut self) -> Option<Ask> {
+    fn poll_command(&mut self) -> Option<BrokerCommand> {
         self.commands.pop_front()
     }
 

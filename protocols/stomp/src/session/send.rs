@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isthmus_contract::jms::{
     SCHEDULED_PREFIX, SERVICE_IN_COMPOSITE, Schedule, Service, TOPIC_EXCHANGE,
 };
-use isthmus_contract::{Command as Ask, Input, Publish};
+use isthmus_contract::{Command as BrokerCommand, Input, Publish};
 use isthmus_model::{
     Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use, Value,
 };
@@ -185,7 +185,7 @@ impl StompSession {
         let frame = self.pending.add(run.receipts, last);
         let transaction = run.transaction.flatten();
         self.ask(frame, |token| {
-            Service::command(Publish { token, batch, transaction, apart: false })
+            Service::command(Publish { token, batch, transaction, independent: false })
         });
     }
 
@@ -203,7 +203,7 @@ impl StompSession {
         self.queues.declare(name);
         let frame = self.pending.add_before(receipt);
         let change = TopologyChange::DeclareQueueFor { def, uses };
-        self.ask_for(frame, Purpose::Declared, |token| Ask::Topology { token, change });
+        self.ask_for(frame, Purpose::Declared, |token| BrokerCommand::Topology { token, change });
         Ok(())
     }
 

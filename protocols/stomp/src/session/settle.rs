@@ -4,7 +4,7 @@
 //! and 1.1 call it `message-id`, those of 1.2 `id`. It is unique in the connection, so the header
 //! `subscription`, which 1.1 has beside it, is not looked at: some clients send none, or another.
 
-use isthmus_contract::{Command as Ask, push_merged};
+use isthmus_contract::{Command as BrokerCommand, push_merged};
 use isthmus_model::{ConsumerId, Outcome, Settlement, Token};
 
 use super::StompSession;
@@ -88,7 +88,11 @@ impl StompSession {
         let settlements = self.subscriptions.settle(ack).ok_or_else(unknown)?;
         if headers.get("receipt").is_some() {
             let number = self.begin(frame);
-            self.ask(number, |token| Ask::Settle { token, settlements, transaction: None });
+            self.ask(number, |token| BrokerCommand::Settle {
+                token,
+                settlements,
+                transaction: None,
+            });
         } else {
             settlements.into_iter().for_each(|settlement| self.settle_quietly(settlement));
         }
@@ -98,10 +102,10 @@ impl StompSession {
     /// Settles deliveries. They are added to the previous command if that settles as well, and to
     /// its last run if they are adjacent.
     pub(super) fn settle_quietly(&mut self, settlement: Settlement) {
-        let Some(Ask::Settle { token: Token::SILENT, settlements, transaction: None }) =
+        let Some(BrokerCommand::Settle { token: Token::SILENT, settlements, transaction: None }) =
             self.commands.back_mut()
         else {
-            self.commands.push_back(Ask::Settle {
+            self.commands.push_back(BrokerCommand::Settle {
                 token: Token::SILENT,
                 settlements: vec![settlement],
                 transaction: None,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use isthmus_contract::jms::{TOPIC_EXCHANGE, binding_key, is_pattern, virtual_topic};
 use isthmus_contract::{
-    Attach, AttachMode, Command as Ask, Credit, Recall, TopologyChange, Unacked,
+    Attach, AttachMode, Command as BrokerCommand, Credit, Recall, TopologyChange, Unacked,
 };
 use isthmus_model::{
     Action, BindingDef, ConsumerId, Destination as BoundTo, Filter, Lifetime, QueueDef, Settlement,
@@ -52,7 +52,7 @@ pub(super) struct Subscription {
     /// Its consumers, one for each of its destinations. The first has its number.
     pub(super) consumers: Vec<ConsumerId>,
     /// The queues that outlast it if it is durable.
-    pub(super) lasting: Vec<Arc<str>>,
+    pub(super) persistent: Vec<Arc<str>>,
     /// No more comes for it.
     ended: bool,
 }
@@ -300,8 +300,8 @@ impl StompSession {
             SharedFilter(Arc::new(Selected { selector, encodings }) as Arc<dyn Filter>)
         });
         let unacked = Unacked::new();
-        let lasting = sources.iter().filter(|source| source.is_own && !source.alone);
-        let lasting = lasting.map(|source| Arc::clone(&source.queue)).collect();
+        let persistent = sources.iter().filter(|source| source.is_own && !source.alone);
+        let persistent = persistent.map(|source| Arc::clone(&source.queue)).collect();
         let subscription = Subscription {
             id,
             mode,
@@ -310,7 +310,7 @@ impl StompSession {
             selector: selector.filter(|_| sources.iter().any(|source| source.is_own)),
             browses,
             consumers: consumers.clone(),
-            lasting,
+            persistent,
             ended: false,
         };
         subscriptions.by_consumer.insert(first, subscription);
@@ -337,7 +337,10 @@ impl StompSession {
         if let Some(declare) = declare.take_if(|_| is_pattern) {
             self.subscriptions.wildcards.push_back((Arc::clone(&queue), declare));
             let change = TopologyChange::LookUpVirtualTopics { name: Arc::clone(&queue) };
-            self.ask_for(number, Purpose::VirtualTopics, |token| Ask::Topology { token, change });
+            self.ask_for(number, Purpose::VirtualTopics, |token| BrokerCommand::Topology {
+                token,
+                change,
+            });
         }
         let mut left = usize::from(declare.is_some()) + usize::from(bind.is_some());
         for change in declare.into_iter().chain(bind.map(TopologyChange::Bind)) {
@@ -348,7 +351,7 @@ impl StompSession {
                 _ if is_last => Purpose::Ready,
                 _ => Purpose::Done,
             };
-            self.ask_for(number, purpose, |token| Ask::Topology { token, change });
+            self.ask_for(number, purpose, |token| BrokerCommand::Topology { token, change });
         }
         let attach = Attach { queue, exclusive, no_local, ..attach };
         self.subscriptions.awaited += usize::from(must_wait);
@@ -360,9 +363,9 @@ impl StompSession {
     }
 
     fn consume(&mut self, number: FrameNumber, attach: Attach, recalled: Option<Recall>) {
-        self.ask(number, |token| Ask::Attach(Attach { token, ..attach }));
+        self.ask(number, |token| BrokerCommand::Attach(Attach { token, ..attach }));
         if let Some(recall) = recalled {
-            self.ask(number, |token| Ask::Recall(Recall { token, ..recall }));
+            self.ask(number, |token| BrokerCommand::Recall(Recall { token, ..recall }));
         }
     }
 
@@ -373,7 +376,7 @@ impl StompSession {
             true => (Purpose::Ready, declare),
             false => (Purpose::Pattern, TopologyChange::LookUpQueue { name }),
         };
-        self.ask_for(number, purpose, |token| Ask::Topology { token, change });
+        self.ask_for(number, purpose, |token| BrokerCommand::Topology { token, change });
     }
 
     /// A queue that a subscription waits for is there. After the last one, what they have comes.

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use isthmus_contract::{Command as Ask, TransactOp};
+use isthmus_contract::{Command as BrokerCommand, TransactOp};
 use isthmus_model::{ConsumerId, Outcome, Token, TransactionId};
 
 use super::StompSession;
@@ -121,7 +121,11 @@ impl StompSession {
         });
         transactions.open.insert(name.to_owned(), Open::new(id));
         let number = self.begin(frame);
-        self.ask(number, |token| Ask::Transact { token, transaction: id, op: TransactOp::Begin });
+        self.ask(number, |token| BrokerCommand::Transact {
+            token,
+            transaction: id,
+            op: TransactOp::Begin,
+        });
         Ok(())
     }
 
@@ -139,21 +143,29 @@ impl StompSession {
             settlements.extend(self.subscriptions.settle(ack).unwrap_or_default());
         }
         if !settlements.is_empty() {
-            self.commands.push_back(Ask::Settle {
+            self.commands.push_back(BrokerCommand::Settle {
                 token: Token::SILENT,
                 settlements,
                 transaction: Some(transaction),
             });
         }
         let number = self.begin(frame);
-        self.ask(number, |token| Ask::Transact { token, transaction, op: TransactOp::Commit });
+        self.ask(number, |token| BrokerCommand::Transact {
+            token,
+            transaction,
+            op: TransactOp::Commit,
+        });
         Ok(())
     }
 
     fn abort(&mut self, frame: &Frame<'_>, name: &str) -> Result<(), Fault> {
         let transaction = self.close(name)?.id;
         let number = self.begin(frame);
-        self.ask(number, |token| Ask::Transact { token, transaction, op: TransactOp::Rollback });
+        self.ask(number, |token| BrokerCommand::Transact {
+            token,
+            transaction,
+            op: TransactOp::Rollback,
+        });
         Ok(())
     }
 }

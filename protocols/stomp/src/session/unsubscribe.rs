@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_contract::{Command as Ask, TopologyChange};
+use isthmus_contract::{Command as BrokerCommand, TopologyChange};
 use isthmus_model::{ConsumerId, DetachReason};
 
 use super::StompSession;
@@ -33,8 +33,8 @@ impl StompSession {
         let known = consumer.and_then(|first| self.subscriptions.get(first));
         let queues = match (is_durable, known) {
             (false, _) => Vec::new(),
-            (true, Some(known)) if !known.lasting.is_empty() || destination.is_none() => {
-                known.lasting.clone()
+            (true, Some(known)) if !known.persistent.is_empty() || destination.is_none() => {
+                known.persistent.clone()
             }
             (true, _) => self.durable_queues(headers, destination.as_deref())?,
         };
@@ -43,11 +43,11 @@ impl StompSession {
         let number = self.begin(frame);
         for consumer in consumers {
             let purpose = Purpose::Detached(consumer);
-            self.ask_for(number, purpose, |token| Ask::Detach { token, consumer });
+            self.ask_for(number, purpose, |token| BrokerCommand::Detach { token, consumer });
         }
         for name in queues {
             let change = TopologyChange::DeleteQueue { name, if_unused: true, if_empty: false };
-            self.ask(number, |token| Ask::Topology { token, change });
+            self.ask(number, |token| BrokerCommand::Topology { token, change });
         }
         Ok(())
     }

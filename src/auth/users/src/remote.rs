@@ -138,7 +138,7 @@ impl<A: Authority> RemoteAccess<A> {
             self.subject.answers.lock().retain(|_, answer| self.is_fresh(answer));
         }
         let (subject, client) = (Arc::clone(&self.subject), Arc::clone(&self.client));
-        Err(Denied::Asking(Box::pin(async move {
+        Err(Denied::Pending(Box::pin(async move {
             subject.ask(&client, question).await;
         })))
     }

@@ -14,7 +14,7 @@ use super::needs::{
     check_transfer, check_write,
 };
 use super::virtual_topics::note_refused_topic;
-use super::{Access, Asking, Denied};
+use super::{Access, Denied, PendingCheck};
 use crate::owned::Owned;
 
 /// A command, as far as it is allowed.
@@ -27,7 +27,7 @@ pub(crate) struct Checked {
     /// and why the first of them is.
     pub(crate) forbidden: Option<(Token, CommandError)>,
     /// What is to be checked again once somebody has answered.
-    pub(crate) waiting: Option<(Command, Asking)>,
+    pub(crate) waiting: Option<(Command, PendingCheck)>,
 }
 
 /// A command that its user may not give.
@@ -46,7 +46,7 @@ impl Checked {
         Checked { command: Some(command), refused: None, forbidden: None, waiting: None }
     }
 
-    fn waiting(command: Command, asking: Asking) -> Checked {
+    fn waiting(command: Command, asking: PendingCheck) -> Checked {
         let waiting = Some((command, asking));
         Checked { command: None, refused: None, forbidden: None, waiting }
     }
@@ -62,7 +62,7 @@ impl Checked {
                 let refused = Some(Refused { token, error, transaction });
                 Checked { command: rest, refused, forbidden: None, waiting: None }
             }
-            Denied::Asking(asking) => Checked::waiting(command, asking),
+            Denied::Pending(asking) => Checked::waiting(command, asking),
         }
     }
 }
@@ -108,7 +108,7 @@ fn look_at(
     }
     let (token, result) = match &command {
         Command::Publish(_) if access.writes_everything() => return Checked::allowed(command),
-        Command::Publish(publish) if publish.apart => {
+        Command::Publish(publish) if publish.independent => {
             let token = publish.token;
             return match forbidden(access, encodings, &publish.batch) {
                 Ok((forbidden, why)) => {
@@ -214,7 +214,7 @@ fn forbidden(
     access: &mut dyn Access,
     encodings: Encodings,
     batch: &Batch,
-) -> Result<(Vec<usize>, Option<CommandError>), Asking> {
+) -> Result<(Vec<usize>, Option<CommandError>), PendingCheck> {
     let (mut forbidden, mut why) = (Vec::new(), None);
     for at in 0..batch.records.len() {
         match check_record(access, encodings, batch, at) {
@@ -223,7 +223,7 @@ fn forbidden(
                 forbidden.push(at);
                 why.get_or_insert(error);
             }
-            Err(Denied::Asking(asking)) => return Err(asking),
+            Err(Denied::Pending(asking)) => return Err(asking),
         }
     }
     Ok((forbidden, why))
@@ -262,5 +262,5 @@ fn up_to(publish: &Publish, end: usize) -> Option<Command> {
     let transaction = publish.transaction;
     // The refusal is the answer.
     let (token, batch) = (Token::SILENT, Arc::new(batch));
-    Some(Command::Publish(Publish { token, batch, transaction, apart: false }))
+    Some(Command::Publish(Publish { token, batch, transaction, independent: false }))
 }

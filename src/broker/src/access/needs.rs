@@ -150,7 +150,7 @@ fn check_use(
     let checked = check_named(access, action, queue);
     match checked {
         Err(denied) => match owned.wait_for(queue) {
-            Some(asking) => Err(Denied::Asking(asking)),
+            Some(asking) => Err(Denied::Pending(asking)),
             None => Err(denied),
         },
         Ok(()) => Ok(()),

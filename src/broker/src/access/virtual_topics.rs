@@ -7,7 +7,7 @@ use isthmus_model::jms::{
 };
 use isthmus_model::{Action, Attach, Command, Resource, TopologyChange, Value};
 
-use super::{Access, Asking, Denied};
+use super::{Access, Denied, PendingCheck};
 
 /// Marks a command whose user may not read the virtual topic of its queue. The core does not bind a
 /// queue that is declared so, and refuses such a consumer unless somebody who may has bound the queue.
@@ -17,7 +17,7 @@ use super::{Access, Asking, Denied};
 pub(super) fn note_refused_topic(
     access: &mut dyn Access,
     command: &mut Command,
-) -> Result<(), Asking> {
+) -> Result<(), PendingCheck> {
     if let Command::Attach(attach) = command {
         note_refused_wildcard(access, attach)?;
     }
@@ -39,7 +39,7 @@ pub(super) fn note_refused_topic(
         .and_then(|()| access.check_topic(Action::Read, TOPIC_EXCHANGE, &binding_key(topic)));
     match checked {
         Ok(()) => {}
-        Err(Denied::Asking(asking)) => return Err(asking),
+        Err(Denied::Pending(asking)) => return Err(asking),
         Err(Denied::Refused(_)) if arguments.get(TOPIC_REFUSED).is_some() => {}
         Err(Denied::Refused(_)) => arguments.0.push((TOPIC_REFUSED.to_owned(), Value::Bool(true))),
     }
@@ -47,7 +47,7 @@ pub(super) fn note_refused_topic(
 }
 
 /// A permission for one word, such as `[^.]+`, also matches `>`, which stands for any number of words.
-fn note_refused_wildcard(access: &mut dyn Access, attach: &mut Attach) -> Result<(), Asking> {
+fn note_refused_wildcard(access: &mut dyn Access, attach: &mut Attach) -> Result<(), PendingCheck> {
     let is_any = |word: &str| matches!(word, ">" | "#");
     let words = attach.queue.split('.');
     if !words.clone().any(is_any) || attach.arguments.get(WILDCARD_REFUSED).is_some() {
@@ -57,7 +57,7 @@ fn note_refused_wildcard(access: &mut dyn Access, attach: &mut Attach) -> Result
         words.map(|word| if is_any(word) { "*.*.*.*.*.*.*.*" } else { word }).collect();
     match access.check(Action::Read, Resource::Queue(&longer.join("."))) {
         Ok(()) => {}
-        Err(Denied::Asking(asking)) => return Err(asking),
+        Err(Denied::Pending(asking)) => return Err(asking),
         Err(Denied::Refused(_)) => {
             attach.arguments.0.push((WILDCARD_REFUSED.to_owned(), Value::Bool(true)))
         }

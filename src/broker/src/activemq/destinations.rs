@@ -10,7 +10,7 @@ use isthmus_model::{CommandError, Destination};
 use tokio::sync::oneshot;
 
 use crate::connection::Common;
-use crate::shard::{Input, Leader, Shard};
+use crate::engine::{Engine, Input, Leader};
 
 /// Queues or consumers that are read in one turn.
 const READ_AT_ONCE: usize = 500;
@@ -50,22 +50,22 @@ pub struct DestinationStatistics {
 impl DestinationStatistics {
     fn of_queue(leader: &Leader<'_>, vhost: &Arc<str>, name: &Arc<str>) -> Option<Self> {
         let dispatcher = leader.dispatcher();
-        let (status, figures) = dispatcher.queue_status(vhost, name)?;
+        let (status, stats) = dispatcher.queue_status(vhost, name)?;
         let (counters, first) =
-            (figures.counters, dispatcher.next_message(leader.ledger(), status.id));
+            (stats.counters, dispatcher.next_message(leader.ledger(), status.id));
         let settled = counters.delivered_settled + counters.fetched_settled;
         Some(DestinationStatistics {
-            size: figures.ready + figures.unacked,
-            ready: figures.ready,
-            ready_bytes: figures.ready_bytes,
-            in_flight: figures.unacked,
-            delayed: figures.delayed,
+            size: stats.ready + stats.unacked,
+            ready: stats.ready,
+            ready_bytes: stats.ready_bytes,
+            in_flight: stats.unacked,
+            delayed: stats.delayed,
             enqueued: counters.published,
             dispatched: counters.delivered + counters.fetched + settled,
             acknowledged: counters.acknowledged + settled,
             dequeued: counters.acknowledged + settled + counters.dead_lettered + counters.dropped,
             expired: counters.expired,
-            consumers: figures.consumers.into(),
+            consumers: stats.consumers.into(),
             producers: dispatcher.producer_count(vhost, &Target::Queue(Arc::clone(name))).into(),
             first_at_ms: first.map(|run| run.enqueued_at.as_millis()),
         })
@@ -108,9 +108,9 @@ impl Destinations {
         look: impl FnOnce(&Leader<'_>, &Arc<str>) -> T + Send + 'static,
     ) -> Result<T, CommandError> {
         let ((sender, receiver), vhost) = (oneshot::channel(), Arc::clone(&self.vhost));
-        self.common.driver.submit(Input::Inspect(Box::new(move |shard: &mut Shard| {
+        self.common.driver.submit(Input::Inspect(Box::new(move |engine: &mut Engine| {
             // Whoever asked may have gone.
-            sender.send(shard.leader().map(|leader| look(&leader, &vhost))).ok();
+            sender.send(engine.leader().map(|leader| look(&leader, &vhost))).ok();
         })));
         let seen = receiver.await.ok().flatten().ok_or(CommandError::NotLeader);
         // The turn may have run in this task, which would then never pause.

@@ -141,8 +141,9 @@ impl Answering {
 
     async fn publish(&mut self) -> Result<(), CommandError> {
         let batch = Arc::new(self.replies.batch.take());
-        let publish =
-            |token| Command::Publish(Publish { token, batch, transaction: None, apart: false });
+        let publish = |token| {
+            Command::Publish(Publish { token, batch, transaction: None, independent: false })
+        };
         self.requester.ask(publish).await.map(drop)
     }
 

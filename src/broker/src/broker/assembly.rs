@@ -1,4 +1,4 @@
-//! Puts a broker together: the shard's surroundings first, then the services beside it.
+//! Puts a broker together: the engine's surroundings first, then the services beside it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
@@ -25,6 +25,7 @@ use crate::connection::Common;
 use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::encryption::{Conversion, Encryption};
+use crate::engine::{EngineContext, Input, OnSettings, Recovered};
 use crate::logins::LoginCounts;
 use crate::member::{Checkpointed, Membership};
 use crate::noted;
@@ -38,7 +39,6 @@ use crate::recovery::{RecoveredLedger, RecoveryError};
 use crate::registry::Registry;
 use crate::rounds::{Latest, Rounds};
 use crate::scrub::Scrub;
-use crate::shard::{Around, Input, OnSettings, Recovered};
 use crate::stream_reads::{self, StreamReaders};
 use crate::trace::Feed;
 
@@ -62,14 +62,14 @@ pub(crate) struct Assembly {
     pub(crate) durable: Option<Arc<Durable>>,
 }
 
-/// What a shard is started with, and the parts of the services beside it.
+/// What an engine is started with, and the parts of the services beside it.
 pub(crate) struct Prepared {
     pub(crate) recovered: Recovered,
-    pub(crate) around: Around,
+    pub(crate) context: EngineContext,
     pub(crate) services: Services,
 }
 
-/// What the services beside the shard are started with: pages, checkpoints, timers.
+/// What the services beside the engine are started with: pages, checkpoints, timers.
 pub(crate) struct Services {
     pub(crate) pager: Arc<Pager>,
     /// Those of its files that were verified.
@@ -125,7 +125,7 @@ impl Assembly {
         &self.options.storage
     }
 
-    /// Prepares a shard, and the services beside it.
+    /// Prepares an engine, and the services beside it.
     pub(crate) fn prepare(
         &mut self,
         recovered: RecoveredLedger,
@@ -156,7 +156,7 @@ impl Assembly {
             checkpoint_bytes: checkpoint.map_or(0, |meta| meta.bytes),
             numbers: recovered.numbers,
         };
-        let around = Around {
+        let context = EngineContext {
             start: self.start,
             dispatcher: DispatcherOptions {
                 encodings: options.encodings,
@@ -189,10 +189,10 @@ impl Assembly {
         };
         let (applied, applied_term) = (applied.index, applied.term);
         let recovered = Recovered { ledger, applied, applied_term, extents, log_bytes };
-        Prepared { recovered, around, services }
+        Prepared { recovered, context, services }
     }
 
-    /// Starts the services beside the shard.
+    /// Starts the services beside the engine.
     pub(crate) fn finish(
         self,
         driver: Arc<dyn Driver>,
@@ -298,7 +298,7 @@ impl Assembly {
     }
 }
 
-/// Submits a tick whenever the shard's timer runs out.
+/// Submits a tick whenever the engine's timer runs out.
 async fn tick(driver: Weak<dyn Driver>, mut set: watch::Receiver<Time>, start: Instant) {
     loop {
         let at = *set.borrow_and_update();

@@ -19,14 +19,14 @@ use tokio::time::Instant;
 use super::{ENTRY_BYTES, PagingOptions, put, write_entries};
 use crate::driver::Driver;
 use crate::durable::Durable;
+use crate::engine::{Engine, Input, Snapshot, point_of};
 use crate::numbers::PageNumbers;
 use crate::page_index::IndexingWriter;
 use crate::pager::Pager;
 use crate::rounds::Latest;
-use crate::shard::{Input, Shard, Snapshot, point_of};
 
 /// How long a turn is waited for before it is asked whether there are still any.
-const PATIENCE: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Bytes of live messages that one round moves out of sparse page files at the most.
 const MOVED_BYTES_MAX: u64 = 64 << 20;
@@ -107,7 +107,7 @@ impl Round {
         let kept_from = ledger.logged_from().map_or(index, |first| (first - 1).min(index));
         #[cfg(feature = "planted-bugs")]
         if crate::planted::purges_log_first() {
-            self.ask(move |shard| shard.checkpointed(index, kept_from, 0, 0))?;
+            self.ask(move |engine| engine.checkpointed(index, kept_from, 0, 0))?;
         }
         let content =
             |out: &mut dyn Write| write_entries(ledger.entries(ENTRY_BYTES), out, &self.stop);
@@ -116,8 +116,9 @@ impl Round {
         self.checkpoint.set(point_of(&ledger, index, term));
         tracing::debug!(index, kept_from, bytes = meta.bytes, "checkpoint");
         let (kept_bytes, purge_upto) = (self.options.log_kept_bytes, self.purge_upto);
-        let purge =
-            move |shard: &mut Shard| shard.checkpointed(index, kept_from, kept_bytes, purge_upto);
+        let purge = move |engine: &mut Engine| {
+            engine.checkpointed(index, kept_from, kept_bytes, purge_upto)
+        };
         self.driver.submit(Input::Inspect(Box::new(purge)));
         Ok(Outcome {
             checkpoint_bytes: meta.bytes,
@@ -127,17 +128,17 @@ impl Round {
         })
     }
 
-    /// Asks the shard; stopped if it is gone.
+    /// Asks the engine; stopped if it is gone.
     pub(super) fn ask<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&mut Shard) -> T + Send + 'static,
+        question: impl FnOnce(&mut Engine) -> T + Send + 'static,
     ) -> Result<T, Ended> {
         if *self.stop.borrow() {
             return Err(Ended::Stopped);
         }
         let told = put(&self.threads, &*self.driver, question);
         loop {
-            match told.recv_timeout(PATIENCE) {
+            match told.recv_timeout(TIMEOUT) {
                 Ok(answer) => return Ok(answer),
                 Err(RecvTimeoutError::Disconnected) => return Err(Ended::Stopped),
                 // Where the runtime has ended there are no turns any more.
@@ -155,8 +156,8 @@ impl Round {
     /// Writes to pages what is wanted, and lets the ledger refer to them.
     fn page_out(&self, wanted: &Arc<PagingScope>) -> Result<(), Ended> {
         let asked = Arc::clone(wanted);
-        let (streams, queues): (Vec<_>, Vec<_>) = self.ask(move |shard| {
-            let ledger = shard.ledger();
+        let (streams, queues): (Vec<_>, Vec<_>) = self.ask(move |engine| {
+            let ledger = engine.ledger();
             let mut queues: BTreeSet<QueueId> = ledger.unpaged_queues().into_iter().collect();
             queues.extend(ledger.queues_in(&asked.files));
             let is_stream = |id: &QueueId| ledger.queue(*id).is_some_and(|q| q.stream.is_some());
@@ -168,7 +169,7 @@ impl Round {
             let mut from = 0;
             loop {
                 let asked = Arc::clone(wanted);
-                let next = self.ask(move |shard| shard.ledger().gather(queue, from, &asked))?;
+                let next = self.ask(move |engine| engine.ledger().gather(queue, from, &asked))?;
                 let Some((gathered, next)) = next else { break };
                 from = next;
                 let Some(page) = self.make(&gathered)? else { continue };
@@ -203,17 +204,17 @@ impl Round {
 
     /// Makes a file durable, and lets the ledger refer to its pages.
     fn refer_to(&self, writer: IndexingWriter) -> Result<(), Ended> {
-        let (applied, format) = self.ask(|shard| (shard.applied(), shard.ledger().format()))?;
+        let (applied, format) = self.ask(|engine| (engine.applied(), engine.ledger().format()))?;
         let (file, placed) = writer.finish(applied, format)?;
         self.pager.add(file);
         for (page, written) in placed {
-            self.ask(move |shard| shard.page_out(&page, &written))?;
+            self.ask(move |engine| engine.page_out(&page, &written))?;
         }
         Ok(())
     }
 
     fn snapshot(&self) -> Result<Snapshot, Ended> {
-        self.ask(Shard::snapshot)?.ok_or(Ended::TooEarly)
+        self.ask(Engine::snapshot)?.ok_or(Ended::TooEarly)
     }
 
     /// Removes page files that the checkpoint at `index` does not name. Returns those that are sparse.

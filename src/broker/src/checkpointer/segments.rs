@@ -54,7 +54,7 @@ impl Round {
         while !left.is_empty() {
             let asked = Arc::clone(wanted);
             let plans;
-            (plans, left) = self.ask(move |shard| plan_some(shard.ledger(), left, &asked))?;
+            (plans, left) = self.ask(move |engine| plan_some(engine.ledger(), left, &asked))?;
             for (id, plan) in plans {
                 let mut own = None;
                 let file = if plan.has_own_file() { &mut own } else { &mut shared };
@@ -94,7 +94,7 @@ impl Round {
     fn finish_segments(&self, file: SegmentFile) -> Result<(), Ended> {
         self.pager.add(file.writer.finish()?);
         for some in file.segments.chunks(STREAMS_PER_TURN).map(<[_]>::to_vec) {
-            self.ask(move |shard| some.into_iter().for_each(|(id, s)| shard.add_segment(id, s)))?;
+            self.ask(move |engine| some.into_iter().for_each(|(id, s)| engine.add_segment(id, s)))?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ pub enum ConsumerEnd {
     /// Its queue was deleted.
     #[error("the queue was deleted")]
     QueueDeleted,
-    /// The lasting session that its queue belongs to consumes from it itself again.
+    /// The persistent session that its queue belongs to consumes from it itself again.
     #[error("the session that the queue belongs to consumes from it again")]
     Reclaimed,
     /// It has held a message for longer than its queue allows.

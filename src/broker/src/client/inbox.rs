@@ -52,10 +52,10 @@ struct Pending {
     token: Token,
     /// Bytes that it publishes.
     bytes: u64,
-    to: Asker,
+    to: Requester,
 }
 
-enum Asker {
+enum Requester {
     Caller(oneshot::Sender<Result<Reply, CommandError>>),
     /// Nobody: the consumer has been dropped, and is forgotten with the answer.
     Dropped(ConsumerId),
@@ -132,7 +132,7 @@ impl Inbox {
             return Err(closed(reason));
         }
         let (tell, told) = oneshot::channel();
-        Ok((self.expect(bytes, Asker::Caller(tell)), Answer(told)))
+        Ok((self.expect(bytes, Requester::Caller(tell)), Answer(told)))
     }
 
     /// Whether the session is over.
@@ -140,7 +140,7 @@ impl Inbox {
         self.closed.is_some()
     }
 
-    fn expect(&mut self, bytes: u64, to: Asker) -> Token {
+    fn expect(&mut self, bytes: u64, to: Requester) -> Token {
         self.last_token += 1;
         let token = Token(self.last_token);
         self.publishing_bytes += bytes;
@@ -227,7 +227,7 @@ impl Inbox {
     /// Nobody waits any more for messages of `queue`. Returns whether the answer is still to come.
     pub(super) fn give_up_taking(&mut self, token: Token, queue: &Arc<str>) -> bool {
         let Some(at) = self.place_of(token) else { return false };
-        self.pending[at].to = Asker::GivenUp(Arc::clone(queue));
+        self.pending[at].to = Requester::GivenUp(Arc::clone(queue));
         true
     }
 
@@ -243,9 +243,9 @@ impl Inbox {
         self.publishing_bytes -= bytes;
         match to {
             // Whoever asked may have gone.
-            Asker::Caller(caller) => caller.send(result).unwrap_or_default(),
-            Asker::Dropped(consumer) => self.forget_consumer(consumer),
-            Asker::GivenUp(queue) => {
+            Requester::Caller(caller) => caller.send(result).unwrap_or_default(),
+            Requester::Dropped(consumer) => self.forget_consumer(consumer),
+            Requester::GivenUp(queue) => {
                 if let Ok(Reply::Taken(taken)) = result {
                     after.taken_for_nobody.push((queue, taken));
                 }
@@ -275,7 +275,7 @@ impl Inbox {
         self.closed = Some(reason);
         after.closed = Some(reason);
         for Pending { to, .. } in std::mem::take(&mut self.pending) {
-            if let Asker::Caller(caller) = to {
+            if let Requester::Caller(caller) = to {
                 // Whoever asked may have gone.
                 caller.send(Err(closed(reason))).unwrap_or_default();
             }
@@ -379,7 +379,7 @@ impl Inbox {
             self.forget_consumer(id);
             None
         } else {
-            Some(self.expect(0, Asker::Dropped(id)))
+            Some(self.expect(0, Requester::Dropped(id)))
         };
         (unread.iter().map(|(run, _)| settled(run, UNREAD)).collect(), token)
     }

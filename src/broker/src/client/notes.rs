@@ -1,4 +1,4 @@
-//! A bridge's lasting session, whose notes are stored together with the messages that they are about.
+//! A bridge's persistent session, whose notes are stored together with the messages that they are about.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::{Answer, Client};
 const TRANSACTION: TransactionId = TransactionId(1);
 
 impl Client {
-    /// Opens the lasting session of a bridge, and returns its notes. Its client id is
+    /// Opens the persistent session of a bridge, and returns its notes. Its client id is
     /// [`BRIDGE_CLIENT_PREFIX`] and `name`, which no connection may use.
     ///
     /// # Errors
@@ -51,7 +51,8 @@ impl Client {
     ) -> Result<Vec<PublishException>, CommandError> {
         self.0.wait_to_publish(&batch).await?;
         let (bytes, transaction) = (batch.chunk.len() as u64, Some(TRANSACTION));
-        let command = |token| Command::Publish(Publish { token, batch, transaction, apart: true });
+        let command =
+            |token| Command::Publish(Publish { token, batch, transaction, independent: true });
         let (publish, published) = self.0.begin(bytes, command).await?;
         let (records, mut notes): (_, Vec<_>) = notes.into_iter().unzip();
         // In a transaction without notes, one refusal would undo the other messages too.

@@ -15,12 +15,12 @@ use super::leased::give_back;
 use crate::access::{Access, Checked, Refused, User, check, with_delivery_checks};
 use crate::changes::Author;
 use crate::connection::Common;
+use crate::engine::{Input, MailboxHandle};
 use crate::mailbox::Mailbox;
 use crate::peer::Peer;
 use crate::quota::Share;
 use crate::refusals::{Refusal, RefusalKind};
 use crate::registry::{OpenConnection, Registered};
-use crate::shard::{Input, MailboxHandle};
 
 /// For whom a client is opened.
 pub(crate) enum Opening {
@@ -29,11 +29,11 @@ pub(crate) enum Opening {
     /// Whoever has `access` in `vhost`; limits do not count.
     Granted { vhost: Arc<str>, access: Box<dyn Access>, protocol: &'static str },
     /// A user, as if he had connected.
-    User(Visitor),
+    User(Principal),
 }
 
 /// A user who uses the broker through another part of the process.
-pub(crate) struct Visitor {
+pub(crate) struct Principal {
     pub(crate) user: Arc<dyn User>,
     pub(crate) vhost: Arc<str>,
     /// From where, and by which protocol.
@@ -41,7 +41,7 @@ pub(crate) struct Visitor {
     pub(crate) protocol: &'static str,
 }
 
-impl Visitor {
+impl Principal {
     /// Enters the virtual host as a connection does: what the user may do there, and the limits
     /// that hold for him.
     async fn enter(
@@ -69,7 +69,7 @@ impl Visitor {
             };
             tokio::spawn(expire).abort_handle()
         });
-        Ok((access, Limited { visitor: self, registered, share, expiry }))
+        Ok((access, Limited { principal: self, registered, share, expiry }))
     }
 
     /// Logs what the user was refused.
@@ -85,7 +85,7 @@ impl Visitor {
 
 /// A user whose limits hold.
 struct Limited {
-    visitor: Visitor,
+    principal: Principal,
     registered: Registered,
     share: Option<Share>,
     /// Ends the session when what the user has logged in with runs out.
@@ -95,7 +95,7 @@ struct Limited {
 /// See the module's documentation.
 ///
 /// No task belongs to it: whoever leaves something in its mailbox wakes [`Sorter`], which hands it
-/// to those who wait. That may be in a turn, under the shard's lock. So nothing is submitted to the
+/// to those who wait. That may be in a turn, under the engine's lock. So nothing is submitted to the
 /// broker while `inbox` is locked: it could run a turn that waits for that very lock.
 pub(super) struct ClientSession {
     pub(super) common: Arc<Common>,
@@ -134,16 +134,17 @@ impl ClientSession {
         let nobody = Arc::from("");
         let protocol = match &opening {
             Opening::Operator => "",
-            Opening::Granted { protocol, .. } | Opening::User(Visitor { protocol, .. }) => {
+            Opening::Granted { protocol, .. } | Opening::User(Principal { protocol, .. }) => {
                 *protocol
             }
         };
         let (vhost, name, access, limited) = match opening {
             Opening::Operator => (None, nobody, None, None),
             Opening::Granted { vhost, access, .. } => (Some(vhost), nobody, Some(access), None),
-            Opening::User(visitor) => {
-                let (vhost, name) = (Arc::clone(&visitor.vhost), Arc::clone(visitor.user.name()));
-                let (access, limited) = visitor.enter(&common, id).await?;
+            Opening::User(principal) => {
+                let (vhost, name) =
+                    (Arc::clone(&principal.vhost), Arc::clone(principal.user.name()));
+                let (access, limited) = principal.enter(&common, id).await?;
                 (Some(vhost), name, Some(access), Some(Box::new(limited)))
             }
         };
@@ -345,11 +346,11 @@ impl ClientSession {
     /// # Errors
     /// If the session is over.
     pub(super) async fn wait_to_publish(&self, batch: &Batch) -> Result<(), CommandError> {
-        let Some(Limited { visitor, share, .. }) = self.limited.as_deref() else { return Ok(()) };
+        let Some(Limited { principal, share, .. }) = self.limited.as_deref() else { return Ok(()) };
         loop {
             poll_fn(|cx| self.poll_may_publish(cx)).await?;
             let Some(share) = share else { return Ok(()) };
-            match share.allowance(&visitor.user.limits(&visitor.vhost)) {
+            match share.allowance(&principal.user.limits(&principal.vhost)) {
                 Ok(_) => {
                     share.charge(batch);
                     return Ok(());
@@ -364,10 +365,10 @@ impl ClientSession {
     /// # Errors
     /// [`CommandError::Limit`]
     pub(super) fn try_to_publish(&self, batch: &Batch) -> Result<(), CommandError> {
-        let Some(Limited { visitor, share, .. }) = self.limited.as_deref() else { return Ok(()) };
+        let Some(Limited { principal, share, .. }) = self.limited.as_deref() else { return Ok(()) };
         let refused = |why: &str| Err(CommandError::Limit(format!("{why}: try again later")));
         let shortage = self.common.pressure.shortage();
-        if shortage.is_lasting() {
+        if shortage.is_persistent() {
             return refused(&format!("the broker is {}", shortage.reason()));
         }
         let has_room = self.inbox.lock().has_room_to_publish(self.common.publish_bytes_max);
@@ -375,7 +376,7 @@ impl ClientSession {
             return refused("messages are arriving faster than they can be stored");
         }
         let Some(share) = share else { return Ok(()) };
-        if share.allowance(&visitor.user.limits(&visitor.vhost)).is_err() {
+        if share.allowance(&principal.user.limits(&principal.vhost)).is_err() {
             return refused("the publish rate limit has been reached");
         }
         share.charge(batch);
@@ -440,7 +441,7 @@ impl ClientSession {
     /// of it.
     fn log_refusal(&self, kind: RefusalKind, error: &CommandError) {
         if let Some(limited) = &self.limited {
-            limited.visitor.log_refusal(&self.common, kind, error);
+            limited.principal.log_refusal(&self.common, kind, error);
         }
     }
 }

@@ -11,7 +11,7 @@ use isthmus_model::advisory::{Advisory, AdvisoryOp, Reports, TOPIC_EXCHANGE, Tar
 use isthmus_model::{Action, Batch, CommandError, Filtered, Reply, Use};
 
 use super::Connection;
-use crate::access::{Asking, Denied, check_later};
+use crate::access::{Denied, PendingCheck, check_later};
 use crate::activemq::{MapMessages, encode_advisory};
 
 /// Advisories that are encoded in one round of the connection.
@@ -24,7 +24,7 @@ pub(super) struct Unencoded {
     /// How many advisories of the first are done.
     done: usize,
     /// A query to the authentication backend about the next one.
-    asking: Option<Asking>,
+    asking: Option<PendingCheck>,
 }
 
 impl Connection {
@@ -56,7 +56,7 @@ impl Connection {
             match self.check_advisory(advisory) {
                 Ok(()) => encode_advisory(&self.common, advisory, &mut messages),
                 Err(Denied::Refused(_)) => {}
-                Err(Denied::Asking(asking)) => {
+                Err(Denied::Pending(asking)) => {
                     waiting.asking = Some(asking);
                     break;
                 }
@@ -91,7 +91,7 @@ impl Connection {
         let mut uses = std::iter::once(topic).chain(advisory.subject.target().map(Target::reading));
         let result = uses.try_for_each(|each| check_later(access, &mut self.owned, &each));
         // A held command may still need the backend's earlier answers.
-        if !matches!(result, Err(Denied::Asking(_))) && self.held.is_none() {
+        if !matches!(result, Err(Denied::Pending(_))) && self.held.is_none() {
             access.decided();
         }
         result

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::requests::SERVICE;
 use super::{Connection, ROUNDS_MAX};
-use crate::shard::Input;
+use crate::engine::Input;
 
 /// How long a client gets to read what was sent before the end.
 const LAST_WORDS: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const GOODBYE: Duration = Duration::from_secs(2);
 pub(super) enum Goodbye {
     NotYet,
     /// The session's last commands (a will) wait for a permission.
-    Asking,
+    PendingCheck,
     /// The last bytes are being written.
     Writing,
     /// The session still answers, and the client is to close the connection.
@@ -38,7 +38,7 @@ pub(super) enum Goodbye {
 impl Goodbye {
     /// Whether the conversation is over and the client is told.
     pub(super) fn has_begun(self) -> bool {
-        !matches!(self, Goodbye::NotYet | Goodbye::Asking)
+        !matches!(self, Goodbye::NotYet | Goodbye::PendingCheck)
     }
 }
 
@@ -161,7 +161,7 @@ impl Connection {
                 return false;
             }
             if self.goodbye == Goodbye::NotYet {
-                self.goodbye = Goodbye::Asking;
+                self.goodbye = Goodbye::PendingCheck;
                 self.set_timer(Instant::now() + LAST_WORDS);
             }
             if self.is_timer_over(cx) {

@@ -8,8 +8,8 @@ use isthmus_model::{CommandError, Reply, Token};
 use super::Connection;
 use super::refusal::claimed_name;
 use crate::access::{Access, Login, User, with_delivery_checks};
+use crate::engine::{Input, MailboxHandle};
 use crate::peer::Peer;
-use crate::shard::{Input, MailboxHandle};
 
 /// The tag of users who may send messages that say they are from somebody else: RabbitMQ's.
 const IMPERSONATOR: &str = "impersonator";
@@ -104,7 +104,7 @@ impl Connection {
         }
     }
 
-    /// Whether the user may enter is known; whether there is such a virtual host the shard knows.
+    /// Whether the user may enter is known; whether there is such a virtual host the engine knows.
     pub(super) fn may_enter(&mut self, result: Result<Box<dyn Access>, CommandError>) {
         let entering = self.rare.as_mut().and_then(|rare| rare.entering.take());
         let Some((token, vhost, _)) = entering.map(|entering| *entering) else { return };
@@ -156,7 +156,7 @@ impl Connection {
         self.common.driver.submit(open);
     }
 
-    /// The shard has answered whether the session is in a virtual host; `error` if it is not.
+    /// The engine has answered whether the session is in a virtual host; `error` if it is not.
     pub(super) fn entry_done(&mut self, error: Option<&CommandError>) {
         self.entry = Token::SILENT;
         let Some(error) = error else { return self.entry_granted() };

@@ -10,7 +10,7 @@ use isthmus_model::advisory::SUBSCRIPTION_PREFIXES;
 use isthmus_model::{Action, CommandError, Reply, Token, TopologyChange, Use};
 
 use super::Connection;
-use crate::access::{Asking, Denied, check_later};
+use crate::access::{Denied, PendingCheck, check_later};
 use crate::refusals::why_closed;
 
 /// Marks the answer as the connection's own. Sessions count their tokens up from 1.
@@ -20,7 +20,7 @@ pub(super) const RECHECK: Token = Token(u64::MAX);
 pub(super) struct Recheck {
     uses: Vec<Use>,
     /// A query to the backend about the last one.
-    asking: Option<Asking>,
+    asking: Option<PendingCheck>,
 }
 
 impl Connection {
@@ -67,7 +67,7 @@ impl Connection {
             }
             let access = self.access.as_deref_mut()?;
             let error = match check_later(access, &mut self.owned, next) {
-                Err(Denied::Asking(asking)) => {
+                Err(Denied::Pending(asking)) => {
                     recheck.asking = Some(asking);
                     continue;
                 }

@@ -17,9 +17,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Common, Connection};
 use crate::access::{Access, check_later, decide, with_delivery_checks};
 use crate::activemq::serve_statistics;
+use crate::engine::Input;
 use crate::owned::Owned;
 use crate::refusals::RefusalKind;
-use crate::shard::Input;
 
 /// Marks the answers to a service's own commands. Sessions count their tokens up from 1.
 pub(super) const SERVICE: Token = Token(u64::MAX - 1);
@@ -153,7 +153,7 @@ impl Connection {
         match serving.outcome.try_recv().unwrap_or(Err(CommandError::NotLeader)) {
             Ok(()) => {
                 let batch = Arc::new(publish.batch.compacted(0, 0));
-                let nothing = Publish { token, batch, transaction: None, apart: false };
+                let nothing = Publish { token, batch, transaction: None, independent: false };
                 self.commands.push(Command::Publish(nothing));
             }
             Err(error) => {

@@ -8,14 +8,14 @@ use isthmus_contract::Event;
 use isthmus_model::Delivery;
 
 use super::Connection;
-use crate::access::{Asking, Denied};
+use crate::access::{Denied, PendingCheck};
 
 /// Deliveries that are not checked yet, in order.
 #[derive(Default)]
 pub(super) struct Screening {
     deliveries: VecDeque<Delivery>,
     /// A query to the backend about the first message.
-    asking: Option<Asking>,
+    asking: Option<PendingCheck>,
 }
 
 impl Connection {
@@ -54,7 +54,7 @@ impl Connection {
             let checked = match access.check_delivery(subscriber.exchange_of(key), key) {
                 Ok(()) => Ok(()),
                 Err(Denied::Refused(error)) => Err(error),
-                Err(Denied::Asking(asking)) => {
+                Err(Denied::Pending(asking)) => {
                     screening.asking = Some(asking);
                     continue;
                 }

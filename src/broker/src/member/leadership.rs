@@ -1,16 +1,16 @@
-//! Starts and ends the shard's terms as the leader.
+//! Starts and ends the engine's terms as the leader.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isthmus_cluster::member::{Drain, Lease, Member, Role, Standing};
+use isthmus_cluster::member::{Drain, Lease, Member, Role, RoleState};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::LOOK_EVERY;
 use crate::driver::Driver;
-use crate::shard::{Election, Input};
+use crate::engine::{Election, Input};
 
 /// After how long a node leads again in a term in which it has ceased to: a proposal was refused,
 /// or no majority had answered.
@@ -19,16 +19,16 @@ const LEAD_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// How long a drain waits for the last proposals to be committed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells the shard when the node leads, and when no more.
+/// Tells the engine when the node leads, and when no more.
 pub(super) async fn lead(
     member: Member,
     driver: Weak<dyn Driver>,
     hold: Duration,
     is_leaving: Arc<AtomicBool>,
 ) {
-    let mut standing = member.standing();
+    let mut role_state = member.role_state();
     loop {
-        if standing.wait_for(|standing| standing.role == Role::Leader).await.is_err() {
+        if role_state.wait_for(|role_state| role_state.role == Role::Leader).await.is_err() {
             return;
         }
         // Until a majority has acknowledged it, what it proposes is refused.
@@ -36,49 +36,50 @@ pub(super) async fn lead(
             tokio::time::sleep(LOOK_EVERY).await;
             continue;
         }
-        let Standing { term, drain, .. } = *standing.borrow_and_update();
+        let RoleState { term, drain, .. } = *role_state.borrow_and_update();
         if drain != Drain::Off {
             stay_drained(&member, drain).await;
             continue;
         }
-        let Some(shard) = driver.upgrade() else { return };
+        let Some(engine) = driver.upgrade() else { return };
         let (tell, mut refused) = oneshot::channel();
         // Nobody listens any more where the term has ended meanwhile.
         let proposer = member.proposer(move || tell.send(()).unwrap_or_default());
         let lease = Arc::clone(member.lease());
-        shard.submit(Input::Lead(Election { term, proposer, lease }));
-        drop(shard);
+        engine.submit(Input::Lead(Election { term, proposer, lease }));
+        drop(engine);
         tracing::info!(term, "this node was elected");
         let why =
-            watch_over(&mut standing, term, member.lease(), &mut refused, &driver, hold).await;
-        let Some(shard) = driver.upgrade() else { return };
-        if standing.borrow().drain != Drain::Off {
+            watch_over(&mut role_state, term, member.lease(), &mut refused, &driver, hold).await;
+        let Some(engine) = driver.upgrade() else { return };
+        if role_state.borrow().drain != Drain::Off {
             // Proposes the acknowledgements that are still gathered.
-            shard.submit(Input::Inspect(Box::new(|shard| drop(shard.stop()))));
-            shard.submit(Input::Follow);
-            drop(shard);
+            engine.submit(Input::Inspect(Box::new(|engine| drop(engine.stop()))));
+            engine.submit(Input::Follow);
+            drop(engine);
             if !refused.is_terminated() {
                 // No client was told of what is still in flight after the timeout.
                 drop(tokio::time::timeout(FLUSH_TIMEOUT, refused).await);
             }
             continue;
         }
-        shard.submit(Input::Follow);
+        engine.submit(Input::Follow);
         if is_leaving.load(Ordering::Relaxed) {
             tracing::info!(term, "this node is no longer the leader: it is about to stop");
         } else {
             tracing::warn!(term, "this node is no longer the leader: {why}");
         }
-        drop(shard);
-        let is_over = |standing: &Standing| standing.role != Role::Leader || standing.term != term;
+        drop(engine);
+        let is_over =
+            |role_state: &RoleState| role_state.role != Role::Leader || role_state.term != term;
         // Consensus refuses while it hands over, and goes on calling itself the leader for a while.
-        if tokio::time::timeout(LEAD_AGAIN_AFTER, standing.wait_for(is_over)).await.is_err() {
+        if tokio::time::timeout(LEAD_AGAIN_AFTER, role_state.wait_for(is_over)).await.is_err() {
             tracing::debug!(term, "consensus still names this node as the leader");
         }
     }
 }
 
-/// One step of a leader whose shard does not lead because the cluster is drained.
+/// One step of a leader whose engine does not lead because the cluster is drained.
 async fn stay_drained(member: &Member, drain: Drain) {
     if drain == Drain::Requested {
         match member.set_drain(Drain::Complete).await {
@@ -91,7 +92,7 @@ async fn stay_drained(member: &Member, drain: Drain) {
 
 /// Waits until the node leads no more; says why.
 async fn watch_over(
-    standing: &mut watch::Receiver<Standing>,
+    role_state: &mut watch::Receiver<RoleState>,
     term: u64,
     lease: &Lease,
     refused: &mut oneshot::Receiver<()>,
@@ -99,24 +100,24 @@ async fn watch_over(
     hold: Duration,
 ) -> &'static str {
     let mut lost_at: Option<Instant> = None;
-    let leads = |standing: &Standing| standing.role == Role::Leader && standing.term == term;
+    let leads = |role_state: &RoleState| role_state.role == Role::Leader && role_state.term == term;
     loop {
         tokio::select! {
             // In this order, so that a simulation replays.
             biased;
-            changed = standing.changed() => {
+            changed = role_state.changed() => {
                 if changed.is_err() {
                     return "consensus has ended";
                 }
-                if !leads(&standing.borrow_and_update()) {
+                if !leads(&role_state.borrow_and_update()) {
                     return "another term has begun";
                 }
-                if standing.borrow().drain != Drain::Off {
+                if role_state.borrow().drain != Drain::Off {
                     return "the cluster is drained";
                 }
             }
             // The sender is dropped without a word when all that was proposed is through, which is
-            // never before the shard has ceased to lead.
+            // never before the engine has ceased to lead.
             refused = &mut *refused => return match refused {
                 Ok(()) => "a proposal was refused",
                 Err(_) => "what it proposed did not follow on what was committed",

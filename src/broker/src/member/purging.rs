@@ -6,7 +6,7 @@ use isthmus_cluster::member::Member;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::driver::Driver;
-use crate::shard::Input;
+use crate::engine::Input;
 
 /// A durable checkpoint.
 #[derive(Clone, Copy, Debug)]
@@ -44,12 +44,12 @@ pub(super) async fn report(
     }
 }
 
-/// Asks the shard; `None` if it is gone.
+/// Asks the engine; `None` if it is gone.
 async fn expendable_upto(driver: &Weak<dyn Driver>, kept_bytes: u64) -> Option<u64> {
     let (tell, told) = oneshot::channel();
-    driver.upgrade()?.submit(Input::Inspect(Box::new(move |shard| {
+    driver.upgrade()?.submit(Input::Inspect(Box::new(move |engine| {
         // Nobody listens any more only when the process is about to end.
-        tell.send(shard.expendable_upto(kept_bytes)).ok();
+        tell.send(engine.expendable_upto(kept_bytes)).ok();
     })));
     told.await.ok()
 }

@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::flood::Flood;
-use super::{Patience, VHOST};
+use super::{Stopwatch, VHOST};
 
 /// Bytes that fit on the wire in either direction.
 const WIRE_BYTES: usize = 4 << 10;
@@ -95,7 +95,8 @@ impl Scripted {
         self.closed = true;
         if let Some(queue) = self.manners.will.take() {
             let batch = batch("", queue, &[b"will".to_vec()]);
-            let publish = Publish { token: Token::SILENT, batch, transaction: None, apart: false };
+            let publish =
+                Publish { token: Token::SILENT, batch, transaction: None, independent: false };
             self.commands.push_back(Command::Publish(publish));
         }
     }
@@ -392,8 +393,8 @@ impl Client {
         if let Some(event) = self.passed.pop_front() {
             return event;
         }
-        let patience = Patience::begin();
-        while !patience.is_over() {
+        let timeout = Stopwatch::begin();
+        while !timeout.is_over() {
             let soon = Duration::from_millis(10);
             if let Ok(event) = tokio::time::timeout(soon, self.events.recv()).await {
                 return event.expect("the connection is over");
@@ -439,8 +440,9 @@ impl Client {
     /// Publishes through the default exchange and waits until it is confirmed.
     pub(crate) async fn publish(&mut self, queue: &str, bodies: &[Vec<u8>]) {
         let batch = batch("", queue, bodies);
-        let publish =
-            |token| Command::Publish(Publish { token, batch, transaction: None, apart: false });
+        let publish = |token| {
+            Command::Publish(Publish { token, batch, transaction: None, independent: false })
+        };
         self.ask(publish).await.unwrap();
     }
 
@@ -452,8 +454,10 @@ impl Client {
         transaction: Option<TransactionId>,
     ) -> Token {
         let batch = batch("", queue, bodies);
-        self.request(|token| Command::Publish(Publish { token, batch, transaction, apart: false }))
-            .await
+        self.request(|token| {
+            Command::Publish(Publish { token, batch, transaction, independent: false })
+        })
+        .await
     }
 
     /// Begins to consume; the answer is not waited for.

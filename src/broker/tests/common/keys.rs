@@ -9,7 +9,7 @@ use isthmus_broker::storage::encryption::{
 use isthmus_broker::storage::{Error, SharedStorage, SimStorage, Storage};
 use isthmus_broker::{EncryptionStatus, RecoveryError};
 
-use super::{Node, Setup, patiently};
+use super::{Node, Setup, with_timeout};
 
 /// The fixtures need this key.
 const MASTER_KEY: &[u8; 32] = b"a master key only for the tests.";
@@ -55,7 +55,7 @@ pub(crate) async fn status_when(
             }
         }
     };
-    patiently(poll).await
+    with_timeout(poll).await
 }
 
 /// Waits until no file is outdated and no earlier key is left.

@@ -20,8 +20,8 @@ use isthmus_broker::storage::{
     Error as StorageError, LogOptions, SharedStorage, SimStorage, Submitters, WriterOptions,
 };
 use isthmus_broker::{
-    Access, Authenticate, Broker, BrokerOptions, Combining, Driver, Input, PagingOptions,
-    RecoveryError, ScrubOptions, Shard, blocking,
+    Access, Authenticate, Broker, BrokerOptions, Combining, Driver, Engine, Input, PagingOptions,
+    RecoveryError, ScrubOptions, blocking,
 };
 use isthmus_model::Encodings;
 use isthmus_test_users::AcceptAll;
@@ -29,13 +29,13 @@ use parking_lot::Mutex;
 
 pub(crate) use isthmus_test_simulation::{threads, virtual_time};
 
-pub(crate) use self::simulation::{Patience, simulated};
+pub(crate) use self::simulation::{Stopwatch, simulated};
 
 /// The virtual host of every test.
 pub(crate) const VHOST: &str = "/";
 
 /// How long anything may take before a test gives it up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the failure of a log was reported with.
 pub(crate) type Failures = Arc<Mutex<Vec<StorageError>>>;
@@ -92,8 +92,8 @@ impl Setup {
     /// Starts a broker; within a runtime.
     pub(crate) fn start(&self, storage: SharedStorage) -> Result<Node, RecoveryError> {
         let mut driver = Weak::new();
-        let (broker, failures) = self.start_with(storage, |shard| {
-            let combining = Combining::start(shard);
+        let (broker, failures) = self.start_with(storage, |engine| {
+            let combining = Combining::start(engine);
             driver = Arc::downgrade(&combining);
             combining
         })?;
@@ -104,7 +104,7 @@ impl Setup {
     pub(crate) fn start_with<D: Driver>(
         &self,
         storage: SharedStorage,
-        drive: impl FnOnce(Shard) -> Arc<D>,
+        drive: impl FnOnce(Engine) -> Arc<D>,
     ) -> Result<(Broker, Failures), RecoveryError> {
         let (options, failures) = self.options(storage);
         Ok((Broker::start(options, drive)?, failures))
@@ -165,13 +165,13 @@ impl Node {
         self.driver.upgrade().unwrap()
     }
 
-    /// What `look` sees in the shard.
+    /// What `look` sees in the engine.
     pub(crate) async fn look<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&mut Shard) -> T + Send + 'static,
+        look: impl FnOnce(&mut Engine) -> T + Send + 'static,
     ) -> T {
         let (tell, told) = tokio::sync::oneshot::channel();
-        self.driver().submit(Input::Inspect(Box::new(move |shard| drop(tell.send(look(shard))))));
+        self.driver().submit(Input::Inspect(Box::new(move |engine| drop(tell.send(look(engine))))));
         told.await.unwrap()
     }
 
@@ -188,16 +188,16 @@ impl Node {
 
 /// Waits until `what` says that it is so.
 pub(crate) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let patience = Patience::begin();
+    let timeout = Stopwatch::begin();
     while !is_so() {
-        assert!(!patience.is_over(), "in vain: {what}");
+        assert!(!timeout.is_over(), "in vain: {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
 /// Waits for `what`, not for ever.
-pub(crate) async fn patiently<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what).await.expect("it does not come")
+pub(crate) async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, what).await.expect("it does not come")
 }
 
 /// Runs a test as [`simulated`] does, for tests to which one order is as good as another.

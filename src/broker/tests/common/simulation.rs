@@ -13,21 +13,21 @@ pub(crate) fn simulated<T>(seed: u64, test: impl Future<Output = T>) -> (T, u64)
 
 /// How long something has taken: in virtual time where threads are simulated, otherwise by the
 /// real clock, for then virtual time jumps while they work.
-pub(crate) struct Patience {
+pub(crate) struct Stopwatch {
     real: std::time::Instant,
     virtual_time: Instant,
     is_simulated: bool,
 }
 
-impl Patience {
-    pub(crate) fn begin() -> Patience {
+impl Stopwatch {
+    pub(crate) fn begin() -> Stopwatch {
         let is_simulated = threads().is_simulated();
-        Patience { real: std::time::Instant::now(), virtual_time: Instant::now(), is_simulated }
+        Stopwatch { real: std::time::Instant::now(), virtual_time: Instant::now(), is_simulated }
     }
 
     pub(crate) fn is_over(&self) -> bool {
         let passed =
             if self.is_simulated { self.virtual_time.elapsed() } else { self.real.elapsed() };
-        passed > super::PATIENCE
+        passed > super::TIMEOUT
     }
 }

@@ -17,7 +17,7 @@ use isthmus_model::{
 };
 
 use super::client::{Client, batch, bodies, durable_queue, settlement, window};
-use super::{Node, Patience, VHOST, virtual_time};
+use super::{Node, Stopwatch, VHOST, virtual_time};
 
 /// Rejected messages of `work`, and what `short` has no room for, go to `dead`.
 const QUEUES: [&str; 4] = ["work", "plain", "short", "dead"];
@@ -301,8 +301,9 @@ impl World {
         let (ids, bodies): (Vec<u64>, Vec<_>) =
             (0..count).map(|_| self.new_message(Some(&queue))).unzip();
         let batch = batch(exchange, &queue, &bodies);
-        let publish =
-            |token| Command::Publish(Publish { token, batch, transaction: None, apart: false });
+        let publish = |token| {
+            Command::Publish(Publish { token, batch, transaction: None, independent: false })
+        };
         worker.ask(Asked::Publish(ids), publish).await;
     }
 
@@ -372,7 +373,8 @@ impl World {
         let (ids, bodies): (Vec<u64>, Vec<_>) = (0..count).map(|_| self.new_message(None)).unzip();
         worker.tx_published.extend(ids.into_iter().map(|id| (id, queue.to_owned())));
         let (batch, transaction) = (batch("", queue, &bodies), Some(TX));
-        let publish = |token| Command::Publish(Publish { token, batch, transaction, apart: false });
+        let publish =
+            |token| Command::Publish(Publish { token, batch, transaction, independent: false });
         worker.ask(Asked::Other, publish).await;
     }
 
@@ -497,9 +499,9 @@ impl World {
 
     /// Waits until everything is answered.
     pub(crate) async fn settle_down(&mut self, workers: &mut Workers) -> Result<(), Broken> {
-        let patience = Patience::begin();
+        let timeout = Stopwatch::begin();
         while workers.is_waiting() {
-            if patience.is_over() {
+            if timeout.is_over() {
                 return Err("an answer does not come".to_owned());
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -590,16 +592,16 @@ impl World {
         let mut client = Client::connect(&node.broker).await;
         self.prepare(&mut client).await;
         // What is over a limit now leaves its queue as soon as its page has been read.
-        let is_quiet = || node.look(|shard| shard.is_quiet());
-        let patience = Patience::begin();
+        let is_quiet = || node.look(|engine| engine.is_quiet());
+        let timeout = Stopwatch::begin();
         while !is_quiet().await {
-            if patience.is_over() {
+            if timeout.is_over() {
                 return Err("a page does not come".to_owned());
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let mut found: BTreeMap<u64, String> = BTreeMap::new();
-        let patience = Patience::begin();
+        let timeout = Stopwatch::begin();
         let (mut consumer, mut wait_ms) = (0, 1);
         loop {
             for queue in &names {
@@ -614,7 +616,7 @@ impl World {
                 }
             }
             // What a queue has no room for may wait for its page before it is a dead letter.
-            if !self.misses_any(&found) || patience.is_over() {
+            if !self.misses_any(&found) || timeout.is_over() {
                 break;
             }
             // Looking is dear, and what is lost is looked for until patience is over.
@@ -658,8 +660,8 @@ impl World {
         for (name, existence) in &mut self.queues {
             let queue = name.clone();
             let (is_there, is_bound) = node
-                .look(move |shard| {
-                    let topology = shard.leader().unwrap().dispatcher().topology();
+                .look(move |engine| {
+                    let topology = engine.leader().unwrap().dispatcher().topology();
                     let mut routes = Vec::new();
                     let routed = topology.route(
                         VHOST,

@@ -1,4 +1,4 @@
-//! openraft's state machine, which passes committed entries to the [`Replica`].
+//! openraft's state machine, which passes committed entries to the [`StateMachine`].
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::history::History;
-use super::{Committed, Content, Point, Replica};
+use super::{Committed, Content, Point, StateMachine};
 use crate::raft::convert::{id_from_log, id_to_log, invalid};
 use crate::raft::{RaftLogId, RaftTypes, SnapshotData, membership};
 use isthmus_storage::LogId;
@@ -25,7 +25,7 @@ const ENTRIES_MAX: usize = 256;
 
 /// See the module's documentation.
 pub struct Machine {
-    replica: Arc<dyn Replica>,
+    state_machine: Arc<dyn StateMachine>,
     /// Whether openraft is built. Before that it requests a snapshot only to read its metadata,
     /// afterwards only to send it.
     is_built: Arc<AtomicBool>,
@@ -35,8 +35,8 @@ pub struct Machine {
 impl Machine {
     /// The caller sets `is_built` as soon as openraft is built. A restarted leader may have to send
     /// a snapshot to other voters before it can commit and apply anything.
-    pub(super) fn new(replica: Arc<dyn Replica>, is_built: Arc<AtomicBool>) -> Machine {
-        Machine { replica, is_built, history: Arc::default() }
+    pub(super) fn new(state_machine: Arc<dyn StateMachine>, is_built: Arc<AtomicBool>) -> Machine {
+        Machine { state_machine, is_built, history: Arc::default() }
     }
 
     async fn pass_on(&self, entries: Vec<Committed>) {
@@ -50,7 +50,7 @@ impl Machine {
                 history.add(entry.index, bytes as u64, now);
             }
         }
-        self.replica.apply(entries).await;
+        self.state_machine.apply(entries).await;
     }
 }
 
@@ -78,7 +78,7 @@ fn nothing_to_send() -> SnapshotData {
 }
 
 /// Presents the newest checkpoint to openraft as a snapshot, so that openraft purges the log.
-pub struct Builder(Arc<dyn Replica>);
+pub struct Builder(Arc<dyn StateMachine>);
 
 impl RaftSnapshotBuilder<RaftTypes> for Builder {
     type SnapshotData = SnapshotData;
@@ -97,7 +97,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
     async fn applied_state(
         &mut self,
     ) -> Result<(Option<RaftLogId>, StoredMembershipOf<RaftTypes>), io::Error> {
-        let meta = meta_of(&self.replica.start())?;
+        let meta = meta_of(&self.state_machine.start())?;
         Ok((meta.last_log_id, meta.last_membership))
     }
 
@@ -132,11 +132,11 @@ impl RaftStateMachine<RaftTypes> for Machine {
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
-        self.replica.checkpoint().map(|_| Builder(Arc::clone(&self.replica)))
+        self.state_machine.checkpoint().map(|_| Builder(Arc::clone(&self.state_machine)))
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder(Arc::clone(&self.replica))
+        Builder(Arc::clone(&self.state_machine))
     }
 
     async fn install_snapshot(
@@ -153,10 +153,10 @@ impl RaftStateMachine<RaftTypes> for Machine {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         if !self.is_built.load(Ordering::Acquire) {
             // openraft only reads the metadata.
-            let Some(point) = self.replica.checkpoint() else { return Ok(None) };
+            let Some(point) = self.state_machine.checkpoint() else { return Ok(None) };
             return Ok(Some(Snapshot { meta: meta_of(&point)?, snapshot: nothing_to_send() }));
         }
-        let (point, outgoing) = self.replica.send_snapshot().await?;
+        let (point, outgoing) = self.state_machine.send_snapshot().await?;
         Ok(Some(Snapshot { meta: meta_of(&point)?, snapshot: SnapshotData::Outgoing(outgoing) }))
     }
 }
@@ -172,7 +172,7 @@ mod tests {
     /// Has a checkpoint, and applies nothing.
     struct Idle;
 
-    impl Replica for Idle {
+    impl StateMachine for Idle {
         fn start(&self) -> Point {
             Point { index: 7, term: 2, members: None }
         }

@@ -18,7 +18,7 @@ use crate::raft::{Drain, MemberNode, drain_of};
 const LEARNER_LAG_MAX: u64 = 256;
 
 /// How long a change waits for another one to finish, and how often it tries.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_AGAIN: Duration = Duration::from_millis(200);
 
 /// A member and its address for other members.
@@ -162,7 +162,7 @@ impl Member {
         &self,
         change: ChangeMembers<u64, MemberNode>,
     ) -> Result<(), ChangeError> {
-        let until = tokio::time::Instant::now() + CHANGE_PATIENCE;
+        let until = tokio::time::Instant::now() + CHANGE_TIMEOUT;
         loop {
             let changed = self.raft.change_membership(change.clone(), false).await;
             match changed.map_err(refused) {
@@ -228,9 +228,9 @@ impl Member {
     /// # Errors
     /// If openraft has ended.
     pub async fn transfer(&self, to: MemberId) -> io::Result<()> {
-        let standing = self.standing.borrow().clone();
-        if standing.role == Role::Leader {
-            self.lease.give_up(standing.term);
+        let role_state = self.role_state.borrow().clone();
+        if role_state.role == Role::Leader {
+            self.lease.give_up(role_state.term);
         }
         self.raft.trigger().transfer_leader(to.0).await.map_err(io::Error::other)
     }
@@ -275,7 +275,7 @@ impl Member {
     pub fn status(&self) -> ClusterStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let standing = self.standing.borrow();
+        let role_state = self.role_state.borrow();
         let stored = &metrics.membership_config;
         let voters: BTreeSet<u64> = stored.membership().voter_ids().collect();
         let matched = |id: &u64| {
@@ -297,7 +297,7 @@ impl Member {
         });
         ClusterStatus {
             id: self.id,
-            role: standing.role,
+            role: role_state.role,
             term: metrics.current_term,
             leader: metrics.current_leader.map(MemberId),
             leader_silent: self.directory.leader_silent(),

@@ -225,11 +225,11 @@ impl Link {
         S: Stream<Item = Append> + Unpin,
     {
         // openraft's timeout is shorter than a handshake with another region.
-        let patience = if self.peer.is_replica() { replica::STALL } else { option.soft_ttl() };
-        match timeout(patience, self.peer.take()).await {
+        let time_limit = if self.peer.is_replica() { replica::STALL } else { option.soft_ttl() };
+        match timeout(time_limit, self.peer.take()).await {
             Ok(Ok(conn)) => Ok(Run::new(conn, Arc::clone(&self.peer), self.heard.clone(), input)),
             Ok(Err(e)) => Err(unreachable(&e)),
-            Err(_) => Err(self.timeout(RPCTypes::AppendEntries, patience)),
+            Err(_) => Err(self.timeout(RPCTypes::AppendEntries, time_limit)),
         }
     }
 }

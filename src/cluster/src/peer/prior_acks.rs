@@ -135,19 +135,19 @@ enum Reports {
 
 impl PriorAcks {
     /// Starts waiting for reports, when consensus starts with `had` as its last entry. Waits for
-    /// the other voters `voters` for at most `patience`. For `promised` the node must not vote,
+    /// the other voters `voters` for at most `timeout`. For `promised` the node must not vote,
     /// because a leader may rely on its promise.
     pub(super) fn begin(
         &self,
         had: LogId,
         voters: BTreeSet<MemberId>,
-        patience: Duration,
+        timeout: Duration,
         promised: Duration,
     ) {
         let now = Instant::now();
         let mut state = self.state.lock();
         state.had = state.had.max(had);
-        state.reports = Reports::Awaited { voters, until: now + patience };
+        state.reports = Reports::Awaited { voters, until: now + timeout };
         state.promised_until = Some(now + promised);
         state.update();
         drop(state);
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
     use crate::raft::convert::id_from_log;
 
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
 
     fn at(term: u64, index: u64) -> LogId {
         LogId { term, index }
@@ -369,31 +369,31 @@ mod tests {
         let begun = Instant::now();
         let acks = PriorAcks::default();
         assert!(
-            tokio::time::timeout(PATIENCE, acks.reports_complete()).await.is_err(),
+            tokio::time::timeout(TIMEOUT, acks.reports_complete()).await.is_err(),
             "consensus has not started"
         );
-        acks.begin(at(1, 1), others(&[2, 3]), PATIENCE, Duration::ZERO);
+        acks.begin(at(1, 1), others(&[2, 3]), TIMEOUT, Duration::ZERO);
         acks.handle_report(MemberId(2), AckReport::default());
         acks.handle_report(MemberId(4), AckReport::default());
         assert!(
-            tokio::time::timeout(PATIENCE / 2, acks.reports_complete()).await.is_err(),
+            tokio::time::timeout(TIMEOUT / 2, acks.reports_complete()).await.is_err(),
             "3 is silent"
         );
         acks.not_listening(MemberId(3));
         acks.reports_complete().await;
-        assert_eq!(begun.elapsed(), PATIENCE * 3 / 2);
+        assert_eq!(begun.elapsed(), TIMEOUT * 3 / 2);
 
         let acks = PriorAcks::default();
-        acks.begin(at(1, 1), others(&[2, 3]), PATIENCE, Duration::ZERO);
+        acks.begin(at(1, 1), others(&[2, 3]), TIMEOUT, Duration::ZERO);
         acks.reports_complete().await;
-        assert_eq!(begun.elapsed(), PATIENCE * 5 / 2);
+        assert_eq!(begun.elapsed(), TIMEOUT * 5 / 2);
         acks.handle_report(MemberId(2), acknowledged(at(1, 2)));
         assert!(!acks.has_required(id_from_log(at(1, 1)).as_ref()), "a late report counts too");
 
         let acks = PriorAcks::default();
-        acks.begin(at(1, 1), others(&[]), PATIENCE, Duration::ZERO);
+        acks.begin(at(1, 1), others(&[]), TIMEOUT, Duration::ZERO);
         acks.reports_complete().await;
-        assert_eq!(begun.elapsed(), PATIENCE * 5 / 2, "there are no other voters");
+        assert_eq!(begun.elapsed(), TIMEOUT * 5 / 2, "there are no other voters");
     }
 
     #[tokio::test(start_paused = true)]
@@ -401,7 +401,7 @@ mod tests {
         let begun = Instant::now();
         let acks = PriorAcks::default();
         let promised = Duration::from_millis(400);
-        acks.begin(at(1, 1), others(&[]), PATIENCE, promised);
+        acks.begin(at(1, 1), others(&[]), TIMEOUT, promised);
         acks.reports_complete().await;
         assert_eq!(begun.elapsed(), Duration::ZERO);
         acks.leader_promise_expired().await;
@@ -416,14 +416,14 @@ mod tests {
         let logged = || acks.state.lock().logged;
         acks.handle_report(MemberId(2), acknowledged(at(1, 9)));
         assert_eq!(logged(), LogId::ZERO, "the own log is not known yet");
-        acks.begin(at(1, 7), others(&[2]), PATIENCE, Duration::ZERO);
+        acks.begin(at(1, 7), others(&[2]), TIMEOUT, Duration::ZERO);
         assert_eq!(logged(), at(1, 9));
         acks.handle_report(MemberId(2), acknowledged(at(1, 9)));
         assert_eq!(logged(), at(1, 9));
 
         let acks = PriorAcks::default();
         let logged = || acks.state.lock().logged;
-        acks.begin(at(1, 7), others(&[2]), PATIENCE, Duration::ZERO);
+        acks.begin(at(1, 7), others(&[2]), TIMEOUT, Duration::ZERO);
         acks.acknowledged_to(MemberId(2), id_from_log(at(1, 8)).as_ref());
         acks.handle_report(MemberId(2), acknowledged(at(1, 8)));
         acks.handle_report(MemberId(3), AckReport { sent: at(1, 99), ..AckReport::default() });

@@ -28,7 +28,7 @@ use crate::raft::{Incoming, Install, RaftTypes, SnapshotData, convert::id_to_log
 
 /// For how many election timeouts a node waits after its start for the reports of other voters.
 /// That is enough to connect: it tries at least every 400 ms.
-const PATIENCE: u32 = 3;
+const TIMEOUT: u32 = 3;
 
 /// Handles requests of peers; implemented by the embedder.
 pub trait Handler: Send + Sync + 'static {
@@ -172,7 +172,7 @@ where
         // A node that never voted has never promised anything to a leader. Any other may have, even
         // if its newest vote says otherwise: a disk that lost entries may have lost a vote too.
         let promised = if is_new { Duration::ZERO } else { lease };
-        prior_acks.begin(had, others, lease * PATIENCE, promised);
+        prior_acks.begin(had, others, lease * TIMEOUT, promised);
     }
 }
 

@@ -62,12 +62,12 @@ impl Receiving {
 }
 
 /// Sends a snapshot over its own connection, as fast as the receiver accepts it. Returns the vote
-/// in the receiver's answer. `patience` limits how long making the next piece may take.
+/// in the receiver's answer. `time_limit` limits how long making the next piece may take.
 pub(super) async fn send(
     peer: &Peer,
     vote: &Vote,
     snapshot: SnapshotOf<RaftTypes, SnapshotData>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> io::Result<Vote> {
     let SnapshotData::Outgoing(outgoing) = snapshot.snapshot else {
         return Err(io::Error::other("cannot send a received snapshot"));
@@ -76,13 +76,13 @@ pub(super) async fn send(
     let (mut conn, agreed) = dialer.connect(peer.address(), Purpose::Snapshot, member).await?;
     conn.out.frame(Kind::SnapshotBegin, 1, rpc::put_snapshot(vote, &snapshot.meta));
     // A slow link may still be delivering what has left this node.
-    let silence = if peer.is_replica() { patience } else { patience.min(SILENCE_MAX) };
+    let silence = if peer.is_replica() { time_limit } else { time_limit.min(SILENCE_MAX) };
     let mut inventory = Bytes::new();
     if agreed.protocol >= INVENTORY_PROTOCOL {
         let frame = next(&mut conn, silence).await?;
         inventory = expect(frame, Kind::SnapshotInventory)?;
     }
-    let sent = send_chunks(&mut conn, outgoing(inventory), patience, silence).await;
+    let sent = send_chunks(&mut conn, outgoing(inventory), time_limit, silence).await;
     if let Err(Ended::Source(error)) = &sent {
         let reason = error.to_string();
         let reason = Bytes::copy_from_slice(cut(&reason, REASON_MAX).as_bytes());
@@ -110,12 +110,12 @@ enum Ended {
 async fn send_chunks(
     conn: &mut Conn,
     mut chunks: Chunks,
-    patience: Duration,
+    time_limit: Duration,
     silence: Duration,
 ) -> Result<(), Ended> {
     let lacks = || io::Error::other("the snapshot is incomplete");
     loop {
-        let chunk = timeout(patience, chunks.recv()).await;
+        let chunk = timeout(time_limit, chunks.recv()).await;
         let chunk = chunk.map_err(|_| Ended::Source(late("the next piece of the snapshot")))?;
         match chunk.unwrap_or_else(|| Err(lacks())).map_err(Ended::Source)? {
             Chunk::Data(mut data) => {
@@ -134,11 +134,11 @@ async fn send_chunks(
 }
 
 /// Writes outgoing frames; returns early if the receiver answers or the connection fails.
-async fn flush(conn: &mut Conn, patience: Duration) -> Result<(), Ended> {
+async fn flush(conn: &mut Conn, time_limit: Duration) -> Result<(), Ended> {
     loop {
         let moved = conn.moved;
         let flushed = timeout(
-            patience,
+            time_limit,
             poll_fn(|cx| {
                 // The receiver may report a failure during the transfer.
                 match conn.poll_frame(cx) {
@@ -161,9 +161,9 @@ async fn flush(conn: &mut Conn, patience: Duration) -> Result<(), Ended> {
 }
 
 /// The next frame that is not a keepalive.
-async fn next(conn: &mut Conn, patience: Duration) -> io::Result<Frame> {
+async fn next(conn: &mut Conn, time_limit: Duration) -> io::Result<Frame> {
     loop {
-        let frame = timeout(patience, conn.frame()).await;
+        let frame = timeout(time_limit, conn.frame()).await;
         let frame = frame.unwrap_or_else(|_| Err(late("the response to a snapshot")))?;
         if frame.kind != Kind::AtWork {
             return Ok(frame);

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 /// Bytes of a name of a queue or exchange at the most (AMQP 0-9-1's short strings).
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// The name of a JMS client's lasting session. The prefix keeps it from ending the session of an
+/// The name of a JMS client's persistent session. The prefix keeps it from ending the session of an
 /// MQTT client with the same id.
 pub fn session_name(client_id: &str) -> Arc<str> {
     format!("jms:{client_id}").into()

@@ -24,7 +24,7 @@ const PRIORITY_MAX: u8 = 9;
 #[derive(Debug, PartialEq)]
 pub enum Step {
     /// Send this as a `Command::Topology`, and pass its result to [`Setup::answered`].
-    Ask(TopologyChange),
+    Request(TopologyChange),
     /// Everything is in place. A consumer attaches to the queue of this name.
     Done(Arc<str>),
     /// It has failed.
@@ -244,31 +244,33 @@ impl Setup {
         let name = Arc::clone(&self.queue);
         match self.tasks.front() {
             None => Step::Done(name),
-            Some(Task::LookUp) => Step::Ask(TopologyChange::LookUpQueue { name }),
-            Some(Task::LookUpTarget) => Step::Ask(match &self.declaration {
+            Some(Task::LookUp) => Step::Request(TopologyChange::LookUpQueue { name }),
+            Some(Task::LookUpTarget) => Step::Request(match &self.declaration {
                 Some(TopologyChange::DeclareQueueFor { def, .. }) => {
                     TopologyChange::LookUpSendTarget(def.clone())
                 }
                 _ => TopologyChange::LookUpQueue { name },
             }),
             Some(Task::LookUpVirtualTopics) => {
-                Step::Ask(TopologyChange::LookUpVirtualTopics { name })
+                Step::Request(TopologyChange::LookUpVirtualTopics { name })
             }
             Some(Task::Declare) => match &self.declaration {
-                Some(declaration) => Step::Ask(declaration.clone()),
+                Some(declaration) => Step::Request(declaration.clone()),
                 None => Step::Failed(CommandError::NotFound(format!(
                     "temporary queue '{name}' does not exist: it was deleted, or its connection \
                      has ended"
                 ))),
             },
-            Some(Task::Change(change) | Task::BindIfAllowed(change)) => Step::Ask(change.clone()),
+            Some(Task::Change(change) | Task::BindIfAllowed(change)) => {
+                Step::Request(change.clone())
+            }
             Some(Task::Find | Task::Compare { .. }) => {
-                Step::Ask(TopologyChange::DescribeQueue { name })
+                Step::Request(TopologyChange::DescribeQueue { name })
             }
         }
     }
 
-    /// The step after the answer to a [`Step::Ask`].
+    /// The step after the answer to a [`Step::Request`].
     pub fn answered(&mut self, result: Result<Reply, CommandError>) -> Step {
         match self.take(result) {
             Ok(()) => self.start(),

@@ -16,20 +16,20 @@ fn run(mut setup: Setup, queue: &mut Option<Table>) -> Result<Vec<String>, Comma
         match step {
             Step::Done(_) => return Ok(changes),
             Step::Failed(error) => return Err(error),
-            Step::Ask(TopologyChange::DeclareQueueFor { def, .. }) if queue.is_none() => {
+            Step::Request(TopologyChange::DeclareQueueFor { def, .. }) if queue.is_none() => {
                 changes.push(format!("create {}", def.name));
                 *queue = Some(def.arguments);
             }
-            Step::Ask(TopologyChange::Bind(def)) => {
+            Step::Request(TopologyChange::Bind(def)) => {
                 changes.push(format!("bind {}", def.routing_key))
             }
-            Step::Ask(TopologyChange::DeleteQueue { .. }) => {
+            Step::Request(TopologyChange::DeleteQueue { .. }) => {
                 changes.push("delete".into());
                 *queue = None;
                 step = setup.answered(Ok(Reply::Ok));
                 continue;
             }
-            Step::Ask(_) => {}
+            Step::Request(_) => {}
         }
         let described = queue.clone().map(|arguments| QueueDescription {
             id: QueueId(1),

@@ -1,4 +1,4 @@
-//! Lasting sessions in the log.
+//! Persistent sessions in the log.
 
 use std::sync::Arc;
 

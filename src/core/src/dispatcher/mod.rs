@@ -29,7 +29,7 @@
 //!    ledger has just applied, [`page_read`](Dispatcher::page_read) for a page that was wanted,
 //!    [`execute`](Dispatcher::execute) for a command, and so on. Between two commands, an entry that
 //!    has grown large may be taken and proposed.
-//! 3. [`dispatch`](Dispatcher::dispatch), once. It fires timers; ends lasting sessions whose time is
+//! 3. [`dispatch`](Dispatcher::dispatch), once. It fires timers; ends persistent sessions whose time is
 //!    over, and expires retained messages; serves each queue that has something new (expire, deliver,
 //!    drop what is over its limits, tell spent credit); continues requests that were too much for
 //!    the turn before; and forgets pages beyond its bound.
@@ -85,7 +85,7 @@ pub use self::queues::Federated;
 pub use self::sessions::Output;
 pub use self::stats::{
     Backlog, Counters, ExchangeCounters, Link, LinkCount, Links, Named, ProtocolCounters,
-    QueueChanges, QueueCounters, QueueFigures, QueueTotals, RoutingChanges, Stop, TopicCounters,
+    QueueChanges, QueueCounters, QueueStats, QueueTotals, RoutingChanges, Stop, TopicCounters,
     Warning, Watch,
 };
 pub use self::status::{ConsumerStatus, QueueStatus};

@@ -9,7 +9,7 @@ use isthmus_model::{
 use super::Dispatcher;
 use super::clients::ClientStatus;
 use super::queues::Queue;
-use super::stats::{Counters, ExchangeCounters, QueueChanges, QueueFigures, QueueTotals, Watch};
+use super::stats::{Counters, ExchangeCounters, QueueChanges, QueueStats, QueueTotals, Watch};
 use super::streams::ReaderStatus;
 use crate::clients::{ClientKey, Clients};
 use crate::policy::{Effective, Policies};
@@ -112,13 +112,13 @@ impl Dispatcher {
     }
 
     /// How one queue is; `None` if there is no such queue.
-    pub fn queue_status(&self, vhost: &str, name: &str) -> Option<(QueueStatus, QueueFigures)> {
+    pub fn queue_status(&self, vhost: &str, name: &str) -> Option<(QueueStatus, QueueStats)> {
         let queue = self.queues.get(self.catalog.topology().queue(vhost, name).ok()?.id)?;
         queue.delays.is_none().then(|| (queue.status(), queue.stats()))
     }
 
     /// The statistics of some queues, as far as they are there.
-    pub fn figures_of(&self, ids: &[QueueId]) -> Vec<(QueueId, QueueFigures)> {
+    pub fn stats_of(&self, ids: &[QueueId]) -> Vec<(QueueId, QueueStats)> {
         let queue = |id: &QueueId| Some((*id, self.queues.get(*id)?.stats()));
         ids.iter().filter_map(queue).collect()
     }
@@ -190,17 +190,17 @@ impl Dispatcher {
         self.queues.get(queue).map(|queue| queue.next)
     }
 
-    /// Lasting sessions, what is not committed yet included.
+    /// Persistent sessions, what is not committed yet included.
     pub fn clients(&self) -> &Clients {
-        self.clients.lasting()
+        self.clients.persistent()
     }
 
-    /// How many connections have a lasting session open, whether it outlives them or not.
+    /// How many connections have a persistent session open, whether it outlives them or not.
     pub fn open_clients(&self) -> usize {
         self.clients.open_clients()
     }
 
-    /// How many lasting sessions are kept for clients that are away.
+    /// How many persistent sessions are kept for clients that are away.
     pub fn kept_clients(&self) -> usize {
         self.clients.kept_clients()
     }

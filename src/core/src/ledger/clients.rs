@@ -1,4 +1,4 @@
-//! Lasting sessions in a checkpoint.
+//! Persistent sessions in a checkpoint.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ const NOTES_BYTES: usize = 64 << 10;
 const CHANGE_BYTES: u64 = 64;
 
 impl Ledger {
-    /// Lasting sessions.
+    /// Persistent sessions.
     pub fn clients(&self) -> &Clients {
         &self.clients
     }
 
-    /// Lasting sessions as facts. The queues that they hold must be there before.
+    /// Persistent sessions as facts. The queues that they hold must be there before.
     pub(super) fn client_facts(&self) -> impl Iterator<Item = Fact> + '_ {
         self.clients.iter().flat_map(|(key, client)| {
             let opened = ClientChange::Opened {

@@ -355,8 +355,8 @@ fn fit(piece: &Part, bytes: u64, messages: u64, at_least_one: bool) -> Option<Pa
 /// Releases that know only the first format do not find such a run there, so for them each message
 /// is said by itself.
 fn logged(queue: QueueId, run: &MessageRun, format: u32) -> Vec<Fact> {
-    let is_apart = format == FORMAT_FIRST && run.delivery_count > 0;
-    let (count, len) = if is_apart { (run.len, 1) } else { (1, run.len) };
+    let is_split = format == FORMAT_FIRST && run.delivery_count > 0;
+    let (count, len) = if is_split { (run.len, 1) } else { (1, run.len) };
     let fact = |at| Fact::Logged {
         queue,
         first: run.first + u64::from(at),

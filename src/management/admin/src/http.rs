@@ -64,9 +64,9 @@ impl Admin {
 ///
 /// - `/health/live`: 200 while the process serves HTTP.
 /// - `/health/ready`: 200 while clients are served, otherwise 503.
-/// - `/metrics`: figures for Prometheus, in the format that the request accepts.
+/// - `/metrics`: statistics for Prometheus, in the format that the request accepts.
 /// - `/api/…`: the management API, if there is one, and `/metrics/per-object` and
-///   `/metrics/detailed` with figures of single queues.
+///   `/metrics/detailed` with statistics of single queues.
 /// - `/` and `/console/…`: the web console.
 pub fn router(admin: Admin, console: Console, api: Option<Arc<Api>>) -> Router {
     let admin = Admin { api: api.clone(), ..admin };

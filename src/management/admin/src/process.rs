@@ -16,7 +16,7 @@ pub(crate) struct ProcessUsage {
 }
 
 impl ProcessUsage {
-    /// Reads the current figures. Blocks.
+    /// Reads the current statistics. Blocks.
     pub(crate) fn read() -> Self {
         let this = Process::this();
         Self {

@@ -59,7 +59,7 @@ pub enum ApiError {
     PageUrl(String),
     /// The broker does not answer.
     #[error("{url}: {error}")]
-    Ask {
+    Request {
         /// What was asked.
         url: String,
         /// What went wrong.
@@ -184,7 +184,7 @@ impl ApiClient {
     /// As for [`ApiClient::ask`].
     pub fn lines(&self, what: &'static str, path: &str) -> Result<Lines, ApiError> {
         let answer = self.request("GET", path, None).and_then(|request| self.client.open(request));
-        let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
+        let answer = answer.map_err(|error| ApiError::Request { url: self.url(path), error })?;
         let status = answer.status().as_u16();
         let mut reader = BufReader::new(answer.into_body());
         if (200..300).contains(&status) {
@@ -218,7 +218,7 @@ impl ApiClient {
     ) -> Result<(u16, Bytes), ApiError> {
         let request = self.request(method, path, body);
         let answer = request.and_then(|request| self.client.send(request, None));
-        let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
+        let answer = answer.map_err(|error| ApiError::Request { url: self.url(path), error })?;
         Ok((answer.status().as_u16(), answer.into_body()))
     }
 
@@ -281,7 +281,7 @@ pub fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClient, Api
         })?,
     };
     BlockingClient::new(Connector::new(tls).with_timeout(CONNECT_TIMEOUT), ANSWER_BYTES_MAX)
-        .map_err(|error| ApiError::Ask { url: url.to_owned(), error })
+        .map_err(|error| ApiError::Request { url: url.to_owned(), error })
 }
 
 /// TLS settings that trust the CAs in a PEM file, or why it cannot be used.

@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const SILENT_MS_MAX: u64 = 3_000;
 
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The arguments of `isthmus cluster`.
 #[derive(Debug, Args)]
@@ -245,7 +245,7 @@ impl Node {
                 .body(body.to_string().into()),
         };
         let request = request.map_err(|error| unreached(error.to_string()))?;
-        let answer = self.client.send(request, Some(PATIENCE));
+        let answer = self.client.send(request, Some(TIMEOUT));
         let answer = answer.map_err(|error| unreached(error.to_string()))?;
         let value: Value = serde_json::from_slice(answer.body()).unwrap_or(Value::Null);
         if answer.status().is_success() {

@@ -15,7 +15,7 @@ use crate::complain;
 const WHAT: &str = "trace";
 
 /// How long another node may take to become the leader.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -113,8 +113,8 @@ fn follow_again(broker: &Broker, path: impl Fn() -> String) -> Result<Lines, Man
     let begun = Instant::now();
     loop {
         match broker.api.lines(WHAT, &path()) {
-            Err(ApiError::Ask { .. } | ApiError::Refused { status: 503, .. })
-                if begun.elapsed() < PATIENCE =>
+            Err(ApiError::Request { .. } | ApiError::Refused { status: 503, .. })
+                if begun.elapsed() < TIMEOUT =>
             {
                 std::thread::sleep(PAUSE);
             }

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::{Arc, Weak};
 use std::thread;
 
-use isthmus_broker::{Driver, Input, Shard, Wakes, abort_on_panic};
+use isthmus_broker::{Driver, Engine, Input, Wakes, abort_on_panic};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
@@ -34,26 +34,26 @@ impl Candidate {
     }
 }
 
-/// A lock around the shard: whoever submits waits for it and runs a turn with its one input.
+/// A lock around the engine: whoever submits waits for it and runs a turn with its one input.
 pub(crate) struct Locked {
     work: Mutex<Work>,
     /// Inputs of those who will not wait for the lock.
     left: Mutex<Vec<Input>>,
-    /// Wakes the task that takes them to the shard.
+    /// Wakes the task that takes them to the engine.
     helper: Arc<Notify>,
 }
 
 struct Work {
-    shard: Shard,
+    engine: Engine,
     inputs: Vec<Input>,
 }
 
 impl Locked {
-    /// Drives `shard`; its helper runs on the current tokio runtime until the driver is dropped.
-    pub(crate) fn start(shard: Shard) -> Arc<Locked> {
+    /// Drives `engine`; its helper runs on the current tokio runtime until the driver is dropped.
+    pub(crate) fn start(engine: Engine) -> Arc<Locked> {
         let helper = Arc::new(Notify::new());
         let driver = Arc::new(Locked {
-            work: Mutex::new(Work { shard, inputs: Vec::new() }),
+            work: Mutex::new(Work { engine, inputs: Vec::new() }),
             left: Mutex::default(),
             helper: Arc::clone(&helper),
         });
@@ -66,9 +66,9 @@ impl Locked {
         let mut wakes = Wakes::default();
         {
             let mut work = self.work.lock();
-            let Work { shard, inputs } = &mut *work;
+            let Work { engine, inputs } = &mut *work;
             fill(inputs);
-            abort_on_panic(|| shard.turn(inputs, &mut wakes));
+            abort_on_panic(|| engine.turn(inputs, &mut wakes));
         }
         wakes.wake();
     }
@@ -99,7 +99,7 @@ impl Drop for Locked {
     }
 }
 
-/// A thread that owns the shard. Whoever submits leaves its input in the inbox, and wakes the
+/// A thread that owns the engine. Whoever submits leaves its input in the inbox, and wakes the
 /// thread if the inbox was empty.
 pub(crate) struct ShardThread(Arc<Shared>);
 
@@ -117,20 +117,20 @@ struct Inbox {
 }
 
 impl ShardThread {
-    /// Drives `shard` on a thread of its own until the driver is dropped.
-    pub(crate) fn start(shard: Shard) -> Arc<ShardThread> {
+    /// Drives `engine` on a thread of its own until the driver is dropped.
+    pub(crate) fn start(engine: Engine) -> Arc<ShardThread> {
         let shared = Arc::new(Shared::default());
         let owner = Arc::clone(&shared);
         thread::Builder::new()
             .name("shard".to_owned())
-            .spawn(move || owner.run(shard))
+            .spawn(move || owner.run(engine))
             .expect("the system gives a benchmark one thread");
         Arc::new(ShardThread(shared))
     }
 }
 
 impl Shared {
-    fn run(&self, mut shard: Shard) {
+    fn run(&self, mut engine: Engine) {
         let mut inputs = Vec::new();
         let mut wakes = Wakes::default();
         loop {
@@ -144,7 +144,7 @@ impl Shared {
                 }
                 mem::swap(&mut inbox.inputs, &mut inputs);
             }
-            abort_on_panic(|| shard.turn(&mut inputs, &mut wakes));
+            abort_on_panic(|| engine.turn(&mut inputs, &mut wakes));
             wakes.wake();
         }
     }

@@ -66,7 +66,7 @@ pub(crate) struct Load {
 
 /// What one run came to.
 #[derive(Clone, Copy)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     /// CPU seconds of the broker per million messages.
     pub(crate) cpu_s_per_million: f64,
     /// Messages per second.
@@ -78,7 +78,7 @@ pub(crate) struct Figures {
     pub(crate) others: f64,
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.3} s/M {:.0}/s", self.cpu_s_per_million, self.rate)?;
         if let Some((p50, p99)) = self.latency_us {
@@ -95,7 +95,7 @@ impl Load {
         broker: &Served,
         warm_up: Duration,
         measured: Duration,
-    ) -> io::Result<Figures> {
+    ) -> io::Result<Stats> {
         let queues = (0..self.queues).map(|number| format!("queue-{number}"));
         // All connect before any sends: connecting takes long at a broker under full load.
         let clients = queues.map(|queue| self.connect(broker.address, queue));
@@ -363,7 +363,7 @@ impl Sample {
     }
 
     /// What happened in between; `latencies` are of the messages that were due meanwhile.
-    fn since(&self, before: &Sample, latencies: &mut [Duration]) -> Figures {
+    fn since(&self, before: &Sample, latencies: &mut [Duration]) -> Stats {
         let seconds = (self.at - before.at).as_secs_f64();
         let messages = (self.received - before.received) as f64;
         let broker_s = self.broker.saturating_sub(before.broker).as_secs_f64();
@@ -373,7 +373,7 @@ impl Sample {
         let percentile = |percent: usize| {
             latencies.get(latencies.len() * percent / 100).map(|l| l.as_secs_f64() * 1e6)
         };
-        Figures {
+        Stats {
             cpu_s_per_million: broker_s * 1e6 / messages,
             rate: messages / seconds,
             latency_us: percentile(50).zip(percentile(99)),

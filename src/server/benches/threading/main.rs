@@ -1,4 +1,4 @@
-//! On which thread should a turn of the shard run? Three drivers, each under the whole broker:
+//! On which thread should a turn of the engine run? Three drivers, each under the whole broker:
 //! real sockets, real sessions, a real log. `docs/internals/adr/0002-threading.md` draws the conclusion.
 //!
 //! For every run the program starts itself again as a child that serves AMQP 0-9-1 with one of
@@ -14,7 +14,7 @@
 //!
 //! `--only` picks the loads whose names contain the text, `--dir` says where the logs are (a
 //! folder in memory shows the drivers without the disk), `--workers` gives the broker more threads
-//! than there are CPUs, which is not the same as more CPUs, but has them meet at the shard.
+//! than there are CPUs, which is not the same as more CPUs, but has them meet at the engine.
 //! Without `--bench`, which `cargo bench` adds, every run is short and nothing is reported: a
 //! smoke test.
 
@@ -105,9 +105,9 @@ fn measure(options: &Options) -> Result<Report, Box<dyn Error>> {
             candidates.rotate_left(repeat % Candidate::ALL.len());
             let mut round = Vec::new();
             for candidate in candidates {
-                let figures = run(options, load, candidate, warm_up, measured)
+                let stats = run(options, load, candidate, warm_up, measured)
                     .map_err(|error| format!("{}, {}: {error}", load.name, candidate.name()))?;
-                round.push((candidate, figures));
+                round.push((candidate, stats));
             }
             report.add(load, round);
         }
@@ -122,11 +122,11 @@ fn run(
     candidate: Candidate,
     warm_up: Duration,
     measured: Duration,
-) -> Result<load::Figures, Box<dyn Error>> {
+) -> Result<load::Stats, Box<dyn Error>> {
     let dir = tempfile::tempdir_in(&options.dir)?;
     let started = Instant::now();
     let served = Served::start(candidate, dir.path(), load.durable, options.workers)?;
-    let figures = load.run(&served, warm_up, measured)?;
-    eprintln!("{:>6.2?} {} {} {figures}", started.elapsed(), load.name, candidate.name());
-    Ok(figures)
+    let stats = load.run(&served, warm_up, measured)?;
+    eprintln!("{:>6.2?} {} {} {stats}", started.elapsed(), load.name, candidate.name());
+    Ok(stats)
 }

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use crate::drivers::Candidate;
-use crate::load::{Figures, Load};
+use crate::load::{Load, Stats};
 
 /// One load on every driver, one after the other.
-pub(crate) type Round = Vec<(Candidate, Figures)>;
+pub(crate) type Round = Vec<(Candidate, Stats)>;
 
 /// The rounds of every load.
 #[derive(Default)]
@@ -40,9 +40,9 @@ impl Report {
 
 fn row(load: &str, candidate: Candidate, rounds: &[&Round]) -> String {
     let runs = rounds.iter().copied().flatten().filter(|(c, _)| *c == candidate);
-    let runs: Vec<Figures> = runs.map(|(_, figures)| *figures).collect();
-    let values = |figure: fn(&Figures) -> Option<f64>| -> Vec<f64> {
-        let mut values: Vec<f64> = runs.iter().filter_map(figure).collect();
+    let runs: Vec<Stats> = runs.map(|(_, stats)| *stats).collect();
+    let values = |stat: fn(&Stats) -> Option<f64>| -> Vec<f64> {
+        let mut values: Vec<f64> = runs.iter().filter_map(stat).collect();
         values.sort_by(f64::total_cmp);
         values
     };
@@ -70,7 +70,7 @@ fn row(load: &str, candidate: Candidate, rounds: &[&Round]) -> String {
 /// so that the drivers are compared over the same minutes; and what others do does not depend on
 /// a driver, so this favours none.
 fn quieter_half(rounds: &[Round]) -> Vec<&Round> {
-    let others = |round: &Round| round.iter().map(|(_, figures)| figures.others).sum::<f64>();
+    let others = |round: &Round| round.iter().map(|(_, stats)| stats.others).sum::<f64>();
     let mut rounds: Vec<&Round> = rounds.iter().collect();
     rounds.sort_by(|a, b| others(a).total_cmp(&others(b)));
     rounds.truncate(rounds.len().div_ceil(2));

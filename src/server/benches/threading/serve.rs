@@ -13,8 +13,8 @@ use isthmus_amqp091::{Amqp091Encoding, Amqp091Session, SessionConfig};
 use isthmus_broker::cluster::SingleOptions;
 use isthmus_broker::storage::{LogOptions, RealStorage, Threads};
 use isthmus_broker::{
-    Broker, BrokerOptions, Closing, Combining, Driver, PagingOptions, Peer, RecoveryError,
-    ScrubOptions, Shard,
+    Broker, BrokerOptions, Closing, Combining, Driver, Engine, PagingOptions, Peer, RecoveryError,
+    ScrubOptions,
 };
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_test_users::AcceptAll;
@@ -137,7 +137,7 @@ fn start(candidate: Candidate, dir: &Path, durable: bool) -> Result<Broker, Box<
 
 fn drive<D: Driver>(
     options: BrokerOptions,
-    start: impl FnOnce(Shard) -> Arc<D>,
+    start: impl FnOnce(Engine) -> Arc<D>,
 ) -> Result<Broker, RecoveryError> {
     Broker::start(options, start)
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use crate::broker::Broker;
 use crate::config::{self, ByteSize, Config, MemoryLimit, VolumeSizes};
 use crate::memory;
-use isthmus_admin::{Alarms as Figures, Status};
+use isthmus_admin::{Alarms as Stats, Status};
 use isthmus_contract::Shortage;
 use parking_lot::Mutex;
 
@@ -65,14 +65,14 @@ impl Alarms {
         }
     }
 
-    /// The figures for operators.
-    pub(crate) fn figures(&self) -> Figures {
-        self.state.lock().figures
+    /// The statistics for operators.
+    pub(crate) fn stats(&self) -> Stats {
+        self.state.lock().stats
     }
 
     /// The same with the size of the disk, which may be resized. Blocks.
-    pub(crate) fn report(&self) -> Figures {
-        Figures { disk_size_bytes: disk::disk_size_bytes(&self.data_dir), ..self.figures() }
+    pub(crate) fn report(&self) -> Stats {
+        Stats { disk_size_bytes: disk::disk_size_bytes(&self.data_dir), ..self.stats() }
     }
 
     /// Checks for ever, and tells the broker and the health checks.
@@ -90,15 +90,15 @@ impl Alarms {
             });
             let Ok(measured) = measured.await else { continue };
             let changed = self.state.lock().look(measured);
-            let figures = self.figures();
-            if let Some(until_filled) = until_filled(&figures, measured) {
+            let stats = self.stats();
+            if let Some(until_filled) = until_filled(&stats, measured) {
                 pause = pause.min((until_filled / 2).max(PAUSE_MIN));
             }
             if let Some(shortage) = changed {
                 broker.set_shortage(shortage);
-                status.set_alarms(figures.memory, figures.disk);
+                status.set_alarms(stats.memory, stats.disk);
             }
-            if figures.memory && given_back.elapsed() >= GIVE_BACK_INTERVAL {
+            if stats.memory && given_back.elapsed() >= GIVE_BACK_INTERVAL {
                 given_back = Instant::now();
                 memory::give_back_everywhere();
             }
@@ -116,30 +116,29 @@ struct Measured {
 /// Which alarms are set, and why.
 #[derive(Debug)]
 struct State {
-    figures: Figures,
+    stats: Stats,
 }
 
 impl State {
     fn new(memory_limit_bytes: Option<u64>, disk_free_limit_bytes: u64) -> Self {
-        let figures = Figures { memory_limit_bytes, disk_free_limit_bytes, ..Figures::default() };
-        Self { figures }
+        let stats = Stats { memory_limit_bytes, disk_free_limit_bytes, ..Stats::default() };
+        Self { stats }
     }
 
     /// Sets and clears the alarms by a check; returns the shortage if it has changed. An alarm
     /// whose figure the system does not report stays as it was.
     fn look(&mut self, measured: Measured) -> Option<Shortage> {
-        let figures = &mut self.figures;
-        let before = (figures.memory, figures.disk);
-        if let (Some(resident), Some(limit)) = (measured.resident_bytes, figures.memory_limit_bytes)
-        {
+        let stats = &mut self.stats;
+        let before = (stats.memory, stats.disk);
+        if let (Some(resident), Some(limit)) = (measured.resident_bytes, stats.memory_limit_bytes) {
             // Set a tenth below the limit, because what publishers have already sent still comes
             // in, and cleared a little further below, because the resident size varies all the
             // time.
-            let bound = if figures.memory { limit - limit / 20 * 3 } else { set_above(limit) };
-            figures.memory = resident > bound;
-            if figures.memory != before.0 {
+            let bound = if stats.memory { limit - limit / 20 * 3 } else { set_above(limit) };
+            stats.memory = resident > bound;
+            if stats.memory != before.0 {
                 let (resident, limit) = (mib(resident), mib(limit));
-                if figures.memory {
+                if stats.memory {
                     tracing::warn!(%resident, %limit, "memory alarm set: publishers are blocked");
                 } else {
                     tracing::info!(%resident, %limit, "memory alarm cleared");
@@ -147,19 +146,19 @@ impl State {
             }
         }
         if let Some(free) = measured.disk_free_bytes {
-            let limit = figures.disk_free_limit_bytes;
-            figures.disk = free < limit;
-            if figures.disk != before.1 {
+            let limit = stats.disk_free_limit_bytes;
+            stats.disk = free < limit;
+            if stats.disk != before.1 {
                 let (free, limit) = (mib(free), ByteSize(limit));
-                if figures.disk {
+                if stats.disk {
                     tracing::warn!(%free, %limit, "disk alarm set: publishers are blocked");
                 } else {
                     tracing::info!(%free, %limit, "disk alarm cleared");
                 }
             }
         }
-        figures.disk_free_bytes = measured.disk_free_bytes;
-        let now = (figures.memory, figures.disk);
+        stats.disk_free_bytes = measured.disk_free_bytes;
+        let now = (stats.memory, stats.disk);
         (now != before).then_some(Shortage { memory: now.0, disk: now.1, paging: false })
     }
 }
@@ -170,10 +169,10 @@ fn set_above(limit: u64) -> u64 {
 }
 
 /// How soon the memory alarm can be due, while it is not set.
-fn until_filled(figures: &Figures, measured: Measured) -> Option<Duration> {
-    let (resident, limit) = measured.resident_bytes.zip(figures.memory_limit_bytes)?;
+fn until_filled(stats: &Stats, measured: Measured) -> Option<Duration> {
+    let (resident, limit) = measured.resident_bytes.zip(stats.memory_limit_bytes)?;
     let room = set_above(limit).saturating_sub(resident);
-    (!figures.memory).then(|| Duration::from_secs_f64(room as f64 / FILLING_BYTES_PER_S as f64))
+    (!stats.memory).then(|| Duration::from_secs_f64(room as f64 / FILLING_BYTES_PER_S as f64))
 }
 
 /// In whole mebibytes, for people.
@@ -201,7 +200,7 @@ mod tests {
         assert_eq!(state.look(memory(901)), Some(short));
         assert_eq!(state.look(memory(5000)), None);
         assert_eq!(state.look(memory(851)), None);
-        assert!(state.figures.memory);
+        assert!(state.stats.memory);
         assert_eq!(state.look(memory(850)), Some(Shortage::NONE));
         assert_eq!(state.look(memory(899)), None);
     }
@@ -211,7 +210,7 @@ mod tests {
         let mut state = State::new(Some(4 << 30), 0);
         let mut until = |bytes| {
             state.look(memory(bytes));
-            until_filled(&state.figures, memory(bytes))
+            until_filled(&state.stats, memory(bytes))
         };
         let set_above = set_above(4 << 30);
         let in_ms = |until: Option<Duration>| until.map(|until| until.as_millis());
@@ -226,7 +225,7 @@ mod tests {
         let mut state = State::new(None, 1000);
         assert_eq!(state.look(disk(1000)), None);
         assert_eq!(state.look(disk(999)), Some(Shortage { disk: true, ..Shortage::NONE }));
-        assert_eq!(state.figures.disk_free_bytes, Some(999));
+        assert_eq!(state.stats.disk_free_bytes, Some(999));
         assert_eq!(state.look(disk(1000)), Some(Shortage::NONE));
     }
 
@@ -256,6 +255,6 @@ mod tests {
         assert_eq!(state.look(Measured::default()), None);
         state.look(memory(2000));
         assert_eq!(state.look(Measured::default()), None);
-        assert!(state.figures.memory);
+        assert!(state.stats.memory);
     }
 }

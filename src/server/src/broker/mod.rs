@@ -1,8 +1,8 @@
 //! The server's handle of the broker: starting and stopping it, serving connections, and its
-//! figures.
+//! statistics.
 
-mod figures;
 mod start;
+mod stats;
 
 use std::path::PathBuf;
 use std::sync::Arc;

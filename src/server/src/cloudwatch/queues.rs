@@ -30,20 +30,20 @@ const fn counter(name: &'static str, value: fn(&Backlog) -> f64) -> Metric {
 
 /// Deliveries that need no acknowledgement are received and deleted at once.
 fn settled(queue: &Backlog) -> u64 {
-    queue.figures.counters.delivered_settled + queue.figures.counters.fetched_settled
+    queue.stats.counters.delivered_settled + queue.stats.counters.fetched_settled
 }
 
 /// All but the last have SQS's names and units.
 pub(crate) const METRICS: [Metric; 9] = [
-    gauge("ApproximateNumberOfMessagesVisible", "Count", |q| q.figures.ready as f64),
-    gauge("ApproximateNumberOfMessagesNotVisible", "Count", |q| q.figures.unacked as f64),
-    gauge("ApproximateNumberOfMessagesDelayed", "Count", |q| q.figures.delayed as f64),
+    gauge("ApproximateNumberOfMessagesVisible", "Count", |q| q.stats.ready as f64),
+    gauge("ApproximateNumberOfMessagesNotVisible", "Count", |q| q.stats.unacked as f64),
+    gauge("ApproximateNumberOfMessagesDelayed", "Count", |q| q.stats.delayed as f64),
     gauge("ApproximateAgeOfOldestMessage", "Seconds", |q| q.oldest_age.as_secs() as f64),
-    counter("NumberOfMessagesSent", |q| q.figures.counters.published as f64),
+    counter("NumberOfMessagesSent", |q| q.stats.counters.published as f64),
     counter("NumberOfMessagesReceived", |q| {
-        (q.figures.counters.delivered + q.figures.counters.fetched + settled(q)) as f64
+        (q.stats.counters.delivered + q.stats.counters.fetched + settled(q)) as f64
     }),
-    counter("NumberOfMessagesDeleted", |q| (q.figures.counters.acknowledged + settled(q)) as f64),
+    counter("NumberOfMessagesDeleted", |q| (q.stats.counters.acknowledged + settled(q)) as f64),
     counter("NumberOfEmptyReceives", |q| q.empty_takes as f64),
     gauge("BacklogPerConsumer", "Count", Backlog::per_consumer),
 ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use isthmus_broker::cluster::member::{Role, Standing};
+use isthmus_broker::cluster::member::{Role, RoleState};
 use isthmus_broker::cluster::peer::{BoxedStream, ClientHeader, Dialer, MemberId, PeerStream};
 use isthmus_broker::{Broker, CertificateIdentity, Peer, Stream, TlsPeer};
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ const GOODBYE: Duration = Duration::from_secs(3);
 /// How long a client may read nothing before the leader is asked whether it still serves it, and
 /// how long the answer may take.
 const STUCK: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The buffer for data from the leader to a client, in bytes.
 const PIECE: usize = 8 << 10;
@@ -46,7 +46,7 @@ struct Way {
     /// Whether this node serves clients: it leads, and the first user and the definitions exist.
     serves: watch::Receiver<bool>,
     dialer: Dialer,
-    standing: watch::Receiver<Standing>,
+    role_state: watch::Receiver<RoleState>,
     hold: Duration,
     started: Instant,
     standby: StandbyClients,
@@ -85,10 +85,10 @@ impl Clients {
         standby: StandbyClients,
         is_replica: bool,
     ) -> Clients {
-        let standing = broker.membership().map(|membership| membership.member().standing());
+        let role_state = broker.membership().map(|membership| membership.member().role_state());
         let started = Instant::now();
-        Clients(standing.map(|standing| {
-            Arc::new(Way { serves, dialer, standing, hold, started, standby, is_replica })
+        Clients(role_state.map(|role_state| {
+            Arc::new(Way { serves, dialer, role_state, hold, started, standby, is_replica })
         }))
     }
 
@@ -153,16 +153,16 @@ impl Clients {
 
 impl Way {
     fn refusal(&self) -> Option<&'static str> {
-        refusal(self.is_replica, self.standing.borrow().drain)
+        refusal(self.is_replica, self.role_state.borrow().drain)
     }
 
     fn place(&self) -> Place {
         if *self.serves.borrow() {
             return Place::Here;
         }
-        let standing = self.standing.borrow();
-        match &standing.leader {
-            Some((id, addr)) if standing.role != Role::Leader => Place::There(*id, addr.clone()),
+        let role_state = self.role_state.borrow();
+        match &role_state.leader {
+            Some((id, addr)) if role_state.role != Role::Leader => Place::There(*id, addr.clone()),
             _ => Place::Nowhere,
         }
     }
@@ -175,10 +175,10 @@ impl Way {
         peer: Peer,
     ) -> Taken {
         let until = Instant::now() + self.hold;
-        let (mut serves, mut standing) = (self.serves.clone(), self.standing.clone());
+        let (mut serves, mut role_state) = (self.serves.clone(), self.role_state.clone());
         loop {
             serves.borrow_and_update();
-            standing.borrow_and_update();
+            role_state.borrow_and_update();
             if self.refusal().is_some() {
                 // Its login fails with the reason.
                 return Taken::Here(stream, peer);
@@ -206,7 +206,7 @@ impl Way {
                         biased;
                         // Both senders live as long as the broker.
                         _ = serves.changed() => {}
-                        _ = standing.changed() => {}
+                        _ = role_state.changed() => {}
                         () = tokio::time::sleep_until(until) => {}
                     }
                 }
@@ -246,7 +246,7 @@ impl Way {
     /// Whether the leader, at `addr`, still serves a client that was passed to it.
     async fn is_served(&self, addr: &str, peer: &Peer) -> bool {
         let question = Question::Serves { client: peer.address.to_string() };
-        let asked = tokio::time::timeout(PATIENCE, ask(&self.dialer, addr, &question)).await;
+        let asked = tokio::time::timeout(TIMEOUT, ask(&self.dialer, addr, &question)).await;
         // A leader that does not answer is replaced soon, or answers the next time.
         !matches!(asked, Ok(Ok((_, Answer::Serves(false)))))
     }
@@ -259,14 +259,14 @@ impl Way {
         there: &mut impl PeerStream,
         is_served: impl Fn() -> F,
     ) {
-        let mut standing = self.standing.clone();
-        let leads = |standing: &Standing| {
-            standing.leader.as_ref().is_some_and(|(leader, _)| *leader == member)
+        let mut role_state = self.role_state.clone();
+        let leads = |role_state: &RoleState| {
+            role_state.leader.as_ref().is_some_and(|(leader, _)| *leader == member)
         };
         tokio::select! {
             biased;
             // The old leader is gone; the client has to connect again.
-            _ = standing.wait_for(|standing| !leads(standing)) => {}
+            _ = role_state.wait_for(|role_state| !leads(role_state)) => {}
             () = copy_both(stream, there, is_served) => {}
         }
     }

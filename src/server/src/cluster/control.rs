@@ -46,7 +46,8 @@ pub(super) enum Question {
         client: String,
     },
     /// How are your memory and disk?
-    Figures,
+    #[serde(rename = "figures")]
+    Stats,
     /// Report or rotate your encryption keys.
     Encryption(EncryptionOperation),
 }
@@ -84,8 +85,9 @@ pub(super) enum Answer {
     Belongs(bool),
     /// To [`Question::Serves`].
     Serves(bool),
-    /// To [`Question::Figures`]: what the management API shows of the node.
-    Figures(serde_json::Value),
+    /// To [`Question::Stats`]: what the management API shows of the node.
+    #[serde(rename = "figures")]
+    Stats(serde_json::Value),
     /// To [`Question::Encryption`].
     Encryption(EncryptionResult),
     /// The request is refused.

@@ -28,10 +28,10 @@ use crate::config::{Config, NodeRole};
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// How long another node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The same for a replica: a request takes up to six round trips.
-const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of rounds after which it is logged what the node waits for.
 const ROUNDS_BEFORE_WORD: u32 = 25;
@@ -255,8 +255,8 @@ impl Forming {
     /// # Errors
     /// Why there is no answer in time, as text.
     pub(super) async fn ask(&self, addr: &str, question: &Question) -> Result<Answer, String> {
-        let patience = if self.is_replica() { REPLICA_PATIENCE } else { PATIENCE };
-        let asked = tokio::time::timeout(patience, ask(&self.dialer, addr, question)).await;
+        let timeout = if self.is_replica() { REPLICA_TIMEOUT } else { TIMEOUT };
+        let asked = tokio::time::timeout(timeout, ask(&self.dialer, addr, question)).await;
         asked.unwrap_or_else(|_| Err(format!("{addr} does not respond"))).map(|(_, answer)| answer)
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use isthmus_broker::cluster::member::{Drain, Role, Standing};
+use isthmus_broker::cluster::member::{Drain, Role, RoleState};
 use isthmus_broker::{Authenticate, Login, Peer};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
@@ -12,7 +12,7 @@ use super::replica::refusal;
 
 /// What this node knows of who leads.
 pub(super) struct Leadership {
-    pub(super) standing: watch::Receiver<Standing>,
+    pub(super) role_state: watch::Receiver<RoleState>,
     /// A restarted leader has its role again at once, but leads only when a majority agrees.
     pub(super) leads: watch::Receiver<bool>,
 }
@@ -40,9 +40,9 @@ pub(super) struct Logins {
 impl Logins {
     /// Whether a refusal by this node is final.
     fn can_refuse(&self) -> bool {
-        let Some(Leadership { standing, leads }) = self.leadership.get() else { return false };
-        let standing = standing.borrow();
-        let follows = standing.role != Role::Leader && standing.leader.is_some();
+        let Some(Leadership { role_state, leads }) = self.leadership.get() else { return false };
+        let role_state = role_state.borrow();
+        let follows = role_state.role != Role::Leader && role_state.leader.is_some();
         // A standby gets clients only if it cannot reach a leader, but serves some routes of the API
         // itself. After a disaster, a replica has the only copy of the users.
         *leads.borrow() || self.of == LoginsOf::Operators && (follows || self.is_replica)
@@ -51,7 +51,8 @@ impl Logins {
 
 impl Authenticate for Logins {
     fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
-        let drain = self.leadership.get().map_or(Drain::Off, |known| known.standing.borrow().drain);
+        let drain =
+            self.leadership.get().map_or(Drain::Off, |known| known.role_state.borrow().drain);
         if self.of == LoginsOf::Clients
             && let Some(reason) = refusal(self.is_replica, drain)
         {

@@ -312,8 +312,8 @@ impl Peers {
             drive,
         )?;
         if let Some(membership) = broker.membership() {
-            let (standing, leads) = (membership.member().standing(), broker.leads());
-            self.leadership.get_or_init(|| Leadership { standing, leads });
+            let (role_state, leads) = (membership.member().role_state(), broker.leads());
+            self.leadership.get_or_init(|| Leadership { role_state, leads });
             self.server.set_raft(membership.member().raft().clone());
         }
         self.handling.set_broker(broker.clone());

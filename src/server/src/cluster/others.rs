@@ -16,10 +16,10 @@ use tokio::time::timeout;
 use super::control::{Answer, Question, ask, is_unknown_question};
 
 /// How long a node may take to answer. The console asks every two seconds, and waits meanwhile.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a replica may take to answer. Nobody waits for it.
-const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a node may take to list its data directory.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,13 +37,13 @@ pub(super) struct Others {
 
 #[derive(Default)]
 struct Cached {
-    figures: Option<Value>,
+    stats: Option<Value>,
     is_refreshing: bool,
 }
 
-async fn ask_figures(dialer: &Dialer, addr: &str, patience: Duration) -> Option<Value> {
-    match timeout(patience, ask(dialer, addr, &Question::Figures)).await {
-        Ok(Ok((_, Answer::Figures(figures)))) => Some(figures),
+async fn request_stats(dialer: &Dialer, addr: &str, time_limit: Duration) -> Option<Value> {
+    match timeout(time_limit, ask(dialer, addr, &Question::Stats)).await {
+        Ok(Ok((_, Answer::Stats(stats)))) => Some(stats),
         // A node of an earlier release does not know the question.
         _ => None,
     }
@@ -55,18 +55,18 @@ impl Others {
     }
 
     /// The last answer of a replica, which is too distant to wait for. Asks for the next one.
-    fn cached_figures(&self, replica: &MemberAddress) -> Option<Value> {
+    fn cached_stats(&self, replica: &MemberAddress) -> Option<Value> {
         let (node, mut replicas) = (replica.id.node(), self.replicas.lock());
         let cached = replicas.entry(node).or_default();
         if !std::mem::replace(&mut cached.is_refreshing, true) {
             let (dialer, addr) = (self.dialer.clone(), replica.addr.clone());
             let replicas = Arc::clone(&self.replicas);
             tokio::spawn(async move {
-                let figures = ask_figures(&dialer, &addr, REPLICA_PATIENCE).await;
-                replicas.lock().insert(node, Cached { figures, is_refreshing: false });
+                let stats = request_stats(&dialer, &addr, REPLICA_TIMEOUT).await;
+                replicas.lock().insert(node, Cached { stats, is_refreshing: false });
             });
         }
-        cached.figures.clone()
+        cached.stats.clone()
     }
 
     async fn ask_encryption(
@@ -96,7 +96,7 @@ impl Others {
 }
 
 impl OtherNodes for Others {
-    fn figures(&self) -> BoxFuture<'_, HashMap<u64, Value>> {
+    fn stats(&self) -> BoxFuture<'_, HashMap<u64, Value>> {
         Box::pin(async move {
             let Some(membership) = self.broker.membership() else { return HashMap::new() };
             let status = membership.status();
@@ -104,11 +104,11 @@ impl OtherNodes for Others {
                 peer.peer.id != status.id && peer.silent.is_some_and(|silent| silent < SILENT_MAX)
             });
             let asked = others.map(|peer| async move {
-                let figures = match peer.is_replica {
-                    true => self.cached_figures(&peer.peer),
-                    false => ask_figures(&self.dialer, &peer.peer.addr, PATIENCE).await,
+                let stats = match peer.is_replica {
+                    true => self.cached_stats(&peer.peer),
+                    false => request_stats(&self.dialer, &peer.peer.addr, TIMEOUT).await,
                 };
-                Some((peer.peer.id.0, figures?))
+                Some((peer.peer.id.0, stats?))
             });
             join_all(asked).await.into_iter().flatten().collect()
         })

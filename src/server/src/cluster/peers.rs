@@ -165,8 +165,8 @@ impl Handling {
             Question::Join(join) => self.take_in(join, false).await,
             Question::JoinAsReplica(join) => self.take_in(join, true).await,
             Question::Belongs { cluster, member } => self.belongs(&cluster, MemberId(member)).await,
-            Question::Figures => match self.api.get() {
-                Some(api) => Answer::Figures(api.node_figures().await),
+            Question::Stats => match self.api.get() {
+                Some(api) => Answer::Stats(api.node_stats().await),
                 None => refused(STARTS),
             },
             Question::Encryption(operation) => match self.api.get() {

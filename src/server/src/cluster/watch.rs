@@ -38,7 +38,7 @@ const SAY_AFTER: Duration = Duration::from_secs(3);
 const SAY_EVERY: Duration = Duration::from_secs(30);
 
 /// How long another node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of the cluster that `/health/ready` reports.
 pub(crate) type Health = Arc<Status>;
@@ -55,14 +55,14 @@ pub(crate) async fn follow(
     let Some(membership) = broker.membership() else { return std::future::pending().await };
     let member = membership.member().clone();
     begin(&peers, &member).await;
-    let (mut leads, mut standing) = (broker.leads(), member.standing());
+    let (mut leads, mut role_state) = (broker.leads(), member.role_state());
     let mut asked_at = Instant::now();
     let mut say_at = Instant::now() + SAY_AFTER;
     let mut moving: Option<JoinHandle<()>> = None;
     let (is_replica, mut was_added) = (peers.forming().is_replica(), false);
     loop {
         let is_leading = *leads.borrow_and_update();
-        let now = standing.borrow_and_update().clone();
+        let now = role_state.borrow_and_update().clone();
         let is_led = is_leading || (now.leader.is_some() && now.role != Role::Leader);
         let passes = peers.config.cluster.standby_clients == StandbyClients::PassThrough
             && refusal(is_replica, now.drain).is_none();
@@ -106,7 +106,7 @@ pub(crate) async fn follow(
             _ = leads.changed() => {}
             // The sender lives as long as the process.
             Ok(()) = serves.changed() => {}
-            changed = standing.changed() => {
+            changed = role_state.changed() => {
                 if changed.is_err() {
                     return std::future::pending().await;
                 }
@@ -133,12 +133,12 @@ pub(crate) async fn removed(peers: Option<&Peers>, broker: &Broker) {
     let mut was_denied = false;
     loop {
         tokio::time::sleep(wait).await;
-        let standing = member.standing().borrow().clone();
+        let role_state = member.role_state().borrow().clone();
         let mut known = member.status().peers.into_iter();
         has_joined |=
             known.any(|peer| (peer.is_voter || peer.is_replica) && peer.peer.id == member.id());
-        let leader = match standing.leader {
-            _ if !has_joined || standing.role == Role::Leader => None,
+        let leader = match role_state.leader {
+            _ if !has_joined || role_state.role == Role::Leader => None,
             Some((_, addr)) => Some(addr),
             None => peers.forming().find().await,
         };
@@ -220,7 +220,7 @@ async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, is_led: bool) {
     let what =
         if is_led { "a member is not following the leader" } else { "the cluster has no leader" };
     for MemberAddress { id, addr } in missed {
-        let asked = tokio::time::timeout(PATIENCE, ask(&dialer, &addr, &Question::Hello)).await;
+        let asked = tokio::time::timeout(TIMEOUT, ask(&dialer, &addr, &Question::Hello)).await;
         let says = match asked {
             Err(_) => "it does not respond".to_owned(),
             Ok(Err(error)) => error,

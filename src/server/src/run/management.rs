@@ -25,7 +25,7 @@ pub(super) struct Management {
     pub(super) server: HttpServer,
     pub(super) api: Arc<Api>,
     pub(super) router: Router,
-    figures: Arc<Figures>,
+    stats: Arc<Stats>,
     /// `None` for a node that is in no cluster.
     operations: Option<Arc<Operations>>,
     websockets: Gate,
@@ -49,7 +49,7 @@ impl Management {
         (http, https, tls): (Vec<TcpListener>, Vec<TcpListener>, Option<&Tls>),
     ) -> Management {
         let Reported { status, connections, alarms, cloudwatch } = reported;
-        let figures = Figures {
+        let stats = Stats {
             connections: connections.clone(),
             connections_max: config.limits.connections_max.into(),
             alarms,
@@ -59,8 +59,8 @@ impl Management {
             broker: OnceLock::new(),
             traces: OnceLock::new(),
         };
-        let figures = Arc::new(figures);
-        let admin = Admin::new(Arc::clone(&status), figures.clone());
+        let stats = Arc::new(stats);
+        let admin = Admin::new(Arc::clone(&status), stats.clone());
         let backends = Arc::new(users.logins.for_management());
         let logins = match peers {
             Some(peers) => peers.logins(cluster::LoginsOf::Operators, backends),
@@ -72,7 +72,7 @@ impl Management {
         if let Some(single_sign_on) = &users.single_sign_on {
             api.set_single_sign_on(Arc::clone(single_sign_on));
         }
-        api.set_metrics(figures.clone());
+        api.set_metrics(stats.clone());
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
         let router = isthmus_admin::router(admin, super::console::files(), Some(Arc::clone(&api)));
@@ -92,13 +92,13 @@ impl Management {
         let websockets = Gate::new(Detection::new(config), connections);
         let router = router.merge(any::router(websockets.clone()));
         let server = HttpServer::start(http, https, tls, &router, config);
-        Management { server, api, router, figures, operations, websockets }
+        Management { server, api, router, stats, operations, websockets }
     }
 
     /// The broker has started: from now on it can be managed.
     pub(super) fn set_broker(&self, broker: &Broker) {
         // Called once, so the cell is empty.
-        self.figures.broker.set(broker.clone()).ok();
+        self.stats.broker.set(broker.clone()).ok();
         self.api.set_broker(broker.inner().clone());
         if let Some(operations) = &self.operations {
             operations.set_broker(broker.inner().clone());
@@ -108,7 +108,7 @@ impl Management {
     /// Messages are traced: from now on `/metrics` tells how many spans there are.
     pub(super) fn set_traces(&self, traces: &Traces) {
         // Called once, so the cell is empty.
-        self.figures.traces.set(Arc::clone(traces.outbox())).ok();
+        self.stats.traces.set(Arc::clone(traces.outbox())).ok();
     }
 
     /// Clients are accepted: from now on over WebSockets, too, and requests for the leader are
@@ -121,9 +121,9 @@ impl Management {
     }
 }
 
-/// The figures of `/metrics`: those of connections and alarms, and the broker's once it has
+/// The statistics of `/metrics`: those of connections and alarms, and the broker's once it has
 /// started.
-struct Figures {
+struct Stats {
     connections: Connections,
     connections_max: u64,
     alarms: Alarms,
@@ -138,13 +138,13 @@ struct Figures {
     traces: OnceLock<Arc<Outbox>>,
 }
 
-impl fmt::Debug for Figures {
+impl fmt::Debug for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Figures").finish_non_exhaustive()
     }
 }
 
-impl Metrics for Figures {
+impl Metrics for Stats {
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             connections: self.connections.open() as u64,
@@ -158,12 +158,12 @@ impl Metrics for Figures {
                 .iter()
                 .flat_map(Tls::dates)
                 .chain(self.peers.iter().flat_map(|certificates| certificates.dates()))
-                .map(|dated: Dated| dated.figure())
+                .map(|dated: Dated| dated.stat())
                 .collect(),
             alarms: self.alarms.report(),
             cloudwatch: self.cloudwatch.as_deref().map(Target::status),
-            traces: self.traces.get().map(|outbox| outbox.figures()),
-            ..self.broker.get().map(Broker::figures).unwrap_or_default()
+            traces: self.traces.get().map(|outbox| outbox.stats()),
+            ..self.broker.get().map(Broker::stats).unwrap_or_default()
         }
     }
 }

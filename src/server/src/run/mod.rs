@@ -268,7 +268,7 @@ async fn feed_watchdog(manager: &ServiceManager, broker: &Broker) -> Infallible 
     loop {
         ticks.tick().await;
         let broker = broker.clone();
-        if tokio::task::spawn_blocking(move || broker.figures()).await.is_ok() {
+        if tokio::task::spawn_blocking(move || broker.stats()).await.is_ok() {
             manager.alive();
         }
     }

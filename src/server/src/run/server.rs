@@ -38,7 +38,7 @@ use crate::users::Users;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After this long without a cluster, the service manager is told that the node waits for one.
-const PATIENCE_WITH_PEERS: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server that accepts clients.
 pub(crate) struct Server {
@@ -326,7 +326,7 @@ async fn form(peers: &Peers, manager: &ServiceManager) -> Result<(), RunError> {
     let mut forming = pin!(peers.form());
     tokio::select! {
         formed = &mut forming => return Ok(formed?),
-        () = tokio::time::sleep(PATIENCE_WITH_PEERS) => {}
+        () = tokio::time::sleep(PEER_TIMEOUT) => {}
     }
     // A rollout that starts one node after the other would wait here for ever.
     manager.waiting_for_cluster();

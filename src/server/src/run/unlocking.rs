@@ -26,7 +26,7 @@ use crate::systemd::ServiceManager;
 use crate::tls::Tls;
 
 /// If the key service takes longer, health checks are answered meanwhile.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 const WAITING: &str = "waiting for the key service";
 
@@ -85,7 +85,7 @@ impl Locked {
         tokio::select! {
             biased;
             unlocked = &mut unlocking => return unlocked,
-            () = tokio::time::sleep(PATIENCE), if !is_plain => {}
+            () = tokio::time::sleep(TIMEOUT), if !is_plain => {}
         }
         let health = serve_health(config, http).map_err(system("serving health checks"))?;
         let unlocked = unlocking.await;

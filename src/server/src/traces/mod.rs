@@ -76,7 +76,7 @@ impl Outbox {
     }
 
     /// For `/metrics`.
-    pub(crate) fn figures(&self) -> isthmus_admin::Traces {
+    pub(crate) fn stats(&self) -> isthmus_admin::Traces {
         isthmus_admin::Traces {
             spans_sent_total: self.sent.load(Ordering::Relaxed),
             spans_dropped_total: self.dropped.load(Ordering::Relaxed),

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long anything may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The header by which guest logs in at the management API.
 pub(crate) const GUEST: &str = "authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n";
@@ -107,7 +107,7 @@ impl Program {
     }
 
     fn wait_for(&self, text: &str, is_it: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut passed = self.passed.borrow_mut();
         if let Some(at) = passed.iter().position(|line| is_it(line)) {
             return passed.remove(at);
@@ -144,7 +144,7 @@ impl Program {
     /// The answer to a GET over HTTP with further headers, each ended by a line break.
     pub(crate) fn get_with(&self, path: &str, headers: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port("http"))).expect("connected");
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nhost: localhost\r\n{headers}connection: close\r\n\r\n"
@@ -181,7 +181,7 @@ impl Program {
     /// Sends a signal and waits for the process to end: its exit code, `None` if killed.
     pub(crate) fn stop(&mut self, signal: Signal) -> Option<i32> {
         self.signal(signal);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             if let Some(status) = self.child.try_wait().expect("our child") {
                 return status.code();

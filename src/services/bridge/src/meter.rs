@@ -1,4 +1,4 @@
-//! The state and the figures of a bridge.
+//! The state and the statistics of a bridge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -98,7 +98,7 @@ pub(crate) struct LastError {
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     /// The state, unless a part has failed.
     pub(crate) state: State,
     /// By [`Part`].
@@ -134,7 +134,7 @@ pub(crate) struct Figures {
     gap_at: Option<Instant>,
 }
 
-/// The figures of a bridge, shared between its worker and those who list it.
+/// The statistics of a bridge, shared between its worker and those who list it.
 #[derive(Debug)]
 pub(crate) struct Meter {
     env: Environment,
@@ -146,7 +146,7 @@ pub(crate) struct Meter {
     pub(crate) streams: Mutex<BTreeSet<(String, String)>>,
     /// The cluster name that an AMQP 0-9-1 destination has told last.
     pub(crate) destination_cluster: Mutex<Option<String>>,
-    figures: Mutex<Figures>,
+    stats: Mutex<Stats>,
 }
 
 impl Meter {
@@ -158,7 +158,7 @@ impl Meter {
             history: History::default(),
             streams: Mutex::default(),
             destination_cluster: Mutex::default(),
-            figures: Mutex::default(),
+            stats: Mutex::default(),
         }
     }
 
@@ -167,8 +167,8 @@ impl Meter {
         Duration::from_millis(self.env.now_ms().saturating_sub(self.since_ms))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Figures> {
-        self.figures.lock()
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Stats> {
+        self.stats.lock()
     }
 
     /// `part` has failed, and is tried again after `pause`.
@@ -180,27 +180,27 @@ impl Meter {
 
     /// Shows and logs an error. It `continues` a row of failures, or begins one.
     pub(crate) fn note_error(&self, failure: Failure, continues: bool, pause: Duration) {
-        let (mut figures, now, at_ms) = (self.lock(), Instant::now(), self.env.now_ms());
-        let before = figures.last_error.take();
+        let (mut stats, now, at_ms) = (self.lock(), Instant::now(), self.env.now_ms());
+        let before = stats.last_error.take();
         let is_new = before.as_ref().is_none_or(|before| before.failure != failure);
         let quiet = if is_new { Duration::from_secs(1) } else { LOG_INTERVAL };
-        if figures.logged_at.is_none_or(|logged| now - logged >= quiet) {
-            figures.logged_at = Some(now);
+        if stats.logged_at.is_none_or(|logged| now - logged >= quiet) {
+            stats.logged_at = Some(now);
             tracing::warn!(error = %failure.text, "bridge error");
         }
         let row = before.filter(|_| continues);
         let (since_ms, count) = row.map_or((at_ms, 1), |row| (row.since_ms, row.count + 1));
-        figures.last_error =
+        stats.last_error =
             Some(LastError { failure, since_ms, at_ms, count, retry_at: now + pause });
     }
 
     /// Counts a gap that keeps growing, once per minute. Returns whether to log it.
     pub(crate) fn count_growing_gap(&self) -> bool {
-        let mut figures = self.lock();
-        let is_due = figures.gap_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        let mut stats = self.lock();
+        let is_due = stats.gap_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if is_due {
-            figures.gap_at = Some(Instant::now());
-            figures.counts.gaps += 1;
+            stats.gap_at = Some(Instant::now());
+            stats.counts.gaps += 1;
         }
         is_due
     }
@@ -212,11 +212,11 @@ impl Meter {
 
     /// Counts a request to AWS, or a batch to a broker.
     pub(crate) fn count_request(&self, began: Instant, succeeded: bool) {
-        let (mut figures, took) = (self.lock(), began.elapsed());
-        figures.counts.requests += 1;
-        figures.counts.requests_failed += u64::from(!succeeded);
-        figures.request_time += took;
-        for (count, bound) in figures.request_buckets.iter_mut().zip(REQUEST_BUCKETS_S) {
+        let (mut stats, took) = (self.lock(), began.elapsed());
+        stats.counts.requests += 1;
+        stats.counts.requests_failed += u64::from(!succeeded);
+        stats.request_time += took;
+        for (count, bound) in stats.request_buckets.iter_mut().zip(REQUEST_BUCKETS_S) {
             *count += u64::from(took.as_secs_f64() <= bound);
         }
     }
@@ -224,15 +224,15 @@ impl Meter {
     /// The bridge holds no messages and no connections, and is in `state`.
     pub(crate) fn rest(&self, state: State) {
         self.let_go();
-        let mut figures = self.lock();
-        (figures.state, figures.failures) = (state, Default::default());
+        let mut stats = self.lock();
+        (stats.state, stats.failures) = (state, Default::default());
     }
 
     /// The bridge has given its messages back.
     pub(crate) fn let_go(&self) {
-        let mut figures = self.lock();
-        (figures.failures[Part::DeadLetters as usize], figures.window_bytes) = (None, None);
-        (figures.in_flight, figures.oldest, figures.backlog, figures.rate) = (0, None, None, 0.0);
-        figures.lag = None;
+        let mut stats = self.lock();
+        (stats.failures[Part::DeadLetters as usize], stats.window_bytes) = (None, None);
+        (stats.in_flight, stats.oldest, stats.backlog, stats.rate) = (0, None, None, 0.0);
+        stats.lag = None;
     }
 }

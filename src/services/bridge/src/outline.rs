@@ -33,15 +33,15 @@ impl Bridges {
     /// Every bridge. No definition is parsed for this.
     pub fn readings(&self) -> Vec<Reading> {
         self.each_meter(|key, meter| {
-            let figures = meter.lock();
-            let failure = figures.failures.iter().flatten().next();
+            let stats = meter.lock();
+            let failure = stats.failures.iter().flatten().next();
             Reading {
                 vhost: Arc::clone(&key.vhost),
                 name: Arc::clone(&key.name),
-                state: failure.map_or(figures.state, |failure| failure.state),
-                forwarded: figures.counts.forwarded,
-                backlog: figures.backlog,
-                in_flight: figures.in_flight,
+                state: failure.map_or(stats.state, |failure| failure.state),
+                forwarded: stats.counts.forwarded,
+                backlog: stats.backlog,
+                in_flight: stats.in_flight,
             }
         })
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::definition::{Consuming, Definition, Input, declares_stream};
 use crate::local;
-use crate::meter::{Figures, Meter, REQUEST_BUCKETS_S};
+use crate::meter::{Meter, REQUEST_BUCKETS_S, Stats};
 use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Bridges;
 
@@ -81,17 +81,17 @@ impl Bridges {
                     && name.is_none_or(|name| *name == *key.name)
                 {
                     let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
-                    let mut figures = meter.lock().clone();
+                    let mut stats = meter.lock().clone();
                     if let Some(source) = local_source(&plan, &definition) {
-                        self.measure_lag(source, &mut figures).await;
+                        self.measure_lag(source, &mut stats).await;
                     } else if let (Ok(Definition { input, .. }), None) =
-                        (&definition, figures.backlog)
+                        (&definition, stats.backlog)
                         && plan.owner != Owner::Nobody
                     {
-                        figures.backlog =
+                        stats.backlog =
                             local::super_stream::backlog(&self.shared, &key, input).await;
                     }
-                    all.push(Self::status(&key, &plan, &meter, &definition, &figures));
+                    all.push(Self::status(&key, &plan, &meter, &definition, &stats));
                 }
             }
             all
@@ -102,8 +102,8 @@ impl Bridges {
     pub fn summaries(&self) -> Vec<Json> {
         let summary = |(key, plan, meter): (Key, Plan, Arc<Meter>)| {
             let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
-            let figures = meter.lock().clone();
-            Self::status(&key, &plan, &meter, &definition, &figures)
+            let stats = meter.lock().clone();
+            Self::status(&key, &plan, &meter, &definition, &stats)
         };
         self.running().into_iter().map(summary).collect()
     }
@@ -113,13 +113,13 @@ impl Bridges {
         plan: &Plan,
         meter: &Meter,
         definition: &Result<Definition, String>,
-        figures: &Figures,
+        stats: &Stats,
     ) -> Json {
-        let failure = figures.failures.iter().flatten().next();
+        let failure = stats.failures.iter().flatten().next();
         let reason = (definition.as_ref().err().map(String::as_str))
             .or(failure.map(|failure| &*failure.text))
             .or((plan.owner == Owner::Nobody).then_some(NO_OWNER));
-        let last_error = figures.last_error.as_ref().map(|last| {
+        let last_error = stats.last_error.as_ref().map(|last| {
             json!({
                 "text": &*last.failure.text,
                 "since": last.since_ms,
@@ -128,27 +128,27 @@ impl Bridges {
                 "retry_in_seconds": failure.map(|_| seconds(last.retry_at - Instant::now())),
             })
         });
-        let without_progress = figures.progress_at.map_or(meter.age(), |at| at.elapsed());
-        let buckets: Vec<_> = REQUEST_BUCKETS_S.iter().zip(figures.request_buckets).collect();
+        let without_progress = stats.progress_at.map_or(meter.age(), |at| at.elapsed());
+        let buckets: Vec<_> = REQUEST_BUCKETS_S.iter().zip(stats.request_buckets).collect();
         let mut status = json!({
             "name": &*key.name,
             "vhost": &*key.vhost,
             "type": if plan.owner == Owner::File { "static" } else { "dynamic" },
             "owner": plan.owner.name(),
-            "state": failure.map_or(figures.state, |failure| failure.state),
+            "state": failure.map_or(stats.state, |failure| failure.state),
             "reason": reason,
             "last_error": last_error,
             "since": meter.since_ms,
-            "backlog": figures.backlog,
-            "in_flight": figures.in_flight,
-            "window_bytes": figures.window_bytes,
-            "oldest_seconds": figures.oldest.map(seconds),
-            "lag_seconds": figures.lag.map(seconds),
-            "rate": figures.rate.round() as u64,
+            "backlog": stats.backlog,
+            "in_flight": stats.in_flight,
+            "window_bytes": stats.window_bytes,
+            "oldest_seconds": stats.oldest.map(seconds),
+            "lag_seconds": stats.lag.map(seconds),
+            "rate": stats.rate.round() as u64,
             "last_progress_seconds": seconds(without_progress),
-            "remaining": figures.remaining,
-            "counts": figures.counts,
-            "request_seconds": { "sum": seconds(figures.request_time), "buckets": buckets },
+            "remaining": stats.remaining,
+            "counts": stats.counts,
+            "request_seconds": { "sum": seconds(stats.request_time), "buckets": buckets },
         });
         for (field, text) in definition.iter().flat_map(|definition| &definition.shown) {
             status[field.replace('-', "_")] = text.as_str().into();
@@ -168,21 +168,21 @@ impl Bridges {
     async fn measure_lag(
         &self,
         (vhost, from): (&str, &Consuming),
-        figures: &mut Figures,
+        stats: &mut Stats,
     ) -> Option<()> {
         let broker = &self.shared.broker;
         let client = broker.client(vhost.into(), Box::new(Unrestricted)).await.ok()?;
         let queue = client.describe_queue(&from.queue.name).await.ok()?;
         let ready = match declares_stream(&queue.arguments) {
-            true => local::source::stream::backlog(&client, from)
-                .await?
-                .saturating_sub(figures.in_flight),
+            true => {
+                local::source::stream::backlog(&client, from).await?.saturating_sub(stats.in_flight)
+            }
             false => queue.ready,
         };
-        figures.backlog = Some(ready);
-        if ready > 0 && figures.in_flight == 0 {
+        stats.backlog = Some(ready);
+        if ready > 0 && stats.in_flight == 0 {
             let first = local::source::peek(&self.shared, &client, from).await?;
-            figures.oldest = Some(Duration::from_millis(first.waited_ms));
+            stats.oldest = Some(Duration::from_millis(first.waited_ms));
         }
         Some(())
     }

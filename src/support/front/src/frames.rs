@@ -579,8 +579,8 @@ mod tests {
         let reading = tokio::spawn(async move { frames.read(&mut [0]).await });
         client.write_all(&frame(FINAL | 9, b"hold")).await.expect("taken");
         let mut pong = [0; 6];
-        let patience = std::time::Duration::from_secs(5);
-        let heard = tokio::time::timeout(patience, client.read_exact(&mut pong)).await;
+        let timeout = std::time::Duration::from_secs(5);
+        let heard = tokio::time::timeout(timeout, client.read_exact(&mut pong)).await;
         heard.expect("it comes by itself").expect("in memory");
         assert_eq!(&pong, b"\x8a\x04hold");
         reading.abort();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use isthmus_test_lapin::Broker;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const QUIET: Duration = Duration::from_millis(200);
 /// The client's queue of requests. It must never fill up: a request would then wait for ever, as
 /// the test polls the connection only afterwards.
@@ -39,9 +39,9 @@ macro_rules! suite {
                 client
             }
 
-            /// The next packet within `patience`. Messages are also added to `received`.
-            fn next(&mut self, patience: Duration) -> Option<Packet> {
-                let until = Instant::now() + patience;
+            /// The next packet within `timeout`. Messages are also added to `received`.
+            fn next(&mut self, timeout: Duration) -> Option<Packet> {
+                let until = Instant::now() + timeout;
                 loop {
                     let left = until.saturating_duration_since(Instant::now());
                     let event = self.connection.recv_timeout(left).ok()?;
@@ -55,7 +55,7 @@ macro_rules! suite {
             }
 
             fn wait(&mut self, is_expected: impl Fn(&Packet) -> bool) -> Packet {
-                let until = Instant::now() + PATIENCE;
+                let until = Instant::now() + TIMEOUT;
                 loop {
                     let left = until.saturating_duration_since(Instant::now());
                     let packet = self.next(left).expect("the answer comes in time");
@@ -82,7 +82,7 @@ macro_rules! suite {
                 }
                 let mut answered = if qos == QoS::AtMostOnce { payloads.len() } else { 0 };
                 while answered < payloads.len() {
-                    let packet = self.next(PATIENCE).expect("the answer comes in time");
+                    let packet = self.next(TIMEOUT).expect("the answer comes in time");
                     let is_last = match qos {
                         QoS::ExactlyOnce => matches!(packet, Packet::PubComp(_)),
                         _ => matches!(packet, Packet::PubAck(_)),
@@ -94,7 +94,7 @@ macro_rules! suite {
             /// Waits for `count` messages and a moment longer, and returns the payloads of all.
             fn payloads(&mut self, count: usize) -> Vec<String> {
                 while self.received.len() < count {
-                    let next = self.next(PATIENCE);
+                    let next = self.next(TIMEOUT);
                     assert!(next.is_some(), "received {} of {count}", self.received.len());
                 }
                 while self.next(QUIET).is_some() {}
@@ -106,7 +106,7 @@ macro_rules! suite {
             fn disconnect(mut self) {
                 self.client.disconnect().expect("there is room");
                 // Nothing else comes before the connection ends.
-                while let Ok(Ok(_)) = self.connection.recv_timeout(PATIENCE) {}
+                while let Ok(Ok(_)) = self.connection.recv_timeout(TIMEOUT) {}
             }
         }
 
@@ -201,7 +201,7 @@ macro_rules! suite {
             }
             let mut publisher = clean_session(&broker, "publisher");
             publisher.publish("work", &numbers(60), QoS::AtLeastOnce, false);
-            let until = Instant::now() + PATIENCE;
+            let until = Instant::now() + TIMEOUT;
             while members.iter().map(|member| member.received.len()).sum::<usize>() < 60 {
                 assert!(Instant::now() < until, "messages are missing");
                 for member in &mut members {
@@ -221,7 +221,7 @@ macro_rules! suite {
             let mut options = MqttOptions::new("wrong", "127.0.0.1", broker.port());
             options.set_credentials("guest", "wrong");
             let (_client, mut connection) = Client::new(options, REQUESTS);
-            let refused = connection.recv_timeout(PATIENCE).expect("an answer comes in time");
+            let refused = connection.recv_timeout(TIMEOUT).expect("an answer comes in time");
             let Err(ConnectionError::ConnectionRefused(code)) = refused else {
                 panic!("{refused:?}");
             };

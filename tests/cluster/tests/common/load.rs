@@ -5,7 +5,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use isthmus_cluster::raft::{Proposal, RaftTypes};
 use openraft::{Raft, storage::RaftStateMachine};
 
-use super::nodes::{Node, PATIENCE};
+use super::nodes::{Node, TIMEOUT};
 
 /// Proposals in one call of openraft.
 const BATCH: u64 = 20;
@@ -48,7 +48,7 @@ where
     assert_eq!(expected.proposals, proposals);
     let applied = expected.applied.map(|id| id.index);
     for node in nodes {
-        let wait = node.raft.wait(Some(PATIENCE));
+        let wait = node.raft.wait(Some(TIMEOUT));
         wait.applied_index_at_least(applied, "what the leader has applied").await.expect("applied");
         let folded = node.fold.folded();
         assert_eq!((folded.proposals, folded.hash), (expected.proposals, expected.hash));

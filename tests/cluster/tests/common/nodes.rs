@@ -12,7 +12,7 @@ use super::{
 };
 
 /// How long a test waits for anything before it fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running node.
 pub(crate) struct Node<M: RaftStateMachine<RaftTypes> = Fold> {
@@ -69,5 +69,5 @@ pub(crate) async fn lead<M: RaftStateMachine<RaftTypes>>(node: &Node<M>, term: u
         // While a node appends the first membership, openraft reports it as the leader of term 0.
         m.current_leader == Some(id) && m.current_term > term && m.last_quorum_acked.is_some()
     };
-    node.raft.wait(Some(PATIENCE)).metrics(leads, "a new leader").await.expect("elected");
+    node.raft.wait(Some(TIMEOUT)).metrics(leads, "a new leader").await.expect("elected");
 }

@@ -6,7 +6,7 @@ use isthmus_contract::{Command, Publish};
 use isthmus_storage::fs::Rng;
 use tokio::time::{sleep, timeout};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use crate::client::{Client, Disconnected, batch};
 use crate::oracle::Violation;
 use crate::workload::{ClientContext, contents};
@@ -37,8 +37,10 @@ impl Backlog {
         client.declare(QUEUE).await?;
         let ids = [1, 2, 3].map(|offset| self.published + offset);
         self.published += ids.len() as u64;
-        let (batch, transaction, apart) = (batch(QUEUE, &ids), None, false);
-        client.ask(|token| Command::Publish(Publish { token, batch, transaction, apart })).await?;
+        let (batch, transaction, independent) = (batch(QUEUE, &ids), None, false);
+        client
+            .ask(|token| Command::Publish(Publish { token, batch, transaction, independent }))
+            .await?;
         self.confirmed.extend(ids);
         Ok(())
     }
@@ -59,7 +61,7 @@ impl Backlog {
                 }
             }
         };
-        let found = timeout(PATIENCE, read).await.map_err(|_| "the backlog cannot be read")?;
+        let found = timeout(TIMEOUT, read).await.map_err(|_| "the backlog cannot be read")?;
         let lost = self.confirmed.iter().find(|id| !found.contains(id));
         lost.map_or(Ok(()), |id| Err(format!("message {id} of the backlog is lost")))
     }

@@ -8,7 +8,7 @@ use isthmus_storage::{SimStorage, Storage};
 use tokio::time::Instant;
 
 use super::backlog::QUEUE;
-use super::{Encryption, PATIENCE};
+use super::{Encryption, TIMEOUT};
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::oracle::Violation;
@@ -90,11 +90,11 @@ pub(crate) async fn convert_while_idle(
 ) -> Result<(), Violation> {
     let lagging = "a node does not catch up";
     finish_conversions(cluster).await?;
-    cluster.wait_until_replicated(PATIENCE).await?.ok_or(lagging)?;
+    cluster.wait_until_replicated(TIMEOUT).await?.ok_or(lagging)?;
     let switched = rng.below(cluster.nodes() as u64) as usize;
     cluster.encryption.iter_mut().for_each(|encryption| encryption.switch(switched));
     cluster.end(switched, false, Duration::ZERO);
-    cluster.wait_until_replicated(PATIENCE).await?.ok_or(lagging)?;
+    cluster.wait_until_replicated(TIMEOUT).await?.ok_or(lagging)?;
     for (number, node) in cluster.running.all() {
         if let Some(encryption) = cluster.encryption.as_mut().filter(|_| node.broker.is_encrypted())
         {

@@ -102,9 +102,9 @@ impl Clients {
                 // The head has only the delivery mode 2. Links check it.
                 batch.add(address, b"\x10\x00\x02", &body(*id), RecordFlags::DURABLE.into());
             }
-            let (batch, transaction, apart) = (Arc::new(batch.finish()), None, false);
+            let (batch, transaction, independent) = (Arc::new(batch.finish()), None, false);
             client
-                .ask(|token| Command::Publish(Publish { token, batch, transaction, apart }))
+                .ask(|token| Command::Publish(Publish { token, batch, transaction, independent }))
                 .await?;
             self.history.lock().confirmed(&ids);
             sleep(Duration::from_millis(rng.below(250))).await;

@@ -37,7 +37,7 @@ use crate::run::{Faults, Plan};
 use crate::runtime::simulated;
 
 /// Above the time in which a link gives up a silent connection and connects again.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
@@ -125,7 +125,7 @@ impl Mesh {
         for cluster in &mut self.clusters {
             cluster.run_until(Instant::now()).await?;
         }
-        timeout(PATIENCE, self.declare()).await.map_err(|_| "the members do not start")?;
+        timeout(TIMEOUT, self.declare()).await.map_err(|_| "the members do not start")?;
         eventually(async || self.broken_link()).await?;
         // A running link may still be sending a binding.
         sleep(Duration::from_secs(1)).await;
@@ -210,7 +210,7 @@ impl Mesh {
 async fn eventually(problem: impl AsyncFn() -> Option<Violation>) -> Result<(), Violation> {
     let began = Instant::now();
     while let Some(problem) = problem().await {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             return Err(problem);
         }
         sleep(LOOK_EVERY).await;

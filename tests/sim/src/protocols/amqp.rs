@@ -8,7 +8,7 @@ use amq_protocol::protocol::{AMQPClass, basic, channel, confirm, connection, que
 use amq_protocol::types::FieldTable;
 
 use super::{ClientEvent, Line};
-use crate::client::{Disconnected, PATIENCE, body, id_of};
+use crate::client::{Disconnected, TIMEOUT, body, id_of};
 use crate::workload::QUEUES;
 
 /// The only channel.
@@ -198,7 +198,7 @@ impl Amqp {
             match self.frame()? {
                 Some(AMQPFrame::Method(_, class)) if is_it(&class) => return Ok(()),
                 Some(frame) => self.take(frame)?,
-                None if !self.line.more(PATIENCE).await? => return Err(Disconnected),
+                None if !self.line.more(TIMEOUT).await? => return Err(Disconnected),
                 None => {}
             }
         }

@@ -11,7 +11,7 @@ use isthmus_amqp10::codec::{
 };
 
 use super::{ClientEvent, Line};
-use crate::client::{Disconnected, PATIENCE, body, id_of};
+use crate::client::{Disconnected, TIMEOUT, body, id_of};
 use crate::workload::QUEUES;
 
 const WINDOW: u32 = 1 << 30;
@@ -46,7 +46,7 @@ impl Amqp10 {
 
     async fn wait_until(&mut self, is_done: fn(&Amqp10) -> bool) -> Result<(), Disconnected> {
         while !is_done(self) {
-            if !self.line.more(PATIENCE).await? {
+            if !self.line.more(TIMEOUT).await? {
                 return Err(Disconnected);
             }
             self.event()?;

@@ -26,7 +26,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use crate::client::{Disconnected, PATIENCE};
+use crate::client::{Disconnected, TIMEOUT};
 
 /// The message encodings, as in the server.
 pub(crate) const ENCODINGS: Encodings = Encodings(&[
@@ -134,7 +134,7 @@ impl Line {
             }
             Ok(())
         };
-        timeout(PATIENCE, sending).await.map_err(|_| Disconnected)?
+        timeout(TIMEOUT, sending).await.map_err(|_| Disconnected)?
     }
 
     /// Waits up to `time` for more bytes; returns whether there are any.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::{Line, Protocol};
-use crate::client::{Disconnected, PATIENCE, body, id_of};
+use crate::client::{Disconnected, TIMEOUT, body, id_of};
 use crate::oracle::Oracle;
 use crate::workload::{ClientContext, MQTT, WINDOW};
 
@@ -65,7 +65,7 @@ impl Connection {
             password: Some(b"secret"),
         };
         this.send(&Packet::Connect(connect)).await?;
-        match this.got(PATIENCE).await? {
+        match this.got(TIMEOUT).await? {
             Some(Got::Accepted { session_present }) => Ok((this, session_present)),
             _ => Err(Disconnected),
         }
@@ -348,7 +348,7 @@ impl Subscriber {
             subscriptions: list.as_subscriptions(),
         };
         connection.send(&Packet::Subscribe(subscribe)).await?;
-        match connection.got(PATIENCE).await? {
+        match connection.got(TIMEOUT).await? {
             Some(Got::Subscribed) => Ok(()),
             _ => Err(Disconnected),
         }

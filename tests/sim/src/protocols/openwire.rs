@@ -11,7 +11,7 @@ use isthmus_openwire::codec::{
 use isthmus_storage::fs::Rng;
 
 use super::{ClientEvent, Line};
-use crate::client::{Disconnected, PATIENCE, body, id_of};
+use crate::client::{Disconnected, TIMEOUT, body, id_of};
 use crate::workload::QUEUES;
 
 const INDIVIDUAL_ACK: u8 = 4;
@@ -59,7 +59,7 @@ impl OpenWire {
         session.put_str("ID:sim");
         session.put_i64(0);
         this.request(types::SESSION_INFO, &session, Some(ClientEvent::Stored(Vec::new()))).await?;
-        this.hear(PATIENCE).await?.ok_or(Disconnected)?;
+        this.hear(TIMEOUT).await?.ok_or(Disconnected)?;
         Ok(this)
     }
 

@@ -7,7 +7,7 @@ use isthmus_stomp::codec::frame::line_ends;
 use isthmus_stomp::codec::{Command, Decoder, Limits, Rules, Version, write_frame};
 
 use super::{ClientEvent, Line};
-use crate::client::{Disconnected, PATIENCE, body, id_of};
+use crate::client::{Disconnected, TIMEOUT, body, id_of};
 use crate::workload::QUEUES;
 
 /// A connection.
@@ -28,7 +28,7 @@ impl Stomp {
             match this.frame()? {
                 Some((Command::Connected, _)) => return Ok(this),
                 Some(_) => return Err(Disconnected),
-                None if !this.line.more(PATIENCE).await? => return Err(Disconnected),
+                None if !this.line.more(TIMEOUT).await? => return Err(Disconnected),
                 None => {}
             }
         }

@@ -9,7 +9,7 @@ use isthmus_model::{Delivery, Outcome, Settlement, Table, Value};
 
 use super::history::{Record, Replay, filter_value};
 use super::{CONSUMER, EVENTS, STREAMS, User, ask};
-use crate::client::{Client, Disconnected, PATIENCE, settlement, window};
+use crate::client::{Client, Disconnected, TIMEOUT, settlement, window};
 use crate::oracle::Violation;
 
 /// How long a consumer waits for a delivery before it does something else.
@@ -49,7 +49,7 @@ impl User {
 
     async fn try_replay_all(&mut self) -> Result<(), Disconnected> {
         for stream in STREAMS {
-            let connected = tokio::time::timeout(PATIENCE, self.connect()).await;
+            let connected = tokio::time::timeout(TIMEOUT, self.connect()).await;
             let mut client = connected.ok().flatten().ok_or(Disconnected)?;
             let Reply::Stream(held) = ask(&mut client, stream, StreamOp::Describe).await? else {
                 return Err(Disconnected);
@@ -59,7 +59,7 @@ impl User {
                 reached = reached.max(next);
                 reached < held.next
             };
-            self.read(&mut client, Replay::new(stream, Start::First), PATIENCE, wants_more).await?;
+            self.read(&mut client, Replay::new(stream, Start::First), TIMEOUT, wants_more).await?;
             if reached < held.next {
                 return Err(Disconnected);
             }

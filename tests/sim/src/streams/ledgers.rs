@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_broker::Shard;
+use isthmus_broker::Engine;
 use isthmus_core::paging::PageKey;
 use isthmus_core::stream::{ReadError, Segment};
 use isthmus_core::{Ledger, MessageRun, Part, QueueLedger, codec};
@@ -35,8 +35,8 @@ struct Look {
 }
 
 impl Look {
-    fn of(shard: &mut Shard) -> Look {
-        let ledger = shard.ledger();
+    fn of(engine: &mut Engine) -> Look {
+        let ledger = engine.ledger();
         let events = stream_of(ledger, EVENTS).and_then(|queue| queue.stream.as_deref());
         let segments = |name| stream_of(ledger, name).into_iter().flat_map(QueueLedger::segments);
         Look {
@@ -101,8 +101,8 @@ pub(super) async fn contents(
     disk: DiskReader,
 ) -> Result<BTreeMap<&'static str, Records>, Violation> {
     // Within a turn, so that no file of the ledger is removed meanwhile.
-    let read = move |shard: &mut Shard| {
-        let (ledger, disk) = (shard.ledger(), disk.copy()?);
+    let read = move |engine: &mut Engine| {
+        let (ledger, disk) = (engine.ledger(), disk.copy()?);
         ledger.check_streams()?;
         let each = STREAMS.into_iter().map(|name| {
             let queue = stream_of(ledger, name).ok_or_else(|| "it is missing".to_owned());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_broker::Shard;
+use isthmus_broker::Engine;
 use isthmus_contract::{Command, Reply, TopologyChange, declare};
 use isthmus_model::stream::{self, StreamCommand, StreamOp};
 use isthmus_model::{BindingDef, Destination, Lifetime, Table, Value};
@@ -104,7 +104,7 @@ impl Streams {
             checked.map_err(|what| format!("node {number}: {what}"))?;
             let (shards, disk) = (self.shards.lock().clone(), cluster.reader(number));
             let checked =
-                node.look(move |shard: &mut Shard| shards.check(shard.ledger(), &*disk.copy()?));
+                node.look(move |engine: &mut Engine| shards.check(engine.ledger(), &*disk.copy()?));
             let checked = checked.await.unwrap_or(Err("it has ended".to_owned()));
             checked.map_err(|what| format!("node {number}: {what}"))?;
         }

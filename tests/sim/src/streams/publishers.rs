@@ -52,9 +52,11 @@ impl User {
                     false => (Source::Exchange, EXCHANGE, 1 + self.rng.below(5)),
                 };
                 let ids = self.streams.history.lock().publishing(source, count);
-                let (batch, transaction, apart) = (batch(exchange, QUIET, &ids), None, false);
+                let (batch, transaction, independent) = (batch(exchange, QUIET, &ids), None, false);
                 client
-                    .ask(|token| Command::Publish(Publish { token, batch, transaction, apart }))
+                    .ask(|token| {
+                        Command::Publish(Publish { token, batch, transaction, independent })
+                    })
                     .await?;
                 self.streams.history.lock().confirm(&ids);
                 self.pause(150).await;

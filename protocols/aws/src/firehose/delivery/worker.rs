@@ -38,8 +38,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from
 /// How long a failing plan outlives an update of its destination that keeps the bucket.
 const OUTDATED_MS_MAX: u64 = 10 * 60_000;
 
-/// The limit of [`Worker::patience`].
-const PATIENCE_MAX: u32 = 63;
+/// The limit of [`Worker::failure_allowance`].
+const FAILURE_ALLOWANCE_MAX: u32 = 63;
 
 /// See the module's documentation.
 pub(super) struct Worker {
@@ -51,7 +51,7 @@ pub(super) struct Worker {
     /// When the destination first failed for that plan.
     failing_at: Option<Instant>,
     /// How many failures that plan may have before it gives its memory to another failing one.
-    patience: u32,
+    failure_allowance: u32,
     /// No delivery starts earlier, after a failure.
     retry_at: Instant,
     pause: Duration,
@@ -81,7 +81,7 @@ impl Worker {
             cursors,
             plan,
             failing_at: None,
-            patience: 0,
+            failure_allowance: 0,
             retry_at: now,
             pause: PAUSES.0,
             next_at: now,
@@ -383,10 +383,10 @@ impl Worker {
                 () = failed.notified() => {
                     failures += 1;
                     self.failing_at.get_or_insert_with(Instant::now);
-                    if !reservation.may_keep(failures > self.patience) {
+                    if !reservation.may_keep(failures > self.failure_allowance) {
                         // A function's retries start over, so they need a longer turn to run out.
                         if destination.function().is_some() {
-                            self.patience = PATIENCE_MAX.min(2 * self.patience + 1);
+                            self.failure_allowance = FAILURE_ALLOWANCE_MAX.min(2 * self.failure_allowance + 1);
                         }
                         return Ok(None);
                     }
@@ -455,7 +455,7 @@ impl Worker {
         let guard = self.lock().await?;
         operator.set(key, Some(to_table(&progress))).await.map_err(refusal)?;
         drop(guard);
-        (self.plan, self.failing_at, self.patience) = (progress.plan, None, 0);
+        (self.plan, self.failing_at, self.failure_allowance) = (progress.plan, None, 0);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_broker::FORMAT_4;
 use isthmus_model::{
-    Annotations, Batch, BatchMarks, EnqueueOptions, Identity, NO_TTL, RecordFlags, TtlMs,
+    Annotations, Batch, BatchAnnotations, EnqueueOptions, Identity, NO_TTL, RecordFlags, TtlMs,
 };
 use isthmus_notify::Failure;
 
@@ -118,7 +118,7 @@ impl Courier {
             let before = run.annotations.as_deref().cloned().unwrap_or_default();
             marks.push(Arc::new(Annotations { mark, ..before }));
         }
-        batch.marks = BatchMarks::new(marks.iter().map(Some));
+        batch.marks = BatchAnnotations::new(marks.iter().map(Some));
         Ok(Arc::new(batch))
     }
 

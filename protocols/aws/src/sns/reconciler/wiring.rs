@@ -198,10 +198,10 @@ impl Wirer<'_> {
     async fn backlog(&self, vhost: &Arc<str>, queue: &str) -> Result<u64, CommandError> {
         let (vhost, queue) = (Arc::clone(vhost), queue.to_owned());
         let counted = self.shared.broker.inspect(move |leader| {
-            let (status, figures) = leader.dispatcher().queue_status(&vhost, &queue)?;
-            // The figures lack messages that are being requeued, and the ledger lacks transient ones.
+            let (status, stats) = leader.dispatcher().queue_status(&vhost, &queue)?;
+            // The statistics lack messages that are being requeued, and the ledger lacks transient ones.
             let stored = leader.ledger().queue(status.id)?.runs.len();
-            Some(stored.max(figures.ready + figures.unacked + figures.delayed))
+            Some(stored.max(stats.ready + stats.unacked + stats.delayed))
         });
         Ok(counted.await.ok_or(CommandError::NotLeader)?.unwrap_or(0))
     }

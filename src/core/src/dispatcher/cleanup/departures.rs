@@ -18,9 +18,9 @@ const PROMPT_STEPS: u32 = 50;
 /// Why a session of the dispatcher ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The connection has ended. Its lasting session is closed, unless that was done before.
+    /// The connection has ended. Its persistent session is closed, unless that was done before.
     Own(CloseOptions),
-    /// Another connection takes over its lasting session, or an operator ends that.
+    /// Another connection takes over its persistent session, or an operator ends that.
     TakenOver,
 }
 
@@ -48,7 +48,7 @@ impl Departure {
 impl Dispatcher {
     /// Closes a session whose connection has ended. What it has asked for is executed first, so that
     /// what it published stays published. Then its consumers are detached, its deliveries requeued, its
-    /// transactions rolled back and its exclusive queues deleted. Its lasting session is closed as one
+    /// transactions rolled back and its exclusive queues deleted. Its persistent session is closed as one
     /// that was lost.
     pub fn close_session(&mut self, ledger: &Ledger, id: SessionId) {
         let Some(session) = self.sessions.get_mut(id) else { return };

@@ -1,4 +1,4 @@
-//! Queues that lasting sessions hold.
+//! Queues that persistent sessions hold.
 
 use isthmus_model::{CommandError, QueueId, SessionId};
 
@@ -7,7 +7,7 @@ use crate::clients::ClientChange;
 use crate::dispatcher::sessions::Sessions;
 
 impl ClientManager<'_> {
-    /// Lets the lasting session of a connection hold a queue. A session that ends with its connection
+    /// Lets the persistent session of a connection hold a queue. A session that ends with its connection
     /// holds none.
     pub(crate) fn hold(&mut self, id: SessionId, queue: QueueId) -> Result<(), CommandError> {
         self.sessions.open_client_of(id)?;
@@ -35,19 +35,19 @@ impl ClientManager<'_> {
             return;
         };
         let key = key.clone();
-        if self.clients.lasting.get(&key).is_some_and(|client| !client.held.contains(&queue)) {
+        if self.clients.persistent.get(&key).is_some_and(|client| !client.held.contains(&queue)) {
             self.clients.change_client(self.turn, &key, ClientChange::Held(queue));
         }
     }
 
-    /// Lets the lasting session of a connection release a queue.
+    /// Lets the persistent session of a connection release a queue.
     pub(crate) fn release_held(
         &mut self,
         id: SessionId,
         queue: QueueId,
     ) -> Result<(), CommandError> {
         let key = self.sessions.open_client_of(id)?.key.clone();
-        let client = self.clients.lasting.get(&key);
+        let client = self.clients.persistent.get(&key);
         if client.is_some_and(|client| client.held.contains(&queue)) {
             self.clients.change_client(self.turn, &key, ClientChange::Released(queue));
             self.queue_released(queue);
@@ -70,10 +70,10 @@ impl ClientManager<'_> {
 }
 
 impl ClientSessions {
-    /// Whether the lasting session of a connection holds a queue.
+    /// Whether the persistent session of a connection holds a queue.
     pub(crate) fn holds(&self, sessions: &Sessions, id: SessionId, queue: QueueId) -> bool {
         let open = sessions.get(id).and_then(|session| session.client.as_ref());
-        let client = open.and_then(|open| self.lasting.get(&open.key));
+        let client = open.and_then(|open| self.persistent.get(&open.key));
         client.is_some_and(|client| client.held.contains(&queue))
     }
 }

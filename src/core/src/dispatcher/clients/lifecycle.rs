@@ -1,4 +1,4 @@
-//! Opening, taking over, closing and expiring lasting sessions, and publishing their wills.
+//! Opening, taking over, closing and expiring persistent sessions, and publishing their wills.
 //!
 //! A client that opens one is answered when all that the leader has decided by is committed. A session
 //! that neither outlives its connection nor has a will is never in the log.
@@ -14,7 +14,7 @@ use crate::dispatcher::sessions::Sessions;
 /// Sessions that expire in one turn at the most: a million may end at once.
 const EXPIRED_MAX: usize = 1000;
 
-/// What a client asks for when its lasting session is closed.
+/// What a client asks for when its persistent session is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CloseOptions {
     /// Another expiry than the session was opened with.
@@ -59,7 +59,7 @@ impl ClientSessions {
         let holder = self.open.get(key).and_then(|id| sessions.get(*id));
         let owner = match holder {
             Some(session) => Some(&session.user),
-            None => self.lasting.get(key).map(|client| &client.user),
+            None => self.persistent.get(key).map(|client| &client.user),
         };
         if owner.is_none_or(|owner| owner == user) {
             return Ok(());
@@ -77,7 +77,7 @@ impl ClientSessions {
         expiry_ms: Option<u64>,
     ) -> Result<(), CommandError> {
         let client = sessions.open_client_of(id)?;
-        let before = self.lasting.get(&client.key).map_or(0, |client| client.expiry_ms);
+        let before = self.persistent.get(&client.key).map_or(0, |client| client.expiry_ms);
         if before == 0 && expiry_ms.is_some_and(|ms| ms > 0) {
             let text = "a session that ends with its connection cannot be kept any longer";
             return Err(CommandError::Invalid(text.into()));
@@ -100,16 +100,16 @@ impl ClientManager<'_> {
     /// Ends the old session of a client that begins anew. If its connection was lost with the leader
     /// before, its will is dropped: the client is back.
     fn discard_old_session(&mut self, key: &ClientKey) {
-        let presence = self.clients.lasting.get(key).map(|client| client.presence);
+        let presence = self.clients.persistent.get(key).map(|client| client.presence);
         self.end_client(key, !matches!(presence, Some(Presence::Lost(_))));
     }
 
-    /// Closes or ends the lasting session of a connection that has ended.
+    /// Closes or ends the persistent session of a connection that has ended.
     pub(crate) fn client_disconnected(&mut self, open: &OpenClient, options: CloseOptions) {
         let CloseOptions { expiry_ms, publish_will } = options;
         let key = &open.key;
         self.clients.close(key);
-        let Some(client) = self.clients.lasting.get(key).cloned() else { return };
+        let Some(client) = self.clients.persistent.get(key).cloned() else { return };
         let expiry_ms = expiry_ms.unwrap_or(client.expiry_ms);
         if expiry_ms == 0 {
             return self.end_client(key, publish_will);
@@ -128,10 +128,10 @@ impl ClientManager<'_> {
         self.clients.set_client_timer(key);
     }
 
-    /// Ends a lasting session. Its will is published if it still has one and `publish_will`; queues
+    /// Ends a persistent session. Its will is published if it still has one and `publish_will`; queues
     /// that no other session holds are deleted.
     pub(crate) fn end_client(&mut self, key: &ClientKey, publish_will: bool) {
-        let Some(client) = self.clients.lasting.get(key).cloned() else { return };
+        let Some(client) = self.clients.persistent.get(key).cloned() else { return };
         if let Some(will) = client.will.as_ref().filter(|_| publish_will) {
             self.publish_will(&key.vhost, &will.batch);
         }
@@ -168,7 +168,7 @@ impl ClientManager<'_> {
 
     /// Ends a closed session if it has expired, and publishes its will if it is due.
     pub(crate) fn check_client(&mut self, key: &ClientKey) {
-        let Some(client) = self.clients.lasting.get(key).cloned() else { return };
+        let Some(client) = self.clients.persistent.get(key).cloned() else { return };
         let (at, lost) = match client.presence {
             Presence::Connected => return,
             Presence::Closed(at) => (at, false),
@@ -192,7 +192,7 @@ impl ClientManager<'_> {
         self.clients.set_client_timer(key);
     }
 
-    /// Resumes or begins the lasting session of a client, which no other connection has open.
+    /// Resumes or begins the persistent session of a client, which no other connection has open.
     pub(crate) fn begin_client(
         &mut self,
         id: SessionId,
@@ -200,7 +200,7 @@ impl ClientManager<'_> {
         user: Arc<str>,
         open: &OpenSession,
     ) -> Reply {
-        let before = self.clients.lasting.get(&key).cloned();
+        let before = self.clients.persistent.get(&key).cloned();
         let notes = match before.filter(|client| !open.clean && client.expiry_ms > 0) {
             Some(client) => {
                 self.publish_overtaken_will(&key, &client);

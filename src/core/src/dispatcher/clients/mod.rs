@@ -1,4 +1,4 @@
-//! Lasting sessions: client state that outlives a connection.
+//! Persistent sessions: client state that outlives a connection.
 //!
 //! [`ClientSessions`] owns the leader's copy of them, which includes what is not committed yet, and knows
 //! which connection has each open. [`ClientManager`] borrows what ingress does, to publish wills and to
@@ -28,7 +28,7 @@ pub(crate) use self::lifecycle::CloseOptions;
 pub(crate) use self::notes::check_sizes;
 pub use self::status::ClientStatus;
 
-/// Begins and ends lasting sessions.
+/// Begins and ends persistent sessions.
 pub(crate) struct ClientManager<'a> {
     pub(crate) turn: &'a mut Turn,
     pub(crate) queues: &'a mut Queues,
@@ -39,11 +39,11 @@ pub(crate) struct ClientManager<'a> {
     pub(crate) clients: &'a mut ClientSessions,
 }
 
-/// Lasting sessions as the leader knows them.
+/// Persistent sessions as the leader knows them.
 #[derive(Debug, Default)]
 pub(crate) struct ClientSessions {
     /// Sessions that the log has, as they will be when all that is proposed is committed.
-    lasting: Clients,
+    persistent: Clients,
     /// The connection that has each session open, whether the log has the session or not.
     open: BTreeMap<ClientKey, SessionId>,
     /// The connection ids that clients gave for open sessions ([`IfOpen::TakeOverSame`]).
@@ -56,9 +56,10 @@ pub(crate) struct ClientSessions {
 
 impl ClientSessions {
     /// The sessions at the beginning of a term: no client is connected.
-    pub(crate) fn recovered(lasting: &Clients) -> ClientSessions {
-        let mut clients = ClientSessions { lasting: lasting.clone(), ..ClientSessions::default() };
-        for (key, client) in lasting.iter() {
+    pub(crate) fn recovered(persistent: &Clients) -> ClientSessions {
+        let mut clients =
+            ClientSessions { persistent: persistent.clone(), ..ClientSessions::default() };
+        for (key, client) in persistent.iter() {
             clients.set_timer(key, client);
         }
         clients
@@ -74,14 +75,14 @@ impl ClientSessions {
         self.connection_ids.get(key)
     }
 
-    /// Whether any lasting session holds a queue.
+    /// Whether any persistent session holds a queue.
     pub(crate) fn is_held(&self, queue: QueueId) -> bool {
-        self.lasting.is_held(queue)
+        self.persistent.is_held(queue)
     }
 
     /// A queue is deleted: no session holds it any more.
     pub(crate) fn forget_queue(&mut self, queue: QueueId) {
-        self.lasting.forget_queue(queue);
+        self.persistent.forget_queue(queue);
     }
 
     /// The log time at which the next session ends or will is due.
@@ -112,31 +113,31 @@ impl ClientSessions {
     }
 
     /// See [`crate::Dispatcher::clients`].
-    pub(crate) fn lasting(&self) -> &Clients {
-        &self.lasting
+    pub(crate) fn persistent(&self) -> &Clients {
+        &self.persistent
     }
 
-    /// Another connection has the lasting session now, and decides what happens to it.
+    /// Another connection has the persistent session now, and decides what happens to it.
     pub(crate) fn client_taken_over(&mut self, open: &OpenClient) {
         self.close(&open.key);
     }
 
-    /// Changes a lasting session, here and in the log.
+    /// Changes a persistent session, here and in the log.
     fn change_client(&mut self, turn: &mut Turn, key: &ClientKey, change: ClientChange) {
-        self.lasting.apply(key, &change);
+        self.persistent.apply(key, &change);
         let bytes = client_bytes(key, &change);
         turn.proposals.add(Fact::Client { key: key.clone(), change }, bytes);
     }
 
     fn set_client_timer(&mut self, key: &ClientKey) {
-        if let Some(client) = self.lasting.get(key).cloned() {
+        if let Some(client) = self.persistent.get(key).cloned() {
             self.set_timer(key, &client);
         }
     }
 
-    /// Forgets the lasting sessions of a deleted virtual host.
+    /// Forgets the persistent sessions of a deleted virtual host.
     pub(crate) fn forget_clients_of(&mut self, vhost: &str) {
-        self.lasting.forget_vhost(vhost);
+        self.persistent.forget_vhost(vhost);
         self.open.retain(|key, _| &*key.vhost != vhost);
         self.connection_ids.retain(|key, _| &*key.vhost != vhost);
         self.due.retain(|(_, key)| &*key.vhost != vhost);
@@ -144,7 +145,7 @@ impl ClientSessions {
     }
 }
 
-/// The lasting session that a connection has open.
+/// The persistent session that a connection has open.
 #[derive(Debug)]
 pub(crate) struct OpenClient {
     pub(crate) key: ClientKey,

@@ -1,4 +1,4 @@
-//! Notes that protocols keep in lasting sessions.
+//! Notes that protocols keep in persistent sessions.
 
 use isthmus_model::{CommandError, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note, SessionId};
 
@@ -22,7 +22,7 @@ impl ClientSessions {
         match &open.notes {
             Some(own) => own.check(notes),
             None if open.is_transient => Notes::default().check(notes),
-            None => self.lasting.get(&open.key).map_or(Ok(()), |c| c.notes.check(notes)),
+            None => self.persistent.get(&open.key).map_or(Ok(()), |c| c.notes.check(notes)),
         }
     }
 

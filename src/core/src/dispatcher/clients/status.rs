@@ -1,4 +1,4 @@
-//! What operators are shown of lasting sessions.
+//! What operators are shown of persistent sessions.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl ClientSessions {
 
     /// See [`crate::Dispatcher::kept_clients`].
     pub(crate) fn kept_clients(&self) -> usize {
-        self.lasting.len() - self.lasting.connected()
+        self.persistent.len() - self.persistent.connected()
     }
 
     /// See [`crate::Dispatcher::clients_behind`].
@@ -50,7 +50,7 @@ impl ClientSessions {
         after: Option<&ClientKey>,
         max: usize,
     ) -> (Vec<ClientStatus>, Option<ClientKey>) {
-        let kept = self.lasting.keys_behind(after).take(max);
+        let kept = self.persistent.keys_behind(after).take(max);
         let open = self.open.range::<ClientKey, _>(behind(after)).map(|(key, _)| key);
         let mut keys: Vec<&ClientKey> = kept.chain(open.take(max)).collect();
         keys.sort_unstable();
@@ -70,7 +70,7 @@ impl ClientSessions {
         key: &ClientKey,
     ) -> Option<ClientStatus> {
         let connection = self.connection_of(key);
-        if let Some(client) = self.lasting.get(key) {
+        if let Some(client) = self.persistent.get(key) {
             let name = |id: &QueueId| Some(Arc::clone(&queues.get(*id)?.def.name));
             return Some(ClientStatus {
                 key: key.clone(),

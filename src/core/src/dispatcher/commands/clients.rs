@@ -1,4 +1,4 @@
-//! Commands about lasting sessions. Opening or ending one may end another connection.
+//! Commands about persistent sessions. Opening or ending one may end another connection.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::dispatcher::Dispatcher;
 use crate::dispatcher::clients::{CloseOptions, check_sizes};
 
 impl Dispatcher {
-    /// Opens the lasting session of a client.
+    /// Opens the persistent session of a client.
     pub(super) fn open_client(&mut self, ledger: &Ledger, id: SessionId, open: &OpenSession) {
         let token = open.token;
         let mark = self.turn.proposals.mark();
@@ -62,7 +62,8 @@ impl Dispatcher {
             self.sessions.tell(holder, Event::Closed(CloseReason::TakenOver));
             self.replace_session(ledger, holder);
         }
-        let waits = was_leaving || holder.is_some() || self.clients.lasting().get(&key).is_some();
+        let waits =
+            was_leaving || holder.is_some() || self.clients.persistent().get(&key).is_some();
         Ok((self.client_manager().begin_client(id, key, user, open), waits))
     }
 
@@ -77,7 +78,7 @@ impl Dispatcher {
         true
     }
 
-    /// Closes the lasting session of a client that says goodbye. If the connection ends with that, the
+    /// Closes the persistent session of a client that says goodbye. If the connection ends with that, the
     /// session stays open until the connection is cleaned up, so that the next one finds it.
     pub(super) fn close_client(
         &mut self,
@@ -115,7 +116,7 @@ impl Dispatcher {
             self.sessions.tell(holder, Event::Closed(CloseReason::Forced));
             self.replace_session(ledger, holder);
         }
-        let result = if holder.is_some() || self.clients.lasting().get(key).is_some() {
+        let result = if holder.is_some() || self.clients.persistent().get(key).is_some() {
             self.client_manager().end_client(key, true);
             Ok(Reply::Ok)
         } else {
@@ -125,7 +126,7 @@ impl Dispatcher {
         self.sessions.answer_committed(&mut self.turn, session, token, result);
     }
 
-    /// Keeps notes in the lasting session of a connection, at once or with a transaction.
+    /// Keeps notes in the persistent session of a connection, at once or with a transaction.
     pub(super) fn note(
         &mut self,
         id: SessionId,

@@ -201,7 +201,7 @@ impl Dispatcher {
                 let text = "only connections can send requests to the broker".to_owned();
                 self.refuse_now(id, token, CommandError::NotImplemented(text), None);
             }
-            Command::Publish(Publish { token, batch, transaction, apart: _ }) => {
+            Command::Publish(Publish { token, batch, transaction, independent: _ }) => {
                 self.publish(ledger, id, token, storable(ledger, batch), transaction);
             }
             Command::Settle { token, settlements, transaction: None } => {

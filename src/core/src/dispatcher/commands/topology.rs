@@ -221,7 +221,8 @@ impl Dispatcher {
                 }));
             }
         }
-        let client = session.client.as_ref().and_then(|open| self.clients.lasting().get(&open.key));
+        let client =
+            session.client.as_ref().and_then(|open| self.clients.persistent().get(&open.key));
         if let Some(will) = client.and_then(|client| client.will.as_ref()) {
             uses.extend(will.batch.records.iter().map(|record| {
                 let (exchange, key) = (will.batch.exchange(record), will.batch.routing_key(record));

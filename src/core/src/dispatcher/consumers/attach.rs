@@ -177,7 +177,7 @@ impl ConsumerManager<'_> {
         }
     }
 
-    /// Detaches the consumers of other sessions from a queue when the lasting session that holds it is
+    /// Detaches the consumers of other sessions from a queue when the persistent session that holds it is
     /// back. They may still settle their deliveries.
     fn reclaim(&mut self, id: SessionId, queue: QueueId) {
         let Some(queue) = self.queues.get(queue) else { return };

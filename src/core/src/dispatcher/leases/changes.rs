@@ -135,7 +135,7 @@ impl LeaseManager<'_> {
             Some(IN_DOUBT) => return LeaseAnswer::TakenSince,
             Some(Lease { until: TIMED_OUT, .. }) if is_strict => return LeaseAnswer::Ended,
             Some(lease) if may_change(&lease) => {
-                return self.change_lasting(ledger, id, change, lease);
+                return self.change_persistent(ledger, id, change, lease);
             }
             Some(lease) if lease.epoch == Lease::NOBODY => Place::Hidden,
             Some(_) => Place::Taken,
@@ -171,7 +171,7 @@ impl LeaseManager<'_> {
     }
 
     /// Changes a lease that lasts.
-    fn change_lasting(
+    fn change_persistent(
         &mut self,
         ledger: &Ledger,
         id: QueueId,

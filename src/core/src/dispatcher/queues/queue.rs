@@ -24,7 +24,7 @@ use crate::dispatcher::consumers::{Owners, Seniority};
 use crate::dispatcher::dead_letters::{Cause, HeldDeadLetters};
 use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::ingress::{Delays, RecallProgress};
-use crate::dispatcher::stats::QueueStats;
+use crate::dispatcher::stats::StatsTracker;
 use crate::dispatcher::streams::Stream;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
@@ -82,7 +82,7 @@ pub(crate) struct Queue {
     /// waiting now".
     pub(crate) new_from: Sequence,
     /// For operators; if it was ever used.
-    pub(crate) stats: Option<Box<QueueStats>>,
+    pub(crate) stats: Option<Box<StatsTracker>>,
     /// When the timer for the message at its head is set.
     pub(crate) timer_at: Time,
     /// Whether it is among the queues to serve.

@@ -143,8 +143,8 @@ mod tests {
                 }
                 let held: Vec<u64> = ranges.0.iter().flat_map(|(f, l)| *f..*f + *l).collect();
                 prop_assert!(held.iter().eq(set.iter()));
-                let apart = ranges.0.iter().zip(ranges.0.iter().skip(1));
-                prop_assert!(apart.into_iter().all(|((f, l), (next, _))| f + l < *next));
+                let neighbours = ranges.0.iter().zip(ranges.0.iter().skip(1));
+                prop_assert!(neighbours.into_iter().all(|((f, l), (next, _))| f + l < *next));
                 let missing = ranges.gaps(3, 30).into_iter().flat_map(|(f, l)| f..f + l);
                 prop_assert!(missing.eq((3..33).filter(|s| !set.contains(s))));
                 for at in 0..50 {

@@ -70,7 +70,7 @@ impl Forwarder<'_, '_, '_> {
         let mut reached = queues.iter().filter_map(|id| self.router.queues.get(*id));
         if reached.any(|queue| queue.options().overflow != Overflow::DropHead) {
             // Each message goes to all queues or to none.
-            self.message.set_apart();
+            self.message.route_individually();
         }
         let copies = forwarded.queues.into_iter();
         let addresses =

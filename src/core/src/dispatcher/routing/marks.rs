@@ -7,7 +7,7 @@ use isthmus_model::{Annotations, QueueId, Stamp, Time};
 use super::Routing;
 use crate::dispatcher::queues::Queues;
 use crate::dispatcher::turn::{DispatcherOptions, Turn};
-use crate::filtering::{Marks, Routed};
+use crate::filtering::{QueueAnnotations, Routed};
 use crate::{FORMAT_4, Ledger};
 
 impl DispatcherOptions {
@@ -25,7 +25,7 @@ impl Routing {
 
     /// The marks of a routed message's copies.
     #[inline]
-    pub(super) fn marks_of(&mut self, turn: &Turn, message: Routed<'_>) -> Marks {
+    pub(super) fn marks_of(&mut self, turn: &Turn, message: Routed<'_>) -> QueueAnnotations {
         let stamp = self.last_stamp.as_mut().filter(|_| message.needs_stamp());
         let mut marks = message.into_marks();
         if let Some(stamp) = stamp {
@@ -39,7 +39,7 @@ impl Routing {
     pub(super) fn remarked(
         &self,
         queues: &Queues,
-        marks: &Marks,
+        marks: &QueueAnnotations,
         old: &Annotations,
         queue: QueueId,
     ) -> Option<Arc<Annotations>> {

@@ -6,7 +6,7 @@ use isthmus_model::{Annotations, QueueId, Time};
 
 use super::Router;
 use crate::dispatcher::queues::QueueEffect;
-use crate::filtering::Marks;
+use crate::filtering::QueueAnnotations;
 use crate::{Fact, MessageRun, Placement};
 
 /// Bytes of an entry for each queue that a message is moved to, about.
@@ -29,7 +29,7 @@ pub(crate) enum Origin {
 #[derive(Default)]
 pub(crate) struct Targets {
     pub(crate) queues: Vec<QueueId>,
-    pub(crate) marks: Marks,
+    pub(crate) marks: QueueAnnotations,
 }
 
 impl Router<'_> {

@@ -108,7 +108,7 @@ impl Router<'_> {
             served.retain(is_in_mesh);
         }
         if message.needs_stamp() || !batch.marks.is_empty() {
-            message.set_apart();
+            message.route_individually();
         }
         let (len, filtered_out) = (message.alike() as usize, message.filtered_out);
         let marks = self.end_routing(message, queues);

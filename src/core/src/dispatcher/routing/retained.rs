@@ -180,8 +180,8 @@ impl Routing {
         let news = Arc::new(news.compacted(0, news.records.len() as u32));
         for (at, record) in news.records.iter().enumerate() {
             let key = news.routing_key(record);
-            let lasting = Arc::new(without_ttl(&news, at as u32));
-            let message = RetainedMessage::new(&lasting, 0, turn.clock.log, None);
+            let persistent = Arc::new(without_ttl(&news, at as u32));
+            let message = RetainedMessage::new(&persistent, 0, turn.clock.log, None);
             self.announced.insert(&nowhere, &nowhere, key, message);
         }
         Some(news)

@@ -9,7 +9,7 @@ use super::dedup::{DedupEntry, dedup_entry};
 use super::forwarding::Copies;
 use super::retained::RetainTarget;
 use crate::dedup::DedupScope;
-use crate::filtering::{Chance, Marks, Routed};
+use crate::filtering::{Chance, QueueAnnotations, Routed};
 use crate::topology::{Properties, Topology, delay_ms, holding_queue, needs_scheduler};
 
 /// Whether the virtual host delays a message. An exchange that `delays` does a plain delay itself.
@@ -32,7 +32,7 @@ pub(crate) struct Route {
     /// How many messages from this one on take the same route.
     pub(crate) len: usize,
     /// Which of its copies are marked.
-    pub(crate) marks: Marks,
+    pub(crate) marks: QueueAnnotations,
     /// How many marked bindings rejected it by their filters.
     pub(crate) filtered_out: u32,
     /// Whether its exchange has seen it before.
@@ -62,7 +62,11 @@ impl Router<'_> {
     }
 
     /// Ends the routing of a message that has reached `queues`, and returns the marks of its copies.
-    pub(crate) fn end_routing(&mut self, message: Routed<'_>, queues: &[QueueId]) -> Marks {
+    pub(crate) fn end_routing(
+        &mut self,
+        message: Routed<'_>,
+        queues: &[QueueId],
+    ) -> QueueAnnotations {
         self.turn.budget.add_steps(message.steps());
         self.turn.routings = self.turn.routings.wrapping_add(1);
         queues
@@ -71,7 +75,7 @@ impl Router<'_> {
         if self.turn.logs_attributes {
             self.routing.marks_of(self.turn, message)
         } else {
-            Marks::default()
+            QueueAnnotations::default()
         }
     }
 
@@ -87,7 +91,7 @@ impl Router<'_> {
         message.chance = Chance::Published(self.turn.routings);
         let route = self.find_route(vhost, batch, &batch.records[record], &mut message, queues);
         if message.needs_stamp() || !batch.marks.is_empty() {
-            message.set_apart();
+            message.route_individually();
         }
         let filtered_out = message.filtered_out;
         let (len, mut marks) = (message.alike() as usize, self.end_routing(message, queues));
@@ -121,7 +125,7 @@ impl Router<'_> {
             };
             route.retain_at = RetainTarget::of(vhost, def, batch.routing_key(record), record.flags);
             if route.retain_at.is_some() || dedup.is_some() {
-                message.set_apart();
+                message.route_individually();
             }
             delays = def.delayed;
             if let Some(options) = dedup {

@@ -101,7 +101,7 @@ impl Sessions {
         }
     }
 
-    /// The lasting session that a connection has open.
+    /// The persistent session that a connection has open.
     pub(crate) fn open_client_of(&self, id: SessionId) -> Result<&OpenClient, CommandError> {
         let client = self.table.get(&id).and_then(|session| session.client.as_ref());
         client.ok_or_else(|| {

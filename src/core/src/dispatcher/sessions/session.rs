@@ -23,7 +23,7 @@ pub(crate) struct Session {
     pub(crate) user: Arc<str>,
     /// Its protocol, as an index into [`crate::Dispatcher::protocol_counters`].
     pub(crate) protocol: u8,
-    /// The lasting session that it has open.
+    /// The persistent session that it has open.
     pub(crate) client: Option<OpenClient>,
     /// Keys in the table of consumers.
     pub(crate) consumers: FewMap<ConsumerId, usize>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isthmus_model::{QueueId, Sequence, SessionId, Time};
 
-use super::QueueFigures;
+use super::QueueStats;
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::{Queue, Queues};
@@ -14,7 +14,7 @@ use crate::dispatcher::sessions::Sessions;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// Its message counts and counters.
-    pub figures: QueueFigures,
+    pub stats: QueueStats,
     /// The age of the oldest message that is ready or unacknowledged; zero if there is none. If that
     /// message is in a page that has not been read, this is the age of the page's oldest message.
     pub oldest_age: Duration,
@@ -28,7 +28,7 @@ impl Backlog {
     /// Ready and unacknowledged messages per consumer or poller. With neither it is the whole
     /// backlog, so that an autoscaler can start the first one.
     pub fn per_consumer(&self) -> f64 {
-        let QueueFigures { ready, unacked, consumers, .. } = self.figures;
+        let QueueStats { ready, unacked, consumers, .. } = self.stats;
         (ready + unacked) as f64 / f64::from(consumers.saturating_add(self.pollers).max(1))
     }
 }
@@ -70,7 +70,7 @@ impl Dispatcher {
             let oldest = oldest_enqueued_at(&self.queues, ledger, queue);
             let pollers = queue.leased().map(|leased| &leased.pollers);
             Backlog {
-                figures: queue.stats(),
+                stats: queue.stats(),
                 oldest_age: oldest.map(|since| clock.log.since(since)).unwrap_or_default(),
                 pollers: pollers.map_or(0, |pollers| pollers.count(&is_polling) as u32),
                 empty_takes: pollers.map_or(0, |pollers| pollers.empty_takes),

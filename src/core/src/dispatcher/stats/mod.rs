@@ -28,8 +28,8 @@ pub use self::backlog::Backlog;
 pub(crate) use self::backlog::is_polling;
 pub use self::exchanges::ExchangeCounters;
 pub use self::named::Named;
-pub use self::queues::{QueueChanges, QueueCounters, QueueFigures, Watch};
-pub(crate) use self::queues::{QueueStats, count_delivery};
+pub use self::queues::{QueueChanges, QueueCounters, QueueStats, Watch};
+pub(crate) use self::queues::{StatsTracker, count_delivery};
 pub use self::topics::TopicCounters;
 pub use self::traffic::{Link, LinkCount, Links, ProtocolCounters, RoutingChanges, Stop};
 

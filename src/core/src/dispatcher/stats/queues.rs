@@ -54,7 +54,7 @@ impl QueueCounters {
 
 /// How much is in a queue, and what happened to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueFigures {
+pub struct QueueStats {
     /// Messages that wait for a consumer.
     pub ready: u64,
     /// Bytes of their bodies.
@@ -84,11 +84,11 @@ pub struct QueueChanges {
     /// What to ask for the next ones with.
     pub watch: Watch,
     /// Whether the watch begins now. The observer forgets what it knew, and asks for the statistics of the
-    /// queues that there are ([`crate::Dispatcher::figures_of`]): only to list 100,000 would take a turn
+    /// queues that there are ([`crate::Dispatcher::stats_of`]): only to list 100,000 would take a turn
     /// a millisecond.
     pub begins: bool,
     /// The statistics of each; `None` if it was deleted. Queues that were never used are left out.
-    pub queues: Vec<(QueueId, Option<QueueFigures>)>,
+    pub queues: Vec<(QueueId, Option<QueueStats>)>,
     /// Whether more have changed.
     pub are_more: bool,
 }
@@ -107,7 +107,7 @@ struct Amounts {
 
 /// What a queue keeps for its statistics, from its first message or consumer on.
 #[derive(Debug, Default)]
-pub(crate) struct QueueStats {
+pub(crate) struct StatsTracker {
     pub(crate) counters: QueueCounters,
     /// The sum of the counters when the queue was last noted.
     noted_sum: u64,
@@ -147,7 +147,7 @@ impl Totals {
         }
     }
 
-    fn list(&mut self, id: QueueId, stats: &mut QueueStats) {
+    fn list(&mut self, id: QueueId, stats: &mut StatsTracker) {
         if let Some(changed) = &mut self.changed
             && stats.listed_in != self.watch
         {
@@ -187,18 +187,18 @@ impl Queue {
         &mut self.stats_mut().counters
     }
 
-    fn stats_mut(&mut self) -> &mut QueueStats {
+    fn stats_mut(&mut self) -> &mut StatsTracker {
         let def = &self.def;
         self.stats.get_or_insert_with(|| {
-            Box::new(QueueStats { is_of_service: is_of_service(def), ..QueueStats::default() })
+            Box::new(StatsTracker { is_of_service: is_of_service(def), ..StatsTracker::default() })
         })
     }
 
     /// How much is in it now.
-    pub(crate) fn stats(&self) -> QueueFigures {
+    pub(crate) fn stats(&self) -> QueueStats {
         let Amounts { ready, ready_bytes, unacked, delayed, consumers, .. } = self.amounts();
         let stats = self.stats.as_deref();
-        QueueFigures {
+        QueueStats {
             ready,
             ready_bytes,
             unacked,

@@ -1,4 +1,4 @@
-//! Lasting sessions: opening, taking over, expiry and notes.
+//! Persistent sessions: opening, taking over, expiry and notes.
 
 use isthmus_model::{
     Command, ExchangeKind, IfOpen, ManageOp, NEVER_EXPIRES, NOTE_KEY_BYTES_MAX,
@@ -13,7 +13,7 @@ use crate::clients::{ClientKey, NOTES_MAX};
 pub(super) const HOUR_MS: u64 = 3_600_000;
 
 /// Asks for the session of a client, kept for an hour.
-pub(super) fn lasting(client: &str) -> OpenSession {
+pub(super) fn persistent(client: &str) -> OpenSession {
     OpenSession {
         token: Token::SILENT,
         client: client.into(),
@@ -24,14 +24,14 @@ pub(super) fn lasting(client: &str) -> OpenSession {
     }
 }
 
-/// As [`lasting`], but anew.
+/// As [`persistent`], but anew.
 pub(super) fn clean(client: &str) -> OpenSession {
-    OpenSession { clean: true, ..lasting(client) }
+    OpenSession { clean: true, ..persistent(client) }
 }
 
-/// As [`lasting`], but for no longer than the connection.
+/// As [`persistent`], but for no longer than the connection.
 pub(super) fn passing(client: &str) -> OpenSession {
-    OpenSession { expiry_ms: 0, ..lasting(client) }
+    OpenSession { expiry_ms: 0, ..persistent(client) }
 }
 
 /// With a will for the queue `wills`.
@@ -140,7 +140,7 @@ pub(super) fn rig() -> Rig {
 #[test]
 fn session_resumes_with_its_state() {
     let mut rig = rig();
-    assert_eq!(rig.connect("a", lasting("c")), "session is new:");
+    assert_eq!(rig.connect("a", persistent("c")), "session is new:");
     let noted = rig.note("a", None, &[note("k2", "v"), note("k1", "w"), note("k3", "x")]);
     rig.dispatch();
     assert!(rig.heard("a").is_empty(), "answered when it is committed");
@@ -149,14 +149,14 @@ fn session_resumes_with_its_state() {
     assert_eq!(rig.heard("a")[0], done(noted));
     rig.disconnect("a");
     rig.after_ms(HOUR_MS - 1);
-    assert_eq!(rig.connect("b", lasting("c")), "session goes on: k1=w k2=u");
+    assert_eq!(rig.connect("b", persistent("c")), "session goes on: k1=w k2=u");
     rig.disconnect("b");
     rig.crash();
-    assert_eq!(rig.connect("c", lasting("c")), "session goes on: k1=w k2=u");
+    assert_eq!(rig.connect("c", persistent("c")), "session goes on: k1=w k2=u");
     rig.disconnect("c");
     rig.after_ms(HOUR_MS);
     assert_eq!(rig.recorded("c"), None);
-    assert_eq!(rig.connect("d", lasting("c")), "session is new:");
+    assert_eq!(rig.connect("d", persistent("c")), "session is new:");
 }
 
 #[test]
@@ -179,18 +179,18 @@ fn passing_session_writes_nothing_to_the_log() {
 #[test]
 fn session_resumed_without_expiry_ends_with_its_connection() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.note("a", None, &[note("k", "v")]);
     rig.disconnect("a");
     assert_eq!(rig.connect("b", passing("c")), "session goes on: k=v");
     rig.disconnect("b");
-    assert_eq!(rig.connect("c", lasting("c")), "session is new:");
+    assert_eq!(rig.connect("c", persistent("c")), "session is new:");
 }
 
 #[test]
 fn another_users_session_is_refused() {
     let mut rig = rig();
-    for open in [lasting("kept"), passing("passing")] {
+    for open in [persistent("kept"), passing("passing")] {
         let client = open.client.clone();
         rig.connect("a", open);
         let bert = rig.open("bert");
@@ -203,8 +203,8 @@ fn another_users_session_is_refused() {
     }
     let bert = rig.open("bert");
     rig.dispatcher.open_session(bert, &VHOST.into(), &"bert".into());
-    let refused = rig.open_client("bert", lasting("kept"));
-    let open = rig.open_client("bert", lasting("passing"));
+    let refused = rig.open_client("bert", persistent("kept"));
+    let open = rig.open_client("bert", persistent("passing"));
     rig.run();
     let heard = rig.heard("bert");
     assert_eq!(heard, [format!("refused {refused}: not allowed"), "session is new:".to_owned()]);
@@ -224,8 +224,8 @@ fn connection_opens_one_session_and_needs_it() {
     rig.run();
     let expected = refused.map(|token| format!("refused {token}: precondition"));
     assert_eq!(rig.heard("a"), expected);
-    rig.open_client("a", lasting("c"));
-    let again = rig.open_client("a", lasting("d"));
+    rig.open_client("a", persistent("c"));
+    let again = rig.open_client("a", persistent("d"));
     rig.run();
     assert_eq!(rig.heard("a")[1..], [format!("refused {again}: invalid")]);
 }
@@ -233,7 +233,7 @@ fn connection_opens_one_session_and_needs_it() {
 #[test]
 fn takeover_keeps_the_sessions_state() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.topology("a", own_queue("own"));
     rig.attach("a", prefetching(1, "own", 1));
     rig.publish("anna", numbered("own", 2));
@@ -241,7 +241,7 @@ fn takeover_keeps_the_sessions_state() {
     assert_eq!(bodies(&rig.got("a")), ["1"]);
     rig.note("a", None, &[note("k", "v")]);
     rig.open("b");
-    rig.open_client("b", lasting("c"));
+    rig.open_client("b", persistent("c"));
     // Commands that come behind the request are behind it.
     rig.attach("b", consuming(1, "own"));
     rig.note("b", None, &[note("l", "w")]);
@@ -258,18 +258,18 @@ fn takeover_keeps_the_sessions_state() {
     rig.disconnect("a");
     rig.note("b", None, &[note("m", "x")]);
     rig.disconnect("b");
-    assert_eq!(rig.connect("d", lasting("c")), "session goes on: k=v l=w m=x");
+    assert_eq!(rig.connect("d", persistent("c")), "session goes on: k=v l=w m=x");
 }
 
 #[test]
 fn clean_start_discards_the_old_session() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.topology("a", own_queue("own"));
     rig.declare("anna", queue("shared"));
     rig.hold("a", "shared");
     rig.note("a", None, &[note("k", "v")]);
-    rig.connect("other", lasting("d"));
+    rig.connect("other", persistent("d"));
     rig.hold("other", "shared");
     rig.disconnect("a");
     assert!(rig.exists("own") && rig.exists("shared"));
@@ -287,7 +287,7 @@ fn clean_start_discards_the_old_session() {
 #[test]
 fn notes_commit_with_their_transaction() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.begin("a", 1);
     rig.note("a", Some(1), &[note("k", "v")]);
     rig.publish_in("a", 1, [durable("wills", "m")]);
@@ -312,12 +312,12 @@ fn notes_commit_with_their_transaction() {
     rig.propose();
     rig.crash();
     assert_eq!(rig.wills(), "m");
-    assert_eq!(rig.connect("a", lasting("c")), "session goes on: k=v");
+    assert_eq!(rig.connect("a", persistent("c")), "session goes on: k=v");
 }
 
 #[test]
 fn notes_have_limits() {
-    for open in [lasting("c"), passing("c")] {
+    for open in [persistent("c"), passing("c")] {
         let mut rig = rig();
         rig.connect("a", open);
         let key = |len: usize| Note { key: vec![b'k'; len].into(), value: Some([].into()) };
@@ -367,7 +367,7 @@ fn deleting_a_vhost_ends_its_sessions() {
     rig.run();
     for (name, vhost) in [("a", "v"), ("b", "v"), ("c", VHOST)] {
         rig.open_in(name, vhost);
-        rig.open_client(name, with_will(lasting("same"), "will", 1000));
+        rig.open_client(name, with_will(persistent("same"), "will", 1000));
         rig.topology(name, own_queue("own"));
     }
     rig.run();
@@ -392,12 +392,12 @@ fn deleting_a_vhost_ends_its_sessions() {
 #[test]
 fn session_expiring_this_moment_is_not_resumed() {
     let mut rig = rig();
-    rig.connect("a", with_will(OpenSession { expiry_ms: 10, ..lasting("c") }, "will", 20));
+    rig.connect("a", with_will(OpenSession { expiry_ms: 10, ..persistent("c") }, "will", 20));
     rig.disconnect("a");
     rig.advance_ms(10);
     // Its time has come, and nobody has looked since.
     rig.open("b");
-    rig.open_client("b", lasting("c"));
+    rig.open_client("b", persistent("c"));
     rig.run();
     assert_eq!(rig.heard("b"), ["session is new:"]);
     assert_eq!(rig.wills(), "will");
@@ -406,18 +406,18 @@ fn session_expiring_this_moment_is_not_resumed() {
 #[test]
 fn expiry_given_at_disconnect_applies() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.goodbye("a", Some(1000), false);
     rig.disconnect("a");
     rig.after_ms(1000);
     assert_eq!(rig.recorded("c"), None);
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.goodbye("a", Some(NEVER_EXPIRES), false);
     rig.disconnect("a");
     assert_eq!(rig.timeout_ms(), None);
     rig.after_ms(100 * 365 * 24 * HOUR_MS);
     assert!(rig.recorded("c").is_some());
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.goodbye("a", Some(0), false);
     rig.run();
     assert_eq!(rig.recorded("c"), None);
@@ -431,7 +431,7 @@ fn expiry_given_at_disconnect_applies() {
 #[test]
 fn operators_list_and_end_sessions() {
     let mut rig = rig();
-    rig.connect("a", with_will(lasting("kept"), "will", 1000));
+    rig.connect("a", with_will(persistent("kept"), "will", 1000));
     rig.topology("a", own_queue("own"));
     rig.note("a", None, &[note("k", "v")]);
     rig.connect("b", passing("passing"));
@@ -474,13 +474,13 @@ fn operators_list_and_end_sessions() {
     assert!(rig.dispatcher.clients_behind(None, 10).0.is_empty() && !rig.exists("own"));
     assert_eq!(rig.wills(), "will");
     rig.disconnect("b");
-    assert_eq!(rig.connect("a", lasting("kept")), "session is new:");
+    assert_eq!(rig.connect("a", persistent("kept")), "session is new:");
 }
 
 #[test]
 fn notes_about_refused_messages_are_dropped() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.declare(
         "a",
         queue_with("full", |options| {
@@ -507,13 +507,13 @@ fn notes_about_refused_messages_are_dropped() {
     rig.run();
     assert!(rig.heard("a")[0].starts_with(&format!("refused {alone}")));
     rig.disconnect("a");
-    assert_eq!(rig.connect("b", lasting("c")), "session goes on: always=v taken=v");
+    assert_eq!(rig.connect("b", persistent("c")), "session goes on: always=v taken=v");
 }
 
 #[test]
 fn message_refused_by_one_queue_reaches_none() {
     let mut rig = rig();
-    rig.connect("a", lasting("c"));
+    rig.connect("a", persistent("c"));
     rig.declare_exchange("a", exchange("e", ExchangeKind::Fanout));
     let full = queue_with("full", |options| {
         options.length_max = Some(2);

@@ -1,4 +1,4 @@
-//! Random changes of lasting sessions: the dispatcher, the ledger, replays and checkpoints must agree.
+//! Random changes of persistent sessions: the dispatcher, the ledger, replays and checkpoints must agree.
 
 use isthmus_model::{NEVER_EXPIRES, Note, OpenSession};
 use proptest::collection::vec;
@@ -54,8 +54,11 @@ impl Rig {
         let name = |client: &u8| format!("c{client}");
         match step {
             Step::Connect { client, clean, expiry_ms, will_ms } => {
-                let open =
-                    OpenSession { clean: *clean, expiry_ms: *expiry_ms, ..lasting(&name(client)) };
+                let open = OpenSession {
+                    clean: *clean,
+                    expiry_ms: *expiry_ms,
+                    ..persistent(&name(client))
+                };
                 let open = match will_ms {
                     Some(ms) => with_will(open, &n.to_string(), *ms),
                     None => open,
@@ -118,9 +121,9 @@ proptest! {
         prop_assert!(held.iter().all(|id| there.contains(id)), "held and gone: {:?}", held);
         let open = rig.dispatcher.open_clients();
         let connected = |client: &Client| client.presence == Presence::Connected;
-        let lasting = rig.ledger.clients().iter().filter(|(_, c)| connected(c)).count();
-        prop_assert_eq!(rig.ledger.clients().connected(), lasting);
-        prop_assert!(open >= lasting, "{open} connections have {lasting} sessions open");
+        let persistent = rig.ledger.clients().iter().filter(|(_, c)| connected(c)).count();
+        prop_assert_eq!(rig.ledger.clients().connected(), persistent);
+        prop_assert!(open >= persistent, "{open} connections have {persistent} sessions open");
         rig.crash();
         rig.after_ms(HOUR_MS);
         let wills = rig.drain("wills");
@@ -138,7 +141,7 @@ fn checkpoint_restores_sessions() {
     for n in 0..20u64 {
         let client = format!("c{n}");
         let expiry_ms = [0, 10, HOUR_MS, NEVER_EXPIRES][n as usize % 4];
-        let open = OpenSession { expiry_ms, ..lasting(&client) };
+        let open = OpenSession { expiry_ms, ..persistent(&client) };
         rig.connect(&client, with_will(open, "will", n * 100));
         rig.topology(&client, own_queue(&format!("q{}", n % 7)));
         let notes: Vec<Note> = (0..n * 150).map(|k| note(&k.to_string(), "value")).collect();

@@ -6,7 +6,7 @@ use isthmus_model::{
     TopologyChange,
 };
 
-use super::clients::{lasting, passing, with_will};
+use super::clients::{passing, persistent, with_will};
 use super::rig::*;
 
 const MANY: u64 = 5000;
@@ -205,7 +205,8 @@ fn bindings_of_an_exclusive_queue_are_removed_in_several_turns() {
 
 #[test]
 fn client_that_is_back_at_once_finds_its_last_connection_cleared_away() {
-    for (open, expected) in [(passing("c"), "session is new:"), (lasting("c"), "session goes on:")]
+    for (open, expected) in
+        [(passing("c"), "session is new:"), (persistent("c"), "session goes on:")]
     {
         let mut rig = super::clients::rig();
         rig.declare_exchange("anna", exchange("e", ExchangeKind::Direct));

@@ -75,7 +75,9 @@ fn prefiltered(rig: &Rig, messages: impl IntoIterator<Item = Message>) -> Arc<Ba
 
 fn publish(rig: &mut Rig, batch: &Arc<Batch>) {
     let (batch, transaction) = (Arc::clone(batch), None);
-    rig.ask("anna", |token| Command::Publish(Publish { token, batch, transaction, apart: false }));
+    rig.ask("anna", |token| {
+        Command::Publish(Publish { token, batch, transaction, independent: false })
+    });
     rig.run();
 }
 

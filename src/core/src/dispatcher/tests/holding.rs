@@ -1,4 +1,4 @@
-//! Queues that lasting sessions hold.
+//! Queues that persistent sessions hold.
 
 use isthmus_model::{
     Attach, AttachMode, Credit, ExchangeKind, Lifetime, OpenSession, Outcome, QueueDef, Time,
@@ -11,8 +11,8 @@ use super::rig::*;
 #[test]
 fn held_queue_lives_as_long_as_its_holders() {
     let mut rig = rig();
-    rig.connect("a", lasting("a"));
-    rig.connect("b", lasting("b"));
+    rig.connect("a", persistent("a"));
+    rig.connect("b", persistent("b"));
     let def = QueueDef { auto_delete: true, ..queue_with("q", |o| o.expires_ms = Some(100)) };
     rig.topology("a", TopologyChange::DeclareOwnQueue(def.clone()));
     rig.topology("b", TopologyChange::DeclareOwnQueue(def));
@@ -24,8 +24,8 @@ fn held_queue_lives_as_long_as_its_holders() {
     rig.crash();
     rig.run();
     rig.after_ms(1000);
-    rig.connect("a", lasting("a"));
-    rig.connect("b", lasting("b"));
+    rig.connect("a", persistent("a"));
+    rig.connect("b", persistent("b"));
     rig.release("a", "q");
     rig.run();
     assert!(rig.exists("q"));
@@ -42,7 +42,7 @@ fn held_queue_lives_as_long_as_its_holders() {
 #[test]
 fn released_queue_with_many_bindings_goes_although_the_leader_fails() {
     let mut rig = rig();
-    rig.connect("a", lasting("a"));
+    rig.connect("a", persistent("a"));
     rig.topology("a", own_queue("q"));
     for key in 0..5000 {
         rig.bind("a", "amq.topic", &key.to_string(), "q");
@@ -61,7 +61,7 @@ fn consumed_queue_outlives_its_holders() {
     let mut rig = rig();
     rig.declare("anna", queue("q"));
     rig.attach("anna", consuming(1, "q"));
-    rig.connect("a", OpenSession { expiry_ms: 100, ..lasting("a") });
+    rig.connect("a", OpenSession { expiry_ms: 100, ..persistent("a") });
     rig.hold("a", "q");
     rig.disconnect("a");
     rig.after_ms(100);
@@ -88,7 +88,7 @@ fn passing_session_holds_no_queue() {
 fn deleted_queue_is_released() {
     let mut rig = rig();
     let anna = rig.session("anna");
-    rig.connect("a", lasting("a"));
+    rig.connect("a", persistent("a"));
     rig.topology("a", own_queue("q"));
     rig.delete("anna", "q");
     rig.declare("anna", volatile_queue("v"));
@@ -108,7 +108,7 @@ fn deleted_queue_is_released() {
 #[test]
 fn redeclaring_an_own_queue_holds_it_once() {
     let mut rig = rig();
-    rig.connect("a", lasting("a"));
+    rig.connect("a", persistent("a"));
     let name = "mqtt-subscription-aqos1";
     let first = rig.topology("a", own_queue(name));
     rig.topology("a", own_queue(name));
@@ -131,7 +131,7 @@ fn alone(queue: &str) -> Attach {
 fn returning_session_detaches_other_consumers() {
     for exclusive in [false, true] {
         let mut rig = rig();
-        rig.connect("a", lasting("a"));
+        rig.connect("a", persistent("a"));
         rig.topology("a", own_queue("q"));
         rig.disconnect("a");
         rig.attach("anna", Attach { exclusive, ..prefetching(1, "q", 1) });
@@ -141,7 +141,7 @@ fn returning_session_detaches_other_consumers() {
         assert_eq!(bodies(&got), ["1"]);
         rig.heard("anna");
 
-        rig.connect("a", lasting("a"));
+        rig.connect("a", persistent("a"));
         rig.attach("a", alone("q"));
         rig.run();
         assert_eq!(rig.heard("anna"), ["consumer 1: Reclaimed"]);
@@ -160,7 +160,7 @@ fn returning_session_detaches_other_consumers() {
         // A queue that is not its own is not to be had so.
         rig.declare("anna", queue("other"));
         rig.attach("anna", consuming(4, "other"));
-        rig.connect("b", lasting("b"));
+        rig.connect("b", persistent("b"));
         let refused = rig.attach("b", alone("other"));
         rig.run();
         assert_eq!(rig.heard("b"), [format!("refused {refused}: not allowed")]);
@@ -170,7 +170,7 @@ fn returning_session_detaches_other_consumers() {
 #[test]
 fn requeued_message_of_a_held_queue_does_not_expire() {
     let mut rig = rig();
-    rig.connect("a", lasting("a"));
+    rig.connect("a", persistent("a"));
     rig.topology("a", own_queue("q"));
     rig.attach("a", Attach { exclusive: true, ..prefetching(1, "q", 2) });
     let timed = |body: &str| durable("q", body).ttl_ms(100);
@@ -186,7 +186,7 @@ fn requeued_message_of_a_held_queue_does_not_expire() {
     rig.run();
     assert_eq!(bodies(&rig.got("anna")), ["1", "2", "4"]);
 
-    rig.connect("a", lasting("a"));
+    rig.connect("a", persistent("a"));
     rig.attach("a", Attach { exclusive: true, ..prefetching(1, "q", 9) });
     rig.run();
     let got = rig.got("a");
@@ -218,7 +218,7 @@ fn no_local_skips_the_publishers_own_queue() {
     let mut rig = rig();
     rig.declare_exchange("anna", exchange("x", ExchangeKind::Fanout));
     for name in ["a", "b"] {
-        rig.connect(name, lasting(name));
+        rig.connect(name, persistent(name));
         rig.topology(name, own_queue(name));
         rig.bind(name, "x", "", name);
         rig.attach(name, Attach { no_local: true, ..taking(1, name) });

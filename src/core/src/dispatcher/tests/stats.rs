@@ -1,17 +1,17 @@
-//! Figures for operators: counters of queues, and which queues have changed.
+//! Statistics for operators: counters of queues, and which queues have changed.
 
 use std::collections::BTreeMap;
 
 use isthmus_model::{ExchangeKind, Outcome, QueueId, Time, TopologyChange, Value};
 
 use super::rig::*;
-use crate::dispatcher::{ExchangeCounters, Links, QueueCounters, QueueFigures, Stop, Watch};
+use crate::dispatcher::{ExchangeCounters, Links, QueueCounters, QueueStats, Stop, Watch};
 
 /// An observer that takes a few changes at a time.
 #[derive(Default)]
 struct Observer {
     watch: Watch,
-    known: BTreeMap<QueueId, QueueFigures>,
+    known: BTreeMap<QueueId, QueueStats>,
     /// How often it had to begin anew.
     begun: usize,
 }
@@ -25,15 +25,15 @@ impl Observer {
             if changes.begins {
                 self.begun += 1;
                 let ids: Vec<_> = rig.dispatcher.queue_statuses().iter().map(|s| s.id).collect();
-                self.known = rig.dispatcher.figures_of(&ids).into_iter().collect();
-                self.known.retain(|_, figures| *figures != QueueFigures::default());
+                self.known = rig.dispatcher.stats_of(&ids).into_iter().collect();
+                self.known.retain(|_, stats| *stats != QueueStats::default());
                 count += self.known.len();
             }
             self.watch = changes.watch;
             count += changes.queues.len();
-            for (id, figures) in changes.queues {
-                match figures {
-                    Some(figures) => drop(self.known.insert(id, figures)),
+            for (id, stats) in changes.queues {
+                match stats {
+                    Some(stats) => drop(self.known.insert(id, stats)),
                     None => drop(self.known.remove(&id)),
                 }
             }

@@ -7,7 +7,7 @@ use isthmus_model::{
 };
 use proptest::prelude::*;
 
-use super::clients::{HOUR_MS, lasting};
+use super::clients::{HOUR_MS, persistent};
 use super::rig::*;
 use crate::dispatcher::{Output, StreamStatus};
 use crate::testing::cases;
@@ -259,7 +259,7 @@ fn a_second_consumer_of_a_name_stands_by_and_a_reset_moves_the_active_one() {
 fn an_offset_that_a_session_has_noted_ends_with_it() {
     let mut rig = with_stream(&[]);
     rig.stream_op(StreamOp::StoreOffset("n".into(), 5));
-    rig.ask("c", |token| Command::OpenSession(OpenSession { token, ..lasting("device") }));
+    rig.ask("c", |token| Command::OpenSession(OpenSession { token, ..persistent("device") }));
     let key = [stream::OFFSET_NOTE, b"n"].concat().into();
     let notes = vec![Note { key, value: Some(b"s"[..].into()) }];
     rig.ask("c", |token| Command::Note { token, notes, of: None, transaction: None });

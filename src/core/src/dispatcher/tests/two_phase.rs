@@ -253,7 +253,7 @@ fn a_jms_message_for_a_missing_queue_fails_local_and_two_phase_transactions() {
         let transaction = Some(TransactionId(tx));
         rig.begin("anna", tx);
         rig.ask("anna", |token| {
-            Command::Publish(Publish { token, batch, transaction, apart: false })
+            Command::Publish(Publish { token, batch, transaction, independent: false })
         });
     }
     rig.forward("anna", 1, &[]);

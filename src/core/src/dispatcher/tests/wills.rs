@@ -10,10 +10,10 @@ use crate::clients::ClientChange;
 #[test]
 fn will_is_published_when_the_connection_is_lost() {
     let mut rig = rig();
-    rig.connect("a", with_will(lasting("c"), "lost", 0));
+    rig.connect("a", with_will(persistent("c"), "lost", 0));
     rig.disconnect("a");
     assert_eq!(rig.wills(), "lost");
-    assert_eq!(rig.connect("a", with_will(lasting("c"), "well", 0)), "session goes on:");
+    assert_eq!(rig.connect("a", with_will(persistent("c"), "well", 0)), "session goes on:");
     rig.goodbye("a", None, false);
     rig.disconnect("a");
     assert_eq!(rig.wills(), "");
@@ -34,11 +34,11 @@ fn will_is_published_when_the_connection_is_lost() {
 #[test]
 fn delayed_will_is_dropped_if_its_client_returns() {
     let mut rig = rig();
-    rig.connect("a", with_will(lasting("c"), "late", 10_000));
+    rig.connect("a", with_will(persistent("c"), "late", 10_000));
     rig.disconnect("a");
     rig.after_ms(9_999);
     assert_eq!(rig.wills(), "");
-    assert_eq!(rig.connect("a", with_will(lasting("c"), "later", 10_000)), "session goes on:");
+    assert_eq!(rig.connect("a", with_will(persistent("c"), "later", 10_000)), "session goes on:");
     rig.after_ms(20_000);
     assert_eq!(rig.wills(), "", "the client was back in time");
     rig.disconnect("a");
@@ -47,14 +47,14 @@ fn delayed_will_is_dropped_if_its_client_returns() {
     assert_eq!(rig.wills(), "later");
     assert_eq!(rig.timeout_ms(), Some(HOUR_MS - 10_000));
     // It is over with its session, whatever its delay.
-    rig.connect("b", with_will(OpenSession { expiry_ms: 50, ..lasting("d") }, "end", HOUR_MS));
+    rig.connect("b", with_will(OpenSession { expiry_ms: 50, ..persistent("d") }, "end", HOUR_MS));
     rig.disconnect("b");
     rig.after_ms(49);
     assert_eq!(rig.wills(), "");
     rig.after_ms(1);
     assert_eq!(rig.wills(), "end");
     // And so if the client comes back and begins anew.
-    rig.connect("b", with_will(lasting("d"), "anew", HOUR_MS));
+    rig.connect("b", with_will(persistent("d"), "anew", HOUR_MS));
     rig.disconnect("b");
     rig.connect("b", clean("d"));
     assert_eq!(rig.wills(), "anew");
@@ -63,13 +63,13 @@ fn delayed_will_is_dropped_if_its_client_returns() {
 #[test]
 fn takeover_publishes_an_undelayed_will() {
     for (delay_ms, next, published) in [
-        (0, lasting("c"), "will"),
-        (1000, lasting("c"), ""),
+        (0, persistent("c"), "will"),
+        (1000, persistent("c"), ""),
         (0, clean("c"), "will"),
         (1000, clean("c"), "will"),
     ] {
         let mut rig = rig();
-        rig.connect("a", with_will(lasting("c"), "will", delay_ms));
+        rig.connect("a", with_will(persistent("c"), "will", delay_ms));
         let case = format!("{delay_ms} {}", next.clean);
         rig.connect("b", next);
         rig.after_ms(2000);
@@ -109,7 +109,7 @@ fn many_expiring_sessions_take_several_turns() {
     let mut rig = rig();
     for n in 0..2500 {
         rig.open("a");
-        let open = OpenSession { expiry_ms: 10, ..lasting(&n.to_string()) };
+        let open = OpenSession { expiry_ms: 10, ..persistent(&n.to_string()) };
         rig.open_client("a", with_will(open, &n.to_string(), 10));
         rig.close("a");
     }
@@ -127,15 +127,15 @@ fn many_expiring_sessions_take_several_turns() {
 #[test]
 fn clients_may_reconnect_after_a_failover() {
     let mut rig = rig();
-    rig.connect("a", with_will(lasting("a"), "a", 0));
+    rig.connect("a", with_will(persistent("a"), "a", 0));
     rig.connect("b", with_will(passing("b"), "b", 0));
-    rig.connect("c", with_will(lasting("c"), "c", 60_000));
+    rig.connect("c", with_will(persistent("c"), "c", 60_000));
     rig.connect("d", with_will(passing("d"), "d", 0));
     rig.crash();
     rig.run();
     rig.after_ms(4_999);
     assert_eq!(rig.wills(), "");
-    assert_eq!(rig.connect("a", lasting("a")), "session goes on:");
+    assert_eq!(rig.connect("a", persistent("a")), "session goes on:");
     assert_eq!(rig.connect("d", clean("d")), "session is new:");
     rig.after_ms(1);
     assert_eq!(rig.wills(), "b");

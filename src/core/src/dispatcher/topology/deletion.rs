@@ -199,7 +199,7 @@ impl Declarations<'_> {
         Ok(Reply::Messages(messages))
     }
 
-    /// Deletes a queue that existed for its consumers or for lasting sessions, and has neither any more.
+    /// Deletes a queue that existed for its consumers or for persistent sessions, and has neither any more.
     pub(crate) fn delete_if_abandoned(&mut self, id: QueueId) {
         let abandoned = self.queues.get(id).is_some_and(|q| {
             let was_used = q.def.auto_delete && q.had_consumer;

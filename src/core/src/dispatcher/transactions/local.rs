@@ -52,7 +52,7 @@ impl SessionTransactions {
 pub(crate) struct Transaction {
     batches: Vec<(Token, Arc<Batch>)>,
     pub(crate) settlements: Vec<Settlement>,
-    /// For the lasting session that is open.
+    /// For the persistent session that is open.
     notes: Vec<Note>,
     /// Notes (by their index) that depend on a message, named by publish and record: if it is refused,
     /// the note is left out.

@@ -2,7 +2,7 @@
 //!
 //! [`Transactions`] owns the branches of two-phase transactions and the memory limit of both kinds; the
 //! open transactions of a connection are kept in its session. A commit publishes, settles and keeps
-//! notes, so [`Coordinator`] borrows what ingress and delivery do, and the lasting sessions.
+//! notes, so [`Coordinator`] borrows what ingress and delivery do, and the persistent sessions.
 
 mod local;
 mod memory;

@@ -18,7 +18,7 @@ use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::keys::{refused, repair};
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, set_with};
 use crate::pace;
 
@@ -137,7 +137,7 @@ pub(super) async fn list(
     Query(query): Query<ListQuery>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    apart(move || {
+    spawn_blocking(move || {
         let (directory, keys) = (api.directory.load_full(), &api.access_keys);
         let is_listed = |user: &str| {
             query.user.as_ref().is_none_or(|wanted| wanted == user) && owns(&caller, user)
@@ -162,7 +162,7 @@ pub(super) async fn list(
 async fn find(api: &Api, caller: &Caller, id: String) -> Result<Value, ApiError> {
     let (directory, keys) = (api.directory.load_full(), api.access_keys.clone());
     let caller = caller.clone();
-    let found = apart(move || {
+    let found = spawn_blocking(move || {
         let row = match directory.access_key(&id) {
             Some((id, key)) => KeyRow::stored(&keys, id, key),
             None if id == DEFAULT_ACCESS_KEY => KeyRow::built_in(&keys),

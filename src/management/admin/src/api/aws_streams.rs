@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::caller::Caller;
 use super::sqs::SqsCaller;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, publish};
 use crate::mirror::{DeliveryReading, ShardUsage, StreamSource};
 
@@ -68,7 +68,7 @@ impl Api {
     pub(super) async fn stream_usage(&self, vhost: Option<&str>) -> Result<Usage, ApiError> {
         let Ok(source) = self.aws_streams() else { return Ok(Usage::default()) };
         let vhost = vhost.map(str::to_owned);
-        apart(move || {
+        spawn_blocking(move || {
             let mut deliveries = source.delivery_streams();
             deliveries.retain(|one| vhost.as_ref().is_none_or(|vhost| one.vhost == *vhost));
             Usage { shards: source.shards(vhost.as_deref(), None), deliveries }

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, exchanges, vhosts};
 use crate::pace;
 
@@ -151,7 +151,7 @@ async fn listed(
     find: impl for<'t> Fn(&'t Topology, &str) -> Bindings<'t> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let topology = api.view().await?.topology;
-    apart(move || {
+    spawn_blocking(move || {
         let mut rows = Vec::new();
         for vhost in &vhosts {
             let found = find(&topology, vhost).into_iter();

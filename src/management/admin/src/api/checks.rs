@@ -9,7 +9,7 @@ use isthmus_model::{Lifetime, SettingKind, Table, TopologyChange};
 use serde_json::{Value, json};
 
 use super::caller::Caller;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, stats};
 use crate::mirror::now_ms;
 
@@ -165,7 +165,7 @@ pub(super) async fn certificates(
 ) -> Result<Response, ApiError> {
     let seconds = i64::from(within) * unit_seconds(&unit)?;
     let metrics = api.metrics.get().cloned();
-    let snapshot = apart(move || metrics.map(|metrics| metrics.snapshot())).await?;
+    let snapshot = spawn_blocking(move || metrics.map(|metrics| metrics.snapshot())).await?;
     let until_s = (now_ms() / 1000) as i64 + seconds;
     let node = api.node_name();
     let expiries = snapshot.into_iter().flat_map(|snapshot| snapshot.expiries);

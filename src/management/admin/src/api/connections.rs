@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::caller::{Caller, Tag};
 use super::columns::Columns;
 use super::pages::{Completed, Key, Part, Row, write_json};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, stats, streams};
 pub(super) use crate::mirror::connection_name as name;
 use crate::mirror::{Member, host_name, is_internal};
@@ -278,7 +278,7 @@ pub(super) async fn with_roster<T: Send + 'static>(
     if with_applications {
         let broker = broker.clone();
         let unasked;
-        (roster, unasked) = apart(move || {
+        (roster, unasked) = spawn_blocking(move || {
             roster.catch_up(&broker);
             let unasked = roster.unasked();
             (roster, unasked)
@@ -286,7 +286,7 @@ pub(super) async fn with_roster<T: Send + 'static>(
         .await?;
         described = Some(api.broker()?.describe(&unasked).await);
     }
-    apart(move || {
+    spawn_blocking(move || {
         match described {
             Some(described) => roster.learn(described),
             None => roster.catch_up(&broker),

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, channels, connections, vhosts};
 use crate::mirror::host_name;
 use crate::pace;
@@ -248,7 +248,7 @@ async fn listed(
         None => all(api).await?,
     };
     let topology = api.view().await?.topology;
-    let rows = apart(move || {
+    let rows = spawn_blocking(move || {
         consumers.retain(|consumer| {
             pace::step();
             vhosts.binary_search(&consumer.vhost).is_ok()

@@ -14,7 +14,7 @@ use super::body::Body;
 use super::caller::Caller;
 use super::pages::Part;
 use super::streams::missing;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, request};
 use crate::mirror::DeliveryReading;
 use crate::pace;
@@ -29,7 +29,7 @@ async fn rows(
     // A node that does not lead knows no state.
     api.inspect(|_| ()).await?;
     let (service, routing) = (api.aws_streams()?, api.mirror.shared_routing());
-    apart(move || {
+    spawn_blocking(move || {
         let mut all = service.delivery_streams();
         all.retain(is_wanted);
         all.sort_unstable_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
@@ -54,7 +54,7 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let seen: BTreeSet<Arc<str>> = caller.vhosts(&api, vhost).await?.into_iter().collect();
     let rows = rows(&api, move |one| seen.contains(&*one.vhost)).await?;
-    apart(move || part.of(&rows)).await?
+    spawn_blocking(move || part.of(&rows)).await?
 }
 
 pub(super) async fn get(
@@ -75,7 +75,7 @@ pub(super) async fn list_schemas(
     part: Part,
 ) -> Result<Response, ApiError> {
     let (mut vhosts, service) = (caller.vhosts(&api, vhost).await?, api.aws_streams()?);
-    apart(move || {
+    spawn_blocking(move || {
         vhosts.sort_unstable();
         let rows: Vec<_> = vhosts.iter().flat_map(|vhost| service.table_schemas(vhost)).collect();
         part.of(&rows)
@@ -90,7 +90,7 @@ pub(super) async fn get_schema(
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let service = api.aws_streams()?;
-    apart(move || {
+    spawn_blocking(move || {
         let wanted = name.to_lowercase();
         let found = service.table_schemas(&vhost).into_iter().find(|one| one["name"] == *wanted);
         found.map(Json).ok_or_else(|| missing("table schema", &vhost, &name))

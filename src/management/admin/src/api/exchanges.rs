@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row, field_of};
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState, vhosts};
 use crate::mirror::{History, Ranges};
 
@@ -123,7 +123,7 @@ async fn listed(
 ) -> Result<Response, ApiError> {
     ranges.check().map_err(ApiError::Invalid)?;
     let view = Arc::new(api.view().await?);
-    let rows = apart(move || {
+    let rows = spawn_blocking(move || {
         let mut rows = Vec::new();
         for vhost in view.topology.vhosts().into_iter().filter(|vhost| sees(vhost)) {
             let exchanges = view.topology.exchanges(vhost).unwrap_or_default();

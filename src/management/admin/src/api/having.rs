@@ -1,4 +1,4 @@
-//! The filter by figures: rows that have some of one thing and none of another, like queues with
+//! The filter by statistics: rows that have some of one thing and none of another, like queues with
 //! messages and without consumers.
 
 use serde_json::Value;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{ApiError, ApiState};
 use crate::mirror::Queues;
 use crate::pace;
@@ -67,8 +67,8 @@ struct Listed<'a>(Subscription<'a>, &'a Queues);
 impl Listed<'_> {
     /// Its messages and its consumers.
     fn counts(&self) -> (u64, u32) {
-        let figures = self.1.get(self.0.queue.id).map(|known| &known.figures);
-        figures.map_or((0, 0), |figures| (figures.ready + figures.unacked, figures.consumers))
+        let stats = self.1.get(self.0.queue.id).map(|known| &known.stats);
+        stats.map_or((0, 0), |stats| (stats.ready + stats.unacked, stats.consumers))
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) async fn list(
     let vhosts = caller.vhosts(&api, vhost).await?;
     let topology = api.view().await?.topology;
     let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
-    apart(move || {
+    spawn_blocking(move || {
         let rows = subscriptions(&topology, &vhosts).map(|one| Listed(one, &queues));
         part.of(&rows.collect::<Vec<_>>())
     })

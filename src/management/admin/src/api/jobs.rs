@@ -43,7 +43,7 @@ pub(super) struct Job {
     is_orphaned: AtomicBool,
     is_stopping: AtomicBool,
     /// What is told of it.
-    figures: Mutex<Map<String, Value>>,
+    stats: Mutex<Map<String, Value>>,
     ended: watch::Sender<Option<Result<(), Failure>>>,
 }
 
@@ -96,14 +96,14 @@ impl Jobs {
         }
         // By the time, so that no job has the id of one before a restart.
         let id = now_ms().max(jobs.back().map_or(0, |job| job.id + 1));
-        let mut figures = about;
-        figures.insert("started_at".to_owned(), now_ms().into());
+        let mut stats = about;
+        stats.insert("started_at".to_owned(), now_ms().into());
         let job = Arc::new(Job {
             id,
             user: Arc::clone(user),
             is_orphaned: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
-            figures: Mutex::new(figures),
+            stats: Mutex::new(stats),
             ended: watch::Sender::new(None),
         });
         let (working, work) = (Arc::clone(&job), work(Arc::clone(&job)));
@@ -149,7 +149,7 @@ impl Job {
 
     /// Tells how far it is.
     pub(super) fn tell(&self, name: &str, value: impl Into<Value>) {
-        lock(&self.figures).insert(name.to_owned(), value.into());
+        lock(&self.stats).insert(name.to_owned(), value.into());
     }
 
     fn is_running(&self) -> bool {
@@ -157,7 +157,7 @@ impl Job {
     }
 
     fn shown(&self) -> Value {
-        let mut shown = lock(&self.figures).clone();
+        let mut shown = lock(&self.stats).clone();
         let state = match &*self.ended.borrow() {
             None if self.is_stopping() => "stopping",
             None => "running",
@@ -185,7 +185,7 @@ impl Job {
         if !is_over {
             return Ok((StatusCode::ACCEPTED, Json(self.shown())).into_response());
         }
-        let has_done = lock(&self.figures).get("done").and_then(Value::as_u64).unwrap_or(0) > 0;
+        let has_done = lock(&self.stats).get("done").and_then(Value::as_u64).unwrap_or(0) > 0;
         let failure = self.ended.borrow().clone().and_then(Result::err);
         match failure {
             Some(error) if !has_done => Err(error.into()),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::policies::{self, Kind};
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState};
 
 /// Names that are listed of each kind.
@@ -87,7 +87,7 @@ async fn preview(
         let key = SettingKey::of_vhost(kind, &vhost, &name);
         compare(&view, &key, &Arc::new(table), Instant::now() + TIME_MAX)
     };
-    Ok(Json(apart(compared).await??))
+    Ok(Json(spawn_blocking(compared).await??))
 }
 
 /// What the policy `key` would apply to if it were `table`.

@@ -131,7 +131,7 @@ pub struct Api {
     access_keys: AccessKeys,
     status: Arc<Status>,
     mirror: Arc<Mirror>,
-    /// The figures of this node's process.
+    /// The statistics of this node's process.
     metrics: OnceLock<Arc<dyn Metrics>>,
     /// `None` inside without a cluster.
     others: OnceLock<Arc<dyn OtherNodes>>,
@@ -202,7 +202,7 @@ impl Api {
         }
     }
 
-    /// Connects the API to the broker, and begins to keep its figures. To be called within a tokio
+    /// Connects the API to the broker, and begins to keep its statistics. To be called within a tokio
     /// runtime. Only the first call has an effect.
     pub fn set_broker(&self, broker: Broker) {
         let changes = Arc::clone(broker.changes());
@@ -212,7 +212,7 @@ impl Api {
         }
     }
 
-    /// Says where the figures of this node's process come from. Only the first call has an effect.
+    /// Says where the statistics of this node's process come from. Only the first call has an effect.
     pub fn set_metrics(&self, metrics: Arc<dyn Metrics>) {
         self.metrics.set(metrics).ok();
     }

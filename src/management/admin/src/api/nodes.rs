@@ -18,16 +18,16 @@ use serde_json::{Value, json};
 use super::encryption::{EncryptionOperation, EncryptionResult, Summary};
 use super::fixed::RABBITMQ_VERSION;
 use super::pages::Part;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 use crate::metrics::Metrics;
 use crate::process::ProcessUsage;
 
 /// The other nodes of a cluster, which know their own memory and disk.
 pub trait OtherNodes: Send + Sync + 'static {
-    /// What [`Api::node_figures`] says on each of them, by member id. Nodes that do not answer within a
+    /// What [`Api::node_stats`] says on each of them, by member id. Nodes that do not answer within a
     /// moment are left out.
-    fn figures(&self) -> BoxFuture<'_, HashMap<u64, Value>>;
+    fn stats(&self) -> BoxFuture<'_, HashMap<u64, Value>>;
 
     /// The result of [`Api::encryption_operation`] on one of them.
     fn encryption(
@@ -66,17 +66,17 @@ const EXCHANGE_TYPES: [(&str, &str); 10] = [
 
 impl Api {
     /// The memory, disk and alarms of this node, and what else `/api/nodes` shows of it.
-    pub async fn node_figures(&self) -> Value {
+    pub async fn node_stats(&self) -> Value {
         let metrics = self.metrics.get().cloned();
-        let figures = apart(move || own_figures(metrics.as_ref())).await;
-        let mut figures = figures.unwrap_or_else(|_| json!({}));
+        let stats = spawn_blocking(move || own_stats(metrics.as_ref())).await;
+        let mut stats = stats.unwrap_or_else(|_| json!({}));
         let uptime_ms = u64::try_from(self.status.uptime().as_millis()).unwrap_or(u64::MAX);
-        figures["uptime"] = uptime_ms.into();
-        figures["enabled_plugins"] = plugins(self).into();
-        figures["being_drained"] = (!self.status.is_ready()).into();
-        figures["version"] = self.status.version().into();
-        figures["encryption"] = json!(self.encryption_summary().await);
-        figures
+        stats["uptime"] = uptime_ms.into();
+        stats["enabled_plugins"] = plugins(self).into();
+        stats["being_drained"] = (!self.status.is_ready()).into();
+        stats["version"] = self.status.version().into();
+        stats["encryption"] = json!(self.encryption_summary().await);
+        stats
     }
 
     /// Says how the other nodes are asked. Only the first call has an effect.
@@ -158,7 +158,7 @@ fn name_of(status: &ClusterStatus, member: &PeerStatus) -> String {
 }
 
 /// What a check of this node needs to know. Blocks.
-fn own_figures(metrics: Option<&Arc<dyn Metrics>>) -> Value {
+fn own_stats(metrics: Option<&Arc<dyn Metrics>>) -> Value {
     let usage = ProcessUsage::read();
     let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
     let alarms = snapshot.alarms;
@@ -224,9 +224,9 @@ fn plugins(api: &Api) -> Vec<&'static str> {
     plugins
 }
 
-/// What stands for the figures of a node that does not answer. `rabbitmqadmin` 2 refuses the list of
+/// What stands for the statistics of a node that does not answer. `rabbitmqadmin` 2 refuses the list of
 /// nodes if one of them lacks a field of these.
-fn no_figures() -> Value {
+fn no_stats() -> Value {
     json!({
         "uptime": 0,
         "run_queue": 0,
@@ -246,11 +246,11 @@ fn no_figures() -> Value {
 /// Every node, by name. Of one that does not answer, the leader knows only whether it is there.
 async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
     let status = api.broker()?.membership().map(|membership| membership.status());
-    let mut figures = match (&status, api.others.get()) {
-        (Some(_), Some(others)) => others.figures().await,
+    let mut stats = match (&status, api.others.get()) {
+        (Some(_), Some(others)) => others.stats().await,
         _ => HashMap::new(),
     };
-    let mut own = api.node_figures().await;
+    let mut own = api.node_stats().await;
     own["running"] = true.into();
     let mut nodes: HashMap<String, Value> = HashMap::new();
     if let Some(status) = &status {
@@ -259,9 +259,9 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
             let member = Member::of(status, peer, None);
             let found = match is_own {
                 true => Some(std::mem::take(&mut own)),
-                false => figures.remove(&peer.peer.id.0).filter(Value::is_object),
+                false => stats.remove(&peer.peer.id.0).filter(Value::is_object),
             };
-            let mut node = found.unwrap_or_else(no_figures);
+            let mut node = found.unwrap_or_else(no_stats);
             node["running"] = member.is_running.into();
             node["cluster_role"] = match (status.leader, peer.is_voter) {
                 (Some(leader), _) if leader == peer.peer.id => "leader",
@@ -321,8 +321,8 @@ pub(super) struct Member {
 }
 
 impl Member {
-    fn of(status: &ClusterStatus, peer: &PeerStatus, figures: Option<&Value>) -> Member {
-        let is_set = |field: &str| figures.is_some_and(|figures| figures[field] == true);
+    fn of(status: &ClusterStatus, peer: &PeerStatus, stats: Option<&Value>) -> Member {
+        let is_set = |field: &str| stats.is_some_and(|stats| stats[field] == true);
         let alarms = [("mem_alarm", "memory"), ("disk_free_alarm", "disk")].into_iter();
         Member {
             name: name_of(status, peer),
@@ -334,7 +334,7 @@ impl Member {
             silent: peer.silent,
             lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
             alarms: alarms.filter(|(field, _)| is_set(field)).map(|(_, name)| name).collect(),
-            encryption: figures.and_then(|figures| match figures.get("encryption") {
+            encryption: stats.and_then(|stats| match stats.get("encryption") {
                 Some(summary) => Summary::deserialize(summary).ok(),
                 // A node of an earlier release is plain.
                 None => Some(Summary::default()),
@@ -346,10 +346,10 @@ impl Member {
 /// All members; none without a cluster.
 pub(super) async fn members(api: &Api) -> Vec<Member> {
     let Some(others) = api.others.get() else { return Vec::new() };
-    let figures = others.figures().await;
+    let stats = others.stats().await;
     let membership = api.broker().ok().and_then(|broker| broker.membership());
     let Some(status) = membership.map(|membership| membership.status()) else { return Vec::new() };
-    let member = |peer: &PeerStatus| Member::of(&status, peer, figures.get(&peer.peer.id.0));
+    let member = |peer: &PeerStatus| Member::of(&status, peer, stats.get(&peer.peer.id.0));
     status.peers.iter().map(member).collect()
 }
 

@@ -2,7 +2,7 @@
 //! names and groups, and our own groups for backlogs, streams, SNS, Kinesis, Firehose
 //! and bridges.
 //!
-//! Unlike `/metrics` they need a login, because they show names. The figures come from the mirror, and
+//! Unlike `/metrics` they need a login, because they show names. The statistics come from the mirror, and
 //! the page is written while it is sent, so that 100,000 queues cost neither the core's time nor much
 //! memory.
 
@@ -22,14 +22,14 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::stream;
-use isthmus_broker::QueueFigures;
+use isthmus_broker::QueueStats;
 use isthmus_model::{IdSet, QueueId};
 
 pub use self::topics::TopicMetrics;
 use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
 use super::federation::metrics as federation;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, bridges, queries, vhosts};
 use crate::metrics::{Format, Identity, Page, Type, write_identity};
 
@@ -48,18 +48,18 @@ struct Metric<T, V = u64> {
 }
 
 /// A metric of each queue, with the group that `/metrics/detailed` selects it by.
-type Grouped = (&'static str, Metric<QueueFigures>);
+type Grouped = (&'static str, Metric<QueueStats>);
 
 const fn gauge(
     group: &'static str,
     name: &'static str,
     help: &'static str,
-    value: fn(&QueueFigures) -> u64,
+    value: fn(&QueueStats) -> u64,
 ) -> Grouped {
     (group, Metric { name, kind: Type::Gauge, help, value })
 }
 
-const fn count(name: &'static str, help: &'static str, value: fn(&QueueFigures) -> u64) -> Grouped {
+const fn count(name: &'static str, help: &'static str, value: fn(&QueueStats) -> u64) -> Grouped {
     ("queue_delivery_metrics", Metric { name, kind: Type::Counter, help, value })
 }
 
@@ -133,12 +133,12 @@ impl Api {
     }
 }
 
-/// A queue with its figures.
+/// A queue with its statistics.
 struct Row {
     id: QueueId,
     vhost: Arc<str>,
     name: Arc<str>,
-    figures: QueueFigures,
+    stats: QueueStats,
     is_stream: bool,
 }
 
@@ -227,7 +227,7 @@ async fn page(
     let rows = Arc::new(rows);
     let wanted = METRICS.iter().filter(|(group, _)| is_wanted(group)).map(|(_, metric)| {
         family(format, prefix, metric, &rows, |row| {
-            ([("vhost", &*row.vhost), ("queue", &*row.name)], &row.figures)
+            ([("vhost", &*row.vhost), ("queue", &*row.name)], &row.stats)
         })
     });
     let pieces: Vec<Pieces> = wanted.chain(own).collect();
@@ -248,7 +248,7 @@ async fn rows(
     let mut shown = vhosts::seen_by(caller, api).await?;
     shown.retain(|vhost| sees(vhost));
     let view = api.view().await?;
-    apart(move || {
+    spawn_blocking(move || {
         let mut rows = Vec::new();
         for vhost in &shown {
             for queue in view.topology.queues(vhost).unwrap_or_default() {
@@ -256,7 +256,7 @@ async fn rows(
                     id: queue.id,
                     vhost: Arc::clone(vhost),
                     name: Arc::clone(&queue.def.name),
-                    figures: known.get(queue.id).map(|known| known.figures).unwrap_or_default(),
+                    stats: known.get(queue.id).map(|known| known.stats).unwrap_or_default(),
                     is_stream: queue.def.is_stream(),
                 });
             }

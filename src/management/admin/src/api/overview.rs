@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::caller::{Caller, Tag};
 use super::fixed::RABBITMQ_VERSION;
 use super::nodes::exchange_types;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, stats};
 use crate::mirror::{Ranges, TOTAL_SERIES, is_count};
 
@@ -48,7 +48,7 @@ pub(super) async fn overview(
         (counters, queues, dispatcher.consumer_count(), dispatcher.topology().clone())
     };
     let (counters, queues, consumers, topology) = api.inspect(look).await?;
-    let exchanges = apart(move || {
+    let exchanges = spawn_blocking(move || {
         let of = |vhost: &Arc<str>| topology.exchanges(vhost).map_or(0, |all| all.len());
         topology.vhosts().into_iter().map(of).sum::<usize>()
     })

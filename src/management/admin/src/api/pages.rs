@@ -1,7 +1,7 @@
 //! Pagination, filtering, sorting and columns of lists, by RabbitMQ's parameters
 //! (<https://www.rabbitmq.com/docs/http-api-reference#pagination>).
 //!
-//! Lists may have 100,000 rows, of which 100 are shown. So rows are chosen by their figures first,
+//! Lists may have 100,000 rows, of which 100 are shown. So rows are chosen by their statistics first,
 //! and only those that are shown become JSON.
 
 use std::borrow::Cow;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::columns::{Columns, Filtered};
 use super::having::Having;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError};
 use crate::pace;
 
@@ -221,11 +221,11 @@ impl Part {
     ) -> Result<Chosen, ApiError> {
         let total = rows.len();
         let names = self.page.as_ref().map_or(&Names::All, |page| &page.names);
-        let has_figures = self.having.test();
+        let has_stats = self.having.test();
         let mut filtered = if self.having.takes_empty() { left_out } else { 0 };
         let places = pace::each(0..total).filter_map(|number| {
             let place = if self.reverse { total - 1 - number } else { number };
-            let fits = names.has(&rows[place]) && has_figures(&rows[place]);
+            let fits = names.has(&rows[place]) && has_stats(&rows[place]);
             filtered += usize::from(fits);
             fits.then_some(place)
         });
@@ -330,7 +330,7 @@ impl Part {
         if completes_all {
             R::complete(api, &mut rows).await?;
         }
-        let (part, chosen, shown, are_complete) = apart(move || {
+        let (part, chosen, shown, are_complete) = spawn_blocking(move || {
             let chosen = self.choose(&rows)?;
             if !chosen.places.iter().copied().eq(0..rows.len()) {
                 let shown = pace::each(&chosen.places).map(|place| rows[*place].clone()).collect();
@@ -355,7 +355,7 @@ impl Part {
             R::complete(api, &mut rows).await?;
         }
         // All 10,000 connections make a megabyte.
-        apart(move || self.answer(&chosen, rows.into_iter())).await
+        spawn_blocking(move || self.answer(&chosen, rows.into_iter())).await
     }
 
     /// The requested part of `rows`.

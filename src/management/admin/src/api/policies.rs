@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, vhosts};
 use crate::pace;
 
@@ -72,7 +72,7 @@ async fn listed(
     part: Part,
 ) -> Result<Response, ApiError> {
     let settings = api.settings().await?;
-    apart(move || {
+    spawn_blocking(move || {
         let seen =
             pace::each(settings.of_kind(kind)).filter(|(key, _)| vhosts.contains(&key.vhost));
         part.of(&seen.map(|(key, table)| Listed(key, table)).collect::<Vec<_>>())

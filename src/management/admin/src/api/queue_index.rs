@@ -13,7 +13,7 @@ use isthmus_model::{Destination, ExchangeKind, IdMap, QueueDef, QueueId, Table, 
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError};
 use crate::pace;
 
@@ -55,7 +55,7 @@ impl Api {
             return Ok(index);
         }
         let (now, before) = (view.topology.clone(), index.topology.clone());
-        let new = apart(move || {
+        let new = spawn_blocking(move || {
             let new = pace::each(now.queues_not_in(&before));
             new.map(|(vhost, entry)| (Arc::clone(vhost), entry.clone())).collect::<Vec<Placed>>()
         })
@@ -63,7 +63,7 @@ impl Api {
         let count = if new.len() > SLICE { new.len() } else { 0 };
         let kept_for = KEPT_PER_QUEUE * u32::try_from(count).unwrap_or(u32::MAX);
         let (found, view) = (self.attributes_of(&new).await?, view.clone());
-        let index = apart(move || {
+        let index = spawn_blocking(move || {
             let mut index = Arc::unwrap_or_clone(index);
             index.attributes.extend(found);
             pace::each(new).for_each(|(vhost, entry)| index.add_source(&view, &vhost, &entry));

@@ -10,7 +10,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
-use isthmus_broker::{Peer, QueueEntry, QueueFigures, Unrestricted};
+use isthmus_broker::{Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::lenient::object;
 use isthmus_definitions::objects::queue::{self, QueueBody};
@@ -24,12 +24,12 @@ use super::caller::Caller;
 use super::pages::{Key, Part, Row};
 use super::queue_index::{self, Index};
 use super::sqs::SqsCaller;
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState, body, consumers, stats, streams, vhosts};
-use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Ranges, Wanted, now_ms, queue_point};
+use crate::mirror::{Known, Placed, QUEUE_SERIES, QueueFlags, Ranges, Wanted, now_ms, queue_point};
 use crate::{internal, pace};
 
-/// Lists up to this length show exact figures; those of longer ones may be a second old.
+/// Lists up to this length show exact statistics; those of longer ones may be a second old.
 const EXACT_MAX: usize = 500;
 
 /// A queue counts as idle after this time without a change.
@@ -68,18 +68,18 @@ impl Listed<'_> {
         self.known.map_or(0.0, |known| known.rate(series, self.shared.at_ms))
     }
 
-    fn figures(&self) -> QueueFigures {
-        self.known.map(|known| known.figures).unwrap_or_default()
+    fn stats(&self) -> QueueStats {
+        self.known.map(|known| known.stats).unwrap_or_default()
     }
 
-    fn show_with(&self, ranges: &Ranges, figures: &QueueFigures) -> Value {
+    fn show_with(&self, ranges: &Ranges, stats: &QueueStats) -> Value {
         let Shared { index, at_ms, .. } = self.shared;
         let mut shown =
-            self.shared.show(self.vhost, self.entry, index.attributes(self.entry.id), figures);
+            self.shared.show(self.vhost, self.entry, index.attributes(self.entry.id), stats);
         if let Some(segments) = self.segments {
             shown["segments"] = segments.into();
         }
-        let values = queue_point(*at_ms, figures).values;
+        let values = queue_point(*at_ms, stats).values;
         let unused = Known::default();
         let known = self.known.map_or(&unused, |known| &**known);
         let details = |series| known.details(series, self.shared.at_ms, ranges);
@@ -118,8 +118,8 @@ impl Row for Listed<'_> {
                 let Shared { view, index, .. } = self.shared;
                 Key::Other(index.is_target(view, self.vhost, self.entry).into())
             }
-            "consumers" => Key::Number(self.figures().consumers.into()),
-            "message_bytes_ready" => Key::Number(self.figures().ready_bytes as f64),
+            "consumers" => Key::Number(self.stats().consumers.into()),
+            "message_bytes_ready" => Key::Number(self.stats().ready_bytes as f64),
             _ => return None,
         })
     }
@@ -139,7 +139,7 @@ impl Row for Listed<'_> {
     }
 
     fn show(&self) -> Value {
-        self.show_with(&Ranges::default(), &self.figures())
+        self.show_with(&Ranges::default(), &self.stats())
     }
 }
 
@@ -179,7 +179,7 @@ impl Shared {
         vhost: &str,
         entry: &QueueEntry,
         set: Option<&Table>,
-        figures: &QueueFigures,
+        stats: &QueueStats,
     ) -> Value {
         let Shared { view, index, node, members: [members, online], .. } = self;
         let policies = view.policies.of_queue(vhost, &entry.def);
@@ -189,8 +189,8 @@ impl Shared {
         shown["policy"] = policy.as_deref().into();
         shown["operator_policy"] = operator_policy.as_deref().into();
         shown["effective_policy_definition"] = view.definition(vhost, &policies);
-        shown["message_bytes_ready"] = figures.ready_bytes.into();
-        shown["consumers"] = figures.consumers.into();
+        shown["message_bytes_ready"] = stats.ready_bytes.into();
+        shown["consumers"] = stats.consumers.into();
         shown["dead_letter_target"] = index.is_target(view, vhost, entry).into();
         queue_index::add_own(&mut shown, &entry.def, &policies, set);
         match policies.options_with(&entry.def, set).delivery_limit {
@@ -202,10 +202,10 @@ impl Shared {
             shown["leader"] = node.as_str().into();
             shown["members"] = json!(members);
             shown["online"] = json!(online);
-            shown["readers"] = json!({ node: figures.consumers });
+            shown["readers"] = json!({ node: stats.consumers });
         }
-        let changed_ms = figures.changed_at.as_millis();
-        if figures.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS {
+        let changed_ms = stats.changed_at.as_millis();
+        if stats.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS {
             shown["idle_since"] = stats::time_text(changed_ms).into();
         }
         shown
@@ -223,10 +223,10 @@ async fn listed(
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     // Taken last, so that every queue that was there before the request is in it.
     let shared = Shared::new(api).await?;
-    let (part, shared, places, rows) = apart(move || {
+    let (part, shared, places, rows) = spawn_blocking(move || {
         queues.sort(&shared.view.topology);
-        let hidden = Marks::INTERNAL.when(part.excludes("internal"))
-            | Marks::STREAM.when(part.excludes("stream"));
+        let hidden = QueueFlags::INTERNAL.when(part.excludes("internal"))
+            | QueueFlags::STREAM.when(part.excludes("stream"));
         let wanted = Wanted { hidden, ..wanted(&part).unwrap_or(Wanted::ALL) };
         let (found, left_out) = queues.select(sees, wanted, shared.at_ms);
         let rows = found.map(|(Placed { vhost, entry }, known)| Listed {
@@ -249,14 +249,14 @@ async fn listed(
     let of_streams = rows.iter().filter(|row| row.entry.def.is_stream());
     let ids: Vec<QueueId> = of_streams.map(|row| row.entry.id).collect();
     let streams = streams::reading::read(api, &ids, 0).await?;
-    apart(move || {
+    spawn_blocking(move || {
         let mut exact = exact.into_iter().peekable();
         let shown = rows.iter().map(|row| {
             let segments = streams.get(&row.entry.id).map(|read| read.status.description.segments);
             let row = Listed { segments, ..row.listed(&shared) };
             match exact.next_if(|(id, _)| *id == row.entry.id) {
-                Some((_, figures)) => row.show_with(&ranges, &figures),
-                None => row.show_with(&ranges, &row.figures()),
+                Some((_, stats)) => row.show_with(&ranges, &stats),
+                None => row.show_with(&ranges, &row.stats()),
             }
         });
         part.answer(&places, shown)
@@ -264,32 +264,32 @@ async fn listed(
     .await
 }
 
-/// The queues among which those of `part` are. Queues that have none of the figures that it looks
+/// The queues among which those of `part` are. Queues that have none of the statistics that it looks
 /// at are alike to it: of them, only as many as reach its page.
 fn wanted(part: &Part) -> Option<Wanted> {
     let (others, from_end) = part.reach()?;
     // Within a virtual host, queues are in the order of these two.
     let sorted_by = part.sorted_by().filter(|field| !["name", "vhost"].contains(field));
-    let mut marks = Marks::NONE;
+    let mut flags = QueueFlags::NONE;
     for field in sorted_by.into_iter().chain(part.filtered_by()) {
-        marks = marks
+        flags = flags
             | match (field, series_of(field)) {
-                (_, Some((_, true))) => Marks::RATES,
-                (_, Some((series, false))) => Marks::series(series),
-                ("internal", None) => Marks::INTERNAL,
-                ("stream", None) => Marks::STREAM,
-                ("consumers", None) => Marks::CONSUMERS,
-                ("message_bytes_ready", None) => Marks::MESSAGES,
+                (_, Some((_, true))) => QueueFlags::RATES,
+                (_, Some((series, false))) => QueueFlags::series(series),
+                ("internal", None) => QueueFlags::INTERNAL,
+                ("stream", None) => QueueFlags::STREAM,
+                ("consumers", None) => QueueFlags::CONSUMERS,
+                ("message_bytes_ready", None) => QueueFlags::MESSAGES,
                 (_, None) => return None,
             };
     }
-    Some(Wanted { others, from_end, ..Wanted::with(marks) })
+    Some(Wanted { others, from_end, ..Wanted::with(flags) })
 }
 
-/// The present figures of those queues that still exist, in order.
-async fn exact(api: &Api, rows: &[Chosen]) -> Result<Vec<(QueueId, QueueFigures)>, ApiError> {
+/// The present statistics of those queues that still exist, in order.
+async fn exact(api: &Api, rows: &[Chosen]) -> Result<Vec<(QueueId, QueueStats)>, ApiError> {
     let ids: Vec<QueueId> = rows.iter().map(|row| row.entry.id).collect();
-    api.inspect(move |leader| leader.dispatcher().figures_of(&ids)).await
+    api.inspect(move |leader| leader.dispatcher().stats_of(&ids)).await
 }
 
 pub(super) async fn list(
@@ -319,7 +319,7 @@ fn host_of(headers: &HeaderMap) -> Option<String> {
     Some(authority.host().to_owned())
 }
 
-/// One queue, with exact figures, its consumers, and samples if they are requested.
+/// One queue, with exact statistics, its consumers, and samples if they are requested.
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
@@ -340,12 +340,12 @@ pub(super) async fn get(
         Some((status.id, status.def, backlog, dispatcher.consumers_of(status.id), next, stream))
     });
     let (id, def, backlog, consumers, next, stream) = found.await?.ok_or(ApiError::NotFound)?;
-    let figures = backlog.figures;
+    let stats = backlog.stats;
     // Whoever may see the virtual host may see this. An exclusive queue has no description.
     let client = api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?;
     let description = client.describe_queue(&name).await.ok();
     let set = description.as_ref().map(|description| &*description.attributes);
-    let mut shown = shared.show(&vhost, &QueueEntry { id, def: Arc::clone(&def) }, set, &figures);
+    let mut shown = shared.show(&vhost, &QueueEntry { id, def: Arc::clone(&def) }, set, &stats);
     shared.index.add_sources(id, &mut shown);
     if let Some(description) = description {
         shown["messages_delayed"] = description.delayed.into();
@@ -365,7 +365,7 @@ pub(super) async fn get(
         shown["backlog_per_consumer"] = backlog.per_consumer().into();
         shown["pollers"] = backlog.pollers.into();
     }
-    let values = queue_point(0, &figures).values;
+    let values = queue_point(0, &stats).values;
     let known = api.mirror.queue(api.broker()?, id).await.ok_or(ApiError::Unavailable)?;
     let at_ms = now_ms();
     stats::add(&mut shown, &QUEUE_SERIES, &values, |series| known.details(series, at_ms, &ranges));

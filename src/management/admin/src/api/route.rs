@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use super::bindings::show;
 use super::body::Body;
 use super::caller::Caller;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{ApiError, ApiState, exchanges, publish};
 
 /// The message, in the fields of a request that publishes.
@@ -75,7 +75,7 @@ pub(super) async fn route(
     caller.must_see(&api, &vhost).await?;
     let view = api.view().await?;
     let readers = api.broker()?.readers();
-    let explained = apart(move || {
+    let explained = spawn_blocking(move || {
         let headers = convert::table(properties.headers);
         let exchange = exchanges::name_in_path(&exchange);
         let mut neutral = publish::properties(&properties.others).unwrap_or_default();

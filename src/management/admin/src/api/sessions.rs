@@ -14,7 +14,7 @@ use isthmus_model::{NEVER_EXPIRES, Time};
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 use crate::pace;
 
@@ -61,7 +61,7 @@ pub(super) async fn list(
         from = next.map(Some);
     }
     let sees = sees(&caller);
-    apart(move || {
+    spawn_blocking(move || {
         let is_wanted = |status: &&ClientStatus| {
             sees(&status.user) && vhost.as_ref().is_none_or(|vhost| *status.key.vhost == *vhost.0)
         };

@@ -9,7 +9,7 @@ use isthmus_model::{SettingKey, SettingKind, Table};
 use serde_json::Value;
 
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError};
 use crate::pace;
 
@@ -74,7 +74,7 @@ pub(super) async fn list(
     listing: Box<dyn Listing>,
 ) -> Result<Response, ApiError> {
     let settings = api.settings().await?;
-    apart(move || {
+    spawn_blocking(move || {
         let (listing, settings) = (&*listing, &settings);
         let rows = pace::each(settings.of_kind(listing.kind())).flat_map(|(key, table)| {
             let row = move |index| SettingRow(listing, Entry { settings, key, table, index });

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, vhosts};
 
 /// The names in a route's path.
@@ -88,7 +88,7 @@ pub(super) async fn answer(
     (asked["of"], asked["vhosts"]) = (kind.into(), vhosts.into());
     let topics = api.topics.get().ok_or(ApiError::Unavailable)?;
     let list = topics.list(Arc::clone(&caller.user), asked).await?;
-    let (part, list, chosen) = apart(move || {
+    let (part, list, chosen) = spawn_blocking(move || {
         let rows: Vec<_> = (0..list.count()).map(|row| Listed { list: &*list, row }).collect();
         let chosen = part.choose(&rows);
         (part, list, chosen)
@@ -96,7 +96,7 @@ pub(super) async fn answer(
     .await?;
     let chosen = chosen?;
     let shown = list.complete(&chosen.places).await?;
-    apart(move || {
+    spawn_blocking(move || {
         // Freeing 100,000 rows takes milliseconds too.
         drop(list);
         part.answer(&chosen, shown.into_iter())

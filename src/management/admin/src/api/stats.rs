@@ -1,11 +1,11 @@
-//! Figures in RabbitMQ's form: amounts with `…_details`, and counts in `message_stats`.
+//! Statistics in RabbitMQ's form: amounts with `…_details`, and counts in `message_stats`.
 
 use serde_json::{Map, Value, json};
 use time::{Duration, OffsetDateTime};
 
 use crate::mirror::is_count;
 
-/// Adds figures to an object. `details` are those of a figure by its place: `{"rate": …}` at least.
+/// Adds statistics to an object. `details` are those of a figure by its place: `{"rate": …}` at least.
 /// As in RabbitMQ, there is no `message_stats` before anything was counted.
 pub(super) fn add(
     object: &mut Value,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 
 /// Virtual host, user and xid.
@@ -59,7 +59,7 @@ pub(super) async fn list(
         .inspect(|leader| (leader.ledger().branches().clone(), leader.ledger().topology().clone()))
         .await?;
     let only = (!caller.is(Tag::Monitoring)).then(|| caller.user.name().clone());
-    apart(move || {
+    spawn_blocking(move || {
         let names = queue_names(&branches, &topology);
         let seen = branches.iter().filter(|(key, _)| only.as_ref().is_none_or(|u| *u == key.user));
         part.of(&seen

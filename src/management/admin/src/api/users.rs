@@ -19,7 +19,7 @@ use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part};
 use super::setting_rows::{self, Entry, Listing};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, access_keys, connections, request, set_with, vhosts};
 use crate::pace;
 
@@ -209,7 +209,7 @@ pub(super) async fn list_without_permissions(
 ) -> Result<Response, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let settings = api.settings().await?;
-    let left_out = apart(move || {
+    let left_out = spawn_blocking(move || {
         let permissions = pace::each(settings.of_kind(SettingKind::Permission));
         permissions.map(|(key, _)| Arc::clone(&key.name)).collect::<HashSet<_>>()
     });

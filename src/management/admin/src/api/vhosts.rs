@@ -15,9 +15,9 @@ use serde_json::{Map, Value};
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::pages::Part;
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState};
-use crate::mirror::{Marks, Wanted, now_ms};
+use crate::mirror::{QueueFlags, Wanted, now_ms};
 
 pub(super) async fn list(
     State(api): ApiState,
@@ -26,7 +26,7 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let seen = seen_by(&caller, &api).await?;
     let rows = statuses(&api, seen).await?;
-    apart(move || part.of(&rows)).await?
+    spawn_blocking(move || part.of(&rows)).await?
 }
 
 /// The names of all virtual hosts, sorted.
@@ -73,17 +73,17 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
         ]);
         Value::Object(shown)
     };
-    apart(move || {
+    spawn_blocking(move || {
         known.sort(&topology);
         let mut sums: HashMap<&str, _> = names.iter().map(|name| (&**name, [0; 3])).collect();
-        let wanted = Wanted::with(Marks::MESSAGES);
+        let wanted = Wanted::with(QueueFlags::MESSAGES);
         for (queue, known) in known.select(|_| true, wanted, now_ms()).0 {
             if let (Some(known), Some([ready, unacked, in_streams])) =
                 (known, sums.get_mut(&*queue.vhost))
             {
-                *ready += known.figures.ready;
-                *unacked += known.figures.unacked;
-                *in_streams += if queue.entry.def.is_stream() { known.figures.ready } else { 0 };
+                *ready += known.stats.ready;
+                *unacked += known.stats.unacked;
+                *in_streams += if queue.entry.def.is_stream() { known.stats.ready } else { 0 };
             }
         }
         names.iter().map(|name| status(name, sums[&**name])).collect()

@@ -29,7 +29,7 @@ impl Api {
 
 /// Runs what may take milliseconds where it holds up no other request. Long loops in it count
 /// their steps ([`crate::pace`]).
-pub(super) async fn apart<T: Send + 'static>(
+pub(super) async fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(|| crate::pace::run(work)).await.map_err(|_| ApiError::Unavailable)

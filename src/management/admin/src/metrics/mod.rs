@@ -16,17 +16,17 @@ pub(crate) use self::text::{Format, Page, Type};
 use crate::health::Status;
 use crate::process::ProcessUsage;
 
-/// How long gathered figures are used for other requests. `/metrics` needs no login, and gathering
+/// How long gathered statistics are used for other requests. `/metrics` needs no login, and gathering
 /// costs the broker's core some time, so that must not happen for every request.
 const SHARED: Duration = Duration::from_secs(1);
 
 /// The source of the broker's metrics.
 pub trait Metrics: fmt::Debug + Send + Sync + 'static {
-    /// The current figures. Called once a scrape, on a thread that may block.
+    /// The current statistics. Called once a scrape, on a thread that may block.
     fn snapshot(&self) -> Snapshot;
 }
 
-/// The figures of one moment. Totals count from the start of the process.
+/// The statistics of one moment. Totals count from the start of the process.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
     /// Client connections open.
@@ -264,18 +264,18 @@ pub struct Alarms {
     pub disk_size_bytes: Option<u64>,
 }
 
-/// Gathers the figures and writes them, for all requests of a second together.
+/// Gathers the statistics and writes them, for all requests of a second together.
 #[derive(Clone, Debug)]
 pub(crate) struct Scrapes {
     status: Arc<Status>,
     metrics: Arc<dyn Metrics>,
-    /// The latest figures and their time. Locked while figures are gathered.
+    /// The latest statistics and their time. Locked while statistics are gathered.
     latest: Arc<Mutex<Latest>>,
 }
 
 type Latest = Option<(Instant, Arc<Gathered>)>;
 
-/// The figures of one moment.
+/// The statistics of one moment.
 #[derive(Debug)]
 struct Gathered {
     snapshot: Snapshot,

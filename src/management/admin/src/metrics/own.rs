@@ -1,4 +1,4 @@
-//! The broker's figures under its own names, with the prefix `isthmus_`.
+//! The broker's statistics under its own names, with the prefix `isthmus_`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The broker's figures under RabbitMQ's names, for the dashboards and alerts that people have.
+//! The broker's statistics under RabbitMQ's names, for the dashboards and alerts that people have.
 //! They are those that RabbitMQ sums over all objects, as far as there is the like here.
 
 use super::text::{Page, Type};
@@ -22,7 +22,7 @@ pub(super) fn write(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, statu
     }
 }
 
-/// What dashboards join all other figures with.
+/// What dashboards join all other statistics with.
 pub(crate) fn identity(page: &mut Page, identity: &Identity, version: &str) {
     let name = "rabbitmq_build_info";
     page.family(name, Type::Gauge, "Versions");

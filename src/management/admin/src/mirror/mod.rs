@@ -24,7 +24,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-use isthmus_broker::{Broker, Leader, QueueCounters, QueueFigures};
+use isthmus_broker::{Broker, Leader, QueueCounters, QueueStats};
 use isthmus_model::{QueueId, SessionId, unix_ms};
 
 pub(crate) use self::aws_streams::{
@@ -35,7 +35,7 @@ pub use self::aws_streams::{
 };
 pub(crate) use self::histories::History;
 pub(crate) use self::links::Used;
-pub(crate) use self::order::{Marks, Placed, Wanted};
+pub(crate) use self::order::{Placed, QueueFlags, Wanted};
 pub(crate) use self::queues::{Known, Queues};
 pub(crate) use self::recent::{KEPT_MS, STEP_MS};
 pub(crate) use self::roster::{
@@ -117,8 +117,8 @@ pub(crate) fn now_ms() -> u64 {
     unix_ms(SystemTime::now())
 }
 
-pub(crate) fn queue_point(at_ms: u64, figures: &QueueFigures) -> QueuePoint {
-    let QueueFigures { ready, unacked, counters, .. } = *figures;
+pub(crate) fn queue_point(at_ms: u64, stats: &QueueStats) -> QueuePoint {
+    let QueueStats { ready, unacked, counters, .. } = *stats;
     let QueueCounters { delivered, delivered_settled, fetched, fetched_settled, .. } = counters;
     let values = [
         ready + unacked,

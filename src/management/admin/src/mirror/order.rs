@@ -1,7 +1,7 @@
-//! All queues in the order of lists, and which of their figures are not 0.
+//! All queues in the order of lists, and which of their statistics are not 0.
 //!
 //! Most queues of a large broker are empty and at rest. Each lies elsewhere in memory, so reading
-//! 100,000 of them takes 10 ms. Their [`Marks`] lie side by side, 8 bytes for each.
+//! 100,000 of them takes 10 ms. Their [`QueueFlags`] lie side by side, 8 bytes for each.
 
 use std::ops::BitOr;
 use std::sync::Arc;
@@ -15,60 +15,60 @@ use crate::{internal, pace};
 
 /// A set of things that a queue may have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks(u32);
+pub(crate) struct QueueFlags(u32);
 
-impl Marks {
-    pub(crate) const NONE: Marks = Marks(0);
+impl QueueFlags {
+    pub(crate) const NONE: QueueFlags = QueueFlags(0);
     /// Messages, ready or not acknowledged.
-    pub(crate) const MESSAGES: Marks = Marks::series(0);
-    pub(crate) const CONSUMERS: Marks = Marks::series(QUEUE_SERIES.len());
-    /// Its figures have changed so recently that it may have rates.
-    pub(crate) const RATES: Marks = Marks::series(QUEUE_SERIES.len() + 1);
+    pub(crate) const MESSAGES: QueueFlags = QueueFlags::series(0);
+    pub(crate) const CONSUMERS: QueueFlags = QueueFlags::series(QUEUE_SERIES.len());
+    /// Its statistics have changed so recently that it may have rates.
+    pub(crate) const RATES: QueueFlags = QueueFlags::series(QUEUE_SERIES.len() + 1);
     /// See [`internal::purpose`].
-    pub(crate) const INTERNAL: Marks = Marks::series(QUEUE_SERIES.len() + 2);
-    pub(crate) const STREAM: Marks = Marks::series(QUEUE_SERIES.len() + 3);
+    pub(crate) const INTERNAL: QueueFlags = QueueFlags::series(QUEUE_SERIES.len() + 2);
+    pub(crate) const STREAM: QueueFlags = QueueFlags::series(QUEUE_SERIES.len() + 3);
     /// The marks that follow from its declaration, and never change.
-    const DECLARED: Marks = Marks(Marks::INTERNAL.0 | Marks::STREAM.0);
+    const DECLARED: QueueFlags = QueueFlags(QueueFlags::INTERNAL.0 | QueueFlags::STREAM.0);
 
     /// This figure of [`QUEUE_SERIES`] is above 0.
-    pub(crate) const fn series(series: usize) -> Marks {
-        Marks(1 << series)
+    pub(crate) const fn series(series: usize) -> QueueFlags {
+        QueueFlags(1 << series)
     }
 
     /// These marks if `is_so`, otherwise none.
-    pub(crate) fn when(self, is_so: bool) -> Marks {
-        if is_so { self } else { Marks::NONE }
+    pub(crate) fn when(self, is_so: bool) -> QueueFlags {
+        if is_so { self } else { QueueFlags::NONE }
     }
 }
 
-impl BitOr for Marks {
-    type Output = Marks;
+impl BitOr for QueueFlags {
+    type Output = QueueFlags;
 
-    fn bitor(self, other: Marks) -> Marks {
-        Marks(self.0 | other.0)
+    fn bitor(self, other: QueueFlags) -> QueueFlags {
+        QueueFlags(self.0 | other.0)
     }
 }
 
 /// What is known of a queue without reading it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueSummary {
-    marks: Marks,
-    /// Until when it has [`Marks::RATES`], in seconds since 1970.
+    flags: QueueFlags,
+    /// Until when it has [`QueueFlags::RATES`], in seconds since 1970.
     rates_until_s: u32,
 }
 
 impl QueueSummary {
-    /// Of a queue whose figures last changed at `changed_ms`.
-    pub(super) fn new(marks: Marks, changed_ms: u64) -> QueueSummary {
-        QueueSummary { marks, rates_until_s: seconds(changed_ms + RATE_MS) }
+    /// Of a queue whose statistics last changed at `changed_ms`.
+    pub(super) fn new(flags: QueueFlags, changed_ms: u64) -> QueueSummary {
+        QueueSummary { flags, rates_until_s: seconds(changed_ms + RATE_MS) }
     }
 
-    fn with_declared(self, marks: Marks) -> QueueSummary {
-        QueueSummary { marks: self.marks | Marks(marks.0 & Marks::DECLARED.0), ..self }
+    fn with_declared(self, flags: QueueFlags) -> QueueSummary {
+        QueueSummary { flags: self.flags | QueueFlags(flags.0 & QueueFlags::DECLARED.0), ..self }
     }
 
-    fn has_any(self, wanted: Marks, at_s: u32) -> bool {
-        (self.marks | Marks::RATES.when(at_s <= self.rates_until_s)).0 & wanted.0 != 0
+    fn has_any(self, wanted: QueueFlags, at_s: u32) -> bool {
+        (self.flags | QueueFlags::RATES.when(at_s <= self.rates_until_s)).0 & wanted.0 != 0
     }
 }
 
@@ -92,21 +92,21 @@ fn place<'q>(vhost: &'q str, entry: &'q QueueEntry) -> (&'q str, &'q str) {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     /// All that have one of these.
-    pub(crate) marks: Marks,
+    pub(crate) flags: QueueFlags,
     /// So many of the others,
     pub(crate) others: usize,
     /// and whether those are the last instead of the first.
     pub(crate) from_end: bool,
     /// Queues that have one of these are neither wanted nor counted.
-    pub(crate) hidden: Marks,
+    pub(crate) hidden: QueueFlags,
 }
 
 impl Wanted {
-    pub(crate) const ALL: Wanted = Wanted { others: usize::MAX, ..Wanted::with(Marks::NONE) };
+    pub(crate) const ALL: Wanted = Wanted { others: usize::MAX, ..Wanted::with(QueueFlags::NONE) };
 
-    /// Only those that have one of `marks`.
-    pub(crate) const fn with(marks: Marks) -> Wanted {
-        Wanted { marks, others: 0, from_end: false, hidden: Marks::NONE }
+    /// Only those that have one of `flags`.
+    pub(crate) const fn with(flags: QueueFlags) -> Wanted {
+        Wanted { flags, others: 0, from_end: false, hidden: QueueFlags::NONE }
     }
 }
 
@@ -187,8 +187,8 @@ impl Order {
             let slot =
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
             self.summaries.resize(self.summaries.len().max(slot + 1), QueueSummary::default());
-            let declared = Marks::INTERNAL.when(internal::purpose(&entry.def).is_some())
-                | Marks::STREAM.when(entry.def.is_stream());
+            let declared = QueueFlags::INTERNAL.when(internal::purpose(&entry.def).is_some())
+                | QueueFlags::STREAM.when(entry.def.is_stream());
             self.summaries[slot] = summary_of(entry.id).with_declared(declared);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
             self.slots.insert(entry.id, slot);
@@ -198,11 +198,11 @@ impl Order {
         self.sorted = sorted;
     }
 
-    /// Notes the marks that the figures of a queue give it, if it is here.
+    /// Notes the marks that the statistics of a queue give it, if it is here.
     pub(super) fn mark(&mut self, id: QueueId, summary: QueueSummary) {
         if let Some(&slot) = self.slots.get(&id) {
             let kept = &mut self.summaries[slot as usize];
-            *kept = summary.with_declared(kept.marks);
+            *kept = summary.with_declared(kept.flags);
         }
     }
 
@@ -235,7 +235,7 @@ impl Order {
                     continue;
                 }
                 all += 1;
-                if !summary.has_any(wanted.marks, at_s) {
+                if !summary.has_any(wanted.flags, at_s) {
                     let Some(fewer) = others.checked_sub(1) else { continue };
                     others = fewer;
                 }
@@ -293,7 +293,7 @@ mod tests {
                 continue;
             }
             order.follow(&topology, |id| {
-                QueueSummary::new(Marks::CONSUMERS.when(has_consumers(id)), 0)
+                QueueSummary::new(QueueFlags::CONSUMERS.when(has_consumers(id)), 0)
             });
             let expected = ["a", "b"].into_iter().flat_map(|vhost| {
                 let queues = topology.queues(vhost).expect("a virtual host").into_iter();
@@ -307,7 +307,7 @@ mod tests {
             assert_eq!(selected(Wanted::ALL), expected);
             assert!(expected.len() > 2);
             expected.retain(|(_, id)| has_consumers(*id));
-            assert_eq!(selected(Wanted::with(Marks::CONSUMERS)), expected);
+            assert_eq!(selected(Wanted::with(QueueFlags::CONSUMERS)), expected);
         }
     }
 
@@ -318,9 +318,9 @@ mod tests {
             declare(&mut topology, if id <= 5 { "a" } else { "b" }, &id.to_string(), id);
         }
         order.follow(&topology, |_| QueueSummary::default());
-        order.mark(QueueId(3), QueueSummary::new(Marks::NONE, 60_000));
+        order.mark(QueueId(3), QueueSummary::new(QueueFlags::NONE, 60_000));
         let select = |vhosts: &str, from_end, at_ms| {
-            let wanted = Wanted { others: 1, from_end, ..Wanted::with(Marks::RATES) };
+            let wanted = Wanted { others: 1, from_end, ..Wanted::with(QueueFlags::RATES) };
             let (found, left_out) = order.select(|vhost| vhosts.contains(vhost), wanted, at_ms);
             (found.iter().map(|queue| queue.entry.id.0).collect::<Vec<_>>(), left_out)
         };
@@ -336,9 +336,12 @@ mod tests {
             declare(&mut topology, "a", name, id + 1);
         }
         order.follow(&topology, |_| QueueSummary::default());
-        order.mark(QueueId(2), QueueSummary::new(Marks::CONSUMERS, 0));
-        let wanted =
-            Wanted { others: 2, hidden: Marks::INTERNAL, ..Wanted::with(Marks::CONSUMERS) };
+        order.mark(QueueId(2), QueueSummary::new(QueueFlags::CONSUMERS, 0));
+        let wanted = Wanted {
+            others: 2,
+            hidden: QueueFlags::INTERNAL,
+            ..Wanted::with(QueueFlags::CONSUMERS)
+        };
         let (found, left_out) = order.select(|_| true, wanted, 0);
         let ids: Vec<_> = found.iter().map(|queue| queue.entry.id.0).collect();
         assert_eq!((ids, left_out), (vec![1, 3], 1));

@@ -4,11 +4,11 @@ use std::ops::BitOr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use isthmus_broker::{Broker, QueueFigures, Topology, Watch};
+use isthmus_broker::{Broker, QueueStats, Topology, Watch};
 use isthmus_model::{IdMap, IdSet, QueueId};
 use serde_json::Value;
 
-use super::order::{Marks, Order, Placed, QueueSummary, Wanted};
+use super::order::{Order, Placed, QueueFlags, QueueSummary, Wanted};
 use super::recent::{Recent, Room};
 use super::{PERIOD, QUEUE_SERIES, QueuePoint, Ranges, is_count, now_ms, paced, queue_point};
 use crate::pace;
@@ -22,13 +22,13 @@ const UPDATED_AT_ONCE: usize = 32;
 /// A queue as it was last read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
-    pub(crate) figures: QueueFigures,
+    pub(crate) stats: QueueStats,
     recent: Recent<{ QUEUE_SERIES.len() }>,
 }
 
 impl Known {
     fn unused(since_ms: u64) -> Known {
-        Known { figures: QueueFigures::default(), recent: Recent::since(since_ms) }
+        Known { stats: QueueStats::default(), recent: Recent::since(since_ms) }
     }
 
     /// The rate of one of [`QUEUE_SERIES`] at the time `at_ms`, per second.
@@ -38,29 +38,29 @@ impl Known {
 
     /// The same with the requested samples, as RabbitMQ shows it.
     pub(crate) fn details(&self, series: usize, at_ms: u64, ranges: &Ranges) -> Value {
-        let now = queue_point(at_ms, &self.figures);
+        let now = queue_point(at_ms, &self.stats);
         self.recent.details(&now, (series, is_count(QUEUE_SERIES[series])), ranges)
     }
 
     /// The latest value of one of [`QUEUE_SERIES`].
     pub(crate) fn value(&self, series: usize) -> u64 {
-        queue_point(0, &self.figures).values[series]
+        queue_point(0, &self.stats).values[series]
     }
 
     /// Ready and unacknowledged messages.
     pub(crate) fn messages(&self) -> u64 {
-        self.figures.ready + self.figures.unacked
+        self.stats.ready + self.stats.unacked
     }
 
     pub(crate) fn points(&self, now_ms: u64, from_ms: u64) -> Vec<QueuePoint> {
-        self.recent.points(queue_point(now_ms, &self.figures), from_ms)
+        self.recent.points(queue_point(now_ms, &self.stats), from_ms)
     }
 
     fn marked(&self) -> QueueSummary {
-        let values = queue_point(0, &self.figures).values.into_iter().enumerate();
-        let marks = values.map(|(series, value)| Marks::series(series).when(value > 0));
-        let consumers = Marks::CONSUMERS.when(self.figures.consumers > 0);
-        QueueSummary::new(marks.fold(consumers, BitOr::bitor), self.recent.changed_ms())
+        let values = queue_point(0, &self.stats).values.into_iter().enumerate();
+        let flags = values.map(|(series, value)| QueueFlags::series(series).when(value > 0));
+        let consumers = QueueFlags::CONSUMERS.when(self.stats.consumers > 0);
+        QueueSummary::new(flags.fold(consumers, BitOr::bitor), self.recent.changed_ms())
     }
 }
 
@@ -132,12 +132,12 @@ impl Queues {
             self.watch = changes.watch;
             self.changes_read += changes.queues.len();
             let at_ms = now_ms();
-            for (done, (id, figures)) in changes.queues.into_iter().enumerate() {
+            for (done, (id, stats)) in changes.queues.into_iter().enumerate() {
                 if done.is_multiple_of(UPDATED_AT_ONCE) {
                     tokio::task::yield_now().await;
                 }
-                match figures {
-                    Some(figures) => self.update(id, figures, at_ms),
+                match stats {
+                    Some(stats) => self.update(id, stats, at_ms),
                     None => drop((self.known.remove(&id), self.active.remove(&id))),
                 }
             }
@@ -162,11 +162,11 @@ impl Queues {
         };
         let ids = paced(list).await?;
         for slice in ids.chunks(SLICE).map(<[_]>::to_vec) {
-            let all = broker.inspect(move |leader| leader.dispatcher().figures_of(&slice)).await?;
+            let all = broker.inspect(move |leader| leader.dispatcher().stats_of(&slice)).await?;
             let at_ms = now_ms();
-            for (id, figures) in all {
-                if figures != QueueFigures::default() {
-                    self.update(id, figures, at_ms);
+            for (id, stats) in all {
+                if stats != QueueStats::default() {
+                    self.update(id, stats, at_ms);
                 }
             }
             tokio::task::yield_now().await;
@@ -174,12 +174,12 @@ impl Queues {
         Some(())
     }
 
-    fn update(&mut self, id: QueueId, figures: QueueFigures, at_ms: u64) {
+    fn update(&mut self, id: QueueId, stats: QueueStats, at_ms: u64) {
         let unused = || Arc::new(Known::unused(self.since_ms));
         let known = Arc::make_mut(self.known.entry(id).or_insert_with(unused));
-        let before = queue_point(self.complete_ms, &known.figures);
-        let now = queue_point(at_ms, &figures);
-        known.figures = figures;
+        let before = queue_point(self.complete_ms, &known.stats);
+        let now = queue_point(at_ms, &stats);
+        known.stats = stats;
         // The first reading of a term says nothing about when things happened.
         if self.complete.is_some() && before.values != now.values {
             self.active.insert(id);
@@ -195,9 +195,9 @@ mod tests {
 
     use super::*;
 
-    fn figures(published: u64) -> QueueFigures {
+    fn stats(published: u64) -> QueueStats {
         let counters = QueueCounters { published, ..QueueCounters::default() };
-        QueueFigures { ready: published, counters, ..QueueFigures::default() }
+        QueueStats { ready: published, counters, ..QueueStats::default() }
     }
 
     #[test]
@@ -205,12 +205,12 @@ mod tests {
         const PUBLISH: usize = 3;
         let (busy, idle) = (QueueId(1), QueueId(2));
         let mut queues = Queues { since_ms: 1_000, ..Queues::default() };
-        queues.update(busy, figures(100), 1_000);
+        queues.update(busy, stats(100), 1_000);
         let rate = |queues: &Queues, at| queues.get(busy).expect("known").rate(PUBLISH, at);
         assert_eq!(rate(&queues, 1_000), 0.0, "nothing is known of the time before");
         (queues.complete, queues.complete_ms) = (Some(Instant::now()), 1_000);
-        queues.update(busy, figures(300), 3_000);
-        queues.update(idle, QueueFigures { consumers: 1, ..QueueFigures::default() }, 3_000);
+        queues.update(busy, stats(300), 3_000);
+        queues.update(idle, QueueStats { consumers: 1, ..QueueStats::default() }, 3_000);
         assert_eq!((rate(&queues, 3_000), rate(&queues, 20_000)), (100.0, 0.0));
         assert_eq!(queues.active.iter().collect::<Vec<_>>(), [&busy]);
         queues.complete_ms = 700_000;

@@ -95,7 +95,7 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
     // Under live load, many moves are never all caught up at the same moment.
     let mut waiting: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     loop {
-        let mut patience = OUTAGE_MAX;
+        let mut timeout = OUTAGE_MAX;
         let problem = match status::of(broker, path, names) {
             Ok(moves) => {
                 let is_busy = |one: &&Value| {
@@ -107,7 +107,7 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
                     return Ok(moves);
                 }
                 if busy.iter().all(|one| one["refused"] == true) {
-                    patience = REFUSAL_MAX;
+                    timeout = REFUSAL_MAX;
                 }
                 // One failing move must not hide the progress of the others.
                 let failing = busy.iter().find(|one| one["state"] == "failing");
@@ -123,7 +123,7 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
                 worked_at = Instant::now();
                 display.show(&line);
             }
-            Err(problem) if worked_at.elapsed() < patience => display.show(&problem),
+            Err(problem) if worked_at.elapsed() < timeout => display.show(&problem),
             Err(problem) => {
                 return Err(ManageError::Usage(format!(
                     "{}; the broker keeps retrying, see `isthmus migrate status`",

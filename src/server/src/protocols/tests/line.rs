@@ -144,7 +144,12 @@ impl LineSession {
                 self.gate.count();
                 let batch = Arc::new(message(queue, text));
                 self.ask(Awaited::Done, |token| {
-                    Command::Publish(Publish { token, batch, transaction: None, apart: false })
+                    Command::Publish(Publish {
+                        token,
+                        batch,
+                        transaction: None,
+                        independent: false,
+                    })
                 });
             }
             ["SUBSCRIBE", queue, ""] if is_logged_in => self.subscribe(queue.into()),

@@ -206,8 +206,8 @@ impl Connection {
     /// Waits until `queue` has no consumer, at most until the server must have noticed a lost
     /// connection. Returns how many messages it has then.
     pub(super) async fn wait_for_lost_consumers(&mut self, queue: &str) -> Result<u32, Failure> {
-        let patience = self.heartbeat * LOST_AFTER_HEARTBEATS;
-        let (deadline, mut is_logged) = (Instant::now() + patience, false);
+        let timeout = self.heartbeat * LOST_AFTER_HEARTBEATS;
+        let (deadline, mut is_logged) = (Instant::now() + timeout, false);
         loop {
             self.look_up(queue);
             let messages = self.expect(method::DECLARE_OK).await?;
@@ -217,7 +217,7 @@ impl Connection {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::info!(
                     queue,
-                    seconds = patience.as_secs(),
+                    seconds = timeout.as_secs(),
                     "the source queue has another consumer, which may be a lost connection; waiting for it to leave, to keep strict order"
                 );
             }

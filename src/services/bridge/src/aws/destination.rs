@@ -121,11 +121,11 @@ impl AwsDestination {
             Ok(results) => results,
             Err(error) => return error.apply(places.into_iter(), verdicts),
         };
-        let (mut result, mut figures) = (Ok(()), self.client.cx.meter.lock());
+        let (mut result, mut stats) = (Ok(()), self.client.cx.meter.lock());
         for (entry, at) in entries.iter().zip(places) {
             verdicts[at] = match results.of(&entry.id) {
                 Ok(()) => {
-                    figures.counts.trimmed += u64::from(entry.is_trimmed);
+                    stats.counts.trimmed += u64::from(entry.is_trimmed);
                     Verdict::Accepted
                 }
                 Err(error) if error.is_in_doubt => {

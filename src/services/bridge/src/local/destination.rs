@@ -13,7 +13,7 @@ use isthmus_amqp10::convert::Foreign;
 use isthmus_aws_mapping::edits::rewrite;
 use isthmus_broker::{Client, FORMAT_4};
 use isthmus_model::{
-    Batch, BatchBuilder, BatchMarks, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
+    Batch, BatchAnnotations, BatchBuilder, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
     RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs, unix_ms,
 };
 use tokio::time::Instant;
@@ -104,7 +104,7 @@ pub(crate) async fn open(
     Ok(Box::new(destination))
 }
 
-/// Ends the bridge's lasting session at `place`, with its notes.
+/// Ends the bridge's persistent session at `place`, with its notes.
 pub(crate) async fn end_session(cx: &Context, place: &Place) -> Result<(), CommandError> {
     super::end_session(cx, &place.vhost, &session_name(cx)).await
 }
@@ -164,7 +164,7 @@ pub(super) fn batch_of(cx: &Context, encoding: EncodingId, messages: &[&Message]
         let address = batch.address(&message.exchange, &message.routing_key);
         batch.add(address, head, &message.body, options);
     }
-    let marks = BatchMarks::new(messages.iter().map(|each| each.annotations.as_ref()));
+    let marks = BatchAnnotations::new(messages.iter().map(|each| each.annotations.as_ref()));
     Arc::new(Batch { marks, ..batch.finish() })
 }
 
@@ -205,7 +205,7 @@ impl LocalDestination {
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
         let shortage = self.client.shortage();
-        if shortage.is_lasting() {
+        if shortage.is_persistent() {
             let text = format!("this broker is {}", shortage.reason());
             verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
             return Ok(());

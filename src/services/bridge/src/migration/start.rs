@@ -137,8 +137,8 @@ impl Starting<'_> {
                 return Err(invalid("to move all queues, give the management URL (--management)"));
             }
             (true, protocol, Some(survey)) => {
-                let lasting = survey.queues.iter().filter(|(_, queue)| !queue.is_temporary);
-                names.extend(lasting.map(|(name, _)| name.clone()));
+                let persistent = survey.queues.iter().filter(|(_, queue)| !queue.is_temporary);
+                names.extend(persistent.map(|(name, _)| name.clone()));
                 names.extend(survey.subscriptions.iter().map(of_client));
                 let has_jobs = protocol == Protocol::OpenWire && !names.is_empty();
                 names.extend(has_jobs.then(|| names::SCHEDULER.into()));
@@ -286,7 +286,7 @@ impl Starting<'_> {
         if MQTT_SUBSCRIPTIONS.iter().any(|prefix| old.name.starts_with(prefix)) {
             return Err(invalid("MQTT sessions do not move; let the client empty it at ActiveMQ"));
         }
-        if let Step::Ask(TopologyChange::DescribeQueue { name }) =
+        if let Step::Request(TopologyChange::DescribeQueue { name }) =
             Setup::find_subscription(name)?.start()
             && let Some(queue) = self.existing_subscription(&name, &old.topic).await?
         {
@@ -317,7 +317,7 @@ impl Starting<'_> {
             step = match step {
                 Step::Done(queue) => return Ok(queue.to_string()),
                 Step::Failed(error) => return Err(error),
-                Step::Ask(change) => setup
+                Step::Request(change) => setup
                     .answered(self.client.ask(|token| Command::Topology { token, change }).await),
             };
         }

@@ -15,7 +15,7 @@ use super::tally::Tally;
 use super::{Kind, Leg, Move, names, topics};
 use crate::definition::Uri;
 use crate::end::Failure;
-use crate::meter::{Figures, State};
+use crate::meter::{State, Stats};
 use crate::remote::Trust;
 use crate::supervisor::Bridges;
 
@@ -29,21 +29,21 @@ const IDLE_WITHIN: Duration = Duration::from_secs(4);
 const CLIENTS_MAX: usize = 50;
 
 impl Leg {
-    fn figures(&self) -> Figures {
+    fn stats(&self) -> Stats {
         self.meter.lock().clone()
     }
 
     /// What waits at its source, with what is in flight.
     fn left(&self) -> Option<u64> {
-        let figures = self.figures();
-        figures.backlog.filter(|_| self.is_running()).map(|ready| ready + figures.in_flight)
+        let stats = self.stats();
+        stats.backlog.filter(|_| self.is_running()).map(|ready| ready + stats.in_flight)
     }
 
     /// Whether it has nothing to move. If it `gets_echoes`, those keep it from being idle.
     async fn is_quiet(&self, gets_echoes: bool) -> bool {
-        let taken = || self.figures().tally.map(Tally::taken);
+        let taken = || self.stats().tally.map(Tally::taken);
         let (before, deadline) = (taken(), Instant::now() + IDLE_WITHIN);
-        while self.figures().state != State::Idle && taken() == before {
+        while self.stats().state != State::Idle && taken() == before {
             if Instant::now() >= deadline {
                 return gets_echoes;
             }
@@ -53,7 +53,7 @@ impl Leg {
     }
 
     fn totals(&self) -> Json {
-        let mut totals = self.figures().tally.map_or_else(|| json!({}), |tally| tally.show());
+        let mut totals = self.stats().tally.map_or_else(|| json!({}), |tally| tally.show());
         totals["bridge"] = self.key.name.to_string().into();
         totals["dead_letter_queue"] = self.definition.dead_letter_queue.as_str().into();
         totals
@@ -98,22 +98,22 @@ impl Move {
     /// Whether the running bridge forwards new messages as they come.
     fn is_caught_up(&self, left: Option<u64>) -> bool {
         let leg = self.rollback().unwrap_or(&self.forward);
-        let (figures, left) = (leg.figures(), self.rollback().map_or(left, Leg::left));
-        match (figures.state, left, figures.lag) {
+        let (stats, left) = (leg.stats(), self.rollback().map_or(left, Leg::left));
+        match (stats.state, left, stats.lag) {
             // What an idle bridge has left is held by other consumers, or is about to fire.
             (State::Idle, ..) => true,
             (State::Running, Some(left), _) => {
-                self.kind() != Kind::Scheduled && left <= figures.rate as u64 / 10
+                self.kind() != Kind::Scheduled && left <= stats.rate as u64 / 10
             }
-            (State::Running, None, Some(lag)) => figures.rate > 0.0 && lag < CAUGHT_UP_LAG,
-            (State::Running, None, None) => self.kind() == Kind::Topic && figures.rate > 0.0,
+            (State::Running, None, Some(lag)) => stats.rate > 0.0 && lag < CAUGHT_UP_LAG,
+            (State::Running, None, None) => self.kind() == Kind::Topic && stats.rate > 0.0,
             _ => false,
         }
     }
 
     fn failure(&self) -> Option<Failure> {
         let legs = self.back.iter().chain([&self.forward]).filter(|leg| leg.is_running());
-        legs.flat_map(|leg| leg.figures().failures).flatten().next()
+        legs.flat_map(|leg| leg.stats().failures).flatten().next()
     }
 
     fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> Json {
@@ -127,7 +127,7 @@ impl Move {
             (false, true) => "forwarding",
             (false, false) => "moving",
         };
-        let figures = self.rollback().unwrap_or(&self.forward).figures();
+        let stats = self.rollback().unwrap_or(&self.forward).stats();
         let clients = survey.map(|survey| self.clients(survey));
         let publishers = survey.map(|survey| &survey.publishers[..]);
         json!({
@@ -141,8 +141,8 @@ impl Move {
             "refused": failure.is_some_and(|failure| failure.state == State::Refused),
             "left": left,
             "here": here,
-            "rate": figures.rate.round() as u64,
-            "last_moved_seconds": figures.progress_at.map(|at| at.elapsed().as_secs()),
+            "rate": stats.rate.round() as u64,
+            "last_moved_seconds": stats.progress_at.map(|at| at.elapsed().as_secs()),
             "forward": self.forward.totals(),
             "back": self.back.as_ref().map(Leg::totals),
             "client_count": clients.as_ref().map(Vec::len),

@@ -32,11 +32,10 @@ impl Intake {
 impl Pump<'_> {
     /// Decides how the source starts.
     pub(super) fn begin_intake(&mut self) {
-        let figures = self.cx.meter.lock();
+        let stats = self.cx.meter.lock();
         // A new process or leader does not know how the last connection ended.
         let is_amqp = matches!(self.cx.definition.input, Input::Amqp091(..) | Input::Amqp10(..));
-        self.intake.starts_slowly =
-            figures.was_stuck.unwrap_or(is_amqp && figures.backlog != Some(0));
+        self.intake.starts_slowly = stats.was_stuck.unwrap_or(is_amqp && stats.backlog != Some(0));
     }
 
     /// Records for the next connection how this one ended.
@@ -53,8 +52,8 @@ impl Pump<'_> {
     pub(super) fn review_intake(&mut self, now: Instant) {
         let quiet = now - self.active_at;
         let has_error = self.cx.meter.lock().failures[Part::Destination as usize].is_some();
-        let patience = if has_error { super::IDLE_AFTER } else { self.stalled_after() };
-        self.intake.is_blocked = self.batches > 0 && quiet >= patience;
+        let timeout = if has_error { super::IDLE_AFTER } else { self.stalled_after() };
+        self.intake.is_blocked = self.batches > 0 && quiet >= timeout;
     }
 
     fn is_destination_down(&self) -> bool {

@@ -287,9 +287,8 @@ impl<'g> Pump<'g> {
         for held in receipts.iter().filter_map(|receipt| self.held.remove(&receipt.tag)) {
             self.held_bytes -= held.bytes;
         }
-        let mut figures = self.cx.meter.lock();
-        (figures.in_flight, figures.remaining) =
-            (self.held.len() as u64, self.goals[0].remaining());
+        let mut stats = self.cx.meter.lock();
+        (stats.in_flight, stats.remaining) = (self.held.len() as u64, self.goals[0].remaining());
     }
 
     /// Takes expired messages out of the lanes.
@@ -448,26 +447,26 @@ impl<'g> Pump<'g> {
         if is_idle && now >= self.pace.resume_at + STALLED_AFTER {
             self.pace.succeed();
         }
-        let mut figures = self.cx.meter.lock();
-        figures.window_bytes = match (&self.cx.definition.input, &self.cx.definition.output) {
+        let mut stats = self.cx.meter.lock();
+        stats.window_bytes = match (&self.cx.definition.input, &self.cx.definition.output) {
             (_, Output::Aws(..) | Output::Kinesis(..)) => Some(self.cx.uplink.window()),
             (Input::Sqs(..), _) => Some(self.cx.downlink.window()),
             _ => None,
         };
-        figures.state = match () {
+        stats.state = match () {
             () if !self.is_started => State::Starting,
             () if !self.held.is_empty() && quiet >= self.stalled_after() => State::Stalled,
             () if self.goals[1] != Goal::Never => State::Draining,
             () if is_idle => State::Idle,
             () => State::Running,
         };
-        (figures.backlog, figures.remaining) = (backlog, self.goals[0].remaining());
-        figures.lag = self.source.lag();
-        figures.oldest = (self.held.values().next())
+        (stats.backlog, stats.remaining) = (backlog, self.goals[0].remaining());
+        stats.lag = self.source.lag();
+        stats.oldest = (self.held.values().next())
             .map(|held| now - held.received_at + Duration::from_millis(held.waited_ms));
-        let forwarded = figures.counts.forwarded;
+        let forwarded = stats.counts.forwarded;
         let (then, before) = std::mem::replace(&mut self.last_tick, (now, forwarded));
-        figures.rate = (forwarded - before) as f64 / (now - then).as_secs_f64().max(1.0);
+        stats.rate = (forwarded - before) as f64 / (now - then).as_secs_f64().max(1.0);
         Ok(())
     }
 }

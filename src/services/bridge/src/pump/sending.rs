@@ -119,8 +119,8 @@ impl Pump<'_> {
         let (mut settled, mut rest) = (Vec::new(), Rest::default());
         let is_local = matches!(self.cx.definition.output, Output::Local(..));
         let policy = self.cx.definition.unroutable;
-        let mut figures = self.cx.meter.lock();
-        let counts = &mut figures.counts;
+        let mut stats = self.cx.meter.lock();
+        let counts = &mut stats.counts;
         for (mut message, verdict) in batch.into_iter().zip(verdicts) {
             let tag = message.receipt.tag;
             let mut is_done = matches!(verdict, Verdict::Accepted | Verdict::Known);
@@ -174,7 +174,7 @@ impl Pump<'_> {
             }
             self.isolation.forget(tag);
         }
-        drop(figures);
+        drop(stats);
         self.settle(&settled);
         rest
     }

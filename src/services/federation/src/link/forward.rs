@@ -8,7 +8,7 @@ use isthmus_bridge::remote::Echoes;
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::Client;
 use isthmus_model::federation::{Diverted, Relay};
-use isthmus_model::{Batch, BatchBuilder, BatchMarks, Halt, PublishRefusal};
+use isthmus_model::{Batch, BatchAnnotations, BatchBuilder, Halt, PublishRefusal};
 
 use super::convert::{Converter, Message};
 use super::recent::Recent;
@@ -140,7 +140,7 @@ async fn publish(
     recent: &mut Recent,
 ) -> Result<Option<Failure>, Failure> {
     let shortage = client.shortage();
-    if shortage.is_lasting() {
+    if shortage.is_persistent() {
         link.fail(&Failure::new(State::Blocked, format!("this broker is {}", shortage.reason())));
     }
     if link.plan.upstream.is_mesh {
@@ -221,7 +221,7 @@ fn batch_of(relay: &Relay, halt: Option<&Halt>, messages: &[Message<'_>]) -> Arc
         run.iter()
             .for_each(|message| batch.add(address, &message.head, message.body, message.options));
     }
-    let marks = BatchMarks::relayed(
+    let marks = BatchAnnotations::relayed(
         relay.clone(),
         halt.cloned(),
         messages.iter().map(|message| message.annotations.clone()).collect(),

@@ -12,8 +12,9 @@ use isthmus_broker::Client;
 use isthmus_model::federation::Relay;
 use isthmus_model::stream::{Offset, StreamOp};
 use isthmus_model::{
-    Batch, BatchBuilder, BatchMarks, Command, CommandError, EncodingId, Publish, PublishException,
-    QueueDef, RecordAddress, RecordFlags, Reply, Token, TopologyChange, TransactOp, TransactionId,
+    Batch, BatchAnnotations, BatchBuilder, Command, CommandError, EncodingId, Publish,
+    PublishException, QueueDef, RecordAddress, RecordFlags, Reply, Token, TopologyChange,
+    TransactOp, TransactionId,
 };
 use isthmus_query_protocol::{Counts, PART_BYTES_MAX};
 use serde::{Deserialize, Serialize};
@@ -63,7 +64,7 @@ pub(crate) struct Store {
 /// Sends a batch to one stream whatever its routing keys, as a mesh link does. Unlike an append, that
 /// can be part of a transaction, and unlike the default exchange, it reaches hidden streams.
 pub(crate) fn addressed_to(stream: &Arc<str>, batch: Batch) -> Arc<Batch> {
-    let marks = BatchMarks::relayed(Relay::MeshQueue(Arc::clone(stream)), None, Vec::new());
+    let marks = BatchAnnotations::relayed(Relay::MeshQueue(Arc::clone(stream)), None, Vec::new());
     Arc::new(Batch { marks, ..batch })
 }
 
@@ -205,7 +206,7 @@ impl Store {
                 None => step(token, TransactOp::Begin),
                 Some(batch) => {
                     let transaction = Some(TRANSACTION);
-                    Command::Publish(Publish { token, batch, transaction, apart: false })
+                    Command::Publish(Publish { token, batch, transaction, independent: false })
                 }
             });
         }

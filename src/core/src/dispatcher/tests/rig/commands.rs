@@ -46,7 +46,7 @@ impl Rig {
     ) -> Token {
         let (batch, transaction) = (batch(messages), None);
         self.ask(name, |token| {
-            Command::Publish(Publish { token, batch, transaction, apart: false })
+            Command::Publish(Publish { token, batch, transaction, independent: false })
         })
     }
 
@@ -59,7 +59,7 @@ impl Rig {
     ) -> Token {
         let (batch, transaction) = (batch(messages), Some(TransactionId(tx)));
         self.ask(name, |token| {
-            Command::Publish(Publish { token, batch, transaction, apart: false })
+            Command::Publish(Publish { token, batch, transaction, independent: false })
         })
     }
 

@@ -26,7 +26,7 @@ pub(super) use self::change::Action;
 use self::change::Changed;
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part, Row};
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, request};
 use crate::traffic::HTTP;
 
@@ -317,7 +317,7 @@ pub(super) async fn list(
     // A copy, because choosing rows yields to other work, and new changes need the lock.
     let entries =
         api.activities.last.lock().activities.iter().rev().map(Activity::summary).collect();
-    apart(move || {
+    spawn_blocking(move || {
         let (entries, now): (Vec<Activity>, _) = (entries, SystemTime::now());
         part.of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
     })

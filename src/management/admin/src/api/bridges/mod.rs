@@ -23,7 +23,7 @@ pub(super) use self::summaries::{is_failing, is_paused, source_queue, summaries}
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::Part;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, stats, vhosts};
 
 /// Something to do to a bridge.
@@ -142,7 +142,7 @@ pub(super) async fn get(
         };
         part.of(&all.into_iter().filter(is_seen).map(row).collect::<Vec<_>>())
     };
-    apart(page).await?
+    spawn_blocking(page).await?
 }
 
 pub(super) async fn get_shovels(

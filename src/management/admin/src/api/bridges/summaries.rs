@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::super::pages::{Key, Row};
 use super::super::streams::reading::lag;
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError};
 
 /// Source queues that are read in one turn.
@@ -57,9 +57,9 @@ impl Source {
     fn add_to(self, bridge: &mut Value) {
         let in_flight = bridge["in_flight"].as_u64().unwrap_or(0);
         match self {
-            Source::Queue(Backlog { figures, oldest_age, .. }) => {
-                bridge["backlog"] = figures.ready.into();
-                if figures.ready > 0 && in_flight == 0 {
+            Source::Queue(Backlog { stats, oldest_age, .. }) => {
+                bridge["backlog"] = stats.ready.into();
+                if stats.ready > 0 && in_flight == 0 {
                     bridge["oldest_seconds"] = (oldest_age.as_millis() as f64 / 1000.0).into();
                 }
             }
@@ -76,7 +76,7 @@ impl Source {
 /// Every bridge, with the backlog of a local source even while the bridge is not consuming.
 pub(in crate::api) async fn summaries(api: &Api) -> Result<Vec<Value>, ApiError> {
     let Some(bridges) = api.bridges.get().cloned() else { return Ok(Vec::new()) };
-    let mut all = apart(move || bridges.summaries()).await?;
+    let mut all = spawn_blocking(move || bridges.summaries()).await?;
     for slice in all.chunks_mut(SLICE) {
         let offset_name =
             |bridge: &Value| bridge["source_queue"]["offset_name"].as_str().map(Box::from);

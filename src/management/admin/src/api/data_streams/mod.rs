@@ -18,7 +18,7 @@ use super::aws_streams::{StreamService, execute, handlers};
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row};
 use super::streams::missing;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 use crate::pace;
 
@@ -61,7 +61,7 @@ impl Completed for Listed {
     async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
         for row in rows {
             if let Some(stream) = DataStream::read(api, &row.vhost, &row.name).await? {
-                row.summary = Some(apart(move || stream.summary()).await?);
+                row.summary = Some(spawn_blocking(move || stream.summary()).await?);
             }
         }
         Ok(())
@@ -76,7 +76,7 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let mut vhosts = caller.vhosts(&api, vhost).await?;
     let topology = api.view().await?.topology;
-    let rows = apart(move || {
+    let rows = spawn_blocking(move || {
         vhosts.sort_unstable();
         let mut rows = Vec::new();
         for vhost in &vhosts {
@@ -111,7 +111,7 @@ pub(super) async fn get(
     let stream = find(&api, &caller, names).await?;
     let access = caller.user.enter(&stream.vhost).await.ok();
     let (mut shown, hottest) =
-        apart(move || (stream.details(), stream.hot_keys(HOT_KEYS_MAX))).await?;
+        spawn_blocking(move || (stream.details(), stream.hot_keys(HOT_KEYS_MAX))).await?;
     // Partition keys are part of the records, so they need the same permission.
     let mut readable = Vec::new();
     if let Some(mut access) = access {
@@ -133,7 +133,7 @@ pub(super) async fn list_shards(
     part: Part,
 ) -> Result<Response, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    apart(move || part.of(&stream.shard_rows())).await?
+    spawn_blocking(move || part.of(&stream.shard_rows())).await?
 }
 
 pub(super) async fn list_consumers(
@@ -143,7 +143,7 @@ pub(super) async fn list_consumers(
     part: Part,
 ) -> Result<Response, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    apart(move || part.of(&consumers::rows(&stream))).await?
+    spawn_blocking(move || part.of(&consumers::rows(&stream))).await?
 }
 
 pub(super) async fn deregister(

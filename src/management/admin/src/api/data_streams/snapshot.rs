@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::consumers;
 use crate::api::streams::reading::{self, Reading};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
 use crate::mirror::{QUEUE_SERIES, ShardUsage, now_ms};
 use crate::pace;
@@ -91,7 +91,7 @@ impl DataStream {
             ids.iter().filter_map(|id| Some((*id, Arc::clone(queues.get(*id)?)))).collect()
         };
         let (service, routing) = (api.aws_streams()?, api.mirror.shared_routing());
-        apart(move || {
+        spawn_blocking(move || {
             let used = service.shards(Some(&vhost), Some(&name)).into_iter();
             let mut used: IdMap<_, _> = used.map(|one| (one.id, one)).collect();
             let attributes = service.describe_data_stream(&vhost, &name);
@@ -135,8 +135,8 @@ impl DataStream {
             "open_shards": self.open().count(),
             "closed_shards": self.shards.len() - self.open().count(),
             "retention_seconds": ages.min().map(|ms| ms / 1000),
-            "messages": total(&|one| one.reading.figures.ready),
-            "bytes": total(&|one| one.reading.figures.ready_bytes),
+            "messages": total(&|one| one.reading.stats.ready),
+            "bytes": total(&|one| one.reading.stats.ready_bytes),
             "publish_rate": rate(|one| one.publish_rate),
             "deliver_rate": rate(|one| one.deliver_rate),
             "throttled_records": total(&|one| one.count(|usage| usage.throttled_records)),
@@ -193,8 +193,8 @@ impl DataStream {
             row["children"] = children.remove(&shard.number).unwrap_or_default().into();
             row["opened_at"] = Some(shard.opened_ms).filter(|ms| *ms > 0).into();
             row["closed_at"] = shard.closed_ms.into();
-            row["messages"] = one.reading.figures.ready.into();
-            row["bytes"] = one.reading.figures.ready_bytes.into();
+            row["messages"] = one.reading.stats.ready.into();
+            row["bytes"] = one.reading.stats.ready_bytes.into();
             row["deliver_rate"] = one.deliver_rate.into();
             row["throttled_records"] = one.count(|usage| usage.throttled_records).into();
             row["throttled_reads"] = one.count(|usage| usage.throttled_reads).into();

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_broker::{QueueEntry, QueueFigures, Topology};
+use isthmus_broker::{QueueEntry, QueueStats, Topology};
 use isthmus_model::federation::{DOWNSTREAM_NAME, MESH, purpose};
 use isthmus_model::{Lifetime, QueueDef};
 
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError};
 use crate::mirror::{QUEUE_SERIES, now_ms};
 use crate::pace;
@@ -19,7 +19,7 @@ pub(in crate::api) struct Buffer {
     /// The cluster name of the broker whose link has declared it.
     pub(in crate::api) downstream: String,
     pub(in crate::api) is_mesh: bool,
-    pub(in crate::api) figures: QueueFigures,
+    pub(in crate::api) stats: QueueStats,
     /// Messages that the link acknowledges per second.
     pub(in crate::api) rate: f64,
 }
@@ -75,13 +75,13 @@ pub(in crate::api) async fn all(
                 vhost: Arc::clone(vhost),
                 entry: entry.clone(),
                 is_mesh: purpose(&entry.def.arguments) == Some(MESH),
-                figures: QueueFigures::default(),
+                stats: QueueStats::default(),
                 rate: 0.0,
             })
         });
         buffers.collect::<Vec<_>>()
     };
-    let mut buffers = apart(find).await?;
+    let mut buffers = spawn_blocking(find).await?;
     if buffers.is_empty() {
         return Ok(buffers);
     }
@@ -89,7 +89,7 @@ pub(in crate::api) async fn all(
     let (acks, at_ms) = (QUEUE_SERIES.iter().position(|name| *name == "ack"), now_ms());
     for buffer in &mut buffers {
         let Some(known) = queues.get(buffer.entry.id) else { continue };
-        buffer.figures = known.figures;
+        buffer.stats = known.stats;
         buffer.rate = acks.map_or(0.0, |series| known.rate(series, at_ms));
     }
     Ok(buffers)

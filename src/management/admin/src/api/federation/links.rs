@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::super::activity::Action;
 use super::super::caller::Caller;
 use super::super::pages::{Key, Part, Row};
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError, ApiState, stats};
 
 /// What a link is doing, from the least to the most serious.
@@ -129,7 +129,7 @@ impl FederationLink {
 /// All links of this node.
 pub(in crate::api) async fn all(api: &Api) -> Result<Vec<FederationLink>, ApiError> {
     let Some(federation) = api.federation.get().cloned() else { return Ok(Vec::new()) };
-    apart(move || federation.links()).await
+    spawn_blocking(move || federation.links()).await
 }
 
 /// A row of the list. `having` and `without` also take `failing`, `paused` and `mesh`.
@@ -222,7 +222,7 @@ async fn answer(
         let seen = links.into_iter().filter(|link| vhosts.contains(&link.vhost) && accepts(link));
         part.of(&seen.map(|link| LinkRow { link, node: &node }).collect::<Vec<_>>())
     };
-    apart(page).await?
+    spawn_blocking(page).await?
 }
 
 pub(in crate::api) async fn list(

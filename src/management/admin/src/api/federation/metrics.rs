@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError};
 use super::buffers::{self, Buffer};
 use super::links::{self, FederationLink};
@@ -33,7 +33,7 @@ pub(in crate::api) async fn text(
     let mut links = links::all(api).await?;
     links.retain(|link| vhosts.contains(&link.vhost));
     let buffers = buffers::all(api, api.view().await?.topology, Some(vhosts)).await?;
-    apart(move || {
+    spawn_blocking(move || {
         let mut page = Page::new(format);
         if wants_totals && !links.is_empty() {
             write_upstreams(&mut page, &links);
@@ -88,12 +88,12 @@ fn write_downstreams(page: &mut Page, buffers: &[Buffer]) {
         }
     };
     let help = "Messages waiting here for the exchange links of a downstream broker";
-    family("isthmus_downstream_backlog_messages", help, |buffer| buffer.figures.ready);
+    family("isthmus_downstream_backlog_messages", help, |buffer| buffer.stats.ready);
     let help = "Size of the messages waiting for a downstream broker";
-    family("isthmus_downstream_backlog_bytes", help, |buffer| buffer.figures.ready_bytes);
+    family("isthmus_downstream_backlog_bytes", help, |buffer| buffer.stats.ready_bytes);
     let help = "Queues of a downstream broker's exchange links that have no consumer";
     family("isthmus_downstream_queues_without_consumer", help, |buffer| {
-        (buffer.figures.consumers == 0).into()
+        (buffer.stats.consumers == 0).into()
     });
 }
 

@@ -90,16 +90,16 @@ impl<'b> Outgoing<'b> {
     }
 
     pub(in crate::api) fn backlog(&self) -> u64 {
-        self.sum(|buffer| buffer.figures.ready)
+        self.sum(|buffer| buffer.stats.ready)
     }
 
     fn show(&self) -> Value {
         json!({
             "queues": self.0.len(),
-            "consumers": self.sum(|buffer| buffer.figures.consumers.into()),
-            "queues_without_consumer": self.sum(|buffer| (buffer.figures.consumers == 0).into()),
+            "consumers": self.sum(|buffer| buffer.stats.consumers.into()),
+            "queues_without_consumer": self.sum(|buffer| (buffer.stats.consumers == 0).into()),
             "backlog": self.backlog(),
-            "backlog_bytes": self.sum(|buffer| buffer.figures.ready_bytes),
+            "backlog_bytes": self.sum(|buffer| buffer.stats.ready_bytes),
             "rate": self.0.iter().fold(0.0, |sum, buffer| sum + buffer.rate),
         })
     }

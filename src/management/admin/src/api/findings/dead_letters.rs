@@ -9,7 +9,7 @@ use isthmus_model::internal::LINK_DEAD_LETTERS;
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Destination, ExchangeKind, QueueId, SettingKind, Value, attributes};
 
-use super::super::view::{View, apart};
+use super::super::view::{View, spawn_blocking};
 use super::super::{Api, ApiError};
 use super::finding::Name;
 use crate::pace;
@@ -35,7 +35,7 @@ impl Routes {
             return Ok(());
         }
         let view = view.clone();
-        let (mut routes, queues) = apart(move || Routes::declared(&view)).await?;
+        let (mut routes, queues) = spawn_blocking(move || Routes::declared(&view)).await?;
         for slice in queues.chunks(SLICE).map(<[_]>::to_vec) {
             let targets = api.inspect(move |leader| {
                 let target = |(vhost, id): (Arc<str>, QueueId)| -> Option<Name> {

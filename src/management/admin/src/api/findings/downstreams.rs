@@ -32,7 +32,7 @@ impl Checks {
         let mut before = std::mem::take(&mut self.0);
         let mut found: Vec<_> = buffers.iter().filter_map(|one| full(one, policies)).collect();
         let groups = Outgoing::group(buffers, |buffer| {
-            (&buffer.vhost, &buffer.downstream, buffer.figures.consumers > 0)
+            (&buffer.vhost, &buffer.downstream, buffer.stats.consumers > 0)
         });
         for ((vhost, downstream, is_connected), group) in groups {
             if !is_connected {
@@ -97,14 +97,14 @@ fn away(group: &Outgoing<'_>) -> Option<Finding> {
 }
 
 fn full(buffer: &Buffer, policies: &Policies) -> Option<Finding> {
-    let (def, figures) = (&buffer.entry.def, &buffer.figures);
-    if figures.ready == 0 {
+    let (def, stats) = (&buffer.entry.def, &buffer.stats);
+    if stats.ready == 0 {
         return None;
     }
     let options = policies.of_queue(&buffer.vhost, def).options(def);
     let percent = |used: u64, limit: Option<u64>| Some(used.saturating_mul(100) / limit?.max(1));
-    let percent = percent(figures.ready_bytes, options.bytes_max)
-        .max(percent(figures.ready, options.length_max))
+    let percent = percent(stats.ready_bytes, options.bytes_max)
+        .max(percent(stats.ready, options.length_max))
         .filter(|percent| *percent >= NEARLY_FULL_PERCENT)?;
     let consequence = match options.overflow {
         Overflow::DropHead => "its oldest messages are dropped",
@@ -115,8 +115,8 @@ fn full(buffer: &Buffer, policies: &Policies) -> Option<Finding> {
         "{} {} is {}, and has a backlog of {}. At the limit, {consequence}.",
         noun(buffer),
         buffer.downstream,
-        if figures.consumers == 0 { "not consuming" } else { "behind" },
-        bytes(figures.ready_bytes),
+        if stats.consumers == 0 { "not consuming" } else { "behind" },
+        bytes(stats.ready_bytes),
     );
     let advice = "Check that broker and its links. If it was removed for good, delete this queue.";
     let finding = Finding::new(Kind::DownstreamFull, about(buffer), title, reason, advice);

@@ -12,7 +12,7 @@ use super::finding::{About, Finding, Kind, Name, Severity};
 use super::trend::Growth;
 use super::words::duration;
 use crate::api::ApiError;
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::mirror::{ACTIVE_MS, ShardUsage};
 use crate::pace;
 
@@ -51,14 +51,14 @@ struct Stream<'s> {
 }
 
 impl Checks {
-    pub(super) async fn check_apart(
+    pub(super) async fn check_blocking(
         &mut self,
         shards: Vec<ShardUsage>,
         topology: Topology,
         now: Instant,
     ) -> Result<Vec<Finding>, ApiError> {
         let mut checks = std::mem::take(self);
-        let (found, checks) = apart(move || {
+        let (found, checks) = spawn_blocking(move || {
             let map_of = |name: &Name| topology.shard_routes(&name.0, &name.1).map(|one| &one.map);
             (checks.check(&shards, map_of, now), checks)
         })

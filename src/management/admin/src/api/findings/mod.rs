@@ -38,7 +38,7 @@ use self::finding::{About, Finding, Kind, Name};
 pub(super) use self::list::list;
 use super::aws_streams::Usage;
 use super::federation::{buffers, links};
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, nodes};
 use crate::mirror::now_ms;
 
@@ -178,7 +178,7 @@ impl Api {
     async fn check(&self, state: &mut State) -> Result<Report, ApiError> {
         let view = self.view().await?;
         let (metrics, topics) = (self.metrics.get().cloned(), self.topics.get().cloned());
-        let (snapshot, usage, deliveries) = apart(move || {
+        let (snapshot, usage, deliveries) = spawn_blocking(move || {
             let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
             (snapshot, crate::process::ProcessUsage::read(), sns::Deliveries::of(topics.as_deref()))
         })
@@ -198,7 +198,7 @@ impl Api {
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;
         found.extend(state.firehose.check(&delivery_streams, is_paused, (now, now_ms())));
-        found.extend(state.kinesis.check_apart(shards, view.topology.clone(), now).await?);
+        found.extend(state.kinesis.check_blocking(shards, view.topology.clone(), now).await?);
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
         let mut roles = bridges::queue_roles(&all_bridges);
@@ -224,13 +224,13 @@ impl Api {
         let links = links::all(self).await?;
         let buffers = buffers::all(self, view.topology.clone(), None).await?;
         let mut downstreams = std::mem::take(&mut state.downstreams);
-        let (downstreams, result) = apart(move || {
+        let (downstreams, result) = spawn_blocking(move || {
             let mut found = federation::check(&links, &view.settings, now_ms());
             found.extend(downstreams.check(&buffers, &view.policies, now));
             let names =
                 buffers.iter().map(|one| (Arc::clone(&one.vhost), Arc::clone(&one.entry.def.name)));
             found.extend(buffer_policies::check(&view, names.chain(bridge_sources)));
-            let buffered = buffers.iter().map(|buffer| buffer.figures.ready).sum();
+            let buffered = buffers.iter().map(|buffer| buffer.stats.ready).sum();
             (downstreams, (found, federation::Totals::of(&links, buffered)))
         })
         .await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use isthmus_broker::{Backlog, ConsumerStatus, QueueFigures};
+use isthmus_broker::{Backlog, ConsumerStatus, QueueStats};
 
 use super::finding::{About, Finding, GRACE, Kind, Name};
 use super::trend::Growth;
@@ -52,7 +52,7 @@ struct Counts {
 }
 
 impl Counts {
-    fn of(QueueFigures { counters, unacked, consumers, .. }: &QueueFigures) -> Counts {
+    fn of(QueueStats { counters, unacked, consumers, .. }: &QueueStats) -> Counts {
         let fetches = counters.fetched + counters.fetched_settled;
         Counts {
             deliveries: counters.delivered + counters.delivered_settled + fetches,
@@ -104,8 +104,8 @@ impl Track {
         }
     }
 
-    pub(super) fn observe(&mut self, figures: &QueueFigures, now: Instant) {
-        let counts = Counts::of(figures);
+    pub(super) fn observe(&mut self, stats: &QueueStats, now: Instant) {
+        let counts = Counts::of(stats);
         let before = self.counts.replace(counts);
         let was_polled = before.map_or(counts.fetches > 0, |before| {
             // A JMS `receive` may use a consumer that exists only between two evaluations.
@@ -122,7 +122,7 @@ impl Track {
         if before.is_none_or(|before| before.unacked == 0 || before.settled() != counts.settled()) {
             self.progress_at = now;
         }
-        self.growth_rate = self.growth.of_backlog(figures.ready, now);
+        self.growth_rate = self.growth.of_backlog(stats.ready, now);
         self.observed_at = now;
     }
 
@@ -135,20 +135,20 @@ impl Track {
     }
 
     /// Whether any rule could apply.
-    pub(super) fn is_suspect(&self, figures: &QueueFigures, now: Instant) -> bool {
-        figures.ready > 0 || self.stuck_for(figures, now).is_some()
+    pub(super) fn is_suspect(&self, stats: &QueueStats, now: Instant) -> bool {
+        stats.ready > 0 || self.stuck_for(stats, now).is_some()
     }
 
     /// Messages that polling consumers hold return by themselves, so only attached consumers count.
-    fn stuck_for(&self, figures: &QueueFigures, now: Instant) -> Option<Duration> {
-        let limit = if figures.ready > 0 { STUCK_AFTER } else { STUCK_ALONE_AFTER };
+    fn stuck_for(&self, stats: &QueueStats, now: Instant) -> Option<Duration> {
+        let limit = if stats.ready > 0 { STUCK_AFTER } else { STUCK_ALONE_AFTER };
         let time = now.duration_since(self.progress_at);
-        (figures.consumers > 0 && figures.unacked > 0 && time >= limit).then_some(time)
+        (stats.consumers > 0 && stats.unacked > 0 && time >= limit).then_some(time)
     }
 
     /// Whether the oldest message is the same as last time, and the backlog no smaller.
     fn observe_head(&mut self, backlog: &Backlog, now: Instant) -> bool {
-        let (age, ready) = (backlog.oldest_age, backlog.figures.ready);
+        let (age, ready) = (backlog.oldest_age, backlog.stats.ready);
         self.head.replace((now, age, ready)).is_some_and(|(at, age_before, ready_before)| {
             let expected = age_before + now.duration_since(at);
             ready >= ready_before && age + Duration::from_secs(1) >= expected
@@ -157,16 +157,16 @@ impl Track {
 }
 
 pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Option<Finding> {
-    let Backlog { figures, pollers, empty_takes, .. } = queue.backlog;
+    let Backlog { stats, pollers, empty_takes, .. } = queue.backlog;
     if std::mem::replace(&mut track.empty_takes, *empty_takes) != *empty_takes {
         track.polled_at = Some(now);
     }
     let is_polled = *pollers > 0 || track.is_polled(now);
     let is_head_stuck = track.observe_head(queue.backlog, now);
-    if let Some(time) = track.stuck_for(figures, now) {
+    if let Some(time) = track.stuck_for(stats, now) {
         return Some(stuck(queue, time));
     }
-    if figures.ready == 0 {
+    if stats.ready == 0 {
         return None;
     }
     if is_head_stuck && let Some(finding) = unmatched(queue) {
@@ -177,7 +177,7 @@ pub(super) fn check(queue: &Queue<'_>, track: &mut Track, now: Instant) -> Optio
         Role::DeadLetters if !is_within(track.acknowledged_at, HANDLED_WITHIN, now) => {
             Some(dead_letters(queue).after(if is_polled { GRACE } else { Duration::ZERO }))
         }
-        Role::Work if figures.consumers == 0 && !is_polled => Some(no_consumer(queue)),
+        Role::Work if stats.consumers == 0 && !is_polled => Some(no_consumer(queue)),
         Role::Work | Role::DeadLetters => track.growth_rate.map(|rate| falls_behind(queue, rate)),
     }
 }
@@ -194,7 +194,7 @@ fn finding(
 }
 
 fn no_consumer(queue: &Queue<'_>) -> Finding {
-    let ready = messages(queue.backlog.figures.ready, "is", "are");
+    let ready = messages(queue.backlog.stats.ready, "is", "are");
     let reason = format!("{ready} ready, and no client is consuming or polling.");
     let advice = "Start the consuming application, or check that it uses this queue.";
     finding(queue, Kind::NoConsumer, "has no consumers", reason, advice).after(GRACE)
@@ -202,13 +202,13 @@ fn no_consumer(queue: &Queue<'_>) -> Finding {
 
 fn dead_letters(queue: &Queue<'_>) -> Finding {
     let reason =
-        format!("{} could not be processed.", counted(queue.backlog.figures.ready, "message"));
+        format!("{} could not be processed.", counted(queue.backlog.stats.ready, "message"));
     let advice = "Inspect the messages, fix the cause, and redrive them.";
     finding(queue, Kind::DeadLetters, "has dead letters", reason, advice)
 }
 
 fn falls_behind(queue: &Queue<'_>, rate: f64) -> Finding {
-    let reason = growing(rate, queue.backlog.figures.ready);
+    let reason = growing(rate, queue.backlog.stats.ready);
     let advice = "Add consumers, or check what slows them down.";
     finding(queue, Kind::FallsBehind, "is falling behind", reason, advice)
 }
@@ -219,7 +219,7 @@ fn is_full(consumer: &ConsumerStatus) -> bool {
 }
 
 fn stuck(queue: &Queue<'_>, time: Duration) -> Finding {
-    let QueueFigures { ready, unacked, .. } = queue.backlog.figures;
+    let QueueStats { ready, unacked, .. } = queue.backlog.stats;
     let held = messages(unacked, "has", "have");
     let mut reason = format!("{held} been unacknowledged for {}.", duration(time));
     let mut active = queue.consumers.iter().filter(|consumer| consumer.is_active).peekable();
@@ -246,7 +246,7 @@ fn unmatched(queue: &Queue<'_>) -> Option<Finding> {
         1 => "the selector",
         _ => "any of the selectors",
     };
-    let ready = messages(queue.backlog.figures.ready, "does", "do");
+    let ready = messages(queue.backlog.stats.ready, "does", "do");
     let reason = format!("{ready} not match {which}: {}", quoted(&named.join("; ")));
     let advice = "Start a consumer for these messages, or fix the selector or their properties.";
     let what = "has messages that no consumer selects";
@@ -258,13 +258,13 @@ mod tests {
     use super::*;
 
     /// The finding after `seconds`, in which `change` sets the queue's state every five.
-    fn after(seconds: u64, role: Role, change: impl Fn(u64, &mut QueueFigures)) -> Option<Kind> {
+    fn after(seconds: u64, role: Role, change: impl Fn(u64, &mut QueueStats)) -> Option<Kind> {
         let (start, name) = (Instant::now(), ("/".into(), "q".into()));
         let (mut track, mut found) = (Track::new(start), None);
         for second in (0..=seconds).step_by(5) {
             let (now, mut backlog) = (start + Duration::from_secs(second), Backlog::default());
-            change(second, &mut backlog.figures);
-            track.observe(&backlog.figures, now);
+            change(second, &mut backlog.stats);
+            track.observe(&backlog.stats, now);
             let queue = Queue { name: &name, role, backlog: &backlog, consumers: &[] };
             found = check(&queue, &mut track, now);
         }
@@ -274,10 +274,10 @@ mod tests {
     #[test]
     fn polling_consumers_count_until_they_stay_away() {
         let polled_once =
-            |_, queue: &mut QueueFigures| (queue.ready, queue.counters.fetched) = (5, 1);
+            |_, queue: &mut QueueStats| (queue.ready, queue.counters.fetched) = (5, 1);
         assert_eq!(after(60, Role::Work, polled_once), None);
         assert_eq!(after(300, Role::Work, polled_once), Some(Kind::NoConsumer));
-        let brief_consumers = |second, queue: &mut QueueFigures| {
+        let brief_consumers = |second, queue: &mut QueueStats| {
             (queue.ready, queue.counters.delivered) = (5, second / 30);
         };
         assert_eq!(after(595, Role::Work, brief_consumers), None);
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_polled_queue_can_fall_behind() {
-        let growing = |second: u64, queue: &mut QueueFigures| {
+        let growing = |second: u64, queue: &mut QueueStats| {
             (queue.ready, queue.counters.fetched) = (1 + 3 * second, 1 + second);
         };
         assert_eq!(after(55, Role::Work, growing), None);

@@ -12,12 +12,12 @@ use isthmus_broker::{Backlog, ConsumerStatus, Leader, QueueEntry};
 use isthmus_model::federation::{FEDERATION, MESH};
 use isthmus_model::{IdMap, QueueId};
 
-use super::super::view::{View, apart};
+use super::super::view::{View, spawn_blocking};
 use super::super::{Api, ApiError};
 use super::dead_letters::Routes;
 use super::finding::{Finding, Name};
 use super::queue_rules::{Queue, Role, Track, check};
-use crate::mirror::{Marks, Placed, Queues, Wanted, now_ms};
+use crate::mirror::{Placed, QueueFlags, Queues, Wanted, now_ms};
 use crate::{internal, pace};
 
 /// Queues that are examined in one evaluation: those with the most messages.
@@ -63,7 +63,7 @@ impl Checks {
         let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
         let (mut this, topology) = (std::mem::take(self), view.topology.clone());
         let Roles { bridge_sources, dead_letter_queues } = roles;
-        let (mut this, suspects) = apart(move || {
+        let (mut this, suspects) = spawn_blocking(move || {
             known.sort(&topology);
             let suspects = this.choose(&known, &bridge_sources, now);
             (this, suspects)
@@ -76,11 +76,11 @@ impl Checks {
             readings.extend(api.inspect(move |leader| read(leader, &ids)).await?);
             tokio::task::yield_now().await;
         }
-        if readings.values().any(|(backlog, _)| backlog.figures.consumers == 0) {
+        if readings.values().any(|(backlog, _)| backlog.stats.consumers == 0) {
             this.dead_letters.refresh(api, &view).await?;
         }
 
-        let (this, found) = apart(move || {
+        let (this, found) = spawn_blocking(move || {
             let examine = |suspect: &Suspect| {
                 let (backlog, consumers) = readings.get(&suspect.entry.id)?;
                 let role = role(suspect, backlog, &view, &dead_letter_queues, &this.dead_letters);
@@ -98,25 +98,27 @@ impl Checks {
     /// Updates the tracks, and returns the queues to examine, the largest first.
     fn choose(&mut self, known: &Queues, bridged: &HashSet<Name>, now: Instant) -> Vec<Suspect> {
         let mut chosen: Vec<(u64, &Placed)> = Vec::new();
-        for (placed, stats) in known.select(|_| true, Wanted::with(Marks::MESSAGES), now_ms()).0 {
-            let (name, Some(stats)) = (&placed.entry.def.name, stats) else { continue };
-            let figures = &stats.figures;
-            if is_meant_to_wait(&placed.entry, figures.consumers) {
+        for (placed, queue) in
+            known.select(|_| true, Wanted::with(QueueFlags::MESSAGES), now_ms()).0
+        {
+            let (name, Some(queue)) = (&placed.entry.def.name, queue) else { continue };
+            let stats = &queue.stats;
+            if is_meant_to_wait(&placed.entry, stats.consumers) {
                 continue;
             }
             let track = self.tracks.entry(placed.entry.id).or_insert_with(|| Track::new(now));
-            track.observe(figures, now);
-            if track.is_suspect(figures, now)
+            track.observe(stats, now);
+            if track.is_suspect(stats, now)
                 && !bridged.contains(&(Arc::clone(&placed.vhost), Arc::clone(name)))
             {
-                chosen.push((figures.ready + figures.unacked, placed));
+                chosen.push((stats.ready + stats.unacked, placed));
             }
         }
         self.tracks.retain(|id, track| {
             pace::step();
             track.was_observed_at(now)
                 || known.get(*id).is_some_and(|stats| {
-                    track.observe(&stats.figures, now);
+                    track.observe(&stats.stats, now);
                     track.is_polled(now)
                 })
         });
@@ -152,7 +154,7 @@ fn read(leader: &Leader<'_>, ids: &[QueueId]) -> Vec<(QueueId, Reading)> {
     let with_consumers = |(id, backlog): (QueueId, Backlog)| {
         // Consumers matter only if messages wait for them.
         let is_needed = backlog.oldest_age >= Duration::from_secs(1)
-            && backlog.figures.consumers <= CONSUMERS_MAX;
+            && backlog.stats.consumers <= CONSUMERS_MAX;
         (id, (backlog, if is_needed { dispatcher.consumers_of(id) } else { Vec::new() }))
     };
     dispatcher.backlogs_of(leader.ledger(), ids).into_iter().map(with_consumers).collect()
@@ -161,19 +163,19 @@ fn read(leader: &Leader<'_>, ids: &[QueueId]) -> Vec<(QueueId, Reading)> {
 /// What a queue is for. That matters only while it has no consumer.
 fn role(
     Suspect { name, entry }: &Suspect,
-    Backlog { figures, .. }: &Backlog,
+    Backlog { stats, .. }: &Backlog,
     view: &View,
     of_services: &HashSet<Name>,
     routes: &Routes,
 ) -> Role {
-    if figures.consumers > 0 {
+    if stats.consumers > 0 {
         return Role::Work;
     }
     if of_services.contains(name) {
         return Role::DeadLetters;
     }
     let options = view.policies.of_queue(&name.0, &entry.def).options(&entry.def);
-    let counters = &figures.counters;
+    let counters = &stats.counters;
     let expires = options.message_ttl_ms.is_some() || counters.expired > 0;
     let was_consumed = counters.acknowledged + counters.delivered_settled > 0;
     match options.dead_letter_exchange {

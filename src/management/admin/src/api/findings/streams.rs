@@ -12,12 +12,12 @@ use isthmus_model::{ConsumerId, IdMap, QueueId, SessionId, SettingKey, SettingKi
 
 use super::super::streams::reading::{self, Reading, lag};
 use super::super::streams::super_streams;
-use super::super::view::{View, apart};
+use super::super::view::{View, spawn_blocking};
 use super::super::{Api, ApiError};
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use super::trend::{Growth, Increase};
 use super::words::{bytes, counted};
-use crate::mirror::{Marks, Wanted, now_ms};
+use crate::mirror::{QueueFlags, Wanted, now_ms};
 use crate::pace;
 
 /// Streams that are examined in one evaluation: the largest.
@@ -85,13 +85,14 @@ impl Checks {
         now: Instant,
     ) -> Result<Vec<Finding>, ApiError> {
         let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
-        let (view, streams) = apart(move || {
+        let (view, streams) = spawn_blocking(move || {
             known.sort(&view.topology);
             // The services report on their own streams.
-            let wanted = Wanted { hidden: Marks::INTERNAL, ..Wanted::with(Marks::STREAM) };
+            let wanted =
+                Wanted { hidden: QueueFlags::INTERNAL, ..Wanted::with(QueueFlags::STREAM) };
             let all = known.select(|_| true, wanted, now_ms()).0;
             let mut used: Vec<_> = all
-                .filter_map(|(placed, known)| Some((known?.figures.ready_bytes, placed)))
+                .filter_map(|(placed, known)| Some((known?.stats.ready_bytes, placed)))
                 .collect();
             used.sort_unstable_by_key(|(bytes, placed)| (Reverse(*bytes), placed.entry.id));
             let largest = used.into_iter().take(EXAMINED_MAX);
@@ -102,7 +103,7 @@ impl Checks {
         let ids: Vec<_> = streams.iter().map(|(_, entry)| entry.id).collect();
         let readings = reading::read(api, &ids, READERS_MAX).await?;
         let mut before = std::mem::take(&mut self.0);
-        let (tracks, found) = apart(move || {
+        let (tracks, found) = spawn_blocking(move || {
             let (mut tracks, mut found) = (IdMap::default(), Vec::new());
             for (vhost, entry) in pace::each(streams) {
                 let Some(reading) = readings.get(&entry.id) else { continue };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use isthmus_broker::Topology;
 use isthmus_model::ExchangeKind;
 
-use super::super::view::{View, apart};
+use super::super::view::{View, spawn_blocking};
 use super::super::{Api, ApiError};
 use super::finding::{About, Finding, Kind, Name, Severity};
 use super::trend::{Growth, Increase};
@@ -86,7 +86,7 @@ impl Checks {
             return Ok(());
         }
         let topology = topology.clone();
-        let all = apart(move || {
+        let all = spawn_blocking(move || {
             let mut all: Vec<Name> = Vec::new();
             for vhost in topology.vhosts() {
                 let defs = pace::each(topology.exchanges(vhost).unwrap_or_default());

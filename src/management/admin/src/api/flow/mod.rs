@@ -21,7 +21,7 @@ use self::clients::Clients;
 use self::graph::{Focus, Selection};
 use super::caller::{Caller, Tag};
 use super::connections::with_roster;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, vhosts};
 use crate::pace;
 
@@ -86,7 +86,7 @@ async fn gather(api: &Api, caller: &Caller, vhost: Arc<str>) -> Result<Facts, Ap
     let known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let view = api.view().await?;
     let (topology, name) = (view.topology.clone(), Arc::clone(&vhost));
-    let queues: IdMap<_, _> = apart(move || {
+    let queues: IdMap<_, _> = spawn_blocking(move || {
         let all = pace::each(topology.unsorted_queues(&name).into_iter().flatten());
         let messages = |id| known.get(id).map_or(0, |known| known.messages());
         all.map(|queue| (queue.id, (Arc::clone(&queue.def), messages(queue.id)))).collect()

@@ -18,7 +18,7 @@ use self::ranking::{Group, Wanted};
 use self::sources::Sources;
 use super::caller::{Caller, Tag};
 use super::connections::with_roster;
-use super::view::apart;
+use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, sessions, vhosts};
 
 /// Matches of each kind that are returned by default.
@@ -94,7 +94,7 @@ pub(super) async fn search(
         [of_clients.mqtt_clients(&members, sees), of_clients.connections(&members)]
     });
     let [mqtt_clients, connections] = clients.await?;
-    apart(move || {
+    spawn_blocking(move || {
         let _turn = turn;
         let mut groups = vec![
             sources.queues("queue"),

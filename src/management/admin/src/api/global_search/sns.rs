@@ -13,7 +13,7 @@ use super::ranking::{Group, Rank};
 use super::sources::Sources;
 use crate::api::ApiError;
 use crate::api::caller::Caller;
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::pace;
 
 /// Topics whose permissions one search checks: each check may be a request to a backend.
@@ -128,7 +128,7 @@ pub(super) async fn readable_topics(
         return Ok(None);
     }
     let sources = Arc::clone(sources);
-    let matching = apart(move || {
+    let matching = spawn_blocking(move || {
         let mut topics = TopicSet::new();
         for one in pace::each(all(&sources)).filter(|one| one.rank(&sources).is_some()) {
             if topics.insert((Arc::clone(one.vhost), one.topic.to_owned()))

@@ -6,7 +6,7 @@ use isthmus_broker::DestinationStatistics;
 use isthmus_model::advisory::Target;
 use serde_json::{Map, Value, json};
 
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError};
 use super::beans::{Inventory, destination_name};
 
@@ -24,7 +24,7 @@ pub(super) struct Node {
 impl Node {
     pub(super) async fn read(api: &Api) -> Result<Node, ApiError> {
         let metrics = api.metrics.get().cloned();
-        let memory = apart(move || {
+        let memory = spawn_blocking(move || {
             let limit = metrics?.snapshot().alarms.memory_limit_bytes?;
             Some((crate::process::ProcessUsage::read().resident_bytes?, limit))
         });

@@ -11,7 +11,7 @@ use isthmus_model::advisory::Target;
 use serde_json::{Map, Value};
 
 use super::super::caller::Caller;
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError, vhosts};
 use super::Failure;
 use super::attributes::{self, Node};
@@ -142,7 +142,7 @@ impl Registry {
                 let inventory = self.inventory(vhost).await?;
                 self.compared += inventory.queues.len() + inventory.topics.len();
                 let (name, max) = (name.clone(), FOUND_MAX - self.found);
-                found = apart(move || matching(&name, &broker, &inventory, max)).await?;
+                found = spawn_blocking(move || matching(&name, &broker, &inventory, max)).await?;
             }
             let values = found.iter().flat_map(|bean| bean.attributes.values());
             // Ten names take about as much memory as one MBean.

@@ -10,7 +10,7 @@ use isthmus_model::CommandError;
 use isthmus_model::advisory::Target;
 
 use super::super::caller::Caller;
-use super::super::view::apart;
+use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError, ApiState};
 
 async fn destinations(api: &Api, caller: &Caller) -> Result<Destinations, ApiError> {
@@ -21,12 +21,12 @@ async fn destinations(api: &Api, caller: &Caller) -> Result<Destinations, ApiErr
 
 pub(super) async fn queues(State(api): ApiState, caller: Caller) -> Result<Response, ApiError> {
     let queues = destinations(&api, &caller).await?.queues(|_| true).await?;
-    apart(move || document("queue", &queues)).await
+    spawn_blocking(move || document("queue", &queues)).await
 }
 
 pub(super) async fn topics(State(api): ApiState, caller: Caller) -> Result<Response, ApiError> {
     let topics = destinations(&api, &caller).await?.topics(|_| true).await?;
-    apart(move || document("topic", &topics)).await
+    spawn_blocking(move || document("topic", &topics)).await
 }
 
 fn document(element: &str, all: &[(Target, DestinationStatistics)]) -> Response {

@@ -20,7 +20,7 @@ use super::MqttMapping;
 use crate::api::caller::Caller;
 use crate::api::connections::{speaks, with_roster};
 use crate::api::pages::{Key, Part, Row};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, sessions};
 use crate::mirror::{Member, Queues};
 use crate::pace;
@@ -92,7 +92,7 @@ impl Listed<'_> {
         let Context { mqtt, topology, queues } = self.context;
         (mqtt.own_queues)(self.device.id).into_iter().filter_map(move |name| {
             let known = queues.get(topology.queue(self.device.vhost, &name).ok()?.id);
-            let counts = known.map(|known| (known.figures.ready, known.figures.unacked));
+            let counts = known.map(|known| (known.stats.ready, known.stats.unacked));
             let (ready, unacked) = counts.unwrap_or_default();
             Some((name, ready, unacked))
         })
@@ -233,7 +233,7 @@ async fn counted(api: &Api, rows: Vec<(Value, Subscriptions)>) -> Result<Vec<Val
     });
     let unknown: Vec<SessionId> = unknown.collect();
     let described: HashMap<_, _> = api.broker()?.describe(&unknown).await.into_iter().collect();
-    apart(move || {
+    spawn_blocking(move || {
         let count = |(mut row, subscriptions): (Value, Subscriptions)| {
             row["subscriptions"] = match subscriptions {
                 Subscriptions::Stored(all) => Some(all.len()),
@@ -272,7 +272,7 @@ pub(in crate::api) async fn list(
     });
     let (part, chosen, shown) = chosen.await??;
     let rows = counted(&api, shown).await?;
-    apart(move || part.answer(&chosen, rows.into_iter())).await
+    spawn_blocking(move || part.answer(&chosen, rows.into_iter())).await
 }
 
 async fn find(
@@ -340,6 +340,8 @@ pub(in crate::api) async fn subscriptions(
         }
     };
     let mqtt = api.mqtt()?;
-    apart(move || part.of(&all.iter().map(|one| Subscription(one, &mqtt)).collect::<Vec<_>>()))
-        .await?
+    spawn_blocking(move || {
+        part.of(&all.iter().map(|one| Subscription(one, &mqtt)).collect::<Vec<_>>())
+    })
+    .await?
 }

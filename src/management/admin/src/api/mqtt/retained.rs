@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::MqttMapping;
 use crate::api::caller::Caller;
 use crate::api::pages::{Key, Part, Row};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState, messages, retained};
 use crate::pace;
 
@@ -153,7 +153,7 @@ pub(in crate::api) async fn list(
     let vhosts = caller.vhosts(&api, vhost).await?;
     let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
     let mqtt = api.mqtt()?;
-    let chosen = apart(move || {
+    let chosen = spawn_blocking(move || {
         let is_regex = filters.use_regex.as_deref() == Some("true");
         let pattern = Some(&*filters.name).filter(|name| !is_regex && name.contains(['+', '#']));
         let topics = mqtt.topics(&retained, &vhosts, filters.system != Some(false));
@@ -180,7 +180,7 @@ pub(in crate::api) async fn list(
         }
         tokio::task::consume_budget().await;
     }
-    apart(move || part.answer(&chosen, shown.into_iter().map(|(row, ..)| row))).await
+    spawn_blocking(move || part.answer(&chosen, shown.into_iter().map(|(row, ..)| row))).await
 }
 
 #[derive(Deserialize)]
@@ -201,7 +201,7 @@ pub(in crate::api) async fn get(
     check_read(&mut *access, &mqtt, &name).await?;
     let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
     let encodings = api.broker()?.encodings();
-    apart(move || {
+    spawn_blocking(move || {
         let found = retained.get(&vhost, mqtt.exchange_of(&name), &(mqtt.swap)(&name));
         let message = found.ok_or(ApiError::NotFound)?;
         let mut shown = Topic { vhost: &vhost, name, message }.show(&mqtt);

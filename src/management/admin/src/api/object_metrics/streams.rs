@@ -23,7 +23,7 @@ const fn gauge(
 }
 
 static METRICS: [Metric<Reading>; 9] = [
-    gauge("messages", "Messages in the stream", |s| s.figures.ready),
+    gauge("messages", "Messages in the stream", |s| s.stats.ready),
     gauge("bytes", "Size of their properties and bodies", |s| s.status.description.bytes),
     gauge("segments", "Segments of the stream on the leader", |s| s.status.description.segments),
     gauge("first_offset", "Offset of the oldest message", |s| s.status.description.first),

@@ -6,7 +6,7 @@ use isthmus_broker::TopicCounters;
 use isthmus_model::SettingKey;
 
 use super::{Metric, PIECE, Pieces, family};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
 use crate::metrics::{Format, Type};
 
@@ -82,7 +82,7 @@ pub(super) async fn pieces(
         };
         sns.map(of_sns).unwrap_or_default()
     };
-    let mut topics = apart(of_vhosts).await?.into_iter();
+    let mut topics = spawn_blocking(of_vhosts).await?.into_iter();
     let mut rows: Vec<Row> = Vec::with_capacity(topics.len());
     while !topics.as_slice().is_empty() {
         let slice: Vec<_> = topics.by_ref().take(PIECE).collect();

@@ -12,17 +12,17 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use isthmus_broker::{Leader, QueueEntry, QueueFigures, StreamStatus};
+use isthmus_broker::{Leader, QueueEntry, QueueStats, StreamStatus};
 use isthmus_model::{CommandError, json as convert};
 use serde_json::{Value, json};
 
 use self::reading::Reading;
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row};
-use super::view::{View, apart};
+use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState};
 use crate::internal;
-use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Wanted, now_ms};
+use crate::mirror::{Known, Placed, QUEUE_SERIES, QueueFlags, Wanted, now_ms};
 
 /// A stream in a list.
 #[derive(Clone)]
@@ -36,9 +36,9 @@ struct Listed {
 }
 
 impl Listed {
-    fn figures(&self) -> QueueFigures {
-        let exact = self.reading.as_ref().map(|reading| reading.figures);
-        exact.or_else(|| self.known.as_ref().map(|known| known.figures)).unwrap_or_default()
+    fn stats(&self) -> QueueStats {
+        let exact = self.reading.as_ref().map(|reading| reading.stats);
+        exact.or_else(|| self.known.as_ref().map(|known| known.stats)).unwrap_or_default()
     }
 
     fn rate(&self, series: &str) -> f64 {
@@ -56,9 +56,9 @@ impl Row for Listed {
         Some(match field {
             "name" => Key::Text(self.name()),
             "vhost" => Key::Text(Cow::Borrowed(&self.vhost)),
-            "messages" => Key::Number(self.figures().ready as f64),
-            "bytes" => Key::Number(self.figures().ready_bytes as f64),
-            "consumers" => Key::Number(self.figures().consumers.into()),
+            "messages" => Key::Number(self.stats().ready as f64),
+            "bytes" => Key::Number(self.stats().ready_bytes as f64),
+            "consumers" => Key::Number(self.stats().consumers.into()),
             "publish_rate" => Key::Number(self.rate("publish")),
             "deliver_rate" => Key::Number(self.rate("deliver_get")),
             "max_lag" => Key::Number(self.reading.as_ref()?.max_lag().unwrap_or(0) as f64),
@@ -67,7 +67,7 @@ impl Row for Listed {
     }
 
     fn show(&self) -> Value {
-        let (def, figures) = (&self.entry.def, self.figures());
+        let (def, stats) = (&self.entry.def, self.stats());
         let policies = self.view.policies.of_queue(&self.vhost, def);
         let (policy, operator_policy) = policies.names();
         // Only the core knows the retention that Kinesis or a service has set.
@@ -85,9 +85,9 @@ impl Row for Listed {
             "max_age_seconds": options.age_ms_max.map(|ms| ms / 1000),
             "max_bytes": options.bytes_max,
             "max_segment_bytes": options.segment_bytes_max,
-            "messages": figures.ready,
-            "bytes": figures.ready_bytes,
-            "consumers": figures.consumers,
+            "messages": stats.ready,
+            "bytes": stats.ready_bytes,
+            "consumers": stats.consumers,
             "publish_rate": self.rate("publish"),
             "deliver_rate": self.rate("deliver_get"),
         });
@@ -146,10 +146,10 @@ pub(super) async fn list(
     let seen = caller.vhosts(&api, vhost).await?;
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let view = Arc::new(api.view().await?);
-    let rows = apart(move || {
+    let rows = spawn_blocking(move || {
         queues.sort(&view.topology);
         let sees = |vhost: &str| seen.iter().any(|seen| &**seen == vhost);
-        let wanted = Wanted { hidden: Marks::INTERNAL, ..Wanted::with(Marks::STREAM) };
+        let wanted = Wanted { hidden: QueueFlags::INTERNAL, ..Wanted::with(QueueFlags::STREAM) };
         let (streams, _) = queues.select(sees, wanted, now_ms());
         let rows = streams.map(|(Placed { vhost, entry }, known)| Listed {
             view: Arc::clone(&view),
@@ -177,7 +177,7 @@ pub(super) async fn get(
     Listed::complete(&api, &mut rows).await?;
     let [row] = rows;
     row.reading.as_ref().ok_or(ApiError::NotFound)?;
-    apart(move || Json(row.show())).await
+    spawn_blocking(move || Json(row.show())).await
 }
 
 pub(super) fn missing(what: &str, vhost: &str, name: &str) -> ApiError {

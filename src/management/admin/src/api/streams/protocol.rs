@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::reading::{self, lag};
 use crate::api::caller::Caller;
 use crate::api::pages::{Part, Row};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, connections};
 use crate::pace;
 
@@ -61,7 +61,7 @@ impl Scope {
         };
         let broker = api.broker()?.clone();
         let described = broker.describe(&ids).await;
-        apart(move || {
+        spawn_blocking(move || {
             let open = pace::each(described).filter_map(|(id, description)| {
                 Some(Connection { status: broker.connection(id)?, description })
             });
@@ -155,7 +155,7 @@ pub(in crate::api) async fn publishers(
     part: Part,
 ) -> Result<Response, ApiError> {
     let (connections, node) = (scope.connections(&api, caller).await?, api.node_name());
-    apart(move || {
+    spawn_blocking(move || {
         let mut rows = Vec::new();
         for connection in pace::each(&connections) {
             let all = connection.description.stream_publishers.iter();
@@ -179,7 +179,7 @@ pub(in crate::api) async fn consumers(
     let id_of = move |connection: &Connection, own: &StreamSubscriptionDescription| {
         topology.queue(connection.vhost(), &own.stream).ok().map(|entry| entry.id)
     };
-    let (connections, id_of, ids) = apart(move || {
+    let (connections, id_of, ids) = spawn_blocking(move || {
         let ids =
             subscriptions(&connections).filter_map(|(connection, own)| id_of(connection, own));
         let ids: Vec<_> = ids.collect::<IdSet<_>>().into_iter().collect();
@@ -187,7 +187,7 @@ pub(in crate::api) async fn consumers(
     })
     .await?;
     let readings = reading::read(&api, &ids, 0).await?;
-    apart(move || {
+    spawn_blocking(move || {
         let rows = subscriptions(&connections).map(|(connection, own)| {
             let reading = id_of(connection, own).and_then(|id| readings.get(&id));
             let stream = reading.map(|reading| &reading.status.description);

@@ -1,6 +1,6 @@
 //! Reads the status of many streams from the core, a few in each turn.
 
-use isthmus_broker::{ConsumerStatus, Leader, QueueFigures, ReaderStatus, StreamStatus};
+use isthmus_broker::{ConsumerStatus, Leader, QueueStats, ReaderStatus, StreamStatus};
 use isthmus_model::stream::{Offset, StreamDescription};
 use isthmus_model::{AttachMode, IdMap, QueueId};
 
@@ -16,7 +16,7 @@ pub(in crate::api) const CONSUMERS_MAX: u32 = 1_000;
 #[derive(Debug)]
 pub(in crate::api) struct Reading {
     pub(in crate::api) status: StreamStatus,
-    pub(in crate::api) figures: QueueFigures,
+    pub(in crate::api) stats: QueueStats,
     /// Empty if it has too many.
     consumers: Vec<ConsumerStatus>,
 }
@@ -68,10 +68,10 @@ fn read_some(
     let dispatcher = leader.dispatcher();
     let one = |id: QueueId| {
         let status = dispatcher.stream_status(leader.ledger(), id)?;
-        let (_, figures) = dispatcher.figures_of(&[id]).pop()?;
-        let are_few = (1..=consumers_max).contains(&figures.consumers);
+        let (_, stats) = dispatcher.stats_of(&[id]).pop()?;
+        let are_few = (1..=consumers_max).contains(&stats.consumers);
         let consumers = if are_few { dispatcher.consumers_of(id) } else { Vec::new() };
-        Some((id, Reading { status, figures, consumers }))
+        Some((id, Reading { status, stats, consumers }))
     };
     let (mut read, mut cost) = (Vec::new(), 0);
     for id in ids {

@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::pages::{Part, Row};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState};
 use crate::pace;
 
@@ -84,7 +84,7 @@ pub(in crate::api) async fn list(
 ) -> Result<Response, ApiError> {
     let mut vhosts = caller.vhosts(&api, vhost).await?;
     let topology = api.view().await?.topology;
-    apart(move || {
+    spawn_blocking(move || {
         vhosts.sort_unstable();
         let mut rows = Vec::new();
         for vhost in &vhosts {
@@ -111,8 +111,10 @@ pub(in crate::api) async fn get(
     if !exists(&topology, &vhost, &name) {
         return Err(super::missing("super stream", &vhost, &name));
     }
-    apart(move || Json(SuperStream { topology: &topology, vhost: &vhost, name: &name }.show()))
-        .await
+    spawn_blocking(move || {
+        Json(SuperStream { topology: &topology, vhost: &vhost, name: &name }.show())
+    })
+    .await
 }
 
 /// RabbitMQ's body. Its own console sends numbers as text.

@@ -19,7 +19,7 @@ use crate::api::activity::Action;
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::pages::{Key, Part, Row};
-use crate::api::view::apart;
+use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState, request};
 use crate::pace;
 
@@ -84,7 +84,7 @@ pub(in crate::api) async fn list_offsets(
     part: Part,
 ) -> Result<Response, ApiError> {
     let status = status(&api, &caller, &vhost, &stream).await?;
-    apart(move || {
+    spawn_blocking(move || {
         let stream = &status.description;
         let rows = pace::each(&status.offsets);
         let rows = rows.map(|(name, next)| StoredOffset { stream, name, next: *next });
@@ -100,7 +100,7 @@ pub(in crate::api) async fn list_publishers(
     part: Part,
 ) -> Result<Response, ApiError> {
     let status = status(&api, &caller, &vhost, &stream).await?;
-    apart(move || {
+    spawn_blocking(move || {
         let rows = pace::each(&status.publisher_ids).map(|(name, id)| NamedPublisher(name, *id));
         part.of(&rows.collect::<Vec<_>>())
     })
@@ -114,7 +114,7 @@ pub(in crate::api) async fn get(
     Path((vhost, stream)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let status = status(&api, &caller, &vhost, &stream).await?;
-    apart(move || {
+    spawn_blocking(move || {
         let offsets: Map<_, _> = pace::each(&status.offsets)
             .filter_map(|(name, next)| Some((name.to_string(), next.checked_sub(1)?.into())))
             .collect();

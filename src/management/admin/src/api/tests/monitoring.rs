@@ -1,4 +1,4 @@
-//! Figures and messages over the API, and the fields that tools insist on.
+//! Statistics and messages over the API, and the fields that tools insist on.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,12 +6,12 @@ use isthmus_core::{Fact, Formats, Ledger, LogEntry, LogPosition, Members};
 use isthmus_storage::Extent;
 use tokio::sync::watch;
 
-use crate::marks::Marks;
+use crate::log_positions::LogPositions;
 
 /// Called when settings have changed, before the client that changed them is answered.
 pub type OnSettings = Box<dyn FnMut(&Ledger) + Send>;
 
-/// What a shard begins with.
+/// What an engine begins with.
 pub(crate) struct Recovered {
     pub(crate) ledger: Ledger,
     /// The last entry that the ledger has applied.
@@ -25,14 +25,14 @@ pub(crate) struct Recovered {
 }
 
 /// The ledger, and how much of the log it has applied.
-pub(crate) struct Replica {
+pub(crate) struct StateMachine {
     pub(crate) ledger: Ledger,
     /// The last entry that the ledger has applied.
     pub(crate) applied: u64,
     /// The consensus term of that entry.
     pub(crate) applied_term: u64,
     /// How many bytes the log had at which entry.
-    pub(crate) marks: Marks,
+    pub(crate) log_positions: LogPositions,
     /// Bytes of the log at the last checkpoint, by the same count.
     pub(crate) checkpointed_at_bytes: u64,
     on_settings: OnSettings,
@@ -54,26 +54,26 @@ pub(crate) enum Applied {
     Void,
 }
 
-impl Replica {
+impl StateMachine {
     pub(crate) fn new(
         recovered: Recovered,
         mut on_settings: OnSettings,
         formats: watch::Sender<Formats>,
-    ) -> Replica {
+    ) -> StateMachine {
         let Recovered { ledger, applied, applied_term, extents, log_bytes } = recovered;
-        let marks = Marks::new(&extents);
+        let log_positions = LogPositions::new(&extents);
         on_settings(&ledger);
         formats.send_replace(ledger.formats().clone());
-        Replica {
+        StateMachine {
             formats_told: ledger.formats().clone(),
             started_empty: ledger.term() == 0 || ledger.settings().is_initialising(),
             formats,
             settings_told: ledger.settings().version(),
-            checkpointed_at_bytes: marks.bytes().saturating_sub(log_bytes),
+            checkpointed_at_bytes: log_positions.bytes().saturating_sub(log_bytes),
             ledger,
             applied,
             applied_term,
-            marks,
+            log_positions,
             on_settings,
         }
     }
@@ -139,7 +139,7 @@ impl Replica {
         self.ledger = ledger;
         self.applied = index;
         self.applied_term = term;
-        self.marks = Marks::new(&[]);
+        self.log_positions = LogPositions::new(&[]);
         self.checkpointed_at_bytes = 0;
         self.settings_told = self.ledger.settings().version();
         (self.on_settings)(&self.ledger);

@@ -26,7 +26,7 @@ pub enum Role {
 
 /// The role of a member, and who leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct RoleState {
     /// The role of this member.
     pub role: Role,
     /// The consensus term.
@@ -45,13 +45,13 @@ pub(super) fn watch(
     raft: &Raft,
     heard: LastContact,
     lease: &Arc<Lease>,
-) -> watch::Receiver<Standing> {
-    let (tell, told) = watch::channel(Standing::default());
+) -> watch::Receiver<RoleState> {
+    let (tell, told) = watch::channel(RoleState::default());
     let mut metrics = raft.metrics();
     let lease = Arc::clone(lease);
     tokio::spawn(async move {
         loop {
-            let standing = {
+            let role_state = {
                 let metrics = metrics.borrow_watched();
                 let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
                 // While it begins a cluster, openraft reports that it leads term 0.
@@ -80,7 +80,7 @@ pub(super) fn watch(
                     let node = members.get_node(&id)?;
                     Some((MemberId(id), node.addr.clone()))
                 });
-                Standing {
+                RoleState {
                     role: match metrics.state {
                         _ if leads => Role::Leader,
                         ServerState::Learner => Role::Learner,
@@ -93,8 +93,8 @@ pub(super) fn watch(
                 }
             };
             tell.send_if_modified(|known| {
-                let is_new = *known != standing;
-                *known = standing;
+                let is_new = *known != role_state;
+                *known = role_state;
                 is_new
             });
             tokio::select! {
@@ -110,10 +110,10 @@ pub(super) fn watch(
             }
         }
         lease.renew(None);
-        tell.send_modify(|standing| {
+        tell.send_modify(|role_state| {
             // After a normal end openraft has reported the reason.
-            let ended = standing.ended.take().or_else(|| Some("consensus panicked".to_owned()));
-            *standing = Standing { term: standing.term, ended, ..Standing::default() };
+            let ended = role_state.ended.take().or_else(|| Some("consensus panicked".to_owned()));
+            *role_state = RoleState { term: role_state.term, ended, ..RoleState::default() };
         });
     });
     told

@@ -16,21 +16,21 @@ const REPLICA_HEARD_WITHIN: Duration = Duration::from_secs(3);
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 impl Broker {
-    /// The current figures; the caller fills in those of connections and alarms.
-    pub(crate) fn figures(&self) -> Snapshot {
-        let figures = self.broker.figures();
-        let (counters, on_channels) = (figures.counters, self.broker.channel_counts());
+    /// The current statistics; the caller fills in those of connections and alarms.
+    pub(crate) fn stats(&self) -> Snapshot {
+        let stats = self.broker.stats();
+        let (counters, on_channels) = (stats.counters, self.broker.channel_counts());
         Snapshot {
-            queues: figures.queues.queues,
+            queues: stats.queues.queues,
             queues_declared_total: counters.queues_declared,
             queues_created_total: counters.queues_created,
             queues_deleted_total: counters.queues_deleted,
-            consumers: figures.consumers as u64,
+            consumers: stats.consumers as u64,
             channels: self.broker.channel_count(),
             channels_opened_total: on_channels.opened,
             publishers: on_channels.publishers,
-            sessions_open: figures.sessions_open as u64,
-            sessions_kept: figures.sessions_kept as u64,
+            sessions_open: stats.sessions_open as u64,
+            sessions_kept: stats.sessions_kept as u64,
             messages_published_total: counters.published,
             messages_delivered_total: counters.delivered,
             messages_delivered_settled_total: counters.delivered_settled,
@@ -48,23 +48,23 @@ impl Broker {
             messages_dead_lettered_total: counters.dead_lettered,
             messages_dropped_total: counters.dropped,
             messages_discarded_total: counters.discarded,
-            messages_ready: figures.queues.ready,
-            messages_unacked: figures.queues.unacked,
-            stream_messages: figures.queues.stream_messages,
-            stream_bytes: figures.queues.stream_bytes,
+            messages_ready: stats.queues.ready,
+            messages_unacked: stats.queues.unacked,
+            stream_messages: stats.queues.stream_messages,
+            stream_bytes: stats.queues.stream_bytes,
             stream_trimmed_total: counters.stream_trimmed,
             stream_missed_total: counters.stream_missed,
-            scheduled_messages: figures.scheduled,
-            retained_messages: figures.retained.messages,
-            retained_bytes: figures.retained.bytes,
+            scheduled_messages: stats.scheduled,
+            retained_messages: stats.retained.messages,
+            retained_bytes: stats.retained.bytes,
             is_paused_after_restore: RestorePause::of(&self.broker.settings().borrow()).is_some(),
             log_bytes: bytes_of_files(&self.data_dir),
-            log_appends_total: figures.log_entries,
-            log_syncs_total: figures.log_syncs,
-            management_hold_max: figures.longest_look,
+            log_appends_total: stats.log_entries,
+            log_syncs_total: stats.log_syncs,
+            management_hold_max: stats.longest_look,
             turn_times: Histogram {
-                sum: figures.turn_times.seconds(),
-                groups: figures.turn_times.groups().collect(),
+                sum: stats.turn_times.seconds(),
+                groups: stats.turn_times.groups().collect(),
             },
             cluster: self.broker.membership().map(|membership| {
                 let format = self.broker.format();
@@ -75,7 +75,7 @@ impl Broker {
                 }
             }),
             protocols: ProtocolTraffic::all(
-                &figures.protocols,
+                &stats.protocols,
                 counters.notified,
                 crate::sns::totals(&self.aws),
                 crate::aws_streams::totals(&self.aws.stats()),

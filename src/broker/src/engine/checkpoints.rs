@@ -1,4 +1,4 @@
-//! What checkpoints, pages and snapshots ask of the shard, and tell it.
+//! What checkpoints, pages and snapshots ask of the engine, and tell it.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use isthmus_core::stream::{Segment, StreamReadResult};
 use isthmus_model::QueueId;
 
 use super::leading::LogAccess;
-use super::replica::Replica;
-use super::{Role, Shard};
+use super::state_machine::StateMachine;
+use super::{Engine, Role};
 use crate::member::Checkpointed;
 
 /// What a checkpoint would achieve now.
@@ -42,27 +42,30 @@ pub(crate) struct Snapshot {
     pub(crate) term: u64,
 }
 
-impl Shard {
+impl Engine {
     /// What a checkpoint would be for. Entries are young for as long as less than `young_bytes` of
     /// the log came after them.
     pub(crate) fn due(&self, young_bytes: u64) -> Due {
-        let replica = &self.replica;
+        let state_machine = &self.state_machine;
         Due {
-            log_bytes: replica.marks.bytes() - replica.checkpointed_at_bytes,
-            unpaged_bytes: replica.ledger.unpaged_bytes(),
-            paged_len: replica.ledger.paged_len(),
+            log_bytes: state_machine.log_positions.bytes() - state_machine.checkpointed_at_bytes,
+            unpaged_bytes: state_machine.ledger.unpaged_bytes(),
+            paged_len: state_machine.ledger.paged_len(),
             is_disk_short: self.pressure.shortage().disk,
-            format: replica.ledger.format(),
-            applied: replica.applied,
-            is_committed: self.committed >= replica.applied,
-            old_upto: replica.marks.index_before(young_bytes).min(replica.applied),
+            format: state_machine.ledger.format(),
+            applied: state_machine.applied,
+            is_committed: self.committed >= state_machine.applied,
+            old_upto: state_machine
+                .log_positions
+                .index_before(young_bytes)
+                .min(state_machine.applied),
         }
     }
 
     /// A copy of the ledger; `None` if its last entry is not committed yet: durable before the log
     /// is, a checkpoint would be ahead of it after a power cut. Bodies are shared, not copied.
     pub(crate) fn copy(&self) -> Option<Snapshot> {
-        let Replica { ledger, applied, applied_term, .. } = &self.replica;
+        let StateMachine { ledger, applied, applied_term, .. } = &self.state_machine;
         let is_committed = self.committed >= *applied;
         is_committed.then(|| Snapshot {
             ledger: ledger.clone(),
@@ -71,10 +74,10 @@ impl Shard {
         })
     }
 
-    /// As [`Shard::copy`], for a checkpoint: what comes into the log from now on is behind it.
+    /// As [`Engine::copy`], for a checkpoint: what comes into the log from now on is behind it.
     pub(crate) fn snapshot(&mut self) -> Option<Snapshot> {
         let copy = self.copy()?;
-        self.replica.checkpointed_at_bytes = self.replica.marks.bytes();
+        self.state_machine.checkpointed_at_bytes = self.state_machine.log_positions.bytes();
         Some(copy)
     }
 
@@ -83,7 +86,7 @@ impl Shard {
         self.step_down();
         let Snapshot { ledger, index, term } = snapshot;
         self.committed = index;
-        self.replica.install(ledger, index, term);
+        self.state_machine.install(ledger, index, term);
     }
 
     /// A wanted page has been read.
@@ -102,18 +105,18 @@ impl Shard {
 
     /// A page is durable that was written from this ledger.
     pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
-        self.replica.ledger.page_out(page, written);
+        self.state_machine.ledger.page_out(page, written);
     }
 
     /// A segment is durable that was written from this ledger.
     pub(crate) fn add_segment(&mut self, stream: QueueId, segment: Segment) {
-        self.replica.ledger.add_segment(stream, segment);
+        self.state_machine.ledger.add_segment(stream, segment);
     }
 
     /// A read of a stream has finished.
     pub(crate) fn stream_read(&mut self, result: StreamReadResult) {
         if let Role::Leading(leading) = &mut self.role {
-            leading.dispatcher.stream_read(&self.replica.ledger, result);
+            leading.dispatcher.stream_read(&self.state_machine.ledger, result);
         }
     }
 
@@ -128,8 +131,8 @@ impl Shard {
         purge_upto: u64,
     ) {
         if let Some(checkpoints) = &self.checkpoints {
-            let purged_to =
-                kept_from.min(self.replica.marks.index_before(kept_bytes).max(purge_upto));
+            let purged_to = kept_from
+                .min(self.state_machine.log_positions.index_before(kept_bytes).max(purge_upto));
             // Nobody listens any more only when the process is about to end.
             checkpoints.send(Checkpointed { index, purged_to, outdated_upto: purge_upto }).ok();
         } else if let Role::Leading(leading) = &mut self.role
@@ -143,7 +146,7 @@ impl Shard {
     /// The last entry that is not kept for replicas: `kept_bytes` follow it, or disk space is short.
     pub(crate) fn expendable_upto(&self, kept_bytes: u64) -> u64 {
         let is_disk_short = self.pressure.shortage().disk;
-        self.replica.marks.index_before(if is_disk_short { 0 } else { kept_bytes })
+        self.state_machine.log_positions.index_before(if is_disk_short { 0 } else { kept_bytes })
     }
 
     /// Says whether the last attempt to write messages to pages has failed.

@@ -100,7 +100,7 @@ fn mqtt5_3_14_4_3_disconnect_decides_on_session_and_will() {
         (p(0xE0, &[&[0], &props(&[&[0x11, 0, 0, 0, 0]])]), "close Some(0) false".to_owned()),
         (p(0xE0, &[&[0], &props(&[&[0x11, 0, 0, 0, 9]])]), "close Some(9000) false".to_owned()),
     ] {
-        let mut rig = Rig::lasting();
+        let mut rig = Rig::persistent();
         assert_eq!(rig.send(&bytes), b"");
         assert_eq!(rig.asked(), [close]);
         assert!(rig.session.is_closed());
@@ -110,7 +110,7 @@ fn mqtt5_3_14_4_3_disconnect_decides_on_session_and_will() {
     let written = rig.send(&p(0xE0, &[&[0], &props(&[&[0x11, 0, 0, 0, 9]])]));
     assert_eq!((written[0], written[2]), (0xE0, 0x82));
     // Without a goodbye the broker sees for itself.
-    for end in [Rig::accepted(), Rig::lasting()] {
+    for end in [Rig::accepted(), Rig::persistent()] {
         let mut rig = end;
         rig.session.handle_eof(NOW);
         rig.pump();
@@ -120,7 +120,7 @@ fn mqtt5_3_14_4_3_disconnect_decides_on_session_and_will() {
 
 #[test]
 fn packets_before_a_disconnect_are_processed() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     let publish = p(0x34, &[&s("a"), &[0, 1, 0], b"m"]);
     rig.send(&[&publish[..], &[0xE0, 0]].concat());
     let expected =
@@ -152,7 +152,7 @@ fn refused_sessions_are_reported_in_the_clients_version() {
 
 #[test]
 fn mqtt5_3_2_2_3_existing_sessions_are_resumed() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     let filters = [
         &[0, 1, 2, 0x0B, 5][..],
         &s("one/+"),
@@ -174,7 +174,7 @@ fn mqtt5_3_2_2_3_existing_sessions_are_resumed() {
     rig.pump();
 
     let mut rig = rig.again();
-    let ack = rig.send(&Rig::lasting_connect());
+    let ack = rig.send(&Rig::persistent_connect());
     assert_eq!(ack[..4], [0x20, ack[1], 1, 0]);
     let expected = [
         "window 1000",
@@ -210,7 +210,7 @@ fn mqtt5_3_2_2_3_existing_sessions_are_resumed() {
 
 #[test]
 fn mqtt5_3_1_2_4_clean_start_discards_the_session() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&p(0x82, &[&[0, 1, 0], &s("a"), &[0x21]]));
     let mut rig = rig.again();
     let ack = rig.send(&connect(0xC2, &[&[0x11, 0, 0, 1, 0]]));
@@ -241,7 +241,7 @@ fn mqtt311_3_1_2_4_sessions_of_3_1_1_are_resumed() {
 
 #[test]
 fn resumed_sessions_store_notes_until_they_end() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&p(0x82, &[&[0, 1, 0], &s("a"), &[0x21]]));
     let mut rig = rig.again().connected(&connect(0xC0, &[]));
     rig.send(&p(0xA2, &[&[0, 2, 0], &s("a")]));
@@ -250,7 +250,7 @@ fn resumed_sessions_store_notes_until_they_end() {
 
 #[test]
 fn sessions_that_cannot_be_restored_are_closed() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&p(0x82, &[&[0, 1, 0], &s("a"), &[0x21], &s("$SYS/a"), &[0x20]]));
     for (error, reason) in [
         (CommandError::Precondition("different".to_owned()), 0x83),
@@ -258,7 +258,7 @@ fn sessions_that_cannot_be_restored_are_closed() {
     ] {
         let mut other = rig.again();
         other.refused.push(("attach 1", error));
-        let written = other.send(&Rig::lasting_connect());
+        let written = other.send(&Rig::persistent_connect());
         let end = written.iter().rposition(|byte| *byte == 0xE0).unwrap();
         assert_eq!(written[end + 2], reason, "{written:02X?}");
         assert!(other.session.is_closed());
@@ -266,19 +266,19 @@ fn sessions_that_cannot_be_restored_are_closed() {
     // The broker's own topics may have gone.
     let mut other = rig.again();
     other.refused.push(("bind amq.mqtt.system", CommandError::NotFound("gone".to_owned())));
-    other.send(&Rig::lasting_connect());
+    other.send(&Rig::persistent_connect());
     assert!(!other.session.is_closed());
 }
 
 #[test]
 fn revoked_subscriptions_do_not_prevent_a_reconnect() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&p(0x82, &[&[0, 1, 0], &s("a"), &[0x20], &s("b"), &[0x21], &s("$share/g/c"), &[1]]));
     for refused in ["bind amq.topic a", "attach 4"] {
         let mut other = rig.again();
         let refusal = CommandError::Refused("no read permission".to_owned());
         other.refused.push((refused, refusal));
-        other.send(&Rig::lasting_connect());
+        other.send(&Rig::persistent_connect());
         assert!(!other.session.is_closed(), "{refused}");
         let has_left = other.asked().contains(&"release mqtt-shared-g/c".to_owned());
         assert_eq!(has_left, refused == "attach 4");
@@ -309,12 +309,12 @@ fn publishes_before_a_hang_up_are_still_taken() {
 
 #[test]
 fn mqtt5_3_1_4_3_taken_over_clients_are_told() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&p(0x34, &[&s("a"), &[0, 1, 0], b"m"]));
     assert_eq!(rig.event(Event::Closed(CloseReason::TakenOver)), [0xE0, 1, 0x8E]);
     assert!(rig.session.is_closed());
     // The other connection has what this one knew.
-    let mut other = rig.again().connected(&Rig::lasting_connect());
+    let mut other = rig.again().connected(&Rig::persistent_connect());
     assert_eq!(other.send(&p(0x3C, &[&s("a"), &[0, 1, 0], b"m"])), [0x50, 2, 0, 1]);
     assert_eq!(other.world.published.len(), 1);
 }
@@ -372,14 +372,14 @@ fn mqtt5_4_12_1_1_clients_can_authenticate_again_with_their_method() {
 
 #[test]
 fn deleted_queues_are_restored_with_their_subscriptions() {
-    let mut rig = Rig::lasting();
+    let mut rig = Rig::persistent();
     rig.send(&p(0x82, &[&[0, 1, 0], &s("a"), &[0x21], &s("b/+"), &[0x22], &s("c"), &[0x20]]));
     let binds = |rig: &mut Rig| -> Vec<String> {
         rig.asked().into_iter().filter(|asked| asked.starts_with("bind")).collect()
     };
     let mut again = rig.again();
     again.gone.push("mqtt-subscription-idqos1");
-    again.send(&Rig::lasting_connect());
+    again.send(&Rig::persistent_connect());
     let expected = [
         "bind amq.topic a to mqtt-subscription-idqos1",
         "bind amq.topic b.* to mqtt-subscription-idqos1",
@@ -390,5 +390,5 @@ fn deleted_queues_are_restored_with_their_subscriptions() {
 
 #[test]
 fn seeded_faults_are_noticed() {
-    common::faults::are_noticed(module_path!(), include_str!("lasting.rs"));
+    common::faults::are_noticed(module_path!(), include_str!("persistent.rs"));
 }

@@ -1,22 +1,22 @@
 //! Ledger and dispatcher, driven in turns.
 //!
-//! Every node has a [`Replica`]: the ledger with all committed entries applied. The leading node has
+//! Every node has a [`StateMachine`]: the ledger with all committed entries applied. The leading node has
 //! [`Leading`] as well: a dispatcher, which serves sessions and proposes entries. A single node leads from
-//! the start. In a cluster the shard is told when it leads ([`Input::Lead`]) and when it no longer does
+//! the start. In a cluster the engine is told when it leads ([`Input::Lead`]) and when it no longer does
 //! ([`Input::Follow`]), and goes through these states:
 //!
 //! 1. standby: entries are applied as they are committed; sessions are refused;
-//! 2. elected: the shard waits for the blank entry of consensus, which all earlier entries precede, and
+//! 2. elected: the engine waits for the blank entry of consensus, which all earlier entries precede, and
 //!    then proposes the entry that begins its own term;
-//! 3. leading, once that entry is committed: the shard makes a dispatcher from the ledger.
+//! 3. leading, once that entry is committed: the engine makes a dispatcher from the ledger.
 //!
-//! While its lease does not hold, a leading shard holds the input of sessions, and delivers and answers
+//! While its lease does not hold, a leading engine holds the input of sessions, and delivers and answers
 //! nothing.
 
 mod checkpoints;
 mod input;
 mod leading;
-mod replica;
+mod state_machine;
 mod turn_times;
 
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use tokio::sync::{mpsc as async_mpsc, watch};
 use tokio::time::Instant;
 
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
-use self::replica::{Applied, Replica};
+use self::state_machine::{Applied, StateMachine};
 use crate::clock::{ClockSource, monotonic};
 use crate::member::Checkpointed;
 use crate::notices::QueueNotices;
@@ -50,11 +50,11 @@ pub(crate) use self::checkpoints::{Due, Snapshot};
 pub use self::input::Input;
 pub(crate) use self::input::{Election, MailboxHandle};
 pub(crate) use self::leading::Proposal;
-pub use self::replica::OnSettings;
-pub(crate) use self::replica::{Recovered, point_of};
+pub use self::state_machine::OnSettings;
+pub(crate) use self::state_machine::{Recovered, point_of};
 pub use self::turn_times::TurnTimes;
 
-/// Tasks to be woken once the shard is no longer locked.
+/// Tasks to be woken once the engine is no longer locked.
 #[derive(Debug, Default)]
 pub struct Wakes(Vec<Waker>);
 
@@ -67,15 +67,15 @@ impl Wakes {
     }
 }
 
-/// Everything that a shard is connected to.
-pub(crate) struct Around {
+/// Everything that an engine is connected to.
+pub(crate) struct EngineContext {
     /// The zero of monotonic time.
     pub(crate) start: Instant,
     /// What the dispatcher of each term is made with.
     pub(crate) dispatcher: DispatcherOptions,
     /// Virtual hosts that a broker without data begins with.
     pub(crate) vhosts: Vec<String>,
-    /// Told when the shard wants a turn.
+    /// Told when the engine wants a turn.
     pub(crate) timer: watch::Sender<Time>,
     /// Where pages are asked for.
     pub(crate) pages: Sender<PageKey>,
@@ -116,8 +116,8 @@ struct Elected {
 }
 
 /// Ledger, dispatcher, and the way into the log.
-pub struct Shard {
-    replica: Replica,
+pub struct Engine {
+    state_machine: StateMachine,
     role: Role,
     /// The last entry known to be committed. It is behind the last applied one only while the first
     /// entry of a single node is in flight.
@@ -171,41 +171,42 @@ impl<'a> Leader<'a> {
     }
 }
 
-impl Shard {
-    /// The shard of a single node. The term's first entry is proposed here, and nothing else takes effect
+impl Engine {
+    /// The engine of a single node. The term's first entry is proposed here, and nothing else takes effect
     /// before it is committed.
     pub(crate) fn lead(
         recovered: Recovered,
         mut node: SingleNode<Proposal>,
-        around: Around,
-    ) -> Shard {
-        let options = around.dispatcher;
-        let mut shard = Shard::follow(recovered, around);
-        let (first, clock) = (shard.clock(), shard.clock());
-        let replica = &mut shard.replica;
-        shard.committed = replica.applied;
+        context: EngineContext,
+    ) -> Engine {
+        let options = context.dispatcher;
+        let mut engine = Engine::follow(recovered, context);
+        let (first, clock) = (engine.clock(), engine.clock());
+        let state_machine = &mut engine.state_machine;
+        engine.committed = state_machine.applied;
         // The dispatcher needs a ledger that has this entry applied. That is safe before the commit:
         // clients are told nothing before later entries are committed, which follow it in the log.
         // Nobody else reads this log.
-        let facts = replica.ledger.term_facts(node.term(), options.salt(node.term()), true);
+        let facts = state_machine.ledger.term_facts(node.term(), options.salt(node.term()), true);
         let entry = Arc::new(Leading::first_entry(facts, first));
         let index = node.propose(Proposal::without_position(&entry));
-        replica.apply(index, None, &entry);
-        replica.applied_term = node.term();
-        replica.report_settings();
-        replica.report_formats();
+        state_machine.apply(index, None, &entry);
+        state_machine.applied_term = node.term();
+        state_machine.report_settings();
+        state_machine.report_formats();
         let log = LogAccess::Single(Some(node));
-        let leading = Leading::new(log, &replica.ledger, options, clock);
-        shard.begin(leading);
-        shard
+        let leading = Leading::new(log, &state_machine.ledger, options, clock);
+        engine.begin(leading);
+        engine
     }
 
-    /// The shard of a cluster's node, which follows until it is told that it leads.
-    pub(crate) fn follow(recovered: Recovered, around: Around) -> Shard {
-        let Around { start, dispatcher, vhosts, timer, pages, checkpoints, leads, .. } = around;
+    /// The engine of a cluster's node, which follows until it is told that it leads.
+    pub(crate) fn follow(recovered: Recovered, context: EngineContext) -> Engine {
+        let EngineContext { start, dispatcher, vhosts, timer, pages, checkpoints, leads, .. } =
+            context;
         let committed = recovered.applied;
-        Shard {
-            replica: Replica::new(recovered, around.on_settings, around.formats),
+        Engine {
+            state_machine: StateMachine::new(recovered, context.on_settings, context.formats),
             role: Role::Standby(None),
             committed,
             proposed_time: Time(0),
@@ -215,31 +216,31 @@ impl Shard {
             vhosts,
             timer,
             pages,
-            stream_reads: around.stream_reads,
+            stream_reads: context.stream_reads,
             checkpoints,
             leads,
-            unpaged_bytes_held: around.unpaged_bytes_held,
+            unpaged_bytes_held: context.unpaged_bytes_held,
             is_held: false,
             are_moves_held: false,
             paging_fails: false,
             turn_times: TurnTimes::default(),
-            pressure: around.pressure,
-            prefilter: around.prefilter,
-            on_change: around.on_change,
-            notices: around.notices,
-            traced: around.traced,
-            threads: around.threads,
+            pressure: context.pressure,
+            prefilter: context.prefilter,
+            on_change: context.on_change,
+            notices: context.notices,
+            traced: context.traced,
+            threads: context.threads,
         }
     }
 
     /// A clock that goes on from the ledger's.
     fn clock(&self) -> ClockSource {
-        let from = self.replica.ledger.time().max(self.proposed_time);
+        let from = self.state_machine.ledger.time().max(self.proposed_time);
         ClockSource::new(self.start, from, self.threads.clone())
     }
 
     fn begin(&mut self, mut leading: Leading) {
-        if self.replica.ledger.topology().vhosts().is_empty() {
+        if self.state_machine.ledger.topology().vhosts().is_empty() {
             for name in &self.vhosts {
                 leading.dispatcher.declare_vhost(name);
             }
@@ -270,17 +271,17 @@ impl Shard {
                 self.propose_enough();
             }
         }
-        self.replica.report_settings();
-        self.replica.report_formats();
+        self.state_machine.report_settings();
+        self.state_machine.report_formats();
         let mut timeout = Time::NEVER;
-        let unpaged_bytes = self.replica.ledger.unpaged_bytes();
+        let unpaged_bytes = self.state_machine.ledger.unpaged_bytes();
         let moves_bound = self.unpaged_bytes_held / 4 * 3;
         self.are_moves_held =
             !self.paging_fails && is_beyond(unpaged_bytes, moves_bound, self.are_moves_held);
         if !is_frozen && let Role::Leading(leading) = &mut self.role {
             leading.dispatcher.hold_moves(self.are_moves_held);
-            leading.dispatcher.set_alarm(self.pressure.shortage().is_lasting());
-            leading.dispatcher.dispatch(&self.replica.ledger);
+            leading.dispatcher.set_alarm(self.pressure.shortage().is_persistent());
+            leading.dispatcher.dispatch(&self.state_machine.ledger);
             timeout = leading.dispatcher.next_timeout();
             match leading.wait_until(now) {
                 Some(until) => timeout = timeout.min(until),
@@ -312,7 +313,7 @@ impl Shard {
         self.timer.send_if_modified(|armed| {
             (timeout < *armed || *armed <= began) && std::mem::replace(armed, timeout) != timeout
         });
-        let deleted = self.replica.ledger.take_deleted();
+        let deleted = self.state_machine.ledger.take_deleted();
         if !deleted.is_empty() {
             // Should no thread start, they are dropped here.
             drop(self.threads.spawn("free", move || drop(deleted)));
@@ -328,7 +329,7 @@ impl Shard {
 
     /// Holds publishers while messages come in faster than they are paged.
     fn hold_publishers(&mut self) {
-        let unpaged_bytes = self.replica.ledger.unpaged_bytes();
+        let unpaged_bytes = self.state_machine.ledger.unpaged_bytes();
         let is_held = is_beyond(unpaged_bytes, self.unpaged_bytes_held, self.is_held);
         if std::mem::replace(&mut self.is_held, is_held) != is_held {
             self.pressure.set_paging(is_held);
@@ -358,13 +359,15 @@ impl Shard {
                     if let Some(notes) = &mut leading.notes {
                         notes.command(session, &command);
                     }
-                    leading.dispatcher.execute(&self.replica.ledger, session, command);
+                    leading.dispatcher.execute(&self.state_machine.ledger, session, command);
                     // One read may bring many commands, and the size of log entries is limited.
                     self.propose_enough();
                 }
             }
             session => match &mut self.role {
-                Role::Leading(leading) => leading.session(&self.replica.ledger, is_frozen, session),
+                Role::Leading(leading) => {
+                    leading.session(&self.state_machine.ledger, is_frozen, session)
+                }
                 Role::Standby(_) => {
                     if let Input::Open { token, mailbox, .. } = session {
                         leading::refuse(&mailbox.0, token);
@@ -377,12 +380,12 @@ impl Shard {
     /// Proposes the entry that begins this node's term, once all entries before its election are applied.
     fn begin_term(&mut self) {
         let Role::Standby(Some(elected)) = &self.role else { return };
-        if elected.proposed.is_some() || self.replica.applied_term != elected.election.term {
+        if elected.proposed.is_some() || self.state_machine.applied_term != elected.election.term {
             return;
         }
         let clock = self.clock();
         let Role::Standby(Some(elected)) = &mut self.role else { return };
-        let ledger = &self.replica.ledger;
+        let ledger = &self.state_machine.ledger;
         let term = elected.election.term.max(ledger.term() + 1);
         elected.proposed = Some(term);
         let facts = ledger.term_facts(term, self.dispatcher.salt(term), false);
@@ -409,11 +412,11 @@ impl Shard {
         }
         self.committed = self.committed.max(index);
         let Role::Leading(leading) = &mut self.role else { return };
-        while self.replica.applied < index
-            && let Some(entry) = leading.take_proposed(self.replica.applied + 1)
+        while self.state_machine.applied < index
+            && let Some(entry) = leading.take_proposed(self.state_machine.applied + 1)
         {
-            self.replica.apply(self.replica.applied + 1, None, &entry);
-            leading.dispatcher.committed(&self.replica.ledger);
+            self.state_machine.apply(self.state_machine.applied + 1, None, &entry);
+            leading.dispatcher.committed(&self.state_machine.ledger);
         }
     }
 
@@ -423,16 +426,16 @@ impl Shard {
             return;
         }
         self.committed = index;
-        let replica = &mut self.replica;
+        let state_machine = &mut self.state_machine;
         match content {
-            Content::Blank => replica.pass(index),
-            Content::Members(members) => replica.set_members(index, term, &members),
+            Content::Blank => state_machine.pass(index),
+            Content::Members(members) => state_machine.set_members(index, term, &members),
             Content::Proposal(payload) => {
-                replica.marks.add(index, payload.len() as u64);
+                state_machine.log_positions.add(index, payload.len() as u64);
                 self.apply_proposal(index, &payload);
             }
         }
-        self.replica.applied_term = term;
+        self.state_machine.applied_term = term;
         self.begin_term();
     }
 
@@ -457,14 +460,14 @@ impl Shard {
             _ => None,
         };
         let replica_applied = match &own {
-            Some(entry) => self.replica.apply(index, position, entry),
+            Some(entry) => self.state_machine.apply(index, position, entry),
             None => {
                 let decoded = codec::decode_at(payload);
                 let (_, entry) = decoded.unwrap_or_else(|error| unreadable(error));
-                self.replica.apply(index, position, &entry)
+                self.state_machine.apply(index, position, &entry)
             }
         };
-        let ledger = &self.replica.ledger;
+        let ledger = &self.state_machine.ledger;
         match &mut self.role {
             Role::Leading(leading) if own.is_some() => {
                 assert_eq!(replica_applied, Applied::Counts, "what it proposed follows on itself");
@@ -503,22 +506,22 @@ impl Shard {
             return;
         }
         if let Role::Leading(leading) = &mut self.role
-            && let Some((index, bytes)) = leading.propose(&self.replica.ledger, in_flight_max)
+            && let Some((index, bytes)) = leading.propose(&self.state_machine.ledger, in_flight_max)
         {
-            self.replica.marks.add(index, bytes);
+            self.state_machine.log_positions.add(index, bytes);
         }
     }
 
     /// The ledger, to look at.
     pub fn ledger(&self) -> &Ledger {
-        &self.replica.ledger
+        &self.state_machine.ledger
     }
 
     /// The state of the leader; `None` if this node does not lead.
     pub fn leader(&self) -> Option<Leader<'_>> {
         match &self.role {
             Role::Leading(leading) => {
-                Some(Leader { ledger: &self.replica.ledger, dispatcher: &leading.dispatcher })
+                Some(Leader { ledger: &self.state_machine.ledger, dispatcher: &leading.dispatcher })
             }
             Role::Standby(_) => None,
         }
@@ -529,7 +532,7 @@ impl Shard {
         self.turn_times
     }
 
-    /// How many entries this shard has proposed in its term, the term's own included.
+    /// How many entries this engine has proposed in its term, the term's own included.
     pub(crate) fn entries_proposed(&self) -> u64 {
         match &self.role {
             Role::Leading(leading) => leading.entries_proposed,
@@ -539,7 +542,7 @@ impl Shard {
 
     /// The last entry of the log that is applied.
     pub fn applied(&self) -> u64 {
-        self.replica.applied
+        self.state_machine.applied
     }
 
     /// Whether no entry is in flight and no page is being read.
@@ -557,7 +560,7 @@ impl Shard {
     /// Publishes announcements of the broker itself, if this node leads.
     pub(crate) fn announce(&mut self, batch: &Batch) {
         if let Role::Leading(leading) = &mut self.role {
-            leading.dispatcher.announce(&self.replica.ledger, batch);
+            leading.dispatcher.announce(&self.state_machine.ledger, batch);
         }
     }
 
@@ -574,7 +577,7 @@ impl Shard {
         if let Role::Leading(leading) = &mut self.role
             && !leading.is_frozen()
         {
-            leading.dispatcher.agree_on_format(&self.replica.ledger, heard);
+            leading.dispatcher.agree_on_format(&self.state_machine.ledger, heard);
         }
     }
 
@@ -602,7 +605,7 @@ fn is_beyond(bytes: u64, bound: u64, is_held: bool) -> bool {
     bytes > if is_held { bound - bound / 8 } else { bound }
 }
 
-impl Drop for Shard {
+impl Drop for Engine {
     /// For a broker that is dropped without being stopped. The last owner may be the log's own thread or
     /// one of the runtime's, and neither may wait for the log's thread to end.
     fn drop(&mut self) {

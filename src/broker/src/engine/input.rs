@@ -1,4 +1,4 @@
-//! What a shard handles in its turns.
+//! What an engine handles in its turns.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use isthmus_cluster::member::{Committed, Lease, Proposer};
 use isthmus_model::{Command, CommandError, SessionId, Token, TransactionId};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Proposal, Shard};
+use super::{Engine, Proposal};
 use crate::mailbox::Mailbox;
 
-/// Something for a shard to handle.
+/// Something for an engine to handle.
 pub enum Input {
     /// A session enters a virtual host.
     Open {
@@ -75,10 +75,10 @@ pub enum Input {
     Lead(Election),
     /// The node no longer leads, or has not heard from a majority for too long.
     Follow,
-    /// The time has come at which the shard wanted a turn.
+    /// The time has come at which the engine wanted a turn.
     Tick,
-    /// Something to be done with the shard between commands.
-    Inspect(Box<dyn FnOnce(&mut Shard) + Send>),
+    /// Something to be done with the engine between commands.
+    Inspect(Box<dyn FnOnce(&mut Engine) + Send>),
 }
 
 impl Input {
