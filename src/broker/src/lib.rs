@@ -44,7 +44,7 @@ mod owned;
 mod page_index;
 mod pager;
 mod peer;
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 pub mod planted;
 mod prefilter;
 mod pressure;

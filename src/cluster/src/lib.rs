@@ -8,7 +8,7 @@
 pub mod draws;
 pub mod member;
 pub mod peer;
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 pub mod planted;
 pub mod raft;
 mod single;

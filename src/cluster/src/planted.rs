@@ -1,6 +1,4 @@
-//! Bugs that tests plant to check that the simulation notices them, and rare but allowed behaviour
-//! of openraft. Compiled only with the feature `planted-bugs`, which only the simulation's tests
-//! enable.
+//! Faults that tests inject, to verify that the test suites detect them. Release builds omit them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -29,7 +29,7 @@ pub mod groups;
 pub mod leases;
 mod ledger;
 pub mod paging;
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 pub mod planted;
 pub mod policy;
 pub mod retained;

@@ -1,5 +1,4 @@
-//! Bugs that tests plant, to see whether the tests would notice them. They are compiled only with the
-//! feature `planted-bugs`, which nothing but the tests of the simulation turns on.
+//! Faults that tests inject, to verify that the test suites detect them. Release builds omit them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -54,10 +54,9 @@ fn sum_of_seeds<T: Default + Debug>(
     run: impl Fn(u64) -> Result<T, String>,
 ) -> Option<T> {
     // Shows the logs of the nodes if RUST_LOG is set.
-    let quiet = tracing_subscriber::filter::LevelFilter::OFF;
-    let filter = tracing_subscriber::EnvFilter::builder().with_default_directive(quiet.into());
-    let filter = filter.from_env_lossy();
-    tracing_subscriber::fmt().with_env_filter(filter).without_time().try_init().unwrap_or_default();
+    if std::env::var_os("RUST_LOG").is_some() {
+        tracing_subscriber::fmt::try_init().unwrap_or_default();
+    }
     let mut sum = T::default();
     let mut broken = Vec::new();
     for seed in seeds(short) {

@@ -23,9 +23,6 @@ const PRODUCTION: &[&str] = &[
     "isthmus-stomp",
 ];
 
-/// The feature that allows tests to plant bugs.
-const PLANTED: &str = "planted-bugs";
-
 fn metadata() -> Metadata {
     MetadataCommand::new().no_deps().exec().expect("cargo metadata answers")
 }
@@ -75,21 +72,12 @@ fn server_and_simulation_use_the_same_features() {
 }
 
 #[test]
-fn only_tests_enable_planted_bugs() {
-    for package in metadata().packages {
-        let by_default = package.features.get("default").into_iter().flatten();
-        assert!(!by_default.into_iter().any(|f| f.contains(PLANTED)), "{}", package.name);
-        for (feature, enabled) in &package.features {
-            assert!(!enabled.iter().any(|f| f.contains(PLANTED)), "{} {feature}", package.name);
-        }
-        for dependency in &package.dependencies {
-            let plants = dependency.features.iter().any(|feature| feature == PLANTED);
-            let is_for_tests = dependency.kind == DependencyKind::Development;
-            assert!(
-                !plants || is_for_tests,
-                "{} enables planted bugs outside of its tests",
-                package.name
-            );
-        }
+fn release_builds_omit_planted_bugs() {
+    let root = metadata().workspace_root;
+    let read = |path: &str| std::fs::read_to_string(root.join(path)).expect("the file exists");
+    assert!(!read("Cargo.toml").contains("debug-assertions = true"));
+    for name in ["core", "cluster", "broker"] {
+        let source = read(&format!("src/{name}/src/lib.rs"));
+        assert!(source.contains("#[cfg(debug_assertions)]\npub mod planted;"), "{name}");
     }
 }

@@ -105,7 +105,7 @@ impl Round {
             return Err(Ended::Stopped);
         }
         let kept_from = ledger.logged_from().map_or(index, |first| (first - 1).min(index));
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::purges_log_first() {
             self.ask(move |engine| engine.checkpointed(index, kept_from, 0, 0))?;
         }

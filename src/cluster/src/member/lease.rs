@@ -94,7 +94,7 @@ impl Lease {
     #[must_use]
     pub fn holds(&self) -> bool {
         let until = self.until.load(Ordering::Acquire);
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::ignores_leases() && until > 0 {
             return true;
         }

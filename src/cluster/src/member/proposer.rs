@@ -74,7 +74,7 @@ async fn run<E: Encode>(
                     is_open = false;
                     continue;
                 }
-                #[cfg(feature = "planted-bugs")]
+                #[cfg(debug_assertions)]
                 if let Some(time) = crate::planted::refusal() {
                     batch.remove(0);
                     answers.push(Box::pin(async move {

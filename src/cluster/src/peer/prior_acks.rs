@@ -260,7 +260,7 @@ impl PriorAcks {
     /// The last entry that this node had, as far as is known. A candidate needs it to get this
     /// node's vote.
     pub(super) fn required(&self) -> LogId {
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::forgets_prior_acks() {
             return LogId::ZERO;
         }

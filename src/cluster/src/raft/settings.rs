@@ -35,10 +35,10 @@ pub fn settings() -> Config {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 use crate::planted::restores_leaders;
 
-#[cfg(not(feature = "planted-bugs"))]
+#[cfg(not(debug_assertions))]
 const fn restores_leaders() -> bool {
     false
 }

@@ -135,7 +135,7 @@ impl Dispatcher {
     /// The entry to propose next, if there is anything to propose. Entries must be committed in
     /// the order in which they were taken.
     pub fn take_entry(&mut self) -> Option<LogEntry> {
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::says_too_early() && self.turn.proposals.has_facts() {
             for (session, event) in self.turn.proposals.take_events() {
                 self.sessions.tell(session, event);

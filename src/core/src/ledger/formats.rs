@@ -180,7 +180,7 @@ impl Ledger {
 
     /// The newest format that the log says `member` reads.
     fn said_of(&self, member: u64) -> u32 {
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::forgets_the_absent() {
             return self.formats.read.get(&member).copied().unwrap_or(FORMAT_NEWEST);
         }

@@ -46,7 +46,7 @@ struct Group {
 impl Group {
     /// Messages from here on wait for an earlier one.
     fn end(&self, number: u32) -> Sequence {
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::opens_groups_twice() {
             return Sequence::MAX;
         }

@@ -72,7 +72,7 @@ impl Turn {
 
     /// Adds a fact about messages that are hidden; neighbours are one fact.
     pub(crate) fn log_lease(&mut self, id: QueueId, run: LeasedRun) {
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if crate::planted::forgets_leases() {
             return;
         }

@@ -193,7 +193,7 @@ impl Proposals {
     }
 
     /// Takes out what sessions are to be told when the next entry is committed.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(debug_assertions)]
     pub(crate) fn take_events(&mut self) -> Vec<(SessionId, Event)> {
         let (mut events, mut others) = (Vec::new(), Vec::new());
         for effect in std::mem::take(&mut self.next.effects) {
