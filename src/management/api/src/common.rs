@@ -1,6 +1,9 @@
 //! Types that all resources share.
 
-use schemars::JsonSchema;
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 /// A free-form JSON object, such as the arguments of a queue.
@@ -32,4 +35,34 @@ pub struct Page<T> {
     #[serde(flatten)]
     pub pagination: Pagination,
     pub items: Vec<T>,
+}
+
+/// A request body with the shape of `T`, which its receiver validates field by field.
+///
+/// For bodies whose validation is shared with the import of definitions or with an AWS operation,
+/// which accept more spellings than `T` and have their own error messages.
+#[derive(Debug, Deserialize)]
+#[serde(transparent, bound = "")]
+pub struct Unchecked<T> {
+    pub json: serde_json::Value,
+    #[serde(skip)]
+    shape: PhantomData<fn() -> T>,
+}
+
+impl<T: JsonSchema> JsonSchema for Unchecked<T> {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        format!("Unchecked<{}>", T::schema_id()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        generator.subschema_for::<T>()
+    }
 }

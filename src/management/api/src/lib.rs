@@ -8,10 +8,43 @@
 
 #![allow(missing_docs, reason = "a field is documented only where its name does not explain it")]
 
+pub mod audit_log;
+pub mod backup;
 pub mod behaviours;
+pub mod bridges;
+pub mod cluster;
 pub mod common;
+pub mod connections;
 pub mod definitions;
+pub mod encryption;
+pub mod exchanges;
+pub mod federation;
+pub mod firehose;
+pub mod flow;
+pub mod health;
+pub mod iam;
+pub mod jobs;
+pub mod kinesis;
+pub mod login;
+pub mod messages;
+pub mod migrations;
+pub mod mobile;
+pub mod nodes;
+pub mod overview;
+pub mod policies;
+pub mod queries;
+pub mod queues;
+pub mod routing;
+pub mod search;
+pub mod sessions;
+pub mod sns;
+pub mod sqs;
+pub mod stats;
+pub mod streams;
+pub mod traces;
 pub mod units;
+pub mod users;
+pub mod vhosts;
 
 /// The name of a field, for sorting and filtering. It stops compiling when the field is renamed.
 #[macro_export]

@@ -112,8 +112,8 @@ pub(super) fn permission(vhost: &str, user: &str) -> String {
 pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let list = broker.get("/api/permissions")?;
-            broker.show(
+            let list = broker.old_get("/api/permissions")?;
+            broker.old_show(
                 &list,
                 &[
                     ("user", "user"),
@@ -126,7 +126,7 @@ pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(),
         }
         Some(PermissionsCommand::Set { user, vhost, configure, write, read }) => {
             let body = json!({ "configure": configure, "write": write, "read": read });
-            broker.put(&permission(vhost, user), &body)?;
+            broker.old_put(&permission(vhost, user), &body)?;
             say(&format!("permissions of {user} in {vhost} set"));
         }
         Some(PermissionsCommand::Clear { user, vhost }) => {
@@ -142,8 +142,8 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
     let path = |name: &str| format!("/api/policies/{vhost}/{}", segment(name));
     match &args.command {
         None => {
-            let list = broker.get(&list_path("/api/policies", args.vhost.as_deref()))?;
-            broker.show(
+            let list = broker.old_get(&list_path("/api/policies", args.vhost.as_deref()))?;
+            broker.old_show(
                 &list,
                 &[
                     ("vhost", "vhost"),
@@ -171,7 +171,7 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
                 "apply-to": apply_to,
                 "priority": priority,
             });
-            broker.put(&path(name), &body)?;
+            broker.old_put(&path(name), &body)?;
             say(&format!("policy {name} set"));
         }
         Some(PoliciesCommand::Delete { name }) => {

@@ -1,6 +1,7 @@
 //! A client of the management API, for the commands that ask a running broker.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use hyper::Request;
 use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The variable that can have the password.
@@ -68,6 +70,14 @@ pub enum ApiError {
     /// Something other than the management API has answered.
     #[error("{0} did not respond with JSON: check that --url is the management API")]
     NotJson(String),
+    /// The response does not have the expected fields.
+    #[error("{path}: unexpected response ({error}); use the CLI of the broker's release")]
+    Unexpected {
+        /// The path of the request.
+        path: String,
+        /// What does not match.
+        error: serde_json::Error,
+    },
     /// The broker refuses.
     #[error("the broker refused the {what} ({status}): {reason}")]
     Refused {
@@ -95,6 +105,30 @@ impl ApiError {
             }
         }
         self
+    }
+}
+
+/// A decoded response.
+pub(crate) struct Reply<T> {
+    pub(crate) body: T,
+    /// For `--json`, which also prints fields that this release does not know.
+    pub(crate) json: Value,
+}
+
+impl<T: DeserializeOwned> Reply<T> {
+    pub(crate) fn decode(path: &str, json: Value) -> Result<Self, ApiError> {
+        match T::deserialize(&json) {
+            Ok(body) => Ok(Reply { body, json }),
+            Err(error) => Err(ApiError::Unexpected { path: path.to_owned(), error }),
+        }
+    }
+}
+
+impl<T> Deref for Reply<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.body
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn back_up(args: &BackupArgs, host: &dyn Host) -> Result<(), ManageEr
 }
 
 pub(super) fn resume(broker: &Broker) -> Result<(), ManageError> {
-    let answer = broker.post("/api/restore/resume", &json!({}))?;
+    let answer = broker.old_post("/api/restore/resume", &json!({}))?;
     if broker.json {
         say(&format!("{answer:#}"));
     } else if answer["resumed"] == true {

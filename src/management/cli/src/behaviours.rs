@@ -1,10 +1,11 @@
 //! Behaviour flags.
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use isthmus_api::behaviours::{BehaviourFlag, SetBehaviourFlag};
 
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::table::table;
 
 #[derive(Debug, Args)]
 pub struct BehavioursArgs {
@@ -33,12 +34,17 @@ pub(super) fn run(broker: &Broker, args: &BehavioursArgs) -> Result<(), ManageEr
         Some(BehavioursCommand::Enable { flag }) => (flag, true),
         Some(BehavioursCommand::Disable { flag }) => (flag, false),
         None => {
-            let columns = ["name", "enabled", "description"].map(|field| (field, field));
-            broker.show(&broker.get("/api/behaviours")?, &columns);
+            let flags = broker.get::<Vec<BehaviourFlag>>("/api/behaviours")?;
+            let text = table!(flags, |flag| {
+                "name" => flag.name,
+                "enabled" => flag.enabled,
+                "description" => flag.description,
+            });
+            broker.show(&flags, &text);
             return Ok(());
         }
     };
-    broker.put(&format!("/api/behaviours/{}", segment(flag)), &json!({ "enabled": enabled }))?;
+    broker.put(&format!("/api/behaviours/{}", segment(flag)), &SetBehaviourFlag { enabled })?;
     say(&format!("{flag} is {}", if enabled { "enabled" } else { "disabled" }));
     Ok(())
 }

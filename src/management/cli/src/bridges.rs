@@ -79,25 +79,25 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
     let path = |name: &str| format!("/api/bridges/{vhost}/{}", segment(name));
     let parameter = |name: &str| format!("/api/parameters/shovel/{vhost}/{}", segment(name));
     let act = |Named { name }: &Named, action| {
-        broker.post(&format!("{}/{action}", path(name)), &json!({})).map(drop)
+        broker.old_post(&format!("{}/{action}", path(name)), &json!({})).map(drop)
     };
     match args.command.as_ref().unwrap_or(&BridgesCommand::List) {
         BridgesCommand::List => {
             let within = args.vhost.as_ref().map(|_| format!("/{vhost}")).unwrap_or_default();
-            let mut list = broker.get(&format!("/api/bridges{within}"))?;
+            let mut list = broker.old_get(&format!("/api/bridges{within}"))?;
             list.as_array_mut().into_iter().flatten().filter(|_| !broker.json).for_each(add_words);
-            broker.show(&list, &COLUMNS);
+            broker.old_show(&list, &COLUMNS);
             Ok(())
         }
         BridgesCommand::Show(Named { name }) => {
-            broker.get(&path(name)).map(|bridge| show(broker, bridge))
+            broker.old_get(&path(name)).map(|bridge| show(broker, bridge))
         }
         BridgesCommand::Set { name, definition } => {
-            broker.put(&parameter(name), &body(definition)?).map(drop)
+            broker.old_put(&parameter(name), &body(definition)?).map(drop)
         }
         BridgesCommand::Test { name, definition } => {
             let body = definition.as_deref().map_or(Ok(json!({})), body)?;
-            show_test(broker, &broker.post(&format!("{}/test", path(name)), &body)?)
+            show_test(broker, &broker.old_post(&format!("{}/test", path(name)), &body)?)
         }
         BridgesCommand::Pause(bridge) => act(bridge, "pause"),
         BridgesCommand::Resume(bridge) => act(bridge, "resume"),

@@ -157,8 +157,8 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str, part: &str| format!("{BASE}/{vhost}/{}{part}", segment(name));
     let reshard = |name: &str, how: &str, body: Value| {
-        broker.post(&path(name, how), &body)?;
-        show_shards(broker, &broker.get(&path(name, "/shards"))?);
+        broker.old_post(&path(name, how), &body)?;
+        show_shards(broker, &broker.old_get(&path(name, "/shards"))?);
         Ok(())
     };
     let done = match args.command.as_ref().unwrap_or(&Command::List) {
@@ -167,14 +167,14 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
         Command::Create { name, shards, settings } => {
             let mut body = settings.body(&[])?;
             body["shards"] = (*shards).into();
-            broker.put(&path(name, ""), &body)?;
+            broker.old_put(&path(name, ""), &body)?;
             format!("data stream {name} created")
         }
         Command::Update { name, settings, untag, policy, no_policy } => {
             let mut body = settings.body(untag)?;
             let policy = policy.as_deref().map(json_file::read).transpose()?;
             body["policy"] = policy.or_else(|| no_policy.then(|| "".into())).into();
-            broker.put(&path(name, "/settings"), &body)?;
+            broker.old_put(&path(name, "/settings"), &body)?;
             format!("data stream {name} updated")
         }
         Command::Delete { name } => {
@@ -192,7 +192,7 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
         }
         Command::Put { name, data, partition_key } => {
             let record = json!({ "partition_key": partition_key, "data": data });
-            let put = broker.post(&path(name, "/records"), &record)?;
+            let put = broker.old_post(&path(name, "/records"), &record)?;
             let (shard, number) = (cell(&put["shard"]), cell(&put["sequence_number"]));
             match broker.json {
                 true => format!("{put:#}"),
@@ -229,8 +229,8 @@ fn with_texts(row: &Value) -> Value {
 
 fn show_rows(broker: &Broker, rows: &Value, columns: &[(&str, &str)]) {
     match rows.as_array().filter(|_| !broker.json) {
-        Some(rows) => broker.show(&rows.iter().map(with_texts).collect(), columns),
-        None => broker.show(rows, columns),
+        Some(rows) => broker.old_show(&rows.iter().map(with_texts).collect(), columns),
+        None => broker.old_show(rows, columns),
     }
 }
 
@@ -247,7 +247,7 @@ fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
         ("consumers", "consumers"),
         ("max lag", "max_lag"),
     ];
-    show_rows(broker, &broker.get(&list_path(BASE, vhost))?, &columns);
+    show_rows(broker, &broker.old_get(&list_path(BASE, vhost))?, &columns);
     Ok(())
 }
 
@@ -276,9 +276,9 @@ pub(super) fn show_fields(object: &Value, fields: &[(&str, &str)]) {
 }
 
 fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
-    let mut stream = broker.get(path)?;
-    stream["shards"] = broker.get(&format!("{path}/shards"))?;
-    stream["consumer_details"] = broker.get(&format!("{path}/consumers"))?;
+    let mut stream = broker.old_get(path)?;
+    stream["shards"] = broker.old_get(&format!("{path}/shards"))?;
+    stream["consumer_details"] = broker.old_get(&format!("{path}/consumers"))?;
     if broker.json {
         say(&format!("{stream:#}"));
         return Ok(());

@@ -46,7 +46,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
     let path = list_path("/api/definitions", args.vhost.as_deref());
     match &args.command {
         DefinitionsCommand::Export { file } => {
-            let text = format!("{:#}\n", broker.get(&path)?);
+            let text = format!("{:#}\n", broker.old_get(&path)?);
             match file {
                 // It contains password hashes.
                 Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,

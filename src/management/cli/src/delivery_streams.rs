@@ -118,18 +118,18 @@ pub(super) fn streams(
             return show(broker, &path(name, ""));
         }
         StreamsCommand::Show { name, configuration: true } => {
-            format!("{:#}", broker.get(&path(name, "/configuration"))?)
+            format!("{:#}", broker.old_get(&path(name, "/configuration"))?)
         }
         StreamsCommand::Create { name, file } => {
-            broker.put(&path(name, ""), &json_file::read(file)?)?;
+            broker.old_put(&path(name, ""), &json_file::read(file)?)?;
             format!("delivery stream {name} created")
         }
         StreamsCommand::Update { name, file } => {
-            broker.put(&path(name, "/destination"), &json_file::read(file)?)?;
+            broker.old_put(&path(name, "/destination"), &json_file::read(file)?)?;
             format!("delivery stream {name} updated")
         }
         StreamsCommand::Tag { name, tags, remove } => {
-            broker.put(&path(name, "/tags"), &json!({ "tags": tag_changes(tags, remove)? }))?;
+            broker.old_put(&path(name, "/tags"), &json!({ "tags": tag_changes(tags, remove)? }))?;
             format!("delivery stream {name} updated")
         }
         StreamsCommand::Delete { name } => {
@@ -137,7 +137,7 @@ pub(super) fn streams(
             format!("delivery stream {name} deleted")
         }
         StreamsCommand::Put { name, data } => {
-            let put = broker.post(&path(name, "/records"), &json!({ "data": data }))?;
+            let put = broker.old_post(&path(name, "/records"), &json!({ "data": data }))?;
             if broker.json { format!("{put:#}") } else { format!("record put into {name}") }
         }
     };
@@ -159,7 +159,7 @@ fn add_texts(stream: &mut Value) {
 }
 
 fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let mut list = broker.get(&list_path(STREAMS, vhost))?;
+    let mut list = broker.old_get(&list_path(STREAMS, vhost))?;
     list.as_array_mut().into_iter().flatten().filter(|_| !broker.json).for_each(add_texts);
     let columns = [
         ("vhost", "vhost"),
@@ -172,12 +172,12 @@ fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
         ("delivered", "counts.delivered"),
         ("errors", "counts.error_records"),
     ];
-    broker.show(&list, &columns);
+    broker.old_show(&list, &columns);
     Ok(())
 }
 
 fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
-    let mut stream = broker.get(path)?;
+    let mut stream = broker.old_get(path)?;
     if broker.json {
         say(&format!("{stream:#}"));
         return Ok(());
@@ -214,18 +214,18 @@ pub(super) fn schemas(
 ) -> Result<(), ManageError> {
     match args.command.as_ref().unwrap_or(&SchemasCommand::List) {
         SchemasCommand::List => {
-            let mut list = broker.get(&list_path(SCHEMAS, args.vhost.as_deref()))?;
+            let mut list = broker.old_get(&list_path(SCHEMAS, args.vhost.as_deref()))?;
             for row in list.as_array_mut().into_iter().flatten().filter(|_| !broker.json) {
                 row["columns"] = row["columns"].as_array().map(Vec::len).into();
             }
-            broker.show(&list, &[("vhost", "vhost"), ("name", "name"), ("columns", "columns")]);
+            broker.old_show(&list, &[("vhost", "vhost"), ("name", "name"), ("columns", "columns")]);
         }
         SchemasCommand::Show { name } => {
-            let schema = broker.get(&args.path(SCHEMAS, name))?;
-            broker.show(&schema["columns"], &[("column", "Name"), ("type", "Type")]);
+            let schema = broker.old_get(&args.path(SCHEMAS, name))?;
+            broker.old_show(&schema["columns"], &[("column", "Name"), ("type", "Type")]);
         }
         SchemasCommand::Set { name, file } => {
-            broker.put(&args.path(SCHEMAS, name), &json_file::read(file)?)?;
+            broker.old_put(&args.path(SCHEMAS, name), &json_file::read(file)?)?;
             say(&format!("table schema {name} stored"));
         }
         SchemasCommand::Delete { name } => {

@@ -100,7 +100,7 @@ fn rotate(
     let path = format!("/api/encryption/rotate-{key}-key");
     let body = json!({ "node": node }).to_string().into_bytes();
     // A failure is reported by the rotation.
-    let before = broker.get("/api/encryption").unwrap_or_default();
+    let before = broker.old_get("/api/encryption").unwrap_or_default();
     let (code, response) = broker.api.answer("POST", &path, Some(body))?;
     let is_done = code == 200 && !nodes(&response).is_empty();
     if !broker.json {
@@ -132,7 +132,7 @@ fn rotate(
 /// Shows all nodes, or `only` some.
 fn status(broker: &Broker, wait: bool, only: Option<&[Value]>) -> Result<Value, ManageError> {
     let fetch = || {
-        let mut response = broker.get("/api/encryption")?;
+        let mut response = broker.old_get("/api/encryption")?;
         if let (Some(only), Some(Value::Array(all))) = (only, response.get_mut("nodes")) {
             all.retain(|node| only.iter().any(|one| one["name"] == node["name"]));
         }

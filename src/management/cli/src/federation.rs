@@ -103,7 +103,7 @@ pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), M
     match args.command.as_ref().unwrap_or(&FederationCommand::Status { only_down: false }) {
         FederationCommand::Status { only_down } => status(broker, vhost, *only_down),
         FederationCommand::Set { name, definition } => {
-            broker.put(&parameter(name), &body(definition)?).map(drop)
+            broker.old_put(&parameter(name), &body(definition)?).map(drop)
         }
         FederationCommand::Delete { name } => broker.delete(&parameter(name)),
         FederationCommand::Restart { name } => restart(broker, vhost, name),
@@ -129,16 +129,16 @@ fn round_rate(object: &mut Value) {
 }
 
 fn upstreams(broker: &Broker, vhost: Option<&str>) -> Result<Vec<Value>, ManageError> {
-    let mut upstreams = rows(&broker.get("/api/mesh")?["upstreams"]).to_vec();
+    let mut upstreams = rows(&broker.old_get("/api/mesh")?["upstreams"]).to_vec();
     upstreams.retain(|upstream| vhost.is_none_or(|vhost| upstream["vhost"] == vhost));
     Ok(upstreams)
 }
 
 fn status(broker: &Broker, vhost: Option<&str>, only_down: bool) -> Result<(), ManageError> {
     let state = if only_down { "/state/down" } else { "" };
-    let mut links = broker.get(&(list_path("/api/federation-links", vhost) + state))?;
+    let mut links = broker.old_get(&(list_path("/api/federation-links", vhost) + state))?;
     links.as_array_mut().into_iter().flatten().filter(|_| !broker.json).for_each(round_rate);
-    broker.show(&links, &LINK_COLUMNS);
+    broker.old_show(&links, &LINK_COLUMNS);
     if !broker.json {
         for upstream in upstreams(broker, vhost)?.iter().filter(|one| one["paused"] == true) {
             say(&format!("{} is paused; run `isthmus federation resume`", describe(upstream)));
@@ -148,7 +148,7 @@ fn status(broker: &Broker, vhost: Option<&str>, only_down: bool) -> Result<(), M
 }
 
 fn restart(broker: &Broker, vhost: Option<&str>, name: &str) -> Result<(), ManageError> {
-    let links = broker.get(&list_path("/api/federation-links", vhost))?;
+    let links = broker.old_get(&list_path("/api/federation-links", vhost))?;
     let is_named = |link: &&Value| link["id"] == name || link["upstream"] == name;
     let links: Vec<&Value> = rows(&links).iter().filter(is_named).collect();
     if links.is_empty() {
@@ -178,7 +178,9 @@ fn resume(broker: &Broker, vhost: Option<&str>, name: Option<&str>) -> Result<()
     let (mut resumed, mut errors) = (Vec::new(), Vec::new());
     for upstream in upstreams.iter().filter(|upstream| upstream["paused"] == true) {
         let [vhost, name] = ["vhost", "name"].map(|field| in_path(upstream, field));
-        match broker.post(&format!("/api/federation-upstreams/{vhost}/{name}/resume"), &json!({})) {
+        match broker
+            .old_post(&format!("/api/federation-upstreams/{vhost}/{name}/resume"), &json!({}))
+        {
             Ok(_) => resumed.push(upstream),
             Err(error) => errors.push(format!("{}: {error}", describe(upstream))),
         }
@@ -196,7 +198,7 @@ fn resume(broker: &Broker, vhost: Option<&str>, name: Option<&str>) -> Result<()
 
 pub(super) fn mesh(broker: &Broker, args: &MeshArgs) -> Result<(), ManageError> {
     let (None | Some(MeshCommand::Status)) = args.command;
-    let mut mesh = broker.get("/api/mesh")?;
+    let mut mesh = broker.old_get("/api/mesh")?;
     if broker.json {
         say(&format!("{mesh:#}"));
         return Ok(());
@@ -218,7 +220,7 @@ pub(super) fn mesh(broker: &Broker, args: &MeshArgs) -> Result<(), ManageError> 
     for member in mesh["members"].as_array_mut().into_iter().flatten() {
         ["incoming", "outgoing"].into_iter().for_each(|side| round_rate(&mut member[side]));
     }
-    broker.show(&mesh["members"], &MEMBER_COLUMNS);
+    broker.old_show(&mesh["members"], &MEMBER_COLUMNS);
     for removed in rows(&mesh["downstreams"]).iter().filter(|one| one["mesh"] == true) {
         let [name, vhost] = ["name", "vhost"].map(|field| cell(&removed[field]));
         say(&format!(

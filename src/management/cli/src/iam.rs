@@ -116,9 +116,9 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
 }
 
 fn set_tags(broker: &Broker, owner: &str, tags: &Tags) -> Result<(), ManageError> {
-    let mut whole = broker.get(owner)?;
+    let mut whole = broker.old_get(owner)?;
     whole["tags"] = tags.pairs.iter().cloned().collect();
-    broker.put(owner, &whole)?;
+    broker.old_put(owner, &whole)?;
     say("tags set");
     Ok(())
 }
@@ -132,18 +132,18 @@ fn read(file: &Path) -> Result<Value, ManageError> {
 }
 
 fn list(broker: &Broker, path: &str, columns: &[(&str, &str)]) -> Result<(), ManageError> {
-    let mut list = broker.get(path)?;
+    let mut list = broker.old_get(path)?;
     for row in list.as_array_mut().into_iter().flatten().filter(|_| !broker.json) {
         let names = row["policies"].as_object().map(|all| all.keys().cloned().collect());
         row["policies"] = names.unwrap_or_default();
     }
-    broker.show(&list, columns);
+    broker.old_show(&list, columns);
     Ok(())
 }
 
 fn put_policy(broker: &Broker, owner: &str, document: &Document) -> Result<(), ManageError> {
     let Document { policy, file } = document;
-    broker.put(&format!("{owner}/policies/{}", segment(policy)), &read(file)?)?;
+    broker.old_put(&format!("{owner}/policies/{}", segment(policy)), &read(file)?)?;
     say(&format!("policy {policy} set"));
     Ok(())
 }
@@ -187,7 +187,7 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
             say(&format!("role {} deleted", role.name));
         }
         IamCommand::PutRole { role, file, acts_as, max_session_duration } => {
-            let all = broker.get(ROLES)?;
+            let all = broker.old_get(ROLES)?;
             let mut all = all.as_array().into_iter().flatten();
             let before = all.find(|each| each["name"] == role.name && each["vhost"] == role.vhost);
             let body = json!({
@@ -195,7 +195,7 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
                 "user": acts_as, "max_session_duration": max_session_duration,
                 "tags": before.map(|role| &role["tags"]),
             });
-            broker.put(&of_role(role), &body)?;
+            broker.old_put(&of_role(role), &body)?;
             say(&format!("role {} set", role.name));
         }
     }

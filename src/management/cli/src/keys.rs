@@ -90,7 +90,7 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
     let path = |id: &str| format!("/api/access-keys/{}", segment(id));
     match &args.command {
         None => {
-            let list = with_ages(broker, broker.get("/api/access-keys")?);
+            let list = with_ages(broker, broker.old_get("/api/access-keys")?);
             let columns = [
                 ("user", "user"),
                 ("id", "id"),
@@ -99,12 +99,12 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
                 ("created", "created_at"),
                 ("last used", "last_used_at"),
             ];
-            broker.show(&list, &columns);
+            broker.old_show(&list, &columns);
         }
         Some(AccessKeysCommand::Add { owner, id, secret_file }) => {
             let secret = secret_file.as_ref().map(password_from_file).transpose()?;
             let body = json!({ "user": owner, "id": id, "secret": secret });
-            let made = broker.post("/api/access-keys", &body)?;
+            let made = broker.old_post("/api/access-keys", &body)?;
             if broker.json {
                 say(&format!("{made:#}"));
             } else {
@@ -114,11 +114,11 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
             }
         }
         Some(AccessKeysCommand::Disable { id }) => {
-            broker.put(&path(id), &json!({ "active": false }))?;
+            broker.old_put(&path(id), &json!({ "active": false }))?;
             say(&format!("access key {id} disabled"));
         }
         Some(AccessKeysCommand::Enable { id }) => {
-            broker.put(&path(id), &json!({ "active": true }))?;
+            broker.old_put(&path(id), &json!({ "active": true }))?;
             say(&format!("access key {id} enabled"));
         }
         Some(AccessKeysCommand::Revoke { id }) => {
@@ -132,7 +132,7 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
 pub(super) fn keys(broker: &Broker, args: &KeysArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let ring = broker.get("/api/keys")?;
+            let ring = broker.old_get("/api/keys")?;
             if broker.json {
                 say(&format!("{ring:#}"));
                 return Ok(());
@@ -142,10 +142,10 @@ pub(super) fn keys(broker: &Broker, args: &KeysArgs) -> Result<(), ManageError> 
                 say(reason);
             }
             let list = with_ages(broker, ring["keys"].clone());
-            broker.show(&list, &[("key", "number"), ("created", "created_at")]);
+            broker.old_show(&list, &[("key", "number"), ("created", "created_at")]);
         }
         Some(KeysCommand::Rotate { discard }) => {
-            broker.post("/api/keys/rotate", &json!({ "discard": discard }))?;
+            broker.old_post("/api/keys/rotate", &json!({ "discard": discard }))?;
             say("key ring rotated");
         }
     }

@@ -42,13 +42,15 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use isthmus_migrate::Plan;
 use isthmus_outbound::Network;
-use serde_json::Value;
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Value, json};
 
 pub use self::address::Address;
 pub use self::definitions::paused_kind;
 pub use self::migrate::setting_keys;
 use crate::api_client::{
-    ApiClient, ApiError, PASSWORD_VARIABLE, password_from_file, password_from_terminal,
+    ApiClient, ApiError, PASSWORD_VARIABLE, Reply, password_from_file, password_from_terminal,
 };
 
 /// The user and password of a broker that is new. The broker accepts them from its own machine only.
@@ -289,15 +291,50 @@ impl Broker {
         Ok(Broker { api, json: target.json })
     }
 
-    fn get(&self, path: &str) -> Result<Value, ManageError> {
+    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Reply<T>, ManageError> {
+        Ok(Reply::decode(path, self.api.ask("request", "GET", path, None)?)?)
+    }
+
+    /// Ignores the body of the response.
+    fn put(&self, path: &str, body: &impl Serialize) -> Result<(), ManageError> {
+        self.put_for::<IgnoredAny>(path, body).map(drop)
+    }
+
+    fn put_for<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<Reply<T>, ManageError> {
+        Ok(Reply::decode(path, self.api.ask("change", "PUT", path, Some(&json!(body)))?)?)
+    }
+
+    /// Ignores the body of the response.
+    fn post(&self, path: &str, body: &impl Serialize) -> Result<(), ManageError> {
+        self.post_for::<IgnoredAny>(path, body).map(drop)
+    }
+
+    fn post_for<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<Reply<T>, ManageError> {
+        Ok(Reply::decode(path, self.api.ask("request", "POST", path, Some(&json!(body)))?)?)
+    }
+
+    /// Prints `text`, or with `--json` the response.
+    fn show<T>(&self, reply: &Reply<T>, text: &str) {
+        if self.json { say(&format!("{:#}", reply.json)) } else { say(text.trim_end()) }
+    }
+
+    fn old_get(&self, path: &str) -> Result<Value, ManageError> {
         Ok(self.api.ask("request", "GET", path, None)?)
     }
 
-    fn put(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
+    fn old_put(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
         Ok(self.api.ask("change", "PUT", path, Some(body))?)
     }
 
-    fn post(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
+    fn old_post(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
         Ok(self.api.ask("request", "POST", path, Some(body))?)
     }
 
@@ -307,7 +344,7 @@ impl Broker {
     }
 
     /// Prints a list: as a table with `columns` (heading and field), or as JSON.
-    fn show(&self, list: &Value, columns: &[(&str, &str)]) {
+    fn old_show(&self, list: &Value, columns: &[(&str, &str)]) {
         if self.json {
             return say(&format!("{list:#}"));
         }

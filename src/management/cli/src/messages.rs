@@ -89,7 +89,7 @@ pub(super) fn publish(broker: &Broker, args: &PublishArgs) -> Result<(), ManageE
         "payload": payload,
         "payload_encoding": encoding,
     });
-    let answer = broker.post(&path, &message)?;
+    let answer = broker.old_post(&path, &message)?;
     if broker.json {
         say(&format!("{answer:#}"));
     }
@@ -110,12 +110,12 @@ pub(super) fn get(broker: &Broker, args: &GetArgs) -> Result<(), ManageError> {
     let count = args.count;
     let messages = if args.take {
         let asked = json!({ "count": count, "ackmode": "ack_requeue_false", "encoding": "auto" });
-        broker.post(&format!("{path}/get"), &asked)?
+        broker.old_post(&format!("{path}/get"), &asked)?
     } else {
         // As much of each body as one answer may have.
         let truncate = BODIES_BYTES_MAX / count;
         let asked = format!("{path}/messages?limit={count}&truncate={truncate}");
-        broker.get(&asked)?["messages"].take()
+        broker.old_get(&asked)?["messages"].take()
     };
     if broker.json {
         say(&format!("{messages:#}"));
@@ -140,7 +140,7 @@ pub(super) fn text(message: &Value) -> String {
         if message["redelivered"] == true { ", delivered before" } else { "" },
     )];
     for (name, value) in message["properties"].as_object().into_iter().flatten() {
-        lines.push(format!("  {}: {}", cell(&name.as_str().into()), cell(value)));
+        lines.push(format!("  {}: {}", cell(&name.as_str()), cell(value)));
     }
     let payload = message["payload"].as_str().unwrap_or_default();
     if message["payload_encoding"] == "base64" {

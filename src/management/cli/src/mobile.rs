@@ -28,7 +28,7 @@ impl<C: Subcommand> MobileArgs<C> {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Application {
+pub struct Application {
     /// GCM, ADM, APNS, APNS_VOIP or MACOS; the last three also with _SANDBOX
     platform: String,
     /// The application's name
@@ -111,11 +111,11 @@ pub enum CapturedCommand {
 
 /// The items of all pages of a list.
 fn all_pages(broker: &Broker, path: &str) -> Result<Value, ManageError> {
-    let (mut items, mut page) = (Vec::new(), broker.get(path)?);
+    let (mut items, mut page) = (Vec::new(), broker.old_get(path)?);
     loop {
         items.extend(page["items"].as_array().into_iter().flatten().cloned());
         let Some(next) = page["next"].as_str() else { return Ok(items.into()) };
-        page = broker.get(&format!("{path}?from={}", segment(next)))?;
+        page = broker.old_get(&format!("{path}?from={}", segment(next)))?;
     }
 }
 
@@ -134,7 +134,7 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
     match &args.command {
         None => {
             let columns = ["platform", "name", "waiting", "problem", "arn"];
-            broker.show(&all_pages(broker, &all)?, &columns.map(|name| (name, name)));
+            broker.old_show(&all_pages(broker, &all)?, &columns.map(|name| (name, name)));
         }
         Some(PushCommand::Declare { of, credential_file, principal_file, region, with }) => {
             let mut attributes = with.texts();
@@ -145,7 +145,7 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                     attributes.insert(name.to_owned(), read(file)?.into());
                 }
             }
-            broker.put(&one(of), &json!({ "region": region, "attributes": attributes }))?;
+            broker.old_put(&one(of), &json!({ "region": region, "attributes": attributes }))?;
             say(&format!("platform application {} declared", of.name));
         }
         Some(PushCommand::Delete(of)) => {
@@ -159,17 +159,17 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                 ("user_data", "attributes.CustomUserData"),
                 ("token", "attributes.Token"),
             ];
-            broker.show(&all_pages(broker, &endpoints(of))?, &columns);
+            broker.old_show(&all_pages(broker, &endpoints(of))?, &columns);
         }
         Some(PushCommand::AddEndpoint { of, token, with }) => {
             let mut attributes = with.texts();
             attributes.insert("Token".to_owned(), token.as_str().into());
-            let created = broker.post(&endpoints(of), &json!({ "attributes": attributes }))?;
+            let created = broker.old_post(&endpoints(of), &json!({ "attributes": attributes }))?;
             say(&if broker.json { format!("{created:#}") } else { cell(&created["arn"]) });
         }
         Some(PushCommand::ChangeEndpoint { of, id, with }) => {
             let path = format!("{}/{}", endpoints(of), segment(id));
-            broker.put(&path, &json!({ "attributes": with.texts() }))?;
+            broker.old_put(&path, &json!({ "attributes": with.texts() }))?;
             say(&format!("endpoint {id} changed"));
         }
         Some(PushCommand::DeleteEndpoint { of, id }) => {
@@ -185,18 +185,20 @@ pub(super) fn sms(broker: &Broker, args: &MobileArgs<SmsCommand>) -> Result<(), 
     match &args.command {
         None => {
             let columns = ["messages_per_minute", "waiting", "attributes"];
-            broker.show(&json!([broker.get(&settings)?]), &columns.map(|name| (name, name)));
+            broker
+                .old_show(&json!([broker.old_get(&settings)?]), &columns.map(|name| (name, name)));
         }
         Some(SmsCommand::Set(with)) => {
-            broker.put(&settings, &json!({ "attributes": with.texts() }))?;
+            broker.old_put(&settings, &json!({ "attributes": with.texts() }))?;
             say("SMS attributes set");
         }
         Some(SmsCommand::OptOuts) => {
-            broker.show(&all_pages(broker, &opt_outs)?, &[("phone_number", "phone_number")]);
+            broker.old_show(&all_pages(broker, &opt_outs)?, &[("phone_number", "phone_number")]);
         }
         Some(command @ (SmsCommand::OptOut { number } | SmsCommand::OptIn { number })) => {
             let opted_out = matches!(command, SmsCommand::OptOut { .. });
-            broker.post(&opt_outs, &json!({ "phone_number": number, "opted_out": opted_out }))?;
+            broker
+                .old_post(&opt_outs, &json!({ "phone_number": number, "opted_out": opted_out }))?;
             let stored = isthmus_notify::sms::PhoneNumber::parse(number);
             let number = stored.as_ref().map_or(&**number, |stored| stored.reveal());
             say(&format!("{number} is opted {}", if opted_out { "out" } else { "in" }));
@@ -213,7 +215,7 @@ pub(super) fn captured(
     match &args.command {
         None => {
             let columns = ["channel", "to", "text"].map(|name| (name, name));
-            broker.show(&broker.get(&path)?["items"], &columns);
+            broker.old_show(&broker.old_get(&path)?["items"], &columns);
         }
         Some(CapturedCommand::Purge) => {
             broker.delete(&path)?;

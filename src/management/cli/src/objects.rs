@@ -47,8 +47,8 @@ pub(super) fn uptime(seconds: u64) -> String {
 pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let list = broker.get("/api/connections")?;
-            broker.show(
+            let list = broker.old_get("/api/connections")?;
+            broker.old_show(
                 &list,
                 &[
                     ("name", "name"),
@@ -72,8 +72,8 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
 }
 
 pub(super) fn consumers(broker: &Broker, args: &ConsumersArgs) -> Result<(), ManageError> {
-    let list = broker.get(&list_path("/api/consumers", args.vhost.as_deref()))?;
-    broker.show(
+    let list = broker.old_get(&list_path("/api/consumers", args.vhost.as_deref()))?;
+    broker.old_show(
         &list,
         &[
             ("vhost", "queue.vhost"),

@@ -111,15 +111,19 @@ pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/queries/{vhost}/{}", segment(name));
     let act = |name, action| {
-        let done = broker.post(&format!("{}/{action}", path(name)), &json!({}));
+        let done = broker.old_post(&format!("{}/{action}", path(name)), &json!({}));
         done.map(|_| say(&format!("query {name} {action}d")))
     };
     match args.command.as_ref().unwrap_or(&QueriesCommand::List) {
         QueriesCommand::List => {
             let within = args.vhost.as_ref().map(|_| format!("/{vhost}")).unwrap_or_default();
-            broker.get(&format!("/api/queries{within}")).map(|list| broker.show(&list, &COLUMNS))
+            broker
+                .old_get(&format!("/api/queries{within}"))
+                .map(|list| broker.old_show(&list, &COLUMNS))
         }
-        QueriesCommand::Show(Named { name }) => broker.get(&path(name)).map(|it| show(broker, &it)),
+        QueriesCommand::Show(Named { name }) => {
+            broker.old_get(&path(name)).map(|it| show(broker, &it))
+        }
         QueriesCommand::Create(args) => create(broker, &path(&args.name), args),
         QueriesCommand::Check { file } => check(broker, &vhost, file),
         QueriesCommand::Preview { file, rows } => preview(broker, &vhost, file, *rows),
@@ -129,7 +133,7 @@ pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError
             broker.delete(&path(name)).map(|()| say(&format!("query {name} deleted")))
         }
         QueriesCommand::Workers => {
-            broker.get("/api/query-workers").map(|list| broker.show(&list, &WORKER_COLUMNS))
+            broker.old_get("/api/query-workers").map(|list| broker.old_show(&list, &WORKER_COLUMNS))
         }
     }
 }
@@ -147,7 +151,7 @@ fn create(broker: &Broker, path: &str, args: &Create) -> Result<(), ManageError>
         let why = format!("query '{}' exists; add --replace to change it", printable(&args.name));
         return Err(ManageError::Usage(why));
     }
-    broker.put(path, &body)?;
+    broker.old_put(path, &body)?;
     say(&format!("query {} {}", args.name, if exists { "replaced" } else { "created" }));
     Ok(())
 }
@@ -198,7 +202,7 @@ fn show(broker: &Broker, query: &Value) {
 
 fn check(broker: &Broker, vhost: &str, file: &Path) -> Result<(), ManageError> {
     let body = json!({ "sql": read_text(file)? });
-    let plan = broker.post(&format!("/api/query-checks/{vhost}"), &body)?;
+    let plan = broker.old_post(&format!("/api/query-checks/{vhost}"), &body)?;
     if broker.json {
         say(&format!("{plan:#}"));
     } else {
@@ -209,7 +213,7 @@ fn check(broker: &Broker, vhost: &str, file: &Path) -> Result<(), ManageError> {
 
 fn preview(broker: &Broker, vhost: &str, file: &Path, rows: u64) -> Result<(), ManageError> {
     let previews = format!("/api/query-previews/{vhost}");
-    let started = broker.post(&previews, &json!({ "sql": read_text(file)? }))?;
+    let started = broker.old_post(&previews, &json!({ "sql": read_text(file)? }))?;
     let path = format!("{previews}/{}", segment(started["id"].as_str().unwrap_or_default()));
     let result = follow(broker, &path, &started["outputs"], rows);
     // It would also end by itself.
@@ -221,7 +225,7 @@ fn preview(broker: &Broker, vhost: &str, file: &Path, rows: u64) -> Result<(), M
 fn follow(broker: &Broker, path: &str, outputs: &Value, mut left: u64) -> Result<(), ManageError> {
     let mut after = 0;
     loop {
-        let page = broker.get(&format!("{path}?after={after}"))?;
+        let page = broker.old_get(&format!("{path}?after={after}"))?;
         let next = page["next"].as_u64().unwrap_or(after);
         let skipped = next.saturating_sub(after + items(&page["rows"]).len() as u64);
         if skipped > 0 {

@@ -101,7 +101,7 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             }
             body["durable"] = true.into();
             body["arguments"] = arguments.into();
-            broker.put(&path(name), &body)?;
+            broker.old_put(&path(name), &body)?;
             say(&format!("queue {name} declared"));
         }
         QueuesCommand::Edit { name, settings, remove_tag } => {
@@ -111,11 +111,11 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
                 let why = "nothing to change: `isthmus queues edit --help` lists the settings";
                 return Err(ManageError::Usage(why.to_owned()));
             }
-            broker.put(&format!("{}/settings", path(name)), &body)?;
+            broker.old_put(&format!("{}/settings", path(name)), &body)?;
             say(&format!("queue {name} changed"));
         }
         QueuesCommand::Show { name } => {
-            let queue = broker.get(&path(name))?;
+            let queue = broker.old_get(&path(name))?;
             say(&if broker.json { format!("{queue:#}") } else { settings::describe(&queue) });
         }
         QueuesCommand::Send(args) => messages::send(broker, &path(&args.name), args)?,
@@ -136,11 +136,11 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
 
 fn list(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
     let filter = if args.no_internal { "?without=internal" } else { "" };
-    let mut list = broker.get(&(list_path("/api/queues", args.vhost.as_deref()) + filter))?;
+    let mut list = broker.old_get(&(list_path("/api/queues", args.vhost.as_deref()) + filter))?;
     let rows = list.as_array_mut().into_iter().flatten();
     rows.filter(|row| row["fifo"] == true && !broker.json)
         .for_each(|row| row["type"] = "fifo".into());
-    broker.show(
+    broker.old_show(
         &list,
         &[
             ("vhost", "vhost"),

@@ -90,8 +90,8 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/exchanges/{vhost}/{}", segment(name));
     match &args.command {
-        None => broker.show(
-            &broker.get(&list_path("/api/exchanges", args.vhost.as_deref()))?,
+        None => broker.old_show(
+            &broker.old_get(&list_path("/api/exchanges", args.vhost.as_deref()))?,
             &[
                 ("vhost", "vhost"),
                 ("name", "name"),
@@ -107,7 +107,7 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
                 "type": kind, "durable": true, "auto_delete": auto_delete, "internal": internal,
                 "arguments": arguments(argument)?,
             });
-            broker.put(&path(name), &body)?;
+            broker.old_put(&path(name), &body)?;
             say(&format!("exchange {name} declared"));
         }
         Some(ExchangesCommand::Delete { name, if_unused }) => {
@@ -121,8 +121,8 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
 pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref().unwrap_or("/");
     match &args.command {
-        None => broker.show(
-            &broker.get(&list_path("/api/bindings", args.vhost.as_deref()))?,
+        None => broker.old_show(
+            &broker.old_get(&list_path("/api/bindings", args.vhost.as_deref()))?,
             &[
                 ("vhost", "vhost"),
                 ("source", "source"),
@@ -135,12 +135,12 @@ pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), Manag
         Some(BindingsCommand::Create(binding)) => {
             let arguments = headers(&binding.argument)?;
             let body = json!({ "routing_key": binding.routing_key, "arguments": arguments });
-            broker.post(&binding.path(vhost), &body)?;
+            broker.old_post(&binding.path(vhost), &body)?;
             say(&format!("{} bound to {}", binding.destination, binding.source));
         }
         Some(BindingsCommand::Delete(binding)) => {
             let path = binding.path(vhost);
-            let key = binding.properties_key(&broker.get(&path)?)?;
+            let key = binding.properties_key(&broker.old_get(&path)?)?;
             broker.delete(&format!("{path}/{}", segment(&key)))?;
             say(&format!("the binding of {} to {} deleted", binding.destination, binding.source));
         }

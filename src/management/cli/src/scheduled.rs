@@ -52,7 +52,7 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
         None => {
             let (mut jobs, mut next) = (Vec::new(), Some(0));
             while let Some(from) = next {
-                let mut page = broker.get(&format!("{selected}&from={from}"))?;
+                let mut page = broker.old_get(&format!("{selected}&from={from}"))?;
                 jobs.append(page["jobs"].as_array_mut().unwrap_or(&mut Vec::new()));
                 next = page["next"].as_u64();
             }
@@ -60,7 +60,7 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
             for job in jobs.iter_mut().filter(|_| !broker.json) {
                 job["next_at"] = until(job["next_at"].as_u64().unwrap_or(0));
             }
-            broker.show(&jobs.into(), &COLUMNS);
+            broker.old_show(&jobs.into(), &COLUMNS);
         }
         Some(ScheduledCommand::Remove { id }) => {
             broker.delete(&format!("{path}/{}", segment(id)))?;

@@ -22,9 +22,9 @@ const COLUMNS: [(&str, &str); 4] =
 
 pub(super) fn run(broker: &Broker, args: &SearchArgs) -> Result<(), ManageError> {
     let found =
-        broker.get(&format!("/api/search?q={}&limit={}", segment(&args.text), args.limit))?;
+        broker.old_get(&format!("/api/search?q={}&limit={}", segment(&args.text), args.limit))?;
     if broker.json {
-        broker.show(&found, &COLUMNS);
+        broker.old_show(&found, &COLUMNS);
         return Ok(());
     }
     let (mut rows, mut total) = (Vec::new(), 0);
@@ -40,7 +40,7 @@ pub(super) fn run(broker: &Broker, args: &SearchArgs) -> Result<(), ManageError>
         say("no matches");
         return Ok(());
     }
-    broker.show(&Value::Array(rows), &COLUMNS);
+    broker.old_show(&Value::Array(rows), &COLUMNS);
     if total > shown {
         say(&format!("{shown} of {total} matches shown; refine the text or raise --limit"));
     }

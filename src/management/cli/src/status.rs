@@ -34,14 +34,14 @@ impl Threshold {
 
 pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError> {
     let (code, health) = broker.api.answer("GET", "/health/ready", None)?;
-    let overview = broker.get("/api/overview")?;
+    let overview = broker.old_get("/api/overview")?;
     // These need a tag, or a release, that the rest does not. Only a check cannot do without.
-    let report = match broker.get("/api/findings") {
+    let report = match broker.old_get("/api/findings") {
         Err(error) if args.check.is_some() => return Err(error),
         report => report.unwrap_or_default(),
     };
     let [nodes, bridges] =
-        ["/api/nodes", "/api/bridges"].map(|path| broker.get(path).unwrap_or_default());
+        ["/api/nodes", "/api/bridges"].map(|path| broker.old_get(path).unwrap_or_default());
     let findings = &report["findings"];
     // The finding follows a few seconds later, which is too late for a rolling restart.
     let is_node_down = rows(&nodes).iter().any(|node| node["running"] == false);
@@ -94,9 +94,8 @@ fn show_summary(
         alarms => format!("{alarms}: publishers are blocked"),
     };
     let in_streams = overview["stream_totals"]["messages"].as_u64().unwrap_or(0);
-    let in_queues = |field: &str| {
-        cell(&overview["queue_totals"][field].as_u64().map(|all| all - in_streams).into())
-    };
+    let in_queues =
+        |field: &str| cell(&overview["queue_totals"][field].as_u64().map(|all| all - in_streams));
     let mut messages = format!(
         "{} ({} ready, {} unacknowledged)",
         in_queues("messages"),

@@ -146,11 +146,11 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
     match args.command.as_ref().unwrap_or(&StreamsCommand::List { is_super: false }) {
         StreamsCommand::List { is_super: false } => list(broker, args.vhost.as_deref())?,
         StreamsCommand::List { is_super: true } => list_super(broker, args.vhost.as_deref())?,
-        StreamsCommand::Show { name } => show(broker, &vhost, broker.get(&path(name))?)?,
+        StreamsCommand::Show { name } => show(broker, &vhost, broker.old_get(&path(name))?)?,
         StreamsCommand::Create(create_args) => create(broker, &vhost, create_args)?,
         StreamsCommand::Delete { name, is_super: false } => {
             // A queue of this name must stay.
-            broker.get(&path(name))?;
+            broker.old_get(&path(name))?;
             broker.delete(&format!("/api/queues/{vhost}/{}", segment(name)))?;
             say(&format!("stream {name} deleted"));
         }
@@ -159,8 +159,8 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
             say(&format!("super stream {name} deleted"));
         }
         StreamsCommand::Browse { name, from, count } => browse(broker, &path(name), from, *count)?,
-        StreamsCommand::Offsets { name } => broker.show(
-            &broker.get(&format!("{}/offsets", path(name)))?,
+        StreamsCommand::Offsets { name } => broker.old_show(
+            &broker.old_get(&format!("{}/offsets", path(name)))?,
             &[
                 ("name", "name"),
                 ("next offset", "next_offset"),
@@ -169,7 +169,7 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
             ],
         ),
         StreamsCommand::ResetOffset { name, consumer, to } => {
-            let answer = broker.put(&part(name, "offsets", consumer), &json!({ "to": to }))?;
+            let answer = broker.old_put(&part(name, "offsets", consumer), &json!({ "to": to }))?;
             let (next, lag) = (&answer["next_offset"], &answer["lag"]);
             say(&match &answer["previous_offset"] {
                 _ if broker.json => format!("{answer:#}"),
@@ -183,8 +183,8 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
             broker.delete(&part(name, "offsets", consumer))?;
             say(&format!("offset {consumer} deleted"));
         }
-        StreamsCommand::Publishers { name } => broker.show(
-            &broker.get(&format!("{}/publishers", path(name)))?,
+        StreamsCommand::Publishers { name } => broker.old_show(
+            &broker.old_get(&format!("{}/publishers", path(name)))?,
             &[("name", "name"), ("publishing id", "publishing_id")],
         ),
         StreamsCommand::ForgetPublisher { name, publisher } => {
@@ -210,7 +210,7 @@ fn add_texts(stream: &mut Value) {
 }
 
 fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let mut list = broker.get(&list_path("/api/streams", vhost))?;
+    let mut list = broker.old_get(&list_path("/api/streams", vhost))?;
     rows_mut(&mut list).filter(|_| !broker.json).for_each(add_texts);
     let columns = [
         ("vhost", "vhost"),
@@ -222,17 +222,17 @@ fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
         ("max lag", "max_lag"),
         ("super stream", "super_stream"),
     ];
-    broker.show(&list, &columns);
+    broker.old_show(&list, &columns);
     Ok(())
 }
 
 fn list_super(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let mut list = broker.get(&list_path(SUPER_STREAMS, vhost))?;
+    let mut list = broker.old_get(&list_path(SUPER_STREAMS, vhost))?;
     for row in rows_mut(&mut list).filter(|_| !broker.json) {
         row["partitions"] =
             rows_mut(&mut row["partitions"]).map(|one| one["name"].take()).collect();
     }
-    broker.show(&list, &[("vhost", "vhost"), ("name", "name"), ("partitions", "partitions")]);
+    broker.old_show(&list, &[("vhost", "vhost"), ("name", "name"), ("partitions", "partitions")]);
     Ok(())
 }
 
@@ -248,7 +248,7 @@ pub(super) fn time_text(ms: &Value) -> Value {
 
 fn show(broker: &Broker, vhost: &str, mut stream: Value) -> Result<(), ManageError> {
     let name = segment(stream["name"].as_str().unwrap_or_default());
-    let consumers = broker.get(&format!("/api/consumers/{vhost}?queue={name}"))?;
+    let consumers = broker.old_get(&format!("/api/consumers/{vhost}?queue={name}"))?;
     if broker.json {
         stream["consumer_details"] = consumers;
         say(&format!("{stream:#}"));
@@ -291,7 +291,7 @@ fn show(broker: &Broker, vhost: &str, mut stream: Value) -> Result<(), ManageErr
             ("next offset", "next_offset"),
             ("lag", "lag"),
         ];
-        broker.show(&consumers, &columns);
+        broker.old_show(&consumers, &columns);
     }
     Ok(())
 }
@@ -316,15 +316,15 @@ fn create(broker: &Broker, vhost: &str, args: &CreateArgs) -> Result<(), ManageE
         (None, keys) => ("super stream", SUPER_STREAMS, json!({ "binding-keys": keys })),
     };
     body["arguments"] = all.into();
-    broker.put(&format!("{base}/{vhost}/{}", segment(&args.name)), &body)?;
+    broker.old_put(&format!("{base}/{vhost}/{}", segment(&args.name)), &body)?;
     say(&format!("{what} {} created", args.name));
     Ok(())
 }
 
 fn browse(broker: &Broker, stream: &str, from: &str, count: u32) -> Result<(), ManageError> {
     let (from, truncate) = (segment(from), BODIES_BYTES_MAX / count);
-    let page =
-        broker.get(&format!("{stream}/messages?from={from}&limit={count}&truncate={truncate}"))?;
+    let page = broker
+        .old_get(&format!("{stream}/messages?from={from}&limit={count}&truncate={truncate}"))?;
     let found = &page["messages"];
     if broker.json {
         say(&format!("{found:#}"));

@@ -1,20 +1,36 @@
 //! Tables for people.
 
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
-/// A table with a row for each of `rows`. A column has a heading and the field that it shows; a dot
-/// in the field leads into an object. Numbers are on the right.
-pub(super) fn text(rows: &[Value], columns: &[(&str, &str)]) -> String {
-    let cells: Vec<Vec<String>> = rows
-        .iter()
-        .map(|row| columns.iter().map(|(_, field)| cell(at(row, field))).collect())
-        .collect();
-    let is_number = |column: usize| {
-        let mut values = rows.iter().map(|row| at(row, columns[column].1)).peekable();
-        values.peek().is_some() && values.all(|value| value.is_number() || value.is_null())
+/// A table as text: `table!(queues, |queue| { "name" => queue.name, "ready" => queue.ready })`.
+/// A cell is anything that serializes.
+macro_rules! table {
+    ($rows:expr, |$row:pat_param| { $($heading:expr => $cell:expr),+ $(,)? }) => {
+        $crate::table::render(
+            &[$($heading),+],
+            &Vec::from_iter($rows.iter().map(|$row| vec![$(::serde_json::json!($cell)),+])),
+        )
     };
+}
+pub(super) use table;
+
+// OLD
+pub(super) fn text(rows: &[Value], columns: &[(&str, &str)]) -> String {
+    let rows = rows.iter().map(|row| columns.iter().map(|c| at(row, c.1).clone()).collect());
+    render(&Vec::from_iter(columns.iter().map(|c| c.0)), &Vec::from_iter(rows))
+}
+
+/// A table with these column headings. Numbers are right-aligned.
+pub(super) fn render(columns: &[&str], rows: &[Vec<Value>]) -> String {
+    let cells: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(json_cell).collect()).collect();
+    let is_number = |column: usize| {
+        !rows.is_empty() && rows.iter().all(|row| row[column].is_number() || row[column].is_null())
+    };
+    let is_number = Vec::from_iter((0..columns.len()).map(is_number));
     let mut out = String::new();
-    let headings = columns.iter().map(|(heading, _)| (*heading).to_owned()).collect();
+    let headings = columns.iter().map(|heading| (*heading).to_owned()).collect();
     let all: Vec<&Vec<String>> = std::iter::once(&headings).chain(&cells).collect();
     let widths: Vec<usize> = (0..columns.len())
         .map(|column| all.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
@@ -22,7 +38,7 @@ pub(super) fn text(rows: &[Value], columns: &[(&str, &str)]) -> String {
     for row in all {
         let line = row.iter().enumerate().map(|(column, text)| {
             let room = " ".repeat(widths[column] - text.chars().count());
-            if is_number(column) { room + text } else { text.clone() + &room }
+            if is_number[column] { room + text } else { text.clone() + &room }
         });
         out.push_str(line.collect::<Vec<_>>().join("  ").trim_end());
         out.push('\n');
@@ -36,11 +52,15 @@ fn at<'v>(row: &'v Value, field: &str) -> &'v Value {
 
 /// A value in one line. Users choose names and bodies: control characters, with which terminals can
 /// be made to do things, are escaped.
-pub(super) fn cell(value: &Value) -> String {
+pub(super) fn cell(value: &(impl Serialize + ?Sized)) -> String {
+    json_cell(&json!(value))
+}
+
+fn json_cell(value: &Value) -> String {
     let text = match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
+        Value::Array(items) => items.iter().map(json_cell).collect::<Vec<_>>().join(","),
         Value::Object(fields) if fields.is_empty() => String::new(),
         other => other.to_string(),
     };
@@ -56,23 +76,16 @@ pub(super) fn printable(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
-    use super::*;
-
     #[test]
     fn columns_are_aligned() {
-        let rows = [
-            json!({ "name": "jobs", "messages": 7, "stats": { "rate": 0.5 } }),
-            json!({ "name": "a\u{1b}[2J", "messages": 1200 }),
-        ];
-        let columns = [("name", "name"), ("messages", "messages"), ("rate", "stats.rate")];
+        let rows = [("jobs", 7, Some(0.5)), ("a\u{1b}[2J", 1200, None)];
+        let text = |rows: &[(&str, u32, Option<f64>)]| table!(rows, |row| { "name" => row.0, "messages" => row.1, "rate" => row.2 });
         assert_eq!(
-            text(&rows, &columns),
+            text(&rows),
             "name        messages  rate\n\
              jobs               7   0.5\n\
              a\\u{1b}[2J      1200     -\n"
         );
-        assert_eq!(text(&[], &columns), "name  messages  rate\n");
+        assert_eq!(text(&[]), "name  messages  rate\n");
     }
 }

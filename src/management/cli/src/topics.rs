@@ -27,7 +27,7 @@ struct Topic {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Attributes {
+pub struct Attributes {
     /// An SNS attribute; can be repeated
     #[arg(long = "attribute", short = 'a', value_name = "NAME=VALUE", value_parser = pair)]
     attributes: Vec<(String, String)>,
@@ -183,20 +183,21 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
     match &args.command {
         None => {
             let path = if args.vhost.is_some() { &in_vhost } else { "/api/topics" };
-            broker.show(&broker.get(path)?, &TOPIC_COLUMNS);
+            broker.old_show(&broker.old_get(path)?, &TOPIC_COLUMNS);
         }
         Some(TopicsCommand::Declare { of, region, with, tags, untagged }) => {
             let mut tags = object(tags, |text| text.into());
             tags.extend(untagged.iter().map(|key| (key.clone(), Value::Null)));
             let body = json!({ "region": region, "attributes": with.texts(), "tags": tags });
-            broker.put(&topic(of), &body)?;
+            broker.old_put(&topic(of), &body)?;
             say(&format!("topic {} declared", of.topic));
         }
         Some(TopicsCommand::Show(of)) => {
-            show(broker, &broker.get(&format!("{}?subscriptions=false", topic(of)))?);
+            show(broker, &broker.old_get(&format!("{}?subscriptions=false", topic(of)))?);
         }
         Some(TopicsCommand::Publish(message)) => {
-            let sent = broker.post(&format!("{}/publish", topic(&message.of)), &message.body())?;
+            let sent =
+                broker.old_post(&format!("{}/publish", topic(&message.of)), &message.body())?;
             say(&if broker.json { format!("{sent:#}") } else { cell(&sent["message_id"]) });
         }
         Some(TopicsCommand::Delete(of)) => {
@@ -209,7 +210,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
         Some(TopicsCommand::Subscribe { of, protocol, endpoint, with }) => {
             let body =
                 json!({ "protocol": protocol, "endpoint": endpoint, "attributes": with.texts() });
-            let made = broker.post(&format!("{}/subscriptions", topic(of)), &body)?;
+            let made = broker.old_post(&format!("{}/subscriptions", topic(of)), &body)?;
             say(&if broker.json { format!("{made:#}") } else { cell(&made["id"]) });
             // SNS accepts a queue that does not exist, so a typo would go unnoticed.
             if protocol == "sqs" && !endpoint.contains(':') {
@@ -222,7 +223,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             }
         }
         Some(TopicsCommand::Change { of, id, with }) => {
-            broker.put(&subscription(of, id), &json!({ "attributes": with.texts() }))?;
+            broker.old_put(&subscription(of, id), &json!({ "attributes": with.texts() }))?;
             say(&format!("subscription {id} changed"));
         }
         Some(TopicsCommand::Unsubscribe { of, id }) => {
@@ -233,9 +234,9 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             let typed =
                 with.with(|text| serde_json::from_str(text).unwrap_or_else(|_| text.into()));
             let message = json!({ "body": body, "attributes": typed });
-            let verdicts = broker.post(&format!("{}/test", topic(of)), &message)?;
+            let verdicts = broker.old_post(&format!("{}/test", topic(of)), &message)?;
             let columns = ["endpoint", "matches", "reason", "blocked"];
-            broker.show(&verdicts, &columns.map(|name| (name, name)));
+            broker.old_show(&verdicts, &columns.map(|name| (name, name)));
         }
     }
     Ok(())
@@ -252,7 +253,7 @@ fn show(broker: &Broker, topic: &Value) {
         let members = topic[field].as_object().into_iter().flatten();
         rows.extend(members.map(|(name, value)| row(&format!("{prefix}{name}"), value)));
     }
-    broker.show(&rows.into(), &["name", "value"].map(|name| (name, name)));
+    broker.old_show(&rows.into(), &["name", "value"].map(|name| (name, name)));
 }
 
 fn subscriptions(
@@ -271,6 +272,6 @@ fn subscriptions(
     let columns =
         ["vhost", "topic", "id", "protocol", "endpoint", "state", "waiting", "dropped", "problem"];
     let first = if topic.is_some() { 2 } else { 0 };
-    broker.show(&broker.get(&path)?, &columns.map(|name| (name, name))[first..]);
+    broker.old_show(&broker.old_get(&path)?, &columns.map(|name| (name, name))[first..]);
     Ok(())
 }

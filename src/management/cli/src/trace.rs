@@ -178,7 +178,7 @@ fn text(event: &Value) -> String {
     }
     let mut line = format!("{}  {kind:<11}  {what}", time(&event["timestamp"]));
     if let Some(payload) = event["payload"].as_str() {
-        line += &format!("\n    {}", cell(&payload.into()));
+        line += &format!("\n    {}", cell(&payload));
     }
     line
 }
@@ -188,7 +188,7 @@ fn address(event: &Value) -> String {
     let key = cell(&event["routing_key"]);
     match event["exchange"].as_str() {
         None | Some("") => key,
-        Some(exchange) => format!("{}/{key}", cell(&exchange.into())),
+        Some(exchange) => format!("{}/{key}", cell(&exchange)),
     }
 }
 

@@ -49,7 +49,7 @@ const COLUMNS: [(&str, &str); 7] = [
 ];
 
 pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), ManageError> {
-    let mut rows = broker.get("/api/transactions")?.as_array().cloned().unwrap_or_default();
+    let mut rows = broker.old_get("/api/transactions")?.as_array().cloned().unwrap_or_default();
     for (field, wanted) in [("vhost", &args.vhost), ("user", &args.owner)] {
         rows.retain(|row| wanted.as_ref().is_none_or(|wanted| row[field] == **wanted));
     }
@@ -58,14 +58,14 @@ pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), Manage
             for row in rows.iter_mut().filter(|_| !broker.json) {
                 row["prepared_at"] = ago(&row["prepared_at"]);
             }
-            broker.show(&rows.into(), &COLUMNS);
+            broker.old_show(&rows.into(), &COLUMNS);
         }
         Some(TransactionsCommand::Commit(Which { xid })) => {
-            broker.post(&format!("{}/commit", path(&rows, xid)?), &json!({}))?;
+            broker.old_post(&format!("{}/commit", path(&rows, xid)?), &json!({}))?;
             say(&format!("transaction {xid} committed"));
         }
         Some(TransactionsCommand::Rollback(Which { xid })) => {
-            broker.post(&format!("{}/rollback", path(&rows, xid)?), &json!({}))?;
+            broker.old_post(&format!("{}/rollback", path(&rows, xid)?), &json!({}))?;
             say(&format!("transaction {xid} rolled back"));
         }
         Some(TransactionsCommand::Forget(Which { xid })) => {

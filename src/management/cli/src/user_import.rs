@@ -43,7 +43,7 @@ pub(super) fn import(broker: &Broker, args: &ImportArgs) -> Result<(), ManageErr
         let path = format!("/api/vhosts/{}", segment(vhost));
         broker.api.ask("virtual host of --full-access", "GET", &path, None)?;
     }
-    let existing = broker.get("/api/users")?;
+    let existing = broker.old_get("/api/users")?;
     let tags: HashMap<&str, &Value> = (existing.as_array().into_iter().flatten())
         .filter_map(|user| Some((user["name"].as_str()?, &user["tags"])))
         .collect();
@@ -67,7 +67,7 @@ pub(super) fn import(broker: &Broker, args: &ImportArgs) -> Result<(), ManageErr
     }
     let imported = users.len();
     let definitions = json!({ "users": users, "permissions": permissions });
-    let answer = broker.post("/api/definitions", &definitions)?;
+    let answer = broker.old_post("/api/definitions", &definitions)?;
     let left_out = answer["left_out"].as_array().into_iter().flatten();
     let refusals: Vec<String> = left_out
         .filter(|one| one["section"] == "users")

@@ -95,10 +95,10 @@ struct Confirmation {
 pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let list = broker.get("/api/users")?;
+            let list = broker.old_get("/api/users")?;
             let columns =
                 [("name", "name"), ("tags", "tags"), ("this machine only", "loopback_only")];
-            broker.show(&list, &columns);
+            broker.old_show(&list, &columns);
         }
         Some(UsersCommand::Add(args)) => add(broker, args)?,
         Some(UsersCommand::SetPassword { name, new_password_file }) => {
@@ -109,7 +109,7 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
             }
             // Earlier releases remove tags that are omitted. They may have changed during the prompt.
             let body = json!({ "password": password, "tags": existing(broker, name)?["tags"] });
-            broker.put(&path(name), &body)?;
+            broker.old_put(&path(name), &body)?;
             say(&format!("password of {name} changed"));
         }
         Some(UsersCommand::SetTags { name, tags, confirmation }) => {
@@ -117,7 +117,7 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
             if !tags.contains(&ADMINISTRATOR) {
                 confirmation.before_removing(broker, [&user])?;
             }
-            broker.put(&format!("{}/tags", path(name)), &json!({ "tags": tags }))?;
+            broker.old_put(&format!("{}/tags", path(name)), &json!({ "tags": tags }))?;
             say(&format!("tags of {name} set"));
         }
         Some(UsersCommand::Import(args)) => import(broker, args)?,
@@ -157,10 +157,10 @@ fn add(broker: &Broker, args: &AddArgs) -> Result<(), ManageError> {
             (None, Some(before)) => before["tags"].clone(),
             (None, None) => json!([]),
         };
-        broker.put(&format!("{}{query}", path(name)), &body)?;
+        broker.old_put(&format!("{}{query}", path(name)), &body)?;
         if let Some(vhost) = &args.full_access {
             let all = json!({ "configure": ".*", "write": ".*", "read": ".*" });
-            broker.put(&permission(vhost, name), &all)?;
+            broker.old_put(&permission(vhost, name), &all)?;
         }
     }
     say(&match (&names[..], before.iter().flatten().count()) {
@@ -193,7 +193,7 @@ impl Confirmation {
                 && user["password_hash"] != ""
                 && !removed.contains(&&user["name"])
         };
-        if broker.get("/api/users")?.as_array().into_iter().flatten().any(remains) {
+        if broker.old_get("/api/users")?.as_array().into_iter().flatten().any(remains) {
             return Ok(());
         }
         let mut stderr = io::stderr();
@@ -229,7 +229,7 @@ fn path(name: &str) -> String {
 }
 
 fn find(broker: &Broker, name: &str) -> Result<Option<Value>, ManageError> {
-    match broker.get(&path(name)) {
+    match broker.old_get(&path(name)) {
         Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => Ok(None),
         found => found.map(Some),
     }

@@ -60,8 +60,8 @@ pub struct ClusterNameArgs {
 pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError> {
     let path = |name: &str| format!("/api/vhosts/{}", segment(name));
     match &args.command {
-        None => broker.show(
-            &broker.get("/api/vhosts")?,
+        None => broker.old_show(
+            &broker.old_get("/api/vhosts")?,
             &[
                 ("name", "name"),
                 ("ready", "messages_ready"),
@@ -77,7 +77,7 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
             let body = json!({
                 "description": description, "tags": tags, "default_queue_type": default_queue_type,
             });
-            broker.put(&path(name), &body)?;
+            broker.old_put(&path(name), &body)?;
             say(&format!("virtual host {name} declared"));
         }
         Some(VhostsCommand::Delete { name }) => {
@@ -85,7 +85,7 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
             say(&format!("virtual host {name} deleted"));
         }
         Some(VhostsCommand::Protect { name }) => {
-            broker.post(&format!("{}/deletion/protection", path(name)), &json!({}))?;
+            broker.old_post(&format!("{}/deletion/protection", path(name)), &json!({}))?;
             say(&format!("virtual host {name} protected from deletion"));
         }
         Some(VhostsCommand::Unprotect { name }) => {
@@ -98,9 +98,9 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
 
 pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<(), ManageError> {
     if let Some(name) = &args.name {
-        broker.put("/api/cluster-name", &json!({ "name": name }))?;
+        broker.old_put("/api/cluster-name", &json!({ "name": name }))?;
     }
-    let answer = broker.get("/api/cluster-name")?;
+    let answer = broker.old_get("/api/cluster-name")?;
     say(&if broker.json { format!("{answer:#}") } else { cell(&answer["name"]) });
     Ok(())
 }

@@ -93,6 +93,8 @@ impl<'k> KeyRow<'k> {
 }
 
 impl Row for KeyRow<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         format!("{}\n{}", self.id, self.user()).into()
     }
@@ -153,7 +155,7 @@ pub(super) async fn list(
                 (a.user(), a.id).cmp(&(b.user(), b.id))
             });
         }
-        part.of(&rows)
+        part.old_of(&rows)
     })
     .await?
 }

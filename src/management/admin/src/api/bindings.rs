@@ -74,6 +74,8 @@ impl Listed<'_> {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.binding.source)
     }
@@ -157,7 +159,7 @@ async fn listed(
             let found = find(&topology, vhost).into_iter();
             rows.extend(found.map(|binding| Listed { vhost, binding }));
         }
-        part.of(&rows)
+        part.old_of(&rows)
     })
     .await?
 }

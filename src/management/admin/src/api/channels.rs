@@ -58,7 +58,7 @@ pub(super) async fn list(
     caller: Caller,
     part: Part,
 ) -> Result<Response, ApiError> {
-    part.of(&channels_of(&api, &visible(&api, &caller)?).await?)
+    part.old_of(&channels_of(&api, &visible(&api, &caller)?).await?)
 }
 
 pub(super) async fn list_of_vhost(
@@ -70,7 +70,7 @@ pub(super) async fn list_of_vhost(
     caller.must_see(&api, &vhost).await?;
     let mut connections = visible(&api, &caller)?;
     connections.retain(|connection| connection.vhost.as_deref() == Some(&*vhost));
-    part.of(&channels_of(&api, &connections).await?)
+    part.old_of(&channels_of(&api, &connections).await?)
 }
 
 pub(super) async fn list_of_connection(
@@ -79,7 +79,7 @@ pub(super) async fn list_of_connection(
     Path(wanted): Path<String>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    part.of(&channels_of(&api, &[find(&api, &caller, &wanted)?]).await?)
+    part.old_of(&channels_of(&api, &[find(&api, &caller, &wanted)?]).await?)
 }
 
 pub(super) async fn get(

@@ -142,6 +142,8 @@ fn text(text: Option<&str>) -> Key<'_> {
 
 /// Rows are chosen among these; those that are shown become [`Listed`].
 impl Row for &Member {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.name)
     }
@@ -169,6 +171,8 @@ impl Row for &Member {
 }
 
 impl Row for Listed {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Owned(name(&self.connection))
     }
@@ -359,7 +363,7 @@ async fn listed(
         let rows = with_roster(api, caller, with_applications, move |members| {
             pace::each(members).filter(is_wanted).filter_map(row).collect::<Vec<_>>()
         });
-        return part.of_completed(api, rows.await?).await;
+        return part.old_of_completed(api, rows.await?).await;
     }
     // Only the connections that are shown are read.
     let chosen = with_roster(api, caller, with_applications, move |mut members| {
@@ -371,7 +375,7 @@ async fn listed(
         Ok::<_, ApiError>((part, chosen, rows, are_complete))
     });
     let (part, chosen, rows, are_complete) = chosen.await??;
-    part.answer_completed(api, chosen, rows, are_complete).await
+    part.old_answer_completed(api, chosen, rows, are_complete).await
 }
 
 pub(super) async fn list(

@@ -31,6 +31,8 @@ struct Listed {
 }
 
 impl Row for Listed {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.consumer.tag)
     }
@@ -261,7 +263,7 @@ async fn listed(
         });
         rows(&topology, consumers)
     });
-    part.of_completed(api, rows.await?).await
+    part.old_of_completed(api, rows.await?).await
 }
 
 pub(super) async fn list(

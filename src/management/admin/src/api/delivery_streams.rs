@@ -54,7 +54,7 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let seen: BTreeSet<Arc<str>> = caller.vhosts(&api, vhost).await?.into_iter().collect();
     let rows = rows(&api, move |one| seen.contains(&*one.vhost)).await?;
-    spawn_blocking(move || part.of(&rows)).await?
+    spawn_blocking(move || part.old_of(&rows)).await?
 }
 
 pub(super) async fn get(
@@ -78,7 +78,7 @@ pub(super) async fn list_schemas(
     spawn_blocking(move || {
         vhosts.sort_unstable();
         let rows: Vec<_> = vhosts.iter().flat_map(|vhost| service.table_schemas(vhost)).collect();
-        part.of(&rows)
+        part.old_of(&rows)
     })
     .await?
 }

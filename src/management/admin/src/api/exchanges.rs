@@ -53,6 +53,8 @@ impl Listed {
 }
 
 impl Row for Listed {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.def.name)
     }
@@ -138,7 +140,7 @@ async fn listed(
         rows
     })
     .await?;
-    part.of_completed(api, rows).await
+    part.old_of_completed(api, rows).await
 }
 
 pub(super) async fn list(

@@ -73,6 +73,8 @@ impl Listed<'_> {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.name)
     }
@@ -126,7 +128,7 @@ pub(super) async fn list(
     let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     spawn_blocking(move || {
         let rows = subscriptions(&topology, &vhosts).map(|one| Listed(one, &queues));
-        part.of(&rows.collect::<Vec<_>>())
+        part.old_of(&rows.collect::<Vec<_>>())
     })
     .await?
 }

@@ -354,7 +354,7 @@ pub(super) async fn members(api: &Api) -> Vec<Member> {
 }
 
 pub(super) async fn list(State(api): ApiState, part: Part) -> Result<Response, ApiError> {
-    part.of(&all(&api).await?)
+    part.old_of(&all(&api).await?)
 }
 
 pub(super) async fn get(

@@ -8,7 +8,7 @@ use axum::extract::State;
 use serde_json::{Map, Value, json};
 
 use super::ApiState;
-use super::routes::{ROUTES, Route};
+use super::routes::{self, Route};
 
 /// The field with the tag that a user needs.
 pub(super) const TAG_FIELD: &str = "x-user-tag";
@@ -20,7 +20,7 @@ static BODIES: LazyLock<Value> = LazyLock::new(|| {
 
 pub(super) async fn document(State(api): ApiState) -> Json<Value> {
     let mut paths = Map::new();
-    for route in ROUTES {
+    for route in routes::all() {
         let path = route.path.strip_prefix("/api").unwrap_or(route.path);
         let methods = paths.entry(path).or_insert_with(|| json!({ "parameters": names_in(path) }));
         methods[route.method] = operation(route);
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn every_put_and_post_names_its_body() {
         let described = BODIES["routes"].as_object().expect("an object");
-        let changing = ROUTES.iter().filter(|route| ["put", "post"].contains(&route.method));
+        let changing = routes::all().filter(|route| ["put", "post"].contains(&route.method));
         assert_eq!(described.keys().cloned().collect::<BTreeSet<_>>(), changing.map(key).collect());
         for name in described.values().filter_map(Value::as_str) {
             assert!(BODIES["schemas"][name].is_object(), "{name}");

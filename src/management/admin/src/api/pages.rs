@@ -11,13 +11,15 @@ use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::header;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
+use isthmus_api::common::Pagination;
 use regex::{Regex, RegexBuilder};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::columns::{Columns, Filtered};
 use super::having::Having;
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError};
 use crate::pace;
@@ -33,6 +35,9 @@ const PATTERN_BYTES_MAX: usize = 128 << 10;
 
 /// A row of a list. Lists are in the order of virtual hosts and names.
 pub(super) trait Row {
+    /// Its type in the response.
+    type Shown: Serialize + 'static;
+
     /// The name that is filtered by.
     fn name(&self) -> Cow<'_, str>;
 
@@ -56,11 +61,11 @@ pub(super) trait Row {
     }
 
     /// The whole row.
-    fn show(&self) -> Value;
+    fn show(&self) -> Self::Shown;
 
     /// Appends these columns of rows as JSON. Long lists look at the columns only once.
     fn writer(columns: &Columns) -> impl Fn(&Self, &mut Vec<u8>) {
-        |row, out| write_json(out, &columns.of(row.show()))
+        |row, out| write_json(out, &columns.of(json!(row.show())))
     }
 }
 
@@ -286,7 +291,7 @@ impl Part {
         &self,
         chosen: &Chosen,
         rows: impl Iterator<Item = R>,
-    ) -> Response {
+    ) -> List<R::Shown> {
         let write = R::writer(&self.columns);
         let mut items = vec![b'['];
         let mut count = 0;
@@ -301,13 +306,13 @@ impl Part {
         let text = match &self.page {
             None => items,
             Some(Page { size, number, .. }) => {
-                let counts = json!({
-                    "total_count": chosen.total,
-                    "filtered_count": chosen.filtered,
-                    "item_count": count,
-                    "page": number,
-                    "page_size": size,
-                    "page_count": chosen.filtered.div_ceil(*size),
+                let counts = json!(Pagination {
+                    total_count: chosen.total,
+                    filtered_count: chosen.filtered,
+                    item_count: count,
+                    page: *number,
+                    page_size: *size,
+                    page_count: chosen.filtered.div_ceil(*size),
                 });
                 let counts = counts.to_string();
                 [counts.trim_end_matches('}').as_bytes(), b",\"items\":", &items, b"}"].concat()
@@ -316,7 +321,7 @@ impl Part {
         let headers = [(header::CONTENT_TYPE, "application/json")];
         let mut response = (headers, Bytes::from(text)).into_response();
         response.extensions_mut().insert(Filtered);
-        response
+        List::new(response)
     }
 
     /// The requested part of `rows`, which are completed first: only those that are shown, unless all are
@@ -325,7 +330,7 @@ impl Part {
         self,
         api: &Api,
         mut rows: Vec<R>,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<List<R::Shown>, ApiError> {
         let completes_all = self.looks_at(R::FIELDS);
         if completes_all {
             R::complete(api, &mut rows).await?;
@@ -350,7 +355,7 @@ impl Part {
         chosen: Chosen,
         mut rows: Vec<R>,
         are_complete: bool,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<List<R::Shown>, ApiError> {
         if !are_complete {
             R::complete(api, &mut rows).await?;
         }
@@ -359,9 +364,24 @@ impl Part {
     }
 
     /// The requested part of `rows`.
-    pub(super) fn of<R: Row>(&self, rows: &[R]) -> Result<Response, ApiError> {
+    pub(super) fn of<R: Row>(&self, rows: &[R]) -> Result<List<R::Shown>, ApiError> {
         let chosen = self.choose(rows)?;
-        Ok(self.answer(&chosen, chosen.places.iter().map(|place| rows[*place].show())))
+        Ok(self.answer_shown(&chosen, chosen.places.iter().map(|place| rows[*place].show())))
+    }
+
+    /// The response with the chosen rows, which already have their response type.
+    pub(super) fn answer_shown<T: Serialize>(
+        &self,
+        chosen: &Chosen,
+        rows: impl Iterator<Item = T>,
+    ) -> List<T> {
+        let rows: &mut dyn Iterator<Item = Value> = &mut rows.map(|row| json!(row));
+        List::new(self.answer(chosen, rows))
+    }
+
+    /// The requested part of a short list. All of its rows are converted to JSON first.
+    pub(super) fn of_shown<T: Serialize>(&self, rows: &[T]) -> Result<List<T>, ApiError> {
+        self.of(&Vec::from_iter(pace::each(rows).map(|row| json!(row)))).map(List::new)
     }
 }
 
@@ -438,7 +458,7 @@ pub(super) fn write_json(out: &mut Vec<u8>, value: &Value) {
 /// Finds the value of any field in rows.
 pub(super) fn keys_of<'r, R: Row + 'r>(field: &str) -> impl Fn(&'r R) -> Key<'r> {
     let key = R::keys(field);
-    move |row| key(row).unwrap_or_else(|| field_of(&row.show(), field))
+    move |row| key(row).unwrap_or_else(|| field_of(&json!(row.show()), field))
 }
 
 /// A field of a row; nested ones are separated by dots.
@@ -472,6 +492,8 @@ fn compare(a: &Key<'_>, b: &Key<'_>) -> Ordering {
 
 /// Rows that are JSON already.
 impl Row for Value {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         self["name"].as_str().unwrap_or_default().into()
     }
@@ -524,7 +546,8 @@ mod tests {
         let uri = format!("/api/queues?{query}").parse().expect("a path");
         let parameters = Query::<Parameters>::try_from_uri(&uri).expect("parameters").0;
         let all = all.as_array().cloned().unwrap_or_default();
-        let response = Part::read(parameters).and_then(|part| part.of(&all));
+        let response =
+            Part::read(parameters).and_then(|part| part.of(&all)).map(IntoResponse::into_response);
         let body = response.map_err(|error| error.to_string())?.into_body();
         let bytes = axum::body::to_bytes(body, usize::MAX);
         let bytes = futures_util::FutureExt::now_or_never(bytes).expect("it is there");

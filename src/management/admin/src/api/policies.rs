@@ -42,6 +42,8 @@ impl Listed<'_> {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.name)
     }
@@ -75,7 +77,7 @@ async fn listed(
     spawn_blocking(move || {
         let seen =
             pace::each(settings.of_kind(kind)).filter(|(key, _)| vhosts.contains(&key.vhost));
-        part.of(&seen.map(|(key, table)| Listed(key, table)).collect::<Vec<_>>())
+        part.old_of(&seen.map(|(key, table)| Listed(key, table)).collect::<Vec<_>>())
     })
     .await?
 }

@@ -46,6 +46,8 @@ pub(super) async fn of_vhosts(
 struct QueryRow(Value);
 
 impl Row for QueryRow {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         self.0["name"].as_str().unwrap_or_default().into()
     }
@@ -70,7 +72,7 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let vhosts = caller.vhosts(&api, vhost).await?;
     let all = of_vhosts(&api, |vhost| vhosts.iter().any(|seen| **seen == *vhost)).await?;
-    part.of(&Vec::from_iter(all.iter().map(|query| QueryRow(json!(query)))))
+    part.old_of(&Vec::from_iter(all.iter().map(|query| QueryRow(json!(query)))))
 }
 
 pub(super) async fn get(

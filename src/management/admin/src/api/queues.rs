@@ -101,6 +101,8 @@ impl Chosen {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.entry.def.name)
     }
@@ -259,7 +261,7 @@ async fn listed(
                 None => row.show_with(&ranges, &row.stats()),
             }
         });
-        part.answer(&places, shown)
+        part.old_answer(&places, shown)
     })
     .await
 }

@@ -54,6 +54,8 @@ pub(super) trait Listing: Send + 'static {
 struct SettingRow<'s>(&'s dyn Listing, Entry<'s>);
 
 impl Row for SettingRow<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         self.0.text(self.1)
     }
@@ -80,7 +82,7 @@ pub(super) async fn list(
             let row = move |index| SettingRow(listing, Entry { settings, key, table, index });
             (0..listing.rows(key, table)).map(row)
         });
-        part.of(&Vec::from_iter(rows))
+        part.old_of(&Vec::from_iter(rows))
     })
     .await?
 }

@@ -45,6 +45,8 @@ struct Listed<'l> {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         self.list.texts(self.row)[0].into()
     }
@@ -99,7 +101,7 @@ pub(super) async fn answer(
     spawn_blocking(move || {
         // Freeing 100,000 rows takes milliseconds too.
         drop(list);
-        part.answer(&chosen, shown.into_iter())
+        part.old_answer(&chosen, shown.into_iter())
     })
     .await
 }

@@ -475,7 +475,7 @@ async fn the_openapi_document_tells_which_routes_there_are_and_who_may_use_them(
             }
         }
     }
-    assert_eq!(count, routes::ROUTES.len());
+    assert_eq!(count, routes::all().count());
     assert_eq!(world.knock(Method::GET, "/api/nothing").await, 404);
 }
 

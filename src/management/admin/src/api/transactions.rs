@@ -27,6 +27,8 @@ struct Listed<'a> {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         self.key.xid.to_string().into()
     }
@@ -62,9 +64,9 @@ pub(super) async fn list(
     spawn_blocking(move || {
         let names = queue_names(&branches, &topology);
         let seen = branches.iter().filter(|(key, _)| only.as_ref().is_none_or(|u| *u == key.user));
-        part.of(&seen
-            .map(|(key, branch)| Listed { key, branch, names: &names })
-            .collect::<Vec<_>>())
+        part.old_of(
+            &seen.map(|(key, branch)| Listed { key, branch, names: &names }).collect::<Vec<_>>(),
+        )
     })
     .await?
 }

@@ -26,7 +26,7 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let seen = seen_by(&caller, &api).await?;
     let rows = statuses(&api, seen).await?;
-    spawn_blocking(move || part.of(&rows)).await?
+    spawn_blocking(move || part.old_of(&rows)).await?
 }
 
 /// The names of all virtual hosts, sorted.

@@ -41,18 +41,18 @@ pub struct DemoArgs {
     allow_remote: bool,
 }
 
-pub(super) fn run(args: &DemoArgs, host: &dyn Host) -> Result<(), ManageError> {
+pub(super) fn run(args: &DemoArgs, local: &dyn Host) -> Result<(), ManageError> {
     if args.target.json {
         return Err(ManageError::Usage("`isthmus demo` has no JSON output".to_owned()));
     }
-    let url = args.target.address.url(host).ok_or(ManageError::NoUrl)?;
+    let url = args.target.address.url(local).ok_or(ManageError::NoUrl)?;
     let host = host_of(&url).ok_or_else(|| ApiError::Url(url.clone()))?;
     if !is_local(&host) && !args.allow_remote {
         return Err(ManageError::Usage(format!(
             "{url} is not a loopback address; add --allow-remote to run the demo on that broker"
         )));
     }
-    let broker = Broker::new(&args.target, host)?;
+    let broker = Broker::new(&args.target, local)?;
     let outcome =
         if args.remove { setup::remove(&broker) } else { play(&broker, args, &url, &host) };
     outcome.map_err(|error| ManageError::Usage(error.to_string()))

@@ -67,7 +67,7 @@ fn authority(host: &str, port: u16) -> String {
 
 /// Creates what is missing, and gives the users new credentials.
 pub(super) fn create(broker: &Broker, host: &str, runtime: &Runtime) -> Outcome<Site> {
-    let open = list(broker.get("/api/overview")?["listeners"].take());
+    let open = list(broker.old_get("/api/overview")?["listeners"].take());
     let listeners = Listeners { host: host.to_owned(), open };
     if existing(broker)?.contains(&vhost_path()) && is_running(broker)? {
         return Err("another `isthmus demo` is running on this broker".into());
@@ -107,7 +107,7 @@ fn existing(broker: &Broker) -> Outcome<Vec<String>> {
     let users = USERS.map(|user| ("user", user, format!("/api/users/{user}")));
     let mut paths = Vec::new();
     for (kind, name, path) in [("virtual host", VHOST, vhost_path())].into_iter().chain(users) {
-        let mut found = match broker.get(&path) {
+        let mut found = match broker.old_get(&path) {
             Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => continue,
             found => found?,
         };
@@ -125,18 +125,21 @@ fn existing(broker: &Broker) -> Outcome<Vec<String>> {
 
 /// Two runs would take over each other's MQTT sessions.
 fn is_running(broker: &Broker) -> Outcome<bool> {
-    let connections = list(broker.get(&format!("{}/connections", vhost_path()))?);
+    let connections = list(broker.old_get(&format!("{}/connections", vhost_path()))?);
     let users = [Protocol::Amqp091, Protocol::Mqtt].map(Protocol::user);
     Ok(connections.iter().any(|one| users.iter().any(|user| one["user"] == *user)))
 }
 
 fn create_users(broker: &Broker, password: &str) -> Outcome {
     let description = "Sample applications, created by isthmus demo";
-    broker.put(&vhost_path(), &json!({ "description": description, "tags": [TAG] }))?;
+    broker.old_put(&vhost_path(), &json!({ "description": description, "tags": [TAG] }))?;
     let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
     for user in USERS {
-        broker.put(&format!("/api/users/{user}"), &json!({ "password": password, "tags": TAG }))?;
-        broker.put(&format!("/api/permissions/{VHOST}/{user}"), &everything)?;
+        broker.old_put(
+            &format!("/api/users/{user}"),
+            &json!({ "password": password, "tags": TAG }),
+        )?;
+        broker.old_put(&format!("/api/permissions/{VHOST}/{user}"), &everything)?;
     }
     Ok(())
 }
@@ -144,10 +147,10 @@ fn create_users(broker: &Broker, password: &str) -> Outcome {
 fn rotate_access_key(broker: &Broker) -> Outcome<AccessKey> {
     let user = Protocol::Sqs.user();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for old in list(broker.get("/api/access-keys")?).iter().filter(|key| key["user"] == user) {
+    for old in list(broker.old_get("/api/access-keys")?).iter().filter(|key| key["user"] == user) {
         broker.delete(&format!("/api/access-keys/{}", segment(&text(&old["id"]))))?;
     }
-    let key = broker.post("/api/access-keys", &json!({ "user": user }))?;
+    let key = broker.old_post("/api/access-keys", &json!({ "user": user }))?;
     Ok(AccessKey { id: text(&key["id"]), secret: text(&key["secret"]) })
 }
 
@@ -161,25 +164,25 @@ fn create_queues(broker: &Broker, has_aws: bool) -> Outcome {
         let policy = json!({
             "pattern": pattern, "apply-to": "queues", "priority": priority, "definition": definition,
         });
-        broker.put(&format!("/api/policies/{VHOST}/{name}"), &policy)?;
+        broker.old_put(&format!("/api/policies/{VHOST}/{name}"), &policy)?;
     }
     for (name, kind) in [("shop", "topic"), ("dead-letters", "fanout")] {
         let exchange = json!({ "type": kind, "durable": true });
-        broker.put(&format!("/api/exchanges/{VHOST}/{name}"), &exchange)?;
+        broker.old_put(&format!("/api/exchanges/{VHOST}/{name}"), &exchange)?;
     }
     // Without SQS there is no bridge to empty the export queue.
     for (queue, binding) in QUEUES.iter().filter(|(name, _)| has_aws || *name != "orders.export") {
-        broker.put(&format!("/api/queues/{VHOST}/{queue}"), &json!({ "durable": true }))?;
+        broker.old_put(&format!("/api/queues/{VHOST}/{queue}"), &json!({ "durable": true }))?;
         if let Some((exchange, key)) = binding {
             let path = format!("/api/bindings/{VHOST}/e/{exchange}/q/{queue}");
-            broker.post(&path, &json!({ "routing_key": key }))?;
+            broker.old_post(&path, &json!({ "routing_key": key }))?;
         }
     }
     let arguments =
         json!({ "x-queue-type": "stream", "x-max-age": "1h", "x-max-length-bytes": 50 << 20 });
-    broker.put(&format!("/api/queues/{VHOST}/{STREAM}"), &json!({ "arguments": arguments }))?;
+    broker.old_put(&format!("/api/queues/{VHOST}/{STREAM}"), &json!({ "arguments": arguments }))?;
     let path = format!("/api/bindings/{VHOST}/e/shop/q/{STREAM}");
-    broker.post(&path, &json!({ "routing_key": "order.#" }))?;
+    broker.old_post(&path, &json!({ "routing_key": "order.#" }))?;
     Ok(())
 }
 
@@ -216,6 +219,6 @@ fn create_aws_objects(broker: &Broker, site: &Site, runtime: &Runtime) -> Outcom
         "aws-secret-access-key": key.secret,
     });
     let path = format!("/api/parameters/shovel/{VHOST}/orders-to-sqs");
-    broker.put(&path, &json!({ "value": bridge }))?;
+    broker.old_put(&path, &json!({ "value": bridge }))?;
     Ok(())
 }

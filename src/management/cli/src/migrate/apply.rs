@@ -41,17 +41,17 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     };
     let broker = Broker::new(target, host)?;
     // RabbitMQ has the same port, default user and import.
-    if broker.get("/api/overview")?["product_name"] != "Isthmus" {
+    if broker.old_get("/api/overview")?["product_name"] != "Isthmus" {
         let text = "the broker at this address is not Isthmus; give Isthmus's address with --url";
         return Err(ManageError::Usage(text.to_owned()));
     }
-    let whoami = broker.get("/api/whoami")?;
+    let whoami = broker.old_get("/api/whoami")?;
     let operator = whoami["name"].as_str().unwrap_or(target.user());
-    let before = broker.get(PATH)?;
+    let before = broker.old_get(PATH)?;
     aws::check_accounts(&broker, &plan, &before)?;
     let selection = existing::select(&plan.definitions, &before, operator, args.overwrite);
     let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
-    let after = broker.get(PATH)?;
+    let after = broker.old_get(PATH)?;
     let created = existing::created(&before, &after);
     let listed = response["left_out"].as_array().into_iter().flatten();
     let listed = listed.filter(|one| one["code"] != "reserved");

@@ -131,9 +131,9 @@ fn account(broker: &Broker, vhost: &str, exported: &Value) -> Result<Option<Stri
     let name = existing.and_then(|queue| queue["name"].as_str()).unwrap_or(PROBE_QUEUE);
     let path = format!("/api/queues/{}/{}", segment(vhost), segment(name));
     if existing.is_none() {
-        broker.put(&path, &json!({ "durable": true }))?;
+        broker.old_put(&path, &json!({ "durable": true }))?;
     }
-    let queue = broker.get(&path);
+    let queue = broker.old_get(&path);
     if existing.is_none() {
         broker.delete(&path)?;
     }

@@ -152,7 +152,7 @@ impl Chosen {
         let each = names.into_iter().enumerate().map(|(done, name)| {
             display.show(&format!("{action}: {done} of {count}; if interrupted, run it again"));
             let path = format!("{}/{}/{action}", self.path(), segment(&name));
-            match broker.post(&path, &json!({ "force": force })) {
+            match broker.old_post(&path, &json!({ "force": force })) {
                 Ok(_) => Ok((name, None)),
                 Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
                     Ok((name, Some(format!("vhost '{}' has no such move", self.vhost))))
@@ -201,7 +201,7 @@ fn report(results: &Results) -> Result<(), ManageError> {
 
 /// With both brokers on one machine, a forgotten port would make the queue feed itself.
 fn refuse_own_listeners(broker: &Broker, uris: &[String]) -> Result<(), ManageError> {
-    let overview = broker.get("/api/overview")?;
+    let overview = broker.old_get("/api/overview")?;
     let listeners = overview["listeners"].as_array().into_iter().flatten();
     let own = listeners.filter(|it| {
         matches!(it["ip_address"].as_str(), Some("127.0.0.1" | "::1" | "0.0.0.0" | "::"))
@@ -229,7 +229,7 @@ pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError>
         args.chosen.act(broker, "resume", args.force)?
     } else {
         refuse_own_listeners(broker, &args.from)?;
-        let answer = broker.post(&args.chosen.path(), &args.request()?)?;
+        let answer = broker.old_post(&args.chosen.path(), &args.request()?)?;
         let each = answer.as_array().into_iter().flatten();
         each.map(|one| (status::name(one), one["error"].as_str().map(str::to_owned))).collect()
     };

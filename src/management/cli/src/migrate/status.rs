@@ -42,7 +42,7 @@ pub(super) fn reason(one: &Value) -> &str {
 }
 
 pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<Value>, ManageError> {
-    Ok(serde_json::from_value(broker.get(path)?).unwrap_or_default())
+    Ok(serde_json::from_value(broker.old_get(path)?).unwrap_or_default())
 }
 
 /// The status of the moves with these names.

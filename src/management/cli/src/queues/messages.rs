@@ -74,7 +74,7 @@ pub(super) fn send(broker: &Broker, queue: &str, args: &SendArgs) -> Result<(), 
         "delay_seconds": args.delay,
         "attributes": attributes,
     });
-    let answer = broker.post(&format!("{queue}/send"), &message)?;
+    let answer = broker.old_post(&format!("{queue}/send"), &message)?;
     match broker.json {
         true => say(&format!("{answer:#}")),
         false => say(&format!("sent message {}", cell(&answer["message_id"]))),
@@ -88,7 +88,7 @@ pub(super) fn receive(broker: &Broker, queue: &str, args: &ReceiveArgs) -> Resul
         "visibility_timeout": args.visibility_timeout,
         "wait_seconds": args.wait,
     });
-    let messages = broker.post(&format!("{queue}/receive"), &request)?["messages"].take();
+    let messages = broker.old_post(&format!("{queue}/receive"), &request)?["messages"].take();
     match messages.as_array().map_or(&[][..], Vec::as_slice) {
         _ if broker.json => say(&format!("{messages:#}")),
         [] => say("no message is available"),
@@ -103,7 +103,7 @@ pub(super) fn delete(
     args: &DeleteMessageArgs,
 ) -> Result<(), ManageError> {
     let request = json!({ "receipt_handle": args.receipt_handle });
-    broker.post(&format!("{queue}/delete-message"), &request)?;
+    broker.old_post(&format!("{queue}/delete-message"), &request)?;
     say("message deleted");
     Ok(())
 }
@@ -116,7 +116,7 @@ fn text(message: &Value) -> String {
         }
     }
     for (name, attribute) in message["attributes"].as_object().into_iter().flatten() {
-        let name = cell(&name.as_str().into());
+        let name = cell(&name.as_str());
         lines.push(format!("  attribute {name}: {}", cell(&attribute["value"])));
     }
     lines.push(printable(message["body"].as_str().unwrap_or_default()));

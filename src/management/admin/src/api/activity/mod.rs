@@ -287,6 +287,8 @@ impl Activity {
 struct Listed<'a>(&'a Activity, SystemTime);
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.author.user)
     }
@@ -319,7 +321,7 @@ pub(super) async fn list(
         api.activities.last.lock().activities.iter().rev().map(Activity::summary).collect();
     spawn_blocking(move || {
         let (entries, now): (Vec<Activity>, _) = (entries, SystemTime::now());
-        part.of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
+        part.old_of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
     })
     .await?
 }

@@ -140,7 +140,7 @@ pub(super) async fn get(
             bridge["node"] = node.as_str().into();
             BridgeRow(bridge)
         };
-        part.of(&all.into_iter().filter(is_seen).map(row).collect::<Vec<_>>())
+        part.old_of(&all.into_iter().filter(is_seen).map(row).collect::<Vec<_>>())
     };
     spawn_blocking(page).await?
 }

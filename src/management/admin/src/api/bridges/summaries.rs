@@ -100,6 +100,8 @@ pub(in crate::api) async fn summaries(api: &Api) -> Result<Vec<Value>, ApiError>
 pub(super) struct BridgeRow(pub(super) Value);
 
 impl Row for BridgeRow {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         self.0["name"].as_str().unwrap_or_default().into()
     }

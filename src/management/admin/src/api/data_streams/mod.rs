@@ -37,6 +37,8 @@ struct Listed {
 }
 
 impl Row for Listed {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.name)
     }
@@ -89,7 +91,7 @@ pub(super) async fn list(
         }
         rows
     });
-    part.of_completed(&api, rows.await?).await
+    part.old_of_completed(&api, rows.await?).await
 }
 
 async fn find(
@@ -133,7 +135,7 @@ pub(super) async fn list_shards(
     part: Part,
 ) -> Result<Response, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    spawn_blocking(move || part.of(&stream.shard_rows())).await?
+    spawn_blocking(move || part.old_of(&stream.shard_rows())).await?
 }
 
 pub(super) async fn list_consumers(
@@ -143,7 +145,7 @@ pub(super) async fn list_consumers(
     part: Part,
 ) -> Result<Response, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    spawn_blocking(move || part.of(&consumers::rows(&stream))).await?
+    spawn_blocking(move || part.old_of(&consumers::rows(&stream))).await?
 }
 
 pub(super) async fn deregister(

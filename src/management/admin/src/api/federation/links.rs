@@ -139,6 +139,8 @@ struct LinkRow<'n> {
 }
 
 impl Row for LinkRow<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.link.name)
     }
@@ -220,7 +222,7 @@ async fn answer(
     let page = move || {
         let vhosts: HashSet<Arc<str>> = vhosts.into_iter().collect();
         let seen = links.into_iter().filter(|link| vhosts.contains(&link.vhost) && accepts(link));
-        part.of(&seen.map(|link| LinkRow { link, node: &node }).collect::<Vec<_>>())
+        part.old_of(&seen.map(|link| LinkRow { link, node: &node }).collect::<Vec<_>>())
     };
     spawn_blocking(page).await?
 }

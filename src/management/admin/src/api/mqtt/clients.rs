@@ -122,6 +122,8 @@ enum Subscriptions {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.device.id)
     }
@@ -272,7 +274,7 @@ pub(in crate::api) async fn list(
     });
     let (part, chosen, shown) = chosen.await??;
     let rows = counted(&api, shown).await?;
-    spawn_blocking(move || part.answer(&chosen, rows.into_iter())).await
+    spawn_blocking(move || part.old_answer(&chosen, rows.into_iter())).await
 }
 
 async fn find(
@@ -299,6 +301,8 @@ pub(in crate::api) async fn get(
 struct Subscription<'a>(&'a SubscriptionDescription, &'a MqttMapping);
 
 impl Row for Subscription<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.filter)
     }
@@ -341,7 +345,7 @@ pub(in crate::api) async fn subscriptions(
     };
     let mqtt = api.mqtt()?;
     spawn_blocking(move || {
-        part.of(&all.iter().map(|one| Subscription(one, &mqtt)).collect::<Vec<_>>())
+        part.old_of(&all.iter().map(|one| Subscription(one, &mqtt)).collect::<Vec<_>>())
     })
     .await?
 }

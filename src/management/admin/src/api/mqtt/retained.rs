@@ -105,6 +105,8 @@ struct Listed<'a> {
 }
 
 impl Row for Listed<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.topic.name)
     }
@@ -180,7 +182,7 @@ pub(in crate::api) async fn list(
         }
         tokio::task::consume_budget().await;
     }
-    spawn_blocking(move || part.answer(&chosen, shown.into_iter().map(|(row, ..)| row))).await
+    spawn_blocking(move || part.old_answer(&chosen, shown.into_iter().map(|(row, ..)| row))).await
 }
 
 #[derive(Deserialize)]

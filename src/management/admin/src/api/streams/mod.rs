@@ -48,6 +48,8 @@ impl Listed {
 }
 
 impl Row for Listed {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.entry.def.name)
     }
@@ -160,7 +162,7 @@ pub(super) async fn list(
         });
         rows.collect::<Vec<_>>()
     });
-    part.of_completed(&api, rows.await?).await
+    part.old_of_completed(&api, rows.await?).await
 }
 
 pub(super) async fn get(

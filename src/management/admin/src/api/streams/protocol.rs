@@ -94,6 +94,8 @@ struct Publisher<'c> {
 }
 
 impl Row for Publisher<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.own.reference)
     }
@@ -120,6 +122,8 @@ struct Consumer<'c> {
 }
 
 impl Row for Consumer<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.own.stream)
     }
@@ -163,7 +167,7 @@ pub(in crate::api) async fn publishers(
                 all.filter(|own| scope.stream.as_deref().is_none_or(|s| *s == *own.stream));
             rows.extend(wanted.map(|own| Publisher { node: &node, connection, own }));
         }
-        part.of(&rows)
+        part.old_of(&rows)
     })
     .await?
 }
@@ -193,7 +197,7 @@ pub(in crate::api) async fn consumers(
             let stream = reading.map(|reading| &reading.status.description);
             Consumer { node: &node, connection, own, stream }
         });
-        part.of(&rows.collect::<Vec<_>>())
+        part.old_of(&rows.collect::<Vec<_>>())
     })
     .await?
 }

@@ -63,6 +63,8 @@ impl SuperStream<'_> {
 }
 
 impl Row for SuperStream<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.name)
     }
@@ -96,7 +98,7 @@ pub(in crate::api) async fn list(
                 name: &one.name,
             }));
         }
-        part.of(&rows)
+        part.old_of(&rows)
     })
     .await?
 }

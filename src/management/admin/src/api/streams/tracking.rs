@@ -41,6 +41,8 @@ impl StoredOffset<'_> {
 }
 
 impl Row for StoredOffset<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.name)
     }
@@ -68,6 +70,8 @@ impl Row for StoredOffset<'_> {
 struct NamedPublisher<'s>(&'s str, u64);
 
 impl Row for NamedPublisher<'_> {
+    type Shown = Value;
+
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.0)
     }
@@ -88,7 +92,7 @@ pub(in crate::api) async fn list_offsets(
         let stream = &status.description;
         let rows = pace::each(&status.offsets);
         let rows = rows.map(|(name, next)| StoredOffset { stream, name, next: *next });
-        part.of(&rows.collect::<Vec<_>>())
+        part.old_of(&rows.collect::<Vec<_>>())
     })
     .await?
 }
@@ -102,7 +106,7 @@ pub(in crate::api) async fn list_publishers(
     let status = status(&api, &caller, &vhost, &stream).await?;
     spawn_blocking(move || {
         let rows = pace::each(&status.publisher_ids).map(|(name, id)| NamedPublisher(name, *id));
-        part.of(&rows.collect::<Vec<_>>())
+        part.old_of(&rows.collect::<Vec<_>>())
     })
     .await?
 }

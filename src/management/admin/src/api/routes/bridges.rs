@@ -1,0 +1,38 @@
+use super::{Described, Erased, Handler, Route, Signature, Tag};
+use crate::api::*;
+
+pub(super) const ROUTES: &[Route] = table! {
+    get    [old] "/api/bridges" management bridges::get "All bridges, with state, lag, rate and last error";
+    get    [old] "/api/bridges/{vhost}" management bridges::get "The bridges of a virtual host";
+    get    [old] "/api/bridges/{vhost}/{name}" management bridges::get "A bridge";
+    post   [old] "/api/bridges/{vhost}/{name}/test" policymaker bridges::test "Test the connection to both ends of a bridge or definition without moving messages";
+    post   [old] "/api/bridges/{vhost}/{name}/{action}" policymaker bridges::post "Pause, resume, drain or restart a bridge";
+    get    [old] "/api/shovels" management bridges::get_shovels "All bridges, as RabbitMQ shows shovels";
+    get    [old] "/api/shovels/{vhost}" management bridges::get_shovels "The bridges of a virtual host, as shovels";
+    get    [old] "/api/shovels/vhost/{vhost}/{name}" management bridges::get_shovels "One of them";
+    delete [old] "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
+    delete [old] "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
+    get    [old] "/api/queries" management queries::list "All queries, with state, lag and last error";
+    get    [old] "/api/queries/{vhost}" management queries::list "The queries of a virtual host";
+    get    [old] "/api/queries/{vhost}/{name}" management queries::get "A query";
+    put    [old] "/api/queries/{vhost}/{name}" policymaker queries::put "Create or replace a query";
+    delete [old] "/api/queries/{vhost}/{name}" policymaker queries::delete "Delete a query with its state";
+    post   [old] "/api/queries/{vhost}/{name}/pause" policymaker queries::pause "Pause a query";
+    post   [old] "/api/queries/{vhost}/{name}/resume" policymaker queries::resume "Resume a query, or retry a failed one now";
+    post   [old] "/api/query-checks/{vhost}" policymaker queries::check "Check SQL, and list what it reads and writes";
+    post   [old] "/api/query-previews/{vhost}" policymaker queries::start_preview "Run SQL without writing its results";
+    get    [old] "/api/query-previews/{vhost}/{id}" policymaker queries::get_preview "The rows of a preview, from the number `after` on";
+    delete [old] "/api/query-previews/{vhost}/{id}" policymaker queries::end_preview "End a preview";
+    get    [old] "/api/query-workers" management queries::workers::list "The connected SQL workers";
+    get    [old] "/api/migrations" monitoring bridges::migrations::get "All moves: what is left, who still uses the old broker, counts and checksums";
+    get    [old] "/api/migrations/{vhost}" monitoring bridges::migrations::get "The moves of a virtual host";
+    post   [old] "/api/migrations/{vhost}" administrator bridges::migrations::start "Start moving queues, subscriptions or topics from an old broker";
+    post   [old] "/api/migrations/{vhost}/{name}/{action}" administrator bridges::migrations::act "Roll back, resume or finish a move";
+    get    [old] "/api/mesh" management federation::summary::get "The mesh members, upstreams and downstream brokers, each with the totals of its links";
+    get    [old] "/api/federation-links" monitoring federation::links::list "All federation links; filter with `queue`, `exchange` or `upstream`";
+    get    [old] "/api/federation-links/state/down" monitoring federation::links::list_down "The federation links that are down";
+    get    [old] "/api/federation-links/{vhost}" monitoring federation::links::list "The federation links of a virtual host";
+    get    [old] "/api/federation-links/{vhost}/state/down" monitoring federation::links::list_down "The federation links of a virtual host that are down";
+    delete [old] "/api/federation-links/vhost/{vhost}/{id}/{node}/restart" policymaker federation::links::restart "Restart a federation link";
+    post   [old] "/api/federation-upstreams/{vhost}/{name}/resume" policymaker federation::upstreams::resume "Resume an imported upstream, and become its owner";
+};
