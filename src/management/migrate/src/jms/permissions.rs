@@ -67,14 +67,17 @@ impl Rights<'_> {
 }
 
 /// The parts of a user's permissions that allow more than `rights`.
-fn wider_access(rights: &Rights<'_>, has_client_ids: bool) -> Vec<(WiderAccess, Exclusion)> {
+fn wider_access(
+    rights: &Rights<'_>,
+    is_unrestricted: bool,
+    has_client_ids: bool,
+) -> Vec<(WiderAccess, Exclusion)> {
     let writes_all = is_everything(&rights.write_topics);
     let has_subscriptions = has_client_ids
         || rights.subscribes_durably && writes_all && is_everything(&rights.read_topics);
     let mut wider = Vec::new();
-    if !rights.reads_temporary
-        && rights.read_topics.iter().any(|it| it.names.first_word().is_none())
-    {
+    // In the source, only the connection that owns a temporary topic can subscribe to it.
+    if !is_unrestricted && rights.read_topics.iter().any(|it| it.names.first_word().is_none()) {
         let (exchange, names) = (Some("amq.topic".to_owned()), Some("[*#](?s:.*)".to_owned()));
         let effect = "such subscriptions are refused";
         let part = Exclusion { exchange, fields: &["read"], names, effect };
@@ -276,7 +279,9 @@ pub(crate) fn define<'a>(
         let subscriptions: Vec<_> = ids.iter().flat_map(|ids| list(ids)).map(of_client).collect();
         patterns.define(plan, &user.name, &subscriptions);
         is_restricted |= !patterns.is_unrestricted;
-        for (kind, part) in wider_access(rights, !subscriptions.is_empty()) {
+        for (kind, part) in
+            wider_access(rights, patterns.is_unrestricted, !subscriptions.is_empty())
+        {
             let part =
                 Withheld::Permission { user: user.name.clone(), vhost: VHOST.to_owned(), part };
             plan.note_wider(kind, user.origin.clone(), part);
