@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use isthmus_contract::Credentials;
+use isthmus_core::policy::NameSet;
 use isthmus_model::{Action, CommandError, Resource};
 
 pub use self::at_delivery::DeliveryChecks;
@@ -178,6 +179,12 @@ pub trait Access: Send {
     fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
         let _ = (exchange, key);
         Ok(())
+    }
+
+    /// Whether the user is known to have read permission on all of these queues.
+    fn reads_all(&mut self, queues: &NameSet) -> bool {
+        let _ = queues;
+        false
     }
 
     /// Whether it is time to check open consumers again; called when they get messages. For backends

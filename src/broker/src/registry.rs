@@ -338,8 +338,13 @@ impl Registry {
         if users.iter().all(|user| self.entered.lock().of_users.connections(user) == 0) {
             return;
         }
+        self.request_recheck_where(|user| users.contains(user));
+    }
+
+    /// The same for all users that `is_affected` selects.
+    pub(crate) fn request_recheck_where(&self, is_affected: impl Fn(&str) -> bool) {
         for connection in self.all() {
-            if connection.said.lock().user.as_deref().is_some_and(|user| users.contains(user)) {
+            if connection.said.lock().user.as_deref().is_some_and(&is_affected) {
                 connection.questions.must_recheck.store(true, Ordering::Release);
                 connection.mailbox.wake();
             }

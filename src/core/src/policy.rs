@@ -26,6 +26,7 @@ use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Valu
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
+pub(crate) use self::effective::VirtualTopics;
 pub use self::effective::{Changed, Effective, NamedPolicy, Policies};
 pub use self::federation_keys::Upstreams;
 pub use self::forwarding::{Destinations, ForwardMode, ForwardTarget, Forwarded, Hop, forward};
@@ -33,7 +34,7 @@ pub use self::names::{NameTemplate, VirtualTopicPrefix};
 pub(crate) use self::names::{durable_queue, is_valid_target};
 pub use self::needs::{Need, Subject};
 pub use self::retry::{Retry, RetryType};
-pub use isthmus_pattern::Names;
+pub use isthmus_pattern::{NameSet, Names};
 
 /// The largest number of milliseconds that a policy may say, as a declaration may.
 const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;

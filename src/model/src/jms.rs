@@ -26,10 +26,6 @@ pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
 /// read the queue's virtual topic.
 pub const TOPIC_REFUSED: &str = "x-virtual-topic-refused";
 
-/// The argument that the broker gives a consumer of a wildcard queue, if its user may not read the
-/// longer names that the wildcard stands for.
-pub const WILDCARD_REFUSED: &str = "x-virtual-topic-wildcard-refused";
-
 /// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
 pub fn binding_key(topic: &str) -> Cow<'_, str> {
     // Several of them at the end mean the same as one.

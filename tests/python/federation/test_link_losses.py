@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 import boto3
 import pytest
+from pika.exceptions import NackError
 
 from helpers import Consumer
 from members import Mesh, numbers, until
@@ -141,7 +142,11 @@ def test_a_broad_policy_skips_the_buffer_of_a_bridge(mesh):
     with relay.outage():
         east.publish("k", numbers(7), "amq.fanout")
     assert west.bodies("inbox", 7) == numbers(7)
-    set_operator_policy(east, "all", "", LOSSY)
+    set_operator_policy(east, "all", "", LOSSY | {"max-length": 7})
+    with relay.outage():
+        east.publish("k", numbers(7), "amq.fanout")
+    assert west.bodies("inbox", 7) == numbers(7)
+    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": False})
     assert "'bridge.out'" in until(lambda: findings(east, "buffer_policy"))[0]["reason"]
 
 
@@ -164,8 +169,20 @@ def test_a_broad_operator_policy_skips_only_real_mesh_buffers(mesh):
     assert operator_policy(east, BUFFER) == "buffers"
 
 
+def test_a_broad_operator_policy_bounds_a_federation_buffer_without_loss(mesh):
+    east, buffer = mesh["east"], "federation: x -> away"
+    set_operator_policy(east, "all", "", LOSSY | {"max-length": 3})
+    east.declare(buffer, x_internal_purpose="federation")
+    east.publish(buffer, numbers(3), "")
+    with east.channel() as channel, pytest.raises(NackError):
+        channel.confirm_delivery()
+        channel.basic_publish("", buffer, b"one too many")
+    assert east.bodies(buffer, 3) == numbers(3)
+
+
 def test_a_broad_operator_policy_on_a_federation_buffer_is_a_finding(mesh):
     east = mesh["east"]
+    east.api("PUT", "behaviours/link-buffer-policies", {"enabled": False})
     federate(mesh)
     set_operator_policy(east, "all", ".*", {"max-length": 100})
     [found] = until(lambda: findings(east, "buffer_policy"))

@@ -5,7 +5,7 @@ import pytest
 
 import rawamqp10
 import rawopenwire as wire
-from helpers import get_all
+from helpers import eventually, get_all
 from rawstomp import Stomp
 from test_mqtt import api, permit
 
@@ -81,3 +81,32 @@ def test_a_permission_for_one_word_does_not_cover_longer_topics(broker):
             subscribe(broker, queue, "dora")
     permit(broker, "dora", read=r"^Sub\.dora\.")
     subscribe(broker, "Sub.dora.>", "dora")
+
+
+def test_a_wildcard_does_not_get_around_an_excluded_name(broker):
+    permit(broker, "dora", read=r"^Sub\.dora\.(?!eu\.paid|alerts$)")
+    for topics in (">", "eu.>", "*.paid", "eu.*", "#.paid", "alerts.>"):
+        with pytest.raises(wire.Refused, match="all queues that its wildcard matches"):
+            subscribe(broker, f"Sub.dora.{topics}", "dora")
+    subscribe(broker, "Sub.dora.us.>", "dora")
+    assert collected(broker, "Sub.dora.us.>") == ["us.paid"]
+
+
+def test_a_new_policy_ends_consumers_without_the_permission(broker):
+    permit(broker, "dora", read=r"^Late\.dora\.(?!eu)")
+    login = pika.PlainCredentials("dora", "secret")
+    channel = pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp, "/", login)).channel()
+    channel.queue_declare("Late.dora.>", durable=True)
+    channel.basic_consume("Late.dora.>", print)
+    policy = {"pattern": r"^Late\.", "apply-to": "queues", "definition": {"virtual-topic-prefix": "Late.*."}}
+    api(broker, "PUT", "policies/%2F/late", policy)
+    eventually(lambda: api(broker, "GET", "consumers")[1] == [])
+
+
+def test_a_policy_with_a_higher_priority_excludes_its_topics(broker):
+    subscribe(broker, "Sub.a.>")
+    policy = {"pattern": r"\.eu\.", "priority": 1, "definition": {"max-length": 9}}
+    api(broker, "PUT", "policies/%2F/eu", policy)
+    assert collected(broker, "Sub.a.>") == ["us.paid", "alerts"]
+    api(broker, "DELETE", "policies/%2F/eu")
+    assert collected(broker, "Sub.a.>") == ["eu.paid", "us.paid", "alerts"]

@@ -3,7 +3,9 @@
 import pika
 import pytest
 
+from broker import Broker
 from helpers import channel_closes
+from test_http_backend import Service
 from test_management import ask
 from test_mqtt import api, permit
 
@@ -42,3 +44,17 @@ def test_a_policy_is_refused_too(own_isthmus, sensor):
     for exchange, status in ("amq.topic", 403), ("amq.fanout", 201):
         body = {"pattern": "^q$", "definition": {"dead-letter-exchange": exchange}}
         assert ask(own_isthmus, "PUT", "policies/%2F/p", body, "sensor:secret").status == status
+
+
+def test_an_http_backend_decides_routes_too(tmp_path):
+    def decide(path, asked):
+        return 200, "allow" if path != "topic" or asked["routing_key"].startswith("readings.") else "deny"
+
+    with Service() as service, Broker(tmp_path / "data", service.settings()) as broker:
+        service.decide = decide
+        login = pika.PlainCredentials("sensor", "secret")
+        with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp, "/", login)) as sensor:
+            sensor.channel().queue_declare("allowed", arguments=DLX | {KEY: "readings.late"})
+            for route in ROUTES.values():
+                with channel_closes(403, "in exchange 'amq.topic'"):
+                    route(sensor.channel())

@@ -33,6 +33,8 @@ def set_policy(broker, user, pattern, definition, apply_to="all"):
 
 @pytest.mark.parametrize(("pattern", "definition", "missing"), [
     ("^payroll$", {DLX: "shop.dead"}, "read access to queue 'payroll'"),
+    ("^payroll$", {"message-ttl": 0}, "read access to queue 'payroll'"),
+    (".*", {"max-length": 0}, "read access"),
     ("^shop", {DLX: "shop.dead"}, "read access"),
     (r"shop\.", {DLX: "shop.dead"}, "read access"),
     (r"^(shop\.a|later)$", {DLX: "shop.dead"}, "queue 'later'"),
@@ -60,7 +62,7 @@ def test_refused(broker, pattern, definition, missing):
 @pytest.mark.parametrize(("pattern", "definition"), [
     (r"^shop\.", {DLX: "shop.dead", KEY: "any", ALTERNATE: "shop.rest"}),
     (r"^shop\.f$", {"federation-upstream": "plain"}),
-    (".*", {"max-length": 1000}),
+    (r"^shop\.", {"max-length": 1000}),
 ])
 def test_allowed(broker, pattern, definition):
     assert set_policy(broker, "shop", pattern, definition).status in (201, 204)

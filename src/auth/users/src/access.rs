@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use isthmus_broker::Denied;
 use isthmus_model::{Action, CommandError, Resource};
+use isthmus_pattern::NameSet;
 
+use crate::wildcards::wildcard_read;
 use crate::{Directory, Permission, SharedDirectory, TopicPermission};
 
 /// Permission checks cached per session. When the cache is full, it is cleared.
@@ -140,12 +142,19 @@ impl isthmus_broker::Access for Access {
         }
         // `.*` is as fast as the cache.
         if !is_simple {
+            if let Some(queue) = wildcard_read(action, resource) {
+                Arc::clone(&self.seen).wildcards.check(&Arc::clone(&self.vhost), queue, self)?;
+            }
             if self.allowed.len() >= REMEMBERED_MAX {
                 self.allowed.clear();
             }
             self.allowed.push((action, is_queue, name.into()));
         }
         Ok(())
+    }
+
+    fn reads_all(&mut self, queues: &NameSet) -> bool {
+        self.permission.as_ref().is_some_and(|it| queues.is_covered_by(it.read.as_str()))
     }
 
     fn check_direct_send(&mut self, queue: &str) -> Result<(), Denied> {

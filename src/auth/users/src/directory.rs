@@ -7,6 +7,7 @@ use isthmus_model::{Behaviour, SettingKey, SettingKind, Table};
 use rpds::HashTrieMapSync;
 
 use crate::iam::{self, Identity, Role};
+use crate::wildcards::Wildcards;
 use crate::{FormError, Limits, Permission, StoredAccessKey, TopicPermission, User};
 
 /// A virtual host, and a user or a role.
@@ -26,6 +27,7 @@ pub struct Directory {
     roles: HashTrieMapSync<VhostAndUser, Arc<Role>>,
     /// Whether [`Behaviour::ForwardingPermissions`] is enabled.
     pub(crate) checks_forwarding: bool,
+    pub(crate) wildcards: Wildcards,
 }
 
 /// The current directory.
@@ -64,6 +66,7 @@ impl Directory {
             {
                 unreadable(key, &error);
             }
+            directory.wildcards.update(key, table);
             if key.kind == SettingKind::Behaviour && *key == Behaviour::ForwardingPermissions.key()
             {
                 directory.checks_forwarding = table.is_some();

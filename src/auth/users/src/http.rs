@@ -129,7 +129,12 @@ impl User for HttpUser {
     }
 
     fn enter(&self, vhost: &Arc<str>) -> Entering {
-        remote::enter(Arc::clone(&self.0), Arc::clone(&self.0.name), Arc::clone(vhost))
+        remote::enter(
+            Arc::clone(&self.0.shared.directory),
+            Arc::clone(&self.0),
+            Arc::clone(&self.0.name),
+            Arc::clone(vhost),
+        )
     }
 
     fn limits(&self, vhost: &str) -> Limits {

@@ -102,7 +102,12 @@ impl User for LdapUser {
     }
 
     fn enter(&self, vhost: &Arc<str>) -> Entering {
-        remote::enter(Arc::clone(&self.identity), Arc::clone(&self.name), Arc::clone(vhost))
+        remote::enter(
+            Arc::clone(&self.shared.directory),
+            Arc::clone(&self.identity),
+            Arc::clone(&self.name),
+            Arc::clone(vhost),
+        )
     }
 
     fn limits(&self, vhost: &str) -> Limits {

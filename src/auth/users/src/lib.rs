@@ -34,6 +34,7 @@ mod password_file;
 mod remote;
 pub mod single_sign_on;
 mod user;
+mod wildcards;
 
 pub use access::Access;
 pub use access_key::{AccessKey, AccessKeys, DEFAULT_ACCESS_KEY, StoredAccessKey};

@@ -9,13 +9,18 @@ use isthmus_broker::{Access, Denied, Entering, Limits, Login, Peer, User};
 use isthmus_contract::Credentials;
 use isthmus_model::{Action, CommandError, Resource};
 use isthmus_oauth2::{Error, Grant, Permission, Verifier};
+use isthmus_pattern::NameSet;
 
 use crate::access::refused_action;
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
+use crate::wildcards::wildcard_read;
 use crate::{LoginClass, SharedDirectory};
 
 /// Permission checks cached per session. When the cache is full, it is cleared.
 const REMEMBERED_MAX: usize = 64;
+
+/// Stands for any text: only a `*` in a scope matches this noncharacter.
+const ANY_TEXT: char = '\u{ffff}';
 
 /// Authenticates clients by an OAuth 2.0 access token, sent as the password.
 pub struct OAuth2 {
@@ -103,7 +108,7 @@ impl User for TokenUser {
     }
 
     fn enter(&self, vhost: &Arc<str>) -> Entering {
-        enter(&self.name, &self.grant, vhost)
+        enter(&self.directory, &self.name, &self.grant, vhost)
     }
 
     fn limits(&self, vhost: &str) -> Limits {
@@ -112,9 +117,15 @@ impl User for TokenUser {
 }
 
 /// What `grant` allows `user` in `vhost`.
-pub(crate) fn enter(user: &Arc<str>, grant: &Arc<Grant>, vhost: &Arc<str>) -> Entering {
+pub(crate) fn enter(
+    directory: &SharedDirectory,
+    user: &Arc<str>,
+    grant: &Arc<Grant>,
+    vhost: &Arc<str>,
+) -> Entering {
     let result: Result<Box<dyn Access>, CommandError> = if grant.may_enter(vhost) {
         Ok(Box::new(TokenAccess {
+            directory: Arc::clone(directory),
             user: Arc::clone(user),
             vhost: Arc::clone(vhost),
             writes_everything: grant.writes_everything(vhost),
@@ -129,6 +140,7 @@ pub(crate) fn enter(user: &Arc<str>, grant: &Arc<Grant>, vhost: &Arc<str>) -> En
 
 /// What a token allows in a virtual host. It stays the same for the token's lifetime.
 struct TokenAccess {
+    directory: SharedDirectory,
     user: Arc<str>,
     vhost: Arc<str>,
     grant: Arc<Grant>,
@@ -148,6 +160,9 @@ fn permission(action: Action) -> Permission {
 
 impl Access for TokenAccess {
     fn check(&mut self, action: Action, resource: Resource<'_>) -> Result<(), Denied> {
+        if let Some(queue) = wildcard_read(action, resource) {
+            self.directory.load().wildcards.check(&Arc::clone(&self.vhost), queue, self)?;
+        }
         let name = resource.name();
         if self.allowed.iter().any(|(a, n)| (*a, &**n) == (action, name)) {
             return Ok(());
@@ -172,6 +187,24 @@ impl Access for TokenAccess {
         }
         let what = format!("topic '{key}' in exchange '{exchange}'");
         Err(refused_action(action, &what, &self.vhost, &self.user).into())
+    }
+
+    fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
+        match key {
+            _ if !self.directory.load().checks_forwarding => Ok(()),
+            Some(key) => self.check_topic(Action::Write, exchange, key),
+            None => {
+                self.check_topic(Action::Write, exchange, &ANY_TEXT.to_string()).map_err(|_| {
+                    let what =
+                        format!("all topics in exchange '{}'", Resource::Exchange(exchange).name());
+                    refused_action(Action::Write, &what, &self.vhost, &self.user).into()
+                })
+            }
+        }
+    }
+
+    fn reads_all(&mut self, queues: &NameSet) -> bool {
+        self.grant.allows(Permission::Read, &self.vhost, &queues.example(ANY_TEXT))
     }
 
     fn writes_everything(&mut self) -> bool {

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 
 use isthmus_broker::{Access, Denied, Entering};
 use isthmus_model::{Action, Resource};
+use isthmus_pattern::NameSet;
 use parking_lot::Mutex;
 
 use crate::access::refused_action;
-use crate::backend;
+use crate::wildcards::wildcard_read;
+use crate::{SharedDirectory, backend};
 
 /// Cached answers per session, not counting those that the current command still needs.
 const ANSWERS_MAX: usize = 1024;
@@ -75,6 +77,7 @@ struct Answer {
 
 /// A user in a virtual host; shared with the requests in progress, which add their answers.
 struct Subject<A> {
+    directory: SharedDirectory,
     authority: Arc<A>,
     user: Arc<str>,
     vhost: Arc<str>,
@@ -98,9 +101,15 @@ impl<A: Authority> Subject<A> {
 }
 
 /// Asks whether `user` may enter `vhost`.
-pub(crate) fn enter<A: Authority>(authority: Arc<A>, user: Arc<str>, vhost: Arc<str>) -> Entering {
+pub(crate) fn enter<A: Authority>(
+    directory: SharedDirectory,
+    authority: Arc<A>,
+    user: Arc<str>,
+    vhost: Arc<str>,
+) -> Entering {
     let lifetime = authority.cache_lifetime();
-    let subject = Arc::new(Subject { authority, user, vhost, answers: Mutex::default() });
+    let subject =
+        Arc::new(Subject { directory, authority, user, vhost, answers: Mutex::default() });
     Box::pin(async move {
         if !subject.ask("", Question::Vhost).await.ok_or_else(backend::unavailable)? {
             return Err(backend::vhost_refused(&subject.user, &subject.vhost));
@@ -158,6 +167,10 @@ impl<A: Authority> Access for RemoteAccess<A> {
         if action == Action::Read && !self.ask(Question::Vhost)? {
             return Err(backend::vhost_refused(&self.subject.user, &self.subject.vhost).into());
         }
+        if let Some(queue) = wildcard_read(action, resource) {
+            let subject = Arc::clone(&self.subject);
+            subject.directory.load().wildcards.check(&subject.vhost, queue, self)?;
+        }
         let (kind, name) = (resource.kind(), resource.name());
         let known = self.subject.authority.knows_resources();
         if known.map_or_else(|| self.ask(Question::Resource(action, kind, name.into())), Ok)? {
@@ -175,6 +188,18 @@ impl<A: Authority> Access for RemoteAccess<A> {
             return Ok(());
         }
         Err(self.refused(action, &format!("topic '{key}' in exchange '{exchange}'")))
+    }
+
+    fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
+        if !self.subject.directory.load().checks_forwarding {
+            return Ok(());
+        }
+        // As for a binding, `#` asks the server about all keys.
+        self.check_topic(Action::Write, exchange, key.unwrap_or("#"))
+    }
+
+    fn reads_all(&mut self, _: &NameSet) -> bool {
+        self.subject.authority.knows_resources() == Some(true)
     }
 
     fn take_recheck_due(&mut self) -> bool {

@@ -176,7 +176,7 @@ impl User for SessionUser {
     }
 
     fn enter(&self, vhost: &Arc<str>) -> Entering {
-        oauth2::enter(&self.name, &self.grant, vhost)
+        oauth2::enter(&self.directory, &self.name, &self.grant, vhost)
     }
 
     fn limits(&self, vhost: &str) -> Limits {

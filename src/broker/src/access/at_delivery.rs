@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isthmus_core::policy::NameSet;
 use isthmus_model::{Action, CommandError, Resource};
 
 use super::{Access, Denied};
@@ -84,6 +85,10 @@ impl Access for AtDelivery {
 
     fn check_forwarding(&mut self, exchange: &str, key: Option<&str>) -> Result<(), Denied> {
         self.access.check_forwarding(exchange, key)
+    }
+
+    fn reads_all(&mut self, queues: &NameSet) -> bool {
+        self.access.reads_all(queues)
     }
 
     fn take_recheck_due(&mut self) -> bool {

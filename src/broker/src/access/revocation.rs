@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use isthmus_core::Settings;
-use isthmus_model::{SettingKey, SettingKind};
+use isthmus_core::policy::Policy;
+use isthmus_model::{Behaviour, SettingKey, SettingKind};
 use tokio::sync::watch;
 
 use crate::registry::Registry;
@@ -18,10 +19,29 @@ pub(crate) fn watch_permissions(mut settings: watch::Receiver<Settings>, registr
     tokio::spawn(async move {
         while settings.changed().await.is_ok() {
             let now = settings.borrow_and_update().clone();
-            registry.request_recheck(&changed_users(&before, &now));
+            if may_bind_wildcards(&before, &now) {
+                registry.request_recheck_where(|_| true);
+            } else {
+                registry.request_recheck(&changed_users(&before, &now));
+            }
             before = now;
         }
     });
+}
+
+/// Whether wildcard queues may collect more virtual topics, for which consumers need permissions.
+fn may_bind_wildcards(before: &Settings, now: &Settings) -> bool {
+    let flag = Behaviour::VirtualTopicWildcards;
+    let is_new = |key: &SettingKey| {
+        key.kind == SettingKind::Policy
+            && now.get(key).is_some_and(|table| Policy::has_virtual_topics(table))
+            && (before.get(key) != now.get(key) || !before.is_enabled(flag))
+    };
+    now.is_enabled(flag)
+        && match now.changed_since(before).filter(|_| before.is_enabled(flag)) {
+            Some(keys) => keys.into_iter().any(is_new),
+            None => now.of_kind(SettingKind::Policy).any(|(key, _)| is_new(key)),
+        }
 }
 
 fn changed_users<'s>(before: &'s Settings, now: &'s Settings) -> HashSet<&'s str> {

@@ -2,10 +2,8 @@
 //! consumers need the permission for the topic: a creator could get at the dead letters, and a consumer
 //! could have a privileged service create the queue by replying to it.
 
-use isthmus_model::jms::{
-    TOPIC_EXCHANGE, TOPIC_REFUSED, WILDCARD_REFUSED, binding_key, virtual_topic,
-};
-use isthmus_model::{Action, Attach, Command, Resource, TopologyChange, Value};
+use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, virtual_topic};
+use isthmus_model::{Action, Command, Resource, TopologyChange, Value};
 
 use super::{Access, Denied, PendingCheck};
 
@@ -18,9 +16,6 @@ pub(super) fn note_refused_topic(
     access: &mut dyn Access,
     command: &mut Command,
 ) -> Result<(), PendingCheck> {
-    if let Command::Attach(attach) = command {
-        note_refused_wildcard(access, attach)?;
-    }
     let (queue, arguments) = match command {
         Command::Attach(attach) => (&attach.queue, &mut attach.arguments),
         Command::Topology {
@@ -42,25 +37,6 @@ pub(super) fn note_refused_topic(
         Err(Denied::Pending(asking)) => return Err(asking),
         Err(Denied::Refused(_)) if arguments.get(TOPIC_REFUSED).is_some() => {}
         Err(Denied::Refused(_)) => arguments.0.push((TOPIC_REFUSED.to_owned(), Value::Bool(true))),
-    }
-    Ok(())
-}
-
-/// A permission for one word, such as `[^.]+`, also matches `>`, which stands for any number of words.
-fn note_refused_wildcard(access: &mut dyn Access, attach: &mut Attach) -> Result<(), PendingCheck> {
-    let is_any = |word: &str| matches!(word, ">" | "#");
-    let words = attach.queue.split('.');
-    if !words.clone().any(is_any) || attach.arguments.get(WILDCARD_REFUSED).is_some() {
-        return Ok(());
-    }
-    let longer: Vec<_> =
-        words.map(|word| if is_any(word) { "*.*.*.*.*.*.*.*" } else { word }).collect();
-    match access.check(Action::Read, Resource::Queue(&longer.join("."))) {
-        Ok(()) => {}
-        Err(Denied::Pending(asking)) => return Err(asking),
-        Err(Denied::Refused(_)) => {
-            attach.arguments.0.push((WILDCARD_REFUSED.to_owned(), Value::Bool(true)))
-        }
     }
     Ok(())
 }

@@ -62,12 +62,19 @@ pub struct Effective {
     pub operator: Option<Arc<NamedPolicy>>,
     /// Whether [`Behaviour::StreamPolicyRetention`] is enabled.
     overrides_streams: bool,
+    /// The queue holds messages in transit, and the operator policy is a catch-all: that may limit
+    /// its size, but not discard messages.
+    pub operator_keeps_messages: bool,
 }
 
 impl Effective {
     /// None at all.
-    pub const NONE: Effective =
-        Effective { policy: None, operator: None, overrides_streams: false };
+    pub const NONE: Effective = Effective {
+        policy: None,
+        operator: None,
+        overrides_streams: false,
+        operator_keeps_messages: false,
+    };
 
     /// Whether there is one.
     pub fn are_any(&self) -> bool {
@@ -95,7 +102,18 @@ impl Effective {
         let of = |named: &'_ Option<Arc<NamedPolicy>>| {
             named.as_ref().map(|n| n.policy.definition.clone()).unwrap_or_default()
         };
-        let (policy, operator) = (of(&self.policy), of(&self.operator));
+        let (policy, mut operator) = (of(&self.policy), of(&self.operator));
+        let mut rejects = false;
+        if self.operator_keeps_messages {
+            let Definition { length_max, bytes_max, .. } = operator;
+            operator = Definition { length_max, bytes_max, ..Definition::default() };
+            let lowers = |limit, own, by_policy| {
+                least([limit, own, by_policy]) != least([None, own, by_policy])
+            };
+            rejects = lowers(length_max, declared.length_max, policy.length_max)
+                || lowers(bytes_max, declared.bytes_max, policy.bytes_max);
+        }
+        let overflow = merged_overflow(def, operator.overflow.or(policy.overflow));
         QueueOptions {
             message_ttl_ms: least([
                 declared.message_ttl_ms,
@@ -113,7 +131,7 @@ impl Effective {
                 None => declared.delivery_limit,
                 limit => limit.filter(|limit| *limit < UNLIMITED),
             },
-            overflow: merged_overflow(def, operator.overflow.or(policy.overflow)),
+            overflow: if rejects { Overflow::RejectPublish } else { overflow },
             dead_letter_exchange: declared
                 .dead_letter_exchange
                 .clone()
@@ -250,6 +268,16 @@ struct Flags {
     limits_buffers: bool,
 }
 
+/// What one policy lets a wildcard queue collect.
+pub(crate) struct VirtualTopics<'a> {
+    /// The part of the queue's name that selects the topics.
+    pub(crate) topic: &'a str,
+    /// The policy's pattern.
+    pub(crate) queues: &'a Pattern,
+    /// The patterns of the policies that override it.
+    pub(crate) except: Vec<&'a Pattern>,
+}
+
 /// Every policy, by virtual host.
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -289,25 +317,30 @@ impl Policies {
         vhosts
     }
 
-    /// For a queue with a wildcard in its name: the policies whose virtual topics it may collect, each
-    /// with the part of the name that selects the topics.
-    pub(crate) fn of_wildcard<'n>(
-        &self,
+    /// For a queue with a wildcard in its name: the virtual topics that each policy lets it collect.
+    pub(crate) fn of_wildcard<'a>(
+        &'a self,
         vhost: &str,
-        def: &'n QueueDef,
-    ) -> Vec<(&Pattern, &'n str)> {
+        def: &'a QueueDef,
+    ) -> Vec<VirtualTopics<'a>> {
         let lists = self.vhosts.get(vhost).filter(|_| {
             self.flags.binds_wildcards && is_pattern(&def.name) && Internal::of(def).is_none()
         });
-        let policies = lists.into_iter().flat_map(|[policies, _]| policies);
-        policies
-            .filter_map(|named| {
-                let Policy { pattern, apply_to, definition, .. } = &named.policy;
-                let topic = definition.virtual_topic_prefix.as_ref()?.topic_of(&def.name)?;
-                (apply_to.includes_queue(def) && may_overlap(pattern, &def.name))
-                    .then_some((pattern, topic))
-            })
-            .collect()
+        let policies = lists.map_or(&[][..], |[policies, _]| policies);
+        let topic_of =
+            |policy: &Policy| policy.definition.virtual_topic_prefix.as_ref()?.topic_of(&def.name);
+        let overlaps = |policy: &Policy| {
+            policy.apply_to.includes_queue(def) && may_overlap(&policy.pattern, &def.name)
+        };
+        let of_policy = |(rank, named): (usize, &'a Arc<NamedPolicy>)| {
+            let topic = topic_of(&named.policy).filter(|_| overlaps(&named.policy))?;
+            let higher = policies[..rank].iter().map(|other| &other.policy);
+            let overriding =
+                higher.filter(|other| topic_of(other) != Some(topic) && overlaps(other));
+            let except = overriding.map(|other| &other.pattern).collect();
+            Some(VirtualTopics { topic, queues: &named.policy.pattern, except })
+        };
+        policies.iter().enumerate().filter_map(of_policy).collect()
     }
 
     /// An empty set that exempts the same queues.
@@ -336,7 +369,7 @@ impl Policies {
             let same = other.name == key.name;
             of_exchanges |= same && other.policy.apply_to.includes_exchanges();
             names_alternate |= other.policy.definition.alternate_exchange.is_some();
-            of_virtual_topics |= same && other.policy.definition.virtual_topic_prefix.is_some();
+            of_virtual_topics |= other.policy.definition.virtual_topic_prefix.is_some();
             !same
         });
         let named = policy.map(|policy| {
@@ -393,6 +426,7 @@ impl Policies {
             policy: first(policies),
             operator: first(operator),
             overrides_streams: self.flags.overrides_streams,
+            operator_keeps_messages: false,
         }
     }
 
@@ -404,14 +438,17 @@ impl Policies {
 
     /// What applies to a queue.
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
-        self.first(vhost, |policy| {
+        let mut effective = self.first(vhost, |policy| {
             policy.matches_queue(def)
                 && !policy.skips_queue(
                     def,
                     self.mesh.has_buffer(vhost, &def.name),
                     self.flags.limits_buffers,
                 )
-        })
+        });
+        effective.operator_keeps_messages = !self.flags.limits_buffers
+            && effective.operator.as_ref().is_some_and(|named| named.policy.catches_buffer(def));
+        effective
     }
 
     /// What would apply to a queue that the broker creates on demand.
@@ -437,7 +474,7 @@ pub struct Changed {
     now: Option<Arc<NamedPolicy>>,
     /// Whether exchanges may have another alternate exchange than before.
     pub redirects: bool,
-    /// Whether it has or had `virtual-topic-prefix`.
+    /// Whether a policy of its virtual host has or had `virtual-topic-prefix`.
     of_virtual_topics: bool,
 }
 

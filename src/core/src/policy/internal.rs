@@ -2,7 +2,8 @@
 //!
 //! The queues of links and bridges hold confirmed messages in transit, so a policy applies to them only
 //! if its pattern names them. But a client can declare a queue that looks the same. Operator policies
-//! therefore skip only the buffers that this broker's own `[mesh]` lists.
+//! therefore skip only the buffers that this broker's own `[mesh]` lists. They still limit the size
+//! of the others, which then reject publishes instead of discarding messages.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use isthmus_pattern::Pattern;
 
 use super::Policy;
 use crate::Settings;
+use crate::topology::is_service_queue;
 
 impl Policy {
     /// Whether it skips a queue that its pattern matches.
@@ -23,15 +25,20 @@ impl Policy {
         is_mesh_buffer: bool,
         limits_buffers: bool,
     ) -> bool {
-        let is_protected = match Internal::of(def) {
-            Some(Internal::Sns | Internal::ServiceStream) => return true,
+        let always_applies = self.is_of_operator || limits_buffers;
+        is_service_queue(&def.name)
+            || (is_mesh_buffer || !always_applies) && self.catches_buffer(def)
+    }
+
+    /// Whether a queue that it matches holds messages in transit, and its pattern does not name it.
+    pub(super) fn catches_buffer(&self, def: &QueueDef) -> bool {
+        let is_buffer = match Internal::of(def) {
             Some(Internal::Bridge | Internal::DeadLetters) => true,
             // A reply proxy has the name and the policies of the queue that it stands for.
             Some(Internal::Federation | Internal::Mesh) => is_link_name(&def.name),
             _ => false,
         };
-        let always_applies = self.is_of_operator || limits_buffers;
-        is_protected && (is_mesh_buffer || !always_applies) && self.is_broad_for(&def.name)
+        is_buffer && self.is_broad_for(&def.name)
     }
 
     /// Whether it skips an exchange that its pattern matches.

@@ -1,11 +1,12 @@
 //! The permissions that the author of a policy needs: read where it takes messages from, and write
 //! where it puts them. They cover every name that the pattern can match, now or later.
 
-use isthmus_model::Action;
 use isthmus_model::advisory::SUBSCRIPTION_PREFIXES;
-use isthmus_model::jms::virtual_topic;
-use isthmus_pattern::Names;
+use isthmus_model::jms::{is_pattern, virtual_topic};
+use isthmus_model::{Action, Table, Value};
+use isthmus_pattern::{NameSet, Names};
 
+use super::names::may_overlap;
 use super::{ApplyTo, Policy};
 
 /// Server-named queues and those of links. Like subscriptions, they hold messages that the permission
@@ -131,7 +132,56 @@ impl Policy {
         });
         let everything = private.map(|need| Need::read_everything(need.key));
         needs.extend(everything);
+        if has_queues && let Some(key) = self.dead_lettering_key() {
+            let need = |names| Need { key, action: Action::Read, subject: Subject::Queues, names };
+            needs.extend(matched.into_iter().map(need));
+        }
         needs
+    }
+
+    /// A key that can push messages into the dead-letter target that a queue already has.
+    fn dead_lettering_key(&self) -> Option<&'static str> {
+        let definition = &self.definition;
+        let keys = [
+            ("message-ttl", definition.message_ttl_ms.is_some()),
+            ("max-length", definition.length_max.is_some()),
+            ("max-length-bytes", definition.bytes_max.is_some()),
+            ("overflow", definition.overflow.is_some()),
+            ("delivery-limit", definition.delivery_limit.is_some()),
+            ("consumer-timeout", definition.consumer_timeout_ms.is_some()),
+        ];
+        keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
+    }
+
+    /// The consumer queues whose virtual topics this policy lets the wildcard queue `name` collect.
+    /// Its readers need the permission for all of them.
+    pub fn queues_behind_wildcard(&self, name: &str) -> Vec<NameSet> {
+        let prefix = self.definition.virtual_topic_prefix.as_ref();
+        let topic = prefix.and_then(|prefix| prefix.topic_of(name));
+        let Some(topic) =
+            topic.filter(|topic| is_pattern(topic) && may_overlap(&self.pattern, name))
+        else {
+            return Vec::new();
+        };
+        let (consumer, words) =
+            (&name[..name.len() - topic.len()], Vec::from_iter(topic.split('.')));
+        let Some(tail) = words.iter().position(|word| matches!(*word, ">" | "#")) else {
+            return vec![NameSet::of_words(consumer, &words)];
+        };
+        let head = &words[..tail];
+        let mut sets = vec![NameSet::of_words(consumer, &[head, &["*"]].concat()).and_longer()];
+        // `shop.>` also matches the topic `shop`.
+        let parent = NameSet::of_words(consumer, head);
+        if tail > 0 && (head.contains(&"*") || self.pattern.matches(&parent.example('*'))) {
+            sets.push(parent);
+        }
+        sets
+    }
+
+    /// Whether the stored policy `table` configures virtual topics. Cheaper than parsing it.
+    pub fn has_virtual_topics(table: &Table) -> bool {
+        let definition = table.get("definition");
+        matches!(definition, Some(Value::Map(keys)) if keys.get("virtual-topic-prefix").is_some())
     }
 }
 

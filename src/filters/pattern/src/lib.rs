@@ -4,15 +4,17 @@
 //! time that grows only with the name. Those with look-around, back-references or atomic groups,
 //! such as `^(?!amq\.).*`, need backtracking, which can take for ever; so its steps are limited.
 
-use std::ops::Range;
+mod coverage;
 mod names;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use regex::{Regex, RegexBuilder};
 use thiserror::Error;
 
+pub use self::coverage::NameSet;
 pub use self::names::Names;
 
 /// The largest compiled pattern in bytes, so that a mistake in a pattern cannot exhaust the memory.

@@ -2,9 +2,9 @@
 //! on the side of caution, so that permissions can be checked for names that do not exist yet.
 
 use regex_syntax::hir::literal::{Extractor, Literal};
-use regex_syntax::hir::{Dot, Hir, HirKind, Look};
+use regex_syntax::hir::{Hir, HirKind, Look};
 
-use crate::Pattern;
+use crate::{NameSet, Pattern};
 
 /// A set of names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,8 +23,7 @@ impl Pattern {
 
     /// Whether `pattern` is known to match every name that begins with `prefix`.
     pub fn covers(pattern: &str, prefix: &str) -> bool {
-        let Ok(hir) = regex_syntax::parse(pattern) else { return false };
-        Pattern::new(&open_ended(&hir, false).to_string()).is_ok_and(|open| open.matches(prefix))
+        NameSet::starting_with(prefix).is_covered_by(pattern)
     }
 }
 
@@ -65,33 +64,6 @@ fn names_of(hir: &Hir) -> Option<Vec<Names>> {
         }
     };
     Some(Extractor::new().extract(hir).literals()?.iter().map(names).collect())
-}
-
-/// The part of `hir` whose matches stay matches whatever is appended. `is_closed` if `$` follows it.
-fn open_ended(hir: &Hir, is_closed: bool) -> Hir {
-    let ignores_the_rest = |hir: &Hir| hir.properties().look_set().remove(Look::Start).is_empty();
-    match hir.kind() {
-        HirKind::Capture(group) => open_ended(&group.sub, is_closed),
-        HirKind::Alternation(all) => {
-            Hir::alternation(all.iter().map(|one| open_ended(one, is_closed)).collect())
-        }
-        HirKind::Concat(parts) => match parts.split_last() {
-            Some((last, before)) if *last.kind() == HirKind::Look(Look::End) => {
-                open_ended(&Hir::concat(before.to_vec()), true)
-            }
-            Some((last, before)) if before.iter().all(ignores_the_rest) => {
-                Hir::concat(before.iter().cloned().chain([open_ended(last, is_closed)]).collect())
-            }
-            _ => Hir::fail(),
-        },
-        HirKind::Repetition(any)
-            if (any.min, any.max) == (0, None) && *any.sub == Hir::dot(Dot::AnyCharExceptLF) =>
-        {
-            Hir::empty()
-        }
-        _ if !is_closed && ignores_the_rest(hir) => hir.clone(),
-        _ => Hir::fail(),
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::policy::{Names, Need, Subject, Upstreams};
+use isthmus_broker::policy::{NameSet, Names, Need, Subject, Upstreams};
 use isthmus_broker::{Access, Denied, Policy, Settings, User, decide};
 use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::{Action, Behaviour, CommandError, Resource, SettingKey, Table, Value};
@@ -35,7 +35,13 @@ impl Definitions {
                 Err(CommandError::Refused(why)) => return Err(refused(why)),
                 checked => checked?,
             }
-            if !self.covers(user, &key.vhost, need) {
+            let is_covered = match (need.action, need.subject, &need.names) {
+                (Action::Read, Subject::Queues, Names::StartingWith(prefix)) => {
+                    access.reads_all(&NameSet::starting_with(prefix))
+                }
+                _ => false,
+            };
+            if !is_covered && !self.covers(user, &key.vhost, need) {
                 return Err(refused(not_covered(user.name(), &key.vhost, need)));
             }
             if let (Action::Write, Subject::Exchanges, Names::Exactly(exchange)) =

@@ -5,9 +5,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::{
-    TOPIC_EXCHANGE, TOPIC_REFUSED, WILDCARD_REFUSED, binding_key, is_pattern, virtual_topic,
-};
+use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, is_pattern, virtual_topic};
 use isthmus_model::{
     BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
     TopologyChange, Value, attributes,
@@ -16,7 +14,7 @@ use isthmus_model::{
 use super::{Catalog, DECLARATION_BYTES, TopologyEditor};
 use crate::Fact;
 use crate::dispatcher::queues::Queue;
-use crate::policy::durable_queue;
+use crate::policy::{VirtualTopics, durable_queue};
 use crate::topology::{Declared, TopicScope};
 
 /// The argument of the bindings that the broker makes, and its values.
@@ -65,10 +63,10 @@ impl Catalog {
             return Vec::new();
         }
         // Without a scope, a wildcard would reach topics that the policy's pattern leaves out.
-        let scoped = |(pattern, topic): (_, &str)| {
-            let mut def = binding(name, topic, BY_POLICY);
-            let consumer = &name[..name.len() - topic.len()];
-            def.arguments.0.extend(TopicScope::arguments(consumer, pattern));
+        let scoped = |topics: VirtualTopics<'_>| {
+            let mut def = binding(name, topics.topic, BY_POLICY);
+            let consumer = &name[..name.len() - topics.topic.len()];
+            def.arguments.0.extend(TopicScope::arguments(consumer, &topics));
             def
         };
         self.policies.of_wildcard(&queue.vhost, &queue.def).into_iter().map(scoped).collect()
@@ -101,26 +99,16 @@ impl Catalog {
         queue: &Arc<str>,
         command: &Command,
     ) -> Option<CommandError> {
-        let is_unchecked = |marker| match command {
-            Command::Attach(attach) => attach.arguments.get(marker).is_some(),
+        let is_unchecked = match command {
+            Command::Attach(attach) => attach.arguments.get(TOPIC_REFUSED).is_some(),
             Command::Take(_) => true,
             Command::Topology { change, .. } => {
                 matches!(change, TopologyChange::SetQueueAttributes { .. })
             }
             _ => false,
         };
-        let is_scoped = |def: &BindingDef| TopicScope::of(def).is_some();
-        if is_unchecked(WILDCARD_REFUSED)
-            && is_pattern(queue)
-            && self.bound_by(vhost, queue, BY_POLICY).iter().any(is_scoped)
-        {
-            return Some(CommandError::Refused(format!(
-                "queue '{queue}' collects virtual topics: consume as a user with read access to all \
-                 queues that its wildcard matches"
-            )));
-        }
         let topic = virtual_topic(queue)?;
-        (is_unchecked(TOPIC_REFUSED) && !self.bound_by(vhost, queue, BY_NAME).is_empty()).then(|| {
+        (is_unchecked && !self.bound_by(vhost, queue, BY_NAME).is_empty()).then(|| {
             CommandError::Refused(format!(
                 "queue '{queue}' collects the topic '{topic}': consume as a user with read access to \
                  that topic, or have such a user bind the queue to it at '{TOPIC_EXCHANGE}'"

@@ -19,7 +19,8 @@ fn discarding_policy(view: &View, (vhost, name): &Name) -> Option<Arc<str>> {
     }
     let effective = view.policies.of_queue(vhost, def);
     let drops_head = effective.options(def).overflow == Overflow::DropHead;
-    let mut applied = effective.operator.iter().chain(&effective.policy);
+    let operator = effective.operator.iter().filter(|_| !effective.operator_keeps_messages);
+    let mut applied = operator.chain(&effective.policy);
     let found = applied.find(|named| {
         let keys = named.policy.definition();
         let discards = drops_head && keys.length_max.or(keys.bytes_max).is_some()
