@@ -41,11 +41,15 @@ impl Fault {
     pub fn refused(error: &CommandError) -> Fault {
         let message = match error {
             CommandError::NotFound(_) => "Not found",
-            CommandError::Precondition(_) => "Precondition failed",
+            CommandError::Precondition(_)
+            | CommandError::Inequivalent(_)
+            | CommandError::DefinitionNeedsUpgrade(_) => "Precondition failed",
             CommandError::Locked(_) => "Resource locked",
             CommandError::Refused(_) => "Access refused",
             CommandError::Invalid(_) => "Invalid request",
-            CommandError::NotImplemented(_) => "Not implemented",
+            CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_) => {
+                "Not implemented"
+            }
             CommandError::Limit(_) => "Limit reached",
             CommandError::NotLeader | CommandError::Unavailable(_) => "Try again",
         };

@@ -7,9 +7,10 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::internal::Internal;
 use crate::{
-    Action, Annotations, Batch, BindingFilter, JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef,
-    QueueId, REPLY_QUEUE_PREFIX, SessionId, Token, Use,
+    Action, Annotations, Batch, BindingFilter, Lifetime, QueueDef, QueueId, REPLY_QUEUE_PREFIX,
+    SessionId, Token, Use,
 };
 
 /// The prefix of all advisory topics.
@@ -20,11 +21,6 @@ pub const TOPIC_EXCHANGE: &str = "amq.topic";
 
 /// The prefix of the routing keys of temporary topics.
 pub const TEMPORARY_TOPIC_PREFIX: &str = "jms-temp-topic.";
-
-/// The prefixes of queues that hold a subscription to topics. Only the first two can subscribe to
-/// advisories.
-pub const SUBSCRIPTION_PREFIXES: &[&str] =
-    &[JMS_SUBSCRIPTION_PREFIX, "stomp-subscription-", "mqtt-shared-", "mqtt-subscription-"];
 
 /// The [`Annotations::mark`] of advisories. Clients cannot set marks.
 pub const MARK: &str = "advisory";
@@ -145,7 +141,7 @@ impl Target {
 /// Whether the consumers of a queue count as subscribers of the topics that it is bound to.
 pub fn is_subscription(def: &QueueDef) -> bool {
     matches!(def.lifetime, Lifetime::Exclusive(_))
-        || SUBSCRIPTION_PREFIXES.iter().any(|prefix| def.name.starts_with(prefix))
+        || Internal::of_name(&def.name).is_some_and(Internal::is_subscription)
 }
 
 /// A producer's JMS session and its number there.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::{Annotations, SettingKey, SettingKind, Table, Value};
+use crate::{Annotations, Attach, SettingKey, SettingKind, Table, Value};
 
 /// The argument that marks the queues and exchanges of links, with [`FEDERATION`] or [`MESH`].
 pub const PURPOSE: &str = "x-internal-purpose";
@@ -41,6 +41,33 @@ pub const MESH_WATCHER: &str = "x-isthmus-watch";
 
 /// The argument of `queue.declare` with the attributes of a queue, if that is new.
 pub const QUEUE_ATTRIBUTES: &str = "x-isthmus-attributes";
+
+/// The prefix of the consumer tags of links. It is all that identifies a link of RabbitMQ.
+pub const LINK_TAG: &str = "federation-link";
+
+/// On whose behalf a consumer receives messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsumerRole {
+    /// An ordinary client.
+    Application,
+    /// A downstream broker.
+    FederationLink,
+    /// Another member of the mesh.
+    MeshLink,
+}
+
+impl Attach {
+    /// The role that the consumer claims.
+    pub fn role(&self) -> ConsumerRole {
+        if self.asks_for(MESH_CONSUMER) {
+            ConsumerRole::MeshLink
+        } else if self.tag.starts_with(LINK_TAG) {
+            ConsumerRole::FederationLink
+        } else {
+            ConsumerRole::Application
+        }
+    }
+}
 
 /// The purpose of a queue or exchange with these arguments, if it belongs to a link.
 pub fn purpose(arguments: &Table) -> Option<&str> {

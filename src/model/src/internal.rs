@@ -1,7 +1,25 @@
 //! Classifies the queues that protocols and services create for their own use.
 
+use std::sync::Arc;
+
 use crate::federation::{FEDERATION, MESH, purpose};
 use crate::{JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Value};
+
+/// The prefix of the queues of an MQTT client's subscriptions.
+pub const MQTT_SESSION_PREFIX: &str = "mqtt-subscription-";
+
+/// The prefix of the queues of shared MQTT subscriptions.
+pub const MQTT_SHARED_PREFIX: &str = "mqtt-shared-";
+
+/// The prefix of the queues of STOMP subscriptions.
+pub const STOMP_SUBSCRIPTION_PREFIX: &str = "stomp-subscription-";
+
+/// The prefix of the names that the broker generates.
+pub const GENERATED_PREFIX: &str = "amq.gen-";
+
+/// The prefixes of all queues that hold a topic subscription.
+pub const SUBSCRIPTION_PREFIXES: &[&str] =
+    &[JMS_SUBSCRIPTION_PREFIX, STOMP_SUBSCRIPTION_PREFIX, MQTT_SHARED_PREFIX, MQTT_SESSION_PREFIX];
 
 /// The prefix of the queues that SNS keeps for itself. Users cannot use them, and neither policies nor
 /// the limit on queues apply to them.
@@ -48,23 +66,38 @@ pub enum Internal {
 }
 
 const BY_PREFIX: [(&str, Internal); 8] = [
-    ("mqtt-subscription-", Internal::MqttSession),
-    ("mqtt-shared-", Internal::MqttShared),
-    ("stomp-subscription-", Internal::StompSubscription),
+    (MQTT_SESSION_PREFIX, Internal::MqttSession),
+    (MQTT_SHARED_PREFIX, Internal::MqttShared),
+    (STOMP_SUBSCRIPTION_PREFIX, Internal::StompSubscription),
     (JMS_SUBSCRIPTION_PREFIX, Internal::JmsSubscription),
     (SERVICE_QUEUE_PREFIX, Internal::Sns),
     (SERVICE_STREAM_PREFIX, Internal::ServiceStream),
     (REPLY_QUEUE_PREFIX, Internal::Temporary),
-    ("amq.gen-", Internal::Temporary),
+    (GENERATED_PREFIX, Internal::Temporary),
 ];
 
 impl Internal {
+    /// The classes that the name alone determines: subscriptions, temporary and service queues.
+    pub fn of_name(name: &str) -> Option<Internal> {
+        BY_PREFIX.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, class)| *class)
+    }
+
+    /// Whether it holds a topic subscription of any protocol.
+    pub fn is_subscription(self) -> bool {
+        self.is_jms_subscription() || matches!(self, Internal::MqttSession | Internal::MqttShared)
+    }
+
+    /// Whether it is a subscription with JMS semantics, which STOMP's have too.
+    pub fn is_jms_subscription(self) -> bool {
+        matches!(self, Internal::JmsSubscription | Internal::StompSubscription)
+    }
+
     /// `None` for an application's queue. Only the `amq.` names are reserved: any client with the
     /// permission can declare a queue of another class.
     pub fn of(def: &QueueDef) -> Option<Internal> {
         let name = &*def.name;
-        if let Some((_, class)) = BY_PREFIX.iter().find(|(prefix, _)| name.starts_with(prefix)) {
-            return Some(*class);
+        if let Some(class) = Internal::of_name(name) {
+            return Some(class);
         }
         let is_of_bridge = name.starts_with("bridge.");
         if name == LINK_DEAD_LETTERS || is_of_bridge && name.ends_with(".dead-letters") {
@@ -81,6 +114,11 @@ impl Internal {
             _ => None,
         }
     }
+}
+
+/// The stream that buffers direct puts to the Firehose delivery stream `name`.
+pub fn firehose_buffer(name: &str) -> Arc<str> {
+    format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
 }
 
 /// Whether a queue or exchange is named as links name theirs.

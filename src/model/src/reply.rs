@@ -147,7 +147,16 @@ pub enum CommandError {
     /// It does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It exists and is different, or is in use, or not empty.
+    /// It exists with other properties. Protocols report a failed precondition.
+    #[error("{0}")]
+    Inequivalent(String),
+    /// Some cluster members cannot read this definition. Protocols report a failed precondition.
+    #[error("{0}")]
+    DefinitionNeedsUpgrade(String),
+    /// Some cluster members lack this feature. Protocols report it as not implemented.
+    #[error("{0}")]
+    FeatureNeedsUpgrade(String),
+    /// Its state does not allow this: for example, it is in use or not empty.
     #[error("{0}")]
     Precondition(String),
     /// It belongs to another connection.
@@ -174,6 +183,11 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// Whether it succeeds once every member of the cluster runs this release.
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self, Self::DefinitionNeedsUpgrade(_) | Self::FeatureNeedsUpgrade(_))
+    }
+
     /// Whether the request itself was not at fault, and may succeed on a new connection.
     pub fn is_temporary(&self) -> bool {
         matches!(self, CommandError::Unavailable(_) | CommandError::NotLeader)

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use isthmus_contract::{Attach, AttachMode, Credit, Token};
+use isthmus_model::internal::MQTT_SESSION_PREFIX;
 use isthmus_model::{
     BindingDef, ConsumerId, Destination, Lifetime, Overflow, QueueDef, QueueOptions, SharedOptions,
     Table, WindowId,
@@ -16,9 +17,6 @@ use isthmus_model::{
 use super::MqttSession;
 use crate::codec::Qos;
 use crate::convert::topic::swapped_text;
-
-/// What all queues of one client begin with, as in RabbitMQ.
-const PREFIX: &str = "mqtt-subscription-";
 
 /// The window that all deliveries share that the client acknowledges: its Receive Maximum.
 pub(super) const WINDOW: WindowId = WindowId(1);
@@ -74,12 +72,13 @@ impl Lane {
 
     /// The name of this lane's queue for a client.
     pub(super) fn queue(self, client: &str) -> Arc<str> {
-        format!("{PREFIX}{client}{}", self.suffix()).into()
+        format!("{MQTT_SESSION_PREFIX}{client}{}", self.suffix()).into()
     }
 
     /// The longest name of a queue is that of AMQP 0-9-1, 255 bytes; what is left of them for the
     /// client's identifier.
-    pub(super) const CLIENT_ID_BYTES_MAX: usize = 255 - PREFIX.len() - "qos1.nolocal".len();
+    pub(super) const CLIENT_ID_BYTES_MAX: usize =
+        255 - MQTT_SESSION_PREFIX.len() - "qos1.nolocal".len();
 }
 
 impl MqttSession {

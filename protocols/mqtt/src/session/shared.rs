@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_contract::{Attach, AttachMode, Command, Credit, Token, TopologyChange};
+use isthmus_model::internal::MQTT_SHARED_PREFIX;
 use isthmus_model::{ConsumerId, Lifetime, QueueDef, QueueOptions, Table};
 
 use super::MqttSession;
@@ -131,7 +132,7 @@ impl Shared {
 
 /// The queue of a group.
 pub(super) fn queue_of(filter: &Filter<'_>) -> Arc<str> {
-    format!("mqtt-shared-{}/{}", filter.group.unwrap_or_default(), filter.filter).into()
+    format!("{MQTT_SHARED_PREFIX}{}/{}", filter.group.unwrap_or_default(), filter.filter).into()
 }
 
 impl MqttSession {

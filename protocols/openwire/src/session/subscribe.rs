@@ -10,6 +10,7 @@ use isthmus_contract::jms::{
     is_pattern, stream_options,
 };
 use isthmus_contract::{Command as BrokerCommand, is_congested};
+use isthmus_model::internal::SUBSCRIPTION_PREFIXES;
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, AttachMode, CommandError, ConsumerId, Credit, DetachReason, Recall, Reply,
@@ -30,10 +31,6 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most wildcards for queues on a connection. Each costs the broker a search in every scan.
 const PATTERNS_MAX: usize = 100;
-
-/// Wildcards do not match the queues that hold subscriptions.
-const NOT_MATCHED: [&str; 4] =
-    ["jms-subscription-", "stomp-subscription-", "mqtt-subscription-", "mqtt-shared-"];
 
 /// What a client reports as its last seen message if it does not know (older ones report 0), and if
 /// it has seen none.
@@ -282,7 +279,10 @@ impl OpenWireSession {
         queue: Result<Arc<str>, CommandError>,
     ) {
         if opening.origin == Origin::Pattern {
-            if matches!(queue, Err(CommandError::NotImplemented(_))) {
+            if matches!(
+                queue,
+                Err(CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_))
+            ) {
                 return self.go_on_opening(opening);
             }
             opening.origin = Origin::Queue;
@@ -379,7 +379,7 @@ impl OpenWireSession {
                 let tried = &self.consumers.all[key].tried;
                 if !tried.contains(&queue)
                     && tried.len().max(self.consumers.sources.len()) < self.config.consumers_max
-                    && !NOT_MATCHED.iter().any(|prefix| queue.starts_with(prefix))
+                    && !SUBSCRIPTION_PREFIXES.iter().any(|prefix| queue.starts_with(prefix))
                 {
                     self.attach_found(key, &queue, Origin::Pattern);
                 }

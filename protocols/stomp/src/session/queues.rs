@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use isthmus_contract::declare;
+use isthmus_model::internal::STOMP_SUBSCRIPTION_PREFIX;
 use isthmus_model::{Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Table, Value};
 
 use super::StompSession;
@@ -13,9 +14,6 @@ use crate::fault::Fault;
 /// How many declared queues are remembered at the most. Others are declared again, which does no
 /// harm.
 const DECLARED_MAX: usize = 10_000;
-
-/// The prefix of queues that are made for subscriptions: RabbitMQ's.
-const SUBSCRIPTION_PREFIX: &str = "stomp-subscription-";
 
 /// The prefix of the routing keys of temporary topics.
 const TEMPORARY_PREFIX: &str = "stomp-temp-topic.";
@@ -171,7 +169,7 @@ impl StompSession {
         &mut self,
         headers: Headers<'_>,
     ) -> Result<QueueDef, Fault> {
-        self.own_queue_def(SUBSCRIPTION_PREFIX, headers)
+        self.own_queue_def(STOMP_SUBSCRIPTION_PREFIX, headers)
     }
 
     /// The routing key of a temporary topic. It cannot be guessed, and everybody who is told it may
@@ -235,7 +233,7 @@ impl StompSession {
         })?;
         let part = |text: &str| text.replace('%', "%25").replace(':', "%3A");
         let (owner, id) = (part(owner), part(&id));
-        let name = format!("{SUBSCRIPTION_PREFIX}{owner}:{id}:{destination}");
+        let name = format!("{STOMP_SUBSCRIPTION_PREFIX}{owner}:{id}:{destination}");
         if name.len() > 255 {
             let detail = format!(
                 "the queue of this durable subscription, '{name}', would have a name longer than \

@@ -105,9 +105,12 @@ impl From<CommandError> for Fault {
             CommandError::Refused(_) => Code::AccessRefused,
             CommandError::Unavailable(_) | CommandError::NotLeader => Code::StreamNotAvailable,
             CommandError::Precondition(_)
+            | CommandError::Inequivalent(_)
+            | CommandError::DefinitionNeedsUpgrade(_)
             | CommandError::Locked(_)
             | CommandError::Invalid(_)
             | CommandError::NotImplemented(_)
+            | CommandError::FeatureNeedsUpgrade(_)
             | CommandError::Limit(_) => Code::PreconditionFailed,
         };
         Fault::new(code, error.to_string())

@@ -217,7 +217,7 @@ pub fn check_queue_policy_before_format_4(given: &Json) -> Result<(), CommandErr
 
 fn refuse_if(is_new: bool) -> Result<(), CommandError> {
     let text = || format!("these condition keys or tags cannot be stored yet: {NOT_YET}");
-    if is_new { Err(CommandError::Precondition(text())) } else { Ok(()) }
+    if is_new { Err(CommandError::DefinitionNeedsUpgrade(text())) } else { Ok(()) }
 }
 
 /// Checks the attribute `Policy` of a queue.

@@ -11,6 +11,7 @@
 use isthmus_contract::Recall;
 use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
 use isthmus_model::binding::MARK;
+use isthmus_model::internal::GENERATED_PREFIX;
 use isthmus_model::stream::{CONSUMER_NAME, StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef,
@@ -231,7 +232,7 @@ pub(super) fn check_change(
 
 /// The name that a queue gets; what the broker makes begins like this.
 fn declared_name(def: &QueueDef) -> &str {
-    if def.name.is_empty() { "amq.gen-" } else { &def.name }
+    if def.name.is_empty() { GENERATED_PREFIX } else { &def.name }
 }
 
 /// Messages of a queue with dead letters come into another one.

@@ -6,7 +6,7 @@
 use std::task::Context;
 
 use isthmus_contract::{CloseReason, Command, Event};
-use isthmus_model::advisory::SUBSCRIPTION_PREFIXES;
+use isthmus_model::internal::SUBSCRIPTION_PREFIXES;
 use isthmus_model::{Action, CommandError, Reply, Token, TopologyChange, Use};
 
 use super::Connection;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::federation::ConsumerRole;
 use isthmus_model::federation::Demand;
 use isthmus_model::{AttachMode, DetachReason, QueueId};
 
@@ -17,9 +18,6 @@ const CONSUMERS_FIRST_FOR: Duration = Duration::from_millis(200);
 
 /// The same for pollers, which are away between requests.
 const POLLERS_FIRST_FOR: Duration = Duration::from_secs(1);
-
-/// What the consumer tags of federation links begin with, unless an upstream sets another.
-const LINK_TAG: &str = "federation-link";
 
 /// Adds up the receivers that are waiting.
 #[derive(Default)]
@@ -53,7 +51,7 @@ impl Dispatcher {
     /// Cancels the consumers of a queue that are mesh links, which then set themselves up again.
     pub fn cancel_links(&mut self, id: QueueId) {
         let mut links = self.queues.get(id).map(|queue| queue.receivers()).unwrap_or_default();
-        links.retain(|key| self.consumers[*key].is_link);
+        links.retain(|key| self.consumers[*key].is_mesh_link());
         for key in links {
             self.consumer_manager().cancel_consumer(key, DetachReason::QueueDeleted);
         }
@@ -96,8 +94,9 @@ impl Dispatcher {
         let served: Vec<usize> = queue.consumers.iter().filter(|key| queue.serves(*key)).collect();
         for key in served {
             let consumer = &self.consumers[key];
-            if consumer.is_link
-                || consumer.priority < 0 && (!is_in_mesh || consumer.tag.starts_with(LINK_TAG))
+            if consumer.is_mesh_link()
+                || consumer.priority < 0
+                    && (!is_in_mesh || consumer.role == ConsumerRole::FederationLink)
                 || consumer.mode == AttachMode::Browse
             {
                 continue;

@@ -1,7 +1,7 @@
 //! The permissions that the author of a policy needs: read where it takes messages from, and write
 //! where it puts them. They cover every name that the pattern can match, now or later.
 
-use isthmus_model::advisory::SUBSCRIPTION_PREFIXES;
+use isthmus_model::internal::{FEDERATION_PREFIX, MESH_PREFIX, SUBSCRIPTION_PREFIXES};
 use isthmus_model::jms::{is_pattern, virtual_topic};
 use isthmus_model::{Action, Table, Value};
 use isthmus_pattern::{NameSet, Names};
@@ -11,7 +11,7 @@ use super::{ApplyTo, Policy};
 
 /// Server-named queues and those of links. Like subscriptions, they hold messages that the permission
 /// for their name does not give access to.
-const PRIVATE_PREFIXES: [&str; 3] = ["amq.", "federation: ", "mesh: "];
+const PRIVATE_PREFIXES: [&str; 3] = ["amq.", FEDERATION_PREFIX, MESH_PREFIX];
 
 /// What a permission is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

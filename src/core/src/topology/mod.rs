@@ -65,11 +65,6 @@ use crate::dedup::DedupOptions;
 
 pub use isthmus_model::internal::{SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX};
 
-/// The stream that buffers direct puts to the Firehose delivery stream `name`.
-pub fn firehose_buffer(name: &str) -> Arc<str> {
-    format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
-}
-
 #[inline]
 fn is_service_stream(name: &str) -> bool {
     name.starts_with(SERVICE_STREAM_PREFIX)

@@ -12,6 +12,7 @@ use isthmus_contract::model::{
 use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
 use isthmus_front::upgrade::Subprotocol;
+use isthmus_model::internal::{MQTT_SESSION_PREFIX, MQTT_SHARED_PREFIX};
 use isthmus_mqtt::codec::topic::Filter;
 use isthmus_mqtt::convert::stored::Head;
 use isthmus_mqtt::convert::topic::swapped_text;
@@ -63,7 +64,7 @@ pub(super) const ROW: Protocol = Protocol {
 pub(crate) fn delivery_checks(config: &Config) -> Option<DeliveryChecks> {
     config.mqtt.authorize_deliveries.then(|| DeliveryChecks {
         exchanges: vec![config.mqtt.exchange.clone(), SYSTEM_EXCHANGE.to_owned()],
-        queue_prefixes: &["mqtt-subscription-", "mqtt-shared-"],
+        queue_prefixes: &[MQTT_SESSION_PREFIX, MQTT_SHARED_PREFIX],
     })
 }
 

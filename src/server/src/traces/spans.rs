@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use isthmus_broker::{TraceEvent, Traced, TracedClient};
+use isthmus_model::internal::{GENERATED_PREFIX, MQTT_SESSION_PREFIX, STOMP_SUBSCRIPTION_PREFIX};
 use isthmus_model::{
     Batch, Delivery, Encodings, LeaseEpoch, Outcome, PublishRefusal, QueueId, REPLY_QUEUE_PREFIX,
     Record, Sequence, SessionId, Settlement, Token,
@@ -310,12 +311,12 @@ impl Spans {
 
 /// What names of queues begin with that clients do not choose.
 const MADE_UP: [&str; 7] = [
-    "amq.gen-",
+    GENERATED_PREFIX,
     REPLY_QUEUE_PREFIX,
-    "jms-subscription-",
+    isthmus_model::JMS_SUBSCRIPTION_PREFIX,
     "jms-temp-topic.",
-    "mqtt-subscription-",
-    "stomp-subscription-",
+    MQTT_SESSION_PREFIX,
+    STOMP_SUBSCRIPTION_PREFIX,
     "stomp-temp-topic.",
 ];
 

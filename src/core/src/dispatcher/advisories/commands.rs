@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use isthmus_model::advisory::{self, AdvisoryOp, PREFIX, SUBSCRIPTION_PREFIXES, Subject};
+use isthmus_model::advisory::{self, AdvisoryOp, PREFIX, Subject};
+use isthmus_model::internal::Internal;
 use isthmus_model::{
     Action, BindingDef, CommandError, Destination, ExchangeKind, Lifetime, Reply, SessionId,
     TopologyChange, Use,
@@ -38,7 +39,7 @@ impl Dispatcher {
             TopologyChange::Bind(
                 def @ BindingDef { destination: Destination::Queue(name), .. },
             ) if advisory::is_topic(&def.source, &def.routing_key)
-                && SUBSCRIPTION_PREFIXES[..2].iter().any(|prefix| name.starts_with(prefix)) =>
+                && Internal::of_name(name).is_some_and(Internal::is_jms_subscription) =>
             {
                 Some(self.add_advisory_topic(id, vhost, name, def).map(|()| Reply::Ok))
             }

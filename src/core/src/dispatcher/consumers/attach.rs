@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::federation::MESH_CONSUMER;
+use isthmus_model::federation::ConsumerRole;
 use isthmus_model::{
     Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
 };
@@ -61,7 +61,8 @@ impl ConsumerManager<'_> {
                 attach.queue, session.vhost
             )));
         }
-        let is_link = attach.asks_for(MESH_CONSUMER);
+        let role = attach.role();
+        let is_link = role == ConsumerRole::MeshLink;
         if let Some(reason) = queue.why_not_federated().filter(|_| is_link) {
             return Err(CommandError::Precondition(reason.to_owned()));
         }
@@ -79,7 +80,7 @@ impl ConsumerManager<'_> {
             look: attach.look,
             no_local: attach.no_local,
             flags_failed_only: attach.asks_for(Attach::FLAGS_FAILED_ONLY),
-            is_link,
+            role,
             priority,
             credit: attach.credit,
             lease_ms: attach.lease_ms.or(timeout_ms),
@@ -215,7 +216,7 @@ impl ConsumerManager<'_> {
                 queue.turns.remove(consumer.priority, key);
             }
             queue.ready.end_choosing(key);
-            if consumer.is_link {
+            if consumer.is_mesh_link() {
                 queue.federation_mut().links.retain(|link| *link != key);
             }
             self.stats.note_demand(queue);

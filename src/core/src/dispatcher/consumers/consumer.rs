@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use isthmus_model::federation::ConsumerRole;
 use isthmus_model::{
     AttachMode, ConsumerId, Credit, QueueId, SessionId, SharedFilter, Time, WindowId,
 };
@@ -29,8 +30,7 @@ pub(crate) struct Consumer {
     pub(crate) no_local: bool,
     /// See [`Attach::FLAGS_FAILED_ONLY`].
     pub(crate) flags_failed_only: bool,
-    /// Whether it is a mesh link, which gets only what local receivers leave.
-    pub(crate) is_link: bool,
+    pub(crate) role: ConsumerRole,
     /// Higher ones are served first.
     pub(crate) priority: i64,
     pub(crate) credit: Credit,
@@ -77,6 +77,11 @@ impl CreditWindow {
 }
 
 impl Consumer {
+    #[inline]
+    pub(crate) fn is_mesh_link(&self) -> bool {
+        self.role == ConsumerRole::MeshLink
+    }
+
     /// The window it shares with others.
     pub(crate) fn window(&self) -> Option<WindowId> {
         match self.credit {

@@ -90,7 +90,7 @@ impl ConsumerManager<'_> {
         let own = consumer.own_credit();
         let serves_links =
             |queue: &Queue| queue.federation().is_some_and(|state| state.serves_links);
-        if consumer.is_link && !self.queues.get(consumer.queue).is_some_and(serves_links) {
+        if consumer.is_mesh_link() && !self.queues.get(consumer.queue).is_some_and(serves_links) {
             return (0, 0);
         }
         let session = self.sessions.get_mut(consumer.session).filter(|session| !session.has_left);

@@ -206,7 +206,7 @@ impl Deliverer<'_> {
                     consumer: key,
                     consumer_number: consumer.number,
                     window: consumer.window(),
-                    is_link: consumer.is_link,
+                    is_link: consumer.is_mesh_link(),
                 };
                 let (first, len) = (run.first, run.len);
                 self.consumer_manager()

@@ -53,7 +53,7 @@ impl Ingress<'_> {
             return Ok(());
         }
         let what = "repeats, cron schedules and delays above 49 days";
-        Err(CommandError::NotImplemented(format!("{what} cannot be stored yet: {NOT_YET}")))
+        Err(CommandError::FeatureNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
     }
 
     /// The schedule of the first message of `job`.

@@ -5,13 +5,11 @@
 
 use std::time::Duration;
 
-use isthmus_model::{JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueId, Sequence, Time};
+use isthmus_model::internal::Internal;
+use isthmus_model::{Lifetime, QueueId, Sequence, Time};
 
 use super::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
-
-/// Durable subscriptions end when their clients say so.
-const SUBSCRIPTION_PREFIXES: [&str; 2] = [JMS_SUBSCRIPTION_PREFIX, "stomp-subscription-"];
 
 /// The state of a queue at the last look.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +25,8 @@ impl Queue {
     fn expires_when_empty(&self) -> Option<Duration> {
         let ms = self.policies().definition()?.expires_when_empty_ms?;
         let is_exempt = matches!(self.def.lifetime, Lifetime::Exclusive(_))
-            || SUBSCRIPTION_PREFIXES.iter().any(|prefix| self.def.name.starts_with(prefix));
+            // Only its client ends a durable subscription.
+            || Internal::of_name(&self.def.name).is_some_and(Internal::is_jms_subscription);
         (!is_exempt).then(|| Duration::from_millis(ms))
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, purpose};
+use isthmus_model::internal::GENERATED_PREFIX;
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, TOPIC_REFUSED};
 use isthmus_model::{
     CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId, REPLY_QUEUE_PREFIX,
@@ -19,9 +20,6 @@ use crate::topology::{
     is_service_queue,
 };
 use crate::{FORMAT_4, Fact, Ledger};
-
-/// The prefix of queues that clients declare without a name.
-const GENERATED_PREFIX: &str = "amq.gen-";
 
 /// Who gives a queue its name.
 #[derive(Clone, Copy, PartialEq, Eq)]

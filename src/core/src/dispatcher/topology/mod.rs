@@ -168,9 +168,8 @@ impl From<TopologyError> for CommandError {
         let text = error.to_string();
         match error {
             TopologyError::NotFound { .. } => CommandError::NotFound(text),
-            TopologyError::Inequivalent { .. } | TopologyError::InUse { .. } => {
-                CommandError::Precondition(text)
-            }
+            TopologyError::Inequivalent { .. } => CommandError::Inequivalent(text),
+            TopologyError::InUse { .. } => CommandError::Precondition(text),
             TopologyError::Reserved { .. } | TopologyError::DefaultExchange => {
                 CommandError::Refused(text)
             }

@@ -59,7 +59,7 @@ pub(crate) fn check_format(ledger: &Ledger, format: u32, what: &str) -> Result<(
     if ledger.format() >= format {
         return Ok(());
     }
-    Err(CommandError::NotImplemented(format!("{what} cannot be stored yet: {NOT_YET}")))
+    Err(CommandError::FeatureNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
 }
 
 /// Refuses messages for the log whose properties some members of the cluster cannot read yet.
@@ -117,7 +117,7 @@ pub(crate) fn check_kind(ledger: &Ledger, kind: SettingKind) -> Result<(), Comma
     if ledger.format() >= FORMAT_3 {
         return Ok(());
     }
-    Err(CommandError::Precondition(format!("{what} cannot be stored yet: {NOT_YET}")))
+    Err(CommandError::DefinitionNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
 }
 
 /// Refuses a password hash that some members of the cluster do not read yet. If one of them led, the
@@ -141,7 +141,9 @@ pub(crate) fn check_policy(
     if ledger.format() >= format || !policy.needs_format_4() && policy.is_of_first_format(kind) {
         return Ok(());
     }
-    Err(CommandError::Precondition(format!("this policy cannot be stored yet: {NOT_YET}")))
+    Err(CommandError::DefinitionNeedsUpgrade(format!(
+        "this policy cannot be stored yet: {NOT_YET}"
+    )))
 }
 
 impl Turn {
@@ -165,7 +167,7 @@ pub(crate) fn check_permission(
         return Ok(());
     }
     let what = "permissions with look-around or back-references";
-    Err(CommandError::Precondition(format!("{what} cannot be stored yet: {NOT_YET}")))
+    Err(CommandError::DefinitionNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
 }
 
 fn has_plain_patterns(kind: SettingKind, permission: &Table) -> bool {

@@ -129,11 +129,13 @@ fn reply_in_words(token: Token, reply: &Reply) -> String {
 fn kind(error: &CommandError) -> &'static str {
     match error {
         CommandError::NotFound(_) => "not found",
-        CommandError::Precondition(_) => "precondition",
+        CommandError::Precondition(_)
+        | CommandError::Inequivalent(_)
+        | CommandError::DefinitionNeedsUpgrade(_) => "precondition",
         CommandError::Locked(_) => "locked",
         CommandError::Refused(_) => "not allowed",
         CommandError::Invalid(_) => "invalid",
-        CommandError::NotImplemented(_) => "not implemented",
+        CommandError::NotImplemented(_) | CommandError::FeatureNeedsUpgrade(_) => "not implemented",
         CommandError::Limit(_) => "limit",
         CommandError::NotLeader => "not the leader",
         CommandError::Unavailable(_) => "unavailable",
