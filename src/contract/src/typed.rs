@@ -112,24 +112,13 @@ fn typed_within(text: &str, kind: &str, depth: usize) -> Option<Value> {
             let (scale, unscaled) = (scale.parse().ok()?, unscaled.parse().ok()?);
             Some(Value::Decimal { scale, unscaled })
         }
-        "binary" => bytes_of_hex(text).map(Value::Binary),
+        "binary" => hex::decode(text).ok().map(Value::Binary),
         "list" => Items { rest: text, depth }.all(Items::value).map(Value::List),
         "table" => Items { rest: text, depth }
             .all(|items| Some((items.text()?.to_owned(), items.value()?)))
             .map(|entries| Value::Map(Table(entries))),
         _ => None,
     }
-}
-
-fn bytes_of_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |c: &u8| char::from(*c).to_digit(16).map(|d| d as u8);
-    text.as_bytes()
-        .chunks(2)
-        .map(|pair| match pair {
-            [high, low] => Some(digit(high)? << 4 | digit(low)?),
-            _ => None,
-        })
-        .collect()
 }
 
 #[cfg(test)]

@@ -34,6 +34,16 @@ pub fn unix_ms(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// The system clock, in Unix milliseconds. Simulated code uses its environment's clock instead.
+pub fn now_ms() -> u64 {
+    unix_ms(SystemTime::now())
+}
+
+/// Exponential backoff without jitter: `first`, doubled for each earlier failure, up to `max`.
+pub fn backoff(first: Duration, failures: u32, max: Duration) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(failures)).min(max)
+}
+
 impl Add<Duration> for Time {
     type Output = Time;
 

@@ -320,7 +320,7 @@ pub(super) fn write(path: &Path, content: &str, mode: u32) -> Result<(), CertsEr
 /// A serial number in hexadecimal digits, without the zeros that some put in front.
 pub(super) fn hex(serial: &[u8]) -> String {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
-    serial[zeros..].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&serial[zeros..])
 }
 
 /// Why a PEM file cannot be used, in words.

@@ -108,10 +108,7 @@ pub fn key_names(bytes: &[u8]) -> Result<Vec<String>, String> {
 }
 
 fn of_hex(line: &str) -> Option<Secret> {
-    let (pairs, []) = line.as_bytes().as_chunks::<2>() else { return None };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let byte = |[high, low]: &[u8; 2]| u8::try_from(digit(*high)? * 16 + digit(*low)?).ok();
-    Secret::from_bytes(&pairs.iter().map(byte).collect::<Option<Vec<u8>>>()?)
+    Secret::from_bytes(&hex::decode(line).ok()?)
 }
 
 /// Why a line is not a key.

@@ -36,7 +36,7 @@ fn of_certificate(der: &[u8]) -> Option<CertificateIdentity> {
             .map(str::to_owned),
         issuer: name::text(certificate.issuer()),
         issuer_key: issuer_key(certificate.extensions()),
-        serial: name::hex(serial(certificate.raw_serial())),
+        serial: hex::encode(serial(certificate.raw_serial())),
         ..CertificateIdentity::default()
     };
     let alternatives = certificate.subject_alternative_name().ok().flatten();
@@ -63,7 +63,7 @@ pub(super) fn issuer_key(extensions: &[X509Extension<'_>]) -> String {
         ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),
         _ => None,
     });
-    id.map(|id| name::hex(id.0)).unwrap_or_default()
+    id.map(|id| hex::encode(id.0)).unwrap_or_default()
 }
 
 #[cfg(test)]

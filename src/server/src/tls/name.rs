@@ -53,7 +53,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>, form: Form) -> String {
         // RFC 4514, section 2.4: an attribute without a name shows how its value is encoded.
         (short, _) => {
             let encoded = attribute.attr_value().to_der_vec().unwrap_or_default();
-            format!("{}=#{}", short.unwrap_or(&oid), hex(&encoded))
+            format!("{}=#{}", short.unwrap_or(&oid), hex::encode(&encoded))
         }
     }
 }
@@ -125,18 +125,6 @@ fn escaped(text: &str, form: Form) -> String {
         }
     }
     out
-}
-
-/// `bytes` in hexadecimal digits.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// The bytes that [`hex`] has written; `None` for none, and for other text.
-pub(super) fn unhex(digits: &str) -> Option<Vec<u8>> {
-    let pairs = digits.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    pairs.map(byte).collect::<Option<Vec<u8>>>().filter(|bytes| !bytes.is_empty())
 }
 
 #[cfg(test)]

@@ -148,7 +148,9 @@ impl Revocations {
     /// Whether a client's own certificate has been revoked. This is for clients that were accepted
     /// before: only the identity is left of their certificates.
     pub(super) fn names(&self, identity: &CertificateIdentity) -> bool {
-        let Some(serial) = name::unhex(&identity.serial) else { return false };
+        let Some(serial) = hex::decode(&identity.serial).ok().filter(|it| !it.is_empty()) else {
+            return false;
+        };
         self.lists.iter().any(|list| {
             let is_same_key = list.issuer_key.is_empty()
                 || identity.issuer_key.is_empty()

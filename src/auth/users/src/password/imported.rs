@@ -67,7 +67,7 @@ impl Scheme {
         };
         let (salt, digest) = if self == Scheme::ArtemisPbkdf2 {
             let (salt, digest) = rest.split_once(':')?;
-            (from_hex(salt)?, from_hex(digest)?)
+            (hex::decode(salt).ok()?, hex::decode(digest).ok()?)
         } else {
             let (salt, digest) = rest.split_once('$')?;
             (STANDARD.decode(salt).ok()?, STANDARD.decode(digest).ok()?)
@@ -115,12 +115,6 @@ impl ImportedHash {
             }
         }
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let byte = |pair: &[u8]| Some((digit(pair[0])? * 16 + digit(*pair.get(1)?)?) as u8);
-    text.as_bytes().chunks(2).map(byte).collect()
 }
 
 #[cfg(test)]
