@@ -12,7 +12,7 @@ from wire import connect
 from .objects import Bucket, Functions, settings
 
 
-@pytest.fixture(scope="session", autouse=True)
+@pytest.fixture(scope="package", autouse=True)
 def aws_keys() -> Iterator[None]:
     """Brokers find their credentials for S3 and Lambda in the environment."""
     with pytest.MonkeyPatch.context() as patch:
@@ -45,7 +45,7 @@ def functions() -> Iterator[Functions]:
         yield server
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def broker(
     tmp_path_factory: pytest.TempPathFactory, s3_url: str, functions: Functions
 ) -> Iterator[Broker]:
@@ -55,11 +55,11 @@ def broker(
         assert started.stop() == 0, started.log()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def firehose(url: str) -> BaseClient:
     return connect(url, service="firehose")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def kinesis(url: str) -> BaseClient:
     return connect(url, service="kinesis")

@@ -20,8 +20,8 @@ from iam import (
     restrict,
     trusting,
 )
-from suite_iam import sends
-from suite_revocation import poll_during
+from .suite_iam import sends
+from .suite_revocation import poll_during
 from test_mqtt import api
 from wire import REGION, bodies, refused
 

@@ -14,7 +14,7 @@ import pytest
 from broker import Broker, binary
 from helpers import eventually
 from iam import make_user
-from suite_clients import KEYS, NODE_TESTS
+from sqs.suite_clients import KEYS, NODE_TESTS
 from test_mqtt import api
 from wire import refused, send
 

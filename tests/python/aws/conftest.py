@@ -24,8 +24,9 @@ def broker(tmp_path_factory):
         assert started.stop() == 0, started.log()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def url(broker):
+    """Per module, because packages and modules override `broker`."""
     return f"http://127.0.0.1:{broker.ports['aws']}"
 
 
@@ -33,7 +34,7 @@ def url(broker):
 def either_url(request, tmp_path_factory):
     """The URL of a single broker, and then that of a standby, which passes clients to its leader."""
     if request.param == "one node":
-        yield request.getfixturevalue("url")
+        yield f"http://127.0.0.1:{request.getfixturevalue('broker').ports['aws']}"
         return
     # A busy machine must not cause an election.
     settings = SHARED_SECRET | {"cluster.election_timeout": "2s"}
@@ -42,7 +43,7 @@ def either_url(request, tmp_path_factory):
         yield f"http://127.0.0.1:{cluster.standby().ports['aws']}"
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def sqs(url):
     return connect(url)
 

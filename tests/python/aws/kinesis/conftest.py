@@ -5,7 +5,7 @@ import pytest
 from .objects import Stream, client
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def kinesis(url):
     return client(url)
 

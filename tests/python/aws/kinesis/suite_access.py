@@ -4,7 +4,7 @@ import pytest
 
 from helpers import eventually
 from iam import FIRST, allow, anonymous, deny, make_user, policy, restrict
-from suite_audit import logged, recorded
+from sqs.suite_audit import logged, recorded
 from test_mqtt import api, permit
 from wire import REGION, refused
 

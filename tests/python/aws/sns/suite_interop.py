@@ -13,7 +13,7 @@ import mqttclient
 import rawstomp
 from broker import Broker
 from helpers import Consumer
-from suite_clients import KEYS, NODE_TESTS
+from sqs.suite_clients import KEYS, NODE_TESTS
 
 from .objects import Queue, Topic, attribute, texts
 from .servers import Hook

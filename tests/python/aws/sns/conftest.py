@@ -47,8 +47,10 @@ def hook() -> Iterator[Hook]:
         yield server
 
 
-@pytest.fixture(scope="session")
-def broker(certificates: Path, relay: Relay, functions: Hook) -> Iterator[Broker]:
+@pytest.fixture(scope="package")
+def broker(
+    tmp_path_factory: pytest.TempPathFactory, certificates: Path, relay: Relay, functions: Hook
+) -> Iterator[Broker]:
     settings = {
         "aws.sns.targets": "127.0.0.1",
         "aws.sns.ca_file": certificates / "ca.pem",
@@ -62,12 +64,12 @@ def broker(certificates: Path, relay: Relay, functions: Hook) -> Iterator[Broker
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("AWS_ACCESS_KEY_ID", "test")
         patch.setenv("AWS_SECRET_ACCESS_KEY", "test")
-        with Broker(certificates.parent / "data", settings) as started:
+        with Broker(tmp_path_factory.mktemp("sns") / "data", settings) as started:
             yield started
             assert started.stop() == 0, started.log()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def sns(url: str) -> BaseClient:
     return connect(url, service="sns")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from wire import REGION
 
 HERE = Path(__file__).resolve().parent
-NODE_TESTS = HERE.parents[1] / "clients" / "node"
+NODE_TESTS = HERE.parents[2] / "clients" / "node"
 
 KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_DEFAULT_REGION": REGION}
 
