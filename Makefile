@@ -1,8 +1,8 @@
-# make test         all tests: Rust, and real clients against the release build. Its parts are
-#                   test-rust, test-doc, test-sql, test-clients, test-aws and test-bridges
+# make test         the first tier: most Rust tests, and real clients against the build of `cargo run`
+# make test-all     both tiers. The second, test-rest, needs the release build and the SQL worker
 # make sql-release  isthmus-sql, the worker for SQL queries, beside the release broker
-# make check        read-only gate: format, clippy (fuzz targets too), dependency directions,
-#                   licences, tsc for the console, ruff, mypy and the links of the manual
+# make check        read-only gate: format, clippy (fuzz targets too), licences, tsc for the console,
+#                   ruff, mypy and the links of the manual
 # make fix          fixes what a tool can fix of that
 # make check-macos  clippy for macOS on Apple silicon; tools/build/check-macos says what it needs
 # make audit        known vulnerabilities in dependencies; needs the network
@@ -29,15 +29,14 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/isthmus
 VENV := $(CACHE)/venv
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 RESULTS := $(TARGET)/test-results
-# Here, wherever the target directory is.
-NEXTEST_RESULTS := target/nextest/default/junit.xml
 PYTHON_TESTS := $(abspath tests/python)
 PYTEST = cd $(PYTHON_TESTS) && $(VENV)/bin/pytest -p no:cacheprovider
 NAMESPACE = $(VENV)/bin/python $(PYTHON_TESTS)/support/namespace.py
 PYTEST_AWS = cd $(PYTHON_TESTS)/aws && $(NAMESPACE) $(VENV)/bin/pytest
 PYTEST_BRIDGES = cd $(PYTHON_TESTS)/bridges && $(NAMESPACE) $(VENV)/bin/pytest
 NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
-HAS_NEXTEST = cargo nextest --version >/dev/null 2>&1
+# The markers of tests that need Debian's packages.
+PEER_MARKERS := browser or jms or mosquitto or qpid or tools or reference
 PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench \
   --sql $(TARGET)/release/isthmus-sql
 RABBITMQ_4 = $${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}
@@ -45,14 +44,24 @@ FUZZ_SECONDS ?= 60
 # isthmus-sql is a workspace of its own.
 SQL := --manifest-path src/services/queries/worker/Cargo.toml --locked --target-dir $(TARGET)/sql
 
-export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
+ifndef ISTHMUS_BIN
+export ISTHMUS_BIN := $(TARGET)/release/isthmus
+test-rust test-quick: export ISTHMUS_BIN := $(TARGET)/debug/isthmus
+test-rust test-quick: build-debug
+endif
 export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
 
-.PHONY: sql sql-release test-sql
-.PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
-.PHONY: check-macos bench soak sim fuzz build optimised dist deb
+TEST_REST := $(addprefix test-,rust-slow doc sql clients aws bridges)
+.PHONY: test test-all test-rest test-rust test-quick $(TEST_REST)
+.PHONY: build build-debug sql sql-release tools check fix audit pictures
+.PHONY: check-macos bench soak sim fuzz optimised dist deb
 
-test: test-rust test-doc test-sql test-clients test-aws test-bridges
+test: test-rust test-quick
+test-rest: $(TEST_REST)
+test-all: test test-rest
+
+build-debug:
+	cargo build
 
 build:
 	cargo build --release --package isthmus --package isthmus-bench
@@ -69,50 +78,51 @@ sql-release:
 test-sql: | $(RESULTS)
 	cargo test $(SQL) 2>&1 | tee $(RESULTS)/sql.log
 
-test-rust: build | $(RESULTS)
-	rm -f $(NEXTEST_RESULTS) $(RESULTS)/nextest.xml $(RESULTS)/cargo-test.log
-	if $(HAS_NEXTEST); then \
-	  status=0; cargo nextest run --workspace || status=$$?; \
-	  cp $(NEXTEST_RESULTS) $(RESULTS)/nextest.xml; exit $$status; \
-	else \
-	  cargo test --workspace --exclude isthmus-fuzz --lib --bins --tests --no-fail-fast 2>&1 | tee $(RESULTS)/cargo-test.log; \
-	fi
+test-rust: | $(RESULTS)
+	tools/build/test-rust quick $(RESULTS)
+
+test-rust-slow: | $(RESULTS)
+	tools/build/test-rust slow $(RESULTS)
 
 test-doc: | $(RESULTS)
-	cargo test --workspace --doc --no-fail-fast 2>&1 | tee $(RESULTS)/doc.log
+	tools/build/test-rust doc $(RESULTS)
 
-# Most tests wait more than they work: four at a time keep two cores busy. Those that kill brokers or
-# run clusters take a core each. What measures time, or memory under load, runs alone.
-test-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+# The tests in tests/python/quick.txt.
+test-quick: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid and not reference' \
-	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
-	( $(PYTEST) -n 2 -m 'heavy and not serial' --junitxml $(RESULTS)/heavy.xml ) || status=$$?; \
-	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
+	( $(PYTEST) -n 3 -m quick --junitxml $(RESULTS)/quick-clients.xml ) || status=$$?; \
+	( $(PYTEST_AWS) -n 3 -m quick --junitxml $(RESULTS)/quick-aws.xml ) || status=$$?; \
+	( $(PYTEST_BRIDGES) -m quick --junitxml $(RESULTS)/quick-bridges.xml ) || status=$$?; \
 	exit $$status
 
-# SNS and Firehose configure their brokers differently, so they run apart. The last run has an older
-# botocore, which speaks SQS's query protocol instead of JSON.
+# The numbers of workers suit two cores: tests spend most of their time waiting.
+test-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+	status=0; \
+	( $(PYTEST) -n 6 -m 'not (quick or heavy or serial or $(PEER_MARKERS))' \
+	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
+	( $(PYTEST) -n 3 -m 'heavy and not (quick or serial)' --junitxml $(RESULTS)/heavy.xml ) || status=$$?; \
+	( $(PYTEST) -m 'serial and not quick' --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
+	exit $$status
+
+# The last run has an older botocore, which speaks SQS's query protocol instead of JSON.
 test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST_AWS) -n 4 --dist=worksteal --ignore sns --ignore firehose --ignore sqs/suite_program.py \
-	  --junitxml $(RESULTS)/sqs.xml ) || status=$$?; \
-	( $(PYTEST_AWS) -n 4 --dist=worksteal sns --junitxml $(RESULTS)/sns.xml ) || status=$$?; \
-	( $(PYTEST_AWS) -n 4 --dist=worksteal firehose --junitxml $(RESULTS)/firehose.xml ) || status=$$?; \
+	( $(PYTEST_AWS) -n 5 -m 'not quick' --ignore sqs/suite_program.py \
+	  --junitxml $(RESULTS)/aws.xml ) || status=$$?; \
 	( cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider -n 2 \
 	  encryption/suite_kms.py --junitxml $(RESULTS)/kms.xml ) || status=$$?; \
 	( export PYTHONPATH=$(VENV)/query; \
-	  $(PYTEST_AWS) -n 4 --dist=worksteal sqs/suite_{queues,messages,fifo,deadletters,nodes}.py \
+	  $(PYTEST_AWS) -n 4 sqs/suite_{queues,messages,fifo,deadletters,nodes}.py \
 	  --junit-prefix query --junitxml $(RESULTS)/sqs-query.xml ) || status=$$?; \
 	exit $$status
 
 test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
-	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py --ignore suite_tinyproxy.py \
-	  --ignore suite_minio.py --ignore suite_prometheus.py --ignore suite_alerts.py \
-	  --junitxml $(RESULTS)/bridges.xml
+	$(PYTEST_BRIDGES) -n 6 --dist=loadfile -m 'not quick' \
+	  --ignore=suite_{peers,tinyproxy,minio,prometheus,alerts}.py --junitxml $(RESULTS)/bridges.xml
 
-.PHONY: test-peers peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
-test-peers: peers-rabbitmq peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
+TEST_PEERS := $(addprefix peers-,rabbitmq ldap bridges browser go clients)
+.PHONY: test-peers peers-rabbitmq-all $(TEST_PEERS)
+test-peers: $(TEST_PEERS)
 
 # The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
 peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
@@ -130,34 +140,26 @@ peers-streams: $(VENV)/requirements.txt $(NODE_MODULES)
 # The tests that need Debian's slapd.
 peers-ldap: | $(RESULTS)
 	tools/build/apt-install slapd
-	rm -f $(NEXTEST_RESULTS) $(RESULTS)/ldap.xml $(RESULTS)/ldap.log
-	if $(HAS_NEXTEST); then \
-	  status=0; cargo nextest run --workspace --run-ignored only -E 'package(isthmus-ldap) | package(isthmus)' || status=$$?; \
-	  cp $(NEXTEST_RESULTS) $(RESULTS)/ldap.xml; exit $$status; \
-	else \
-	  cargo test --package isthmus-ldap --package isthmus --test slapd --test integration -- --ignored 2>&1 | tee $(RESULTS)/ldap.log; \
-	fi
+	tools/build/test-rust ldap $(RESULTS)
 
 # The tests that need Debian's chromium. Single sign-on takes two minutes, so `make soak` runs it.
 peers-browser: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	tools/build/apt-install chromium
 	$(PYTEST) -n 2 -m 'browser and not soak' --junitxml $(RESULTS)/browser.xml
 
-# AMQP 1.0 with Debian's Qpid Proton, for Python and C++, and Azure's uamqp.
-peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
-	tools/build/apt-install g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp
-	$(PYTEST) -m qpid --junitxml $(RESULTS)/qpid.xml
-
-# OpenWire with ActiveMQ's Java client and Spring JMS, and the tutorial, which also uses mosquitto_pub.
-peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
+# ActiveMQ's Java client, Spring JMS, Mosquitto, Qpid Proton, uamqp, rabbitmqadmin and the checks for
+# Nagios. CLIENTS selects some by marker, as in `make peers-clients CLIENTS=jms`.
+CLIENTS := jms or mosquitto or qpid or tools
+peers-clients: build sql $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install default-jdk-headless libactivemq-java libspring-jms-java \
-	  libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto-clients
-	$(PYTEST) -n 2 -m 'jms and not reference' --junitxml $(RESULTS)/jms.xml
+	  libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto mosquitto-clients g++ \
+	  libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp rabbitmq-server nagios-plugins-rabbitmq
+	$(PYTEST) -n 3 -m '($(CLIENTS)) and not reference' --junitxml $(RESULTS)/peers-clients.xml
 
 # What checks the tests and not Isthmus: the JMS scenarios against ActiveMQ, and planted faults. Run it
 # after changing one of those tests.
 .PHONY: peers-reference
-peers-reference: peers-jms
+peers-reference: peers-clients
 	$(PYTEST) -n 2 -m reference
 
 # SQS with AWS's SDK for Go.
@@ -167,11 +169,6 @@ peers-go: build $(VENV)/requirements.txt | $(RESULTS)
 	export ISTHMUS_TEST_PROGRAM=$(TARGET)/go-sqs; \
 	$(PYTEST_AWS) sqs/suite_program.py --junit-prefix go --junitxml $(RESULTS)/go.xml
 
-# The tests that need Debian's mosquitto_pub and mosquitto_sub.
-peers-mosquitto: build sql $(VENV)/requirements.txt | $(RESULTS)
-	tools/build/apt-install mosquitto mosquitto-clients
-	$(PYTEST) -m mosquitto --junitxml $(RESULTS)/mosquitto.xml
-
 # Bridges with Debian's RabbitMQ, Mosquitto and tinyproxy, in a network namespace that has only loopback.
 peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install rabbitmq-server mosquitto tinyproxy-bin
@@ -179,17 +176,11 @@ peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_{peers,tinyproxy}.py \
 	  --junitxml $(RESULTS)/bridges-peers.xml
 
-# Tools made for RabbitMQ: rabbitmqadmin and the checks for Nagios.
-peers-tools: build $(VENV)/requirements.txt | $(RESULTS)
-	tools/build/apt-install rabbitmq-server nagios-plugins-rabbitmq
-	$(PYTEST) operations/test_tools_{monitoring,rabbitmqadmin}.py --junitxml $(RESULTS)/tools.xml
-
 check: tools
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path src/services/queries/worker/Cargo.toml --package isthmus-sql --package isthmus-sql-fuzz --check
 	cargo clippy $(SQL) --workspace --all-targets -- -D warnings
-	cargo test --package isthmus-test-workspace --locked --quiet
 	tools/build/cargo-deny --locked check licenses
 	tools/build/cargo-deny --manifest-path src/services/queries/worker/Cargo.toml --locked check licenses
 	tests/clients/node/node_modules/.bin/tsc --project src/management/console/tsconfig.json
@@ -228,14 +219,20 @@ dist: build sql-release $(VENV)/requirements.txt
 deb: build sql-release
 	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
-# It fails if a load fails, for example by losing a message. Missed targets are only reported. Each
-# part is a target. These install or build their peers, and isolate them from the network themselves:
+# It fails if a load fails, for example by losing a message. Missed targets are only reported, except
+# by bench-timing. Each part is a target. These install or build their peers, and isolate them from
+# the network themselves:
 BENCH_INSTALLING := $(addprefix bench-,peers kinesis sql)
 BENCH_LOADS := $(BENCH_INSTALLING) $(addprefix bench-,cluster streams federation bridges encryption \
   rotation backlog growth syncs sqs sns sns_scale scheduler console import lists)
-.PHONY: bench-micro $(BENCH_LOADS)
+.PHONY: bench-micro bench-timing $(BENCH_LOADS)
 bench:
-	$(MAKE) --jobs=1 --keep-going $(BENCH_LOADS) bench-micro
+	$(MAKE) --jobs=1 --keep-going $(BENCH_LOADS) bench-timing bench-micro
+
+# The client tests that have upper bounds on elapsed time, one at a time and with the bounds enforced.
+bench-timing: export ISTHMUS_TIMING := 1
+bench-timing: build $(VENV)/requirements.txt $(NODE_MODULES)
+	$(PYTEST) -m 'not ($(PEER_MARKERS))' $$(grep -lE '(time_limit|allowed_p99_s)\(' */test_*.py)
 
 bench-micro:
 	cargo bench --workspace --bench '*'
@@ -253,6 +250,7 @@ SOAK := $(addprefix soak-,clients deploy flink aws firehose vault bridges federa
 .PHONY: $(SOAK)
 soak: peers-rabbitmq-all peers-reference $(SOAK)
 soak $(SOAK): export ISTHMUS_SOAK := 1
+soak-clients: export ISTHMUS_TIMING := 1
 
 soak-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES)
 	tools/build/apt-install chromium

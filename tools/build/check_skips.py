@@ -16,8 +16,6 @@ EXPECTED = [
     ("heavy.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "waits for 30 s"),
-    # On a new machine. `make peers-tools` installs it, and runs these tests again.
-    ("clients.xml", "nagios-plugins-rabbitmq is not installed*"),
     # The run against RabbitMQ leaves out what Debian's release of it does differently.
     ("peers.xml", "RabbitMQ *"),
     ("peers.xml", "no exchanges of this type"),
@@ -27,7 +25,10 @@ EXPECTED = [
 
 def unexpected_skips(report: Path) -> Iterator[str]:
     expected = [reason for name, reason in EXPECTED if name == report.name]
-    for case in ElementTree.parse(report).iter("testcase"):
+    cases = list(ElementTree.parse(report).iter("testcase"))
+    if all(case.find("skipped") is not None for case in cases):
+        yield f"{report.name}: no test ran"
+    for case in cases:
         for skipped in case.iter("skipped"):
             reason = skipped.get("message", "")
             if not any(fnmatchcase(reason, pattern) for pattern in expected):

@@ -13,6 +13,7 @@ import kombu.pools
 import pytest
 
 from helpers import eventually
+from timing import time_limit
 
 HERE = Path(__file__).resolve().parent
 
@@ -132,7 +133,7 @@ def test_results_times_and_priorities(celery):
     celery.tasks.record_time.apply_async((due,), eta=eta)
     eventually(lambda: len(celery.lines()) == 12, within_s=20)
     for late_s in map(float, celery.lines()[10:]):
-        assert -0.05 <= late_s < 8
+        assert -0.05 <= late_s < time_limit(8)
 
 
 def test_delays_of_quorum_queues(own_isthmus, name, tmp_path):

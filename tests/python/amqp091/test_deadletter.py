@@ -6,6 +6,7 @@ import pika
 import pytest
 
 from helpers import channel_closes, eventually, get_all, message_count, queue_exists
+from timing import time_limit
 
 
 @pytest.fixture
@@ -102,7 +103,7 @@ def test_messages_expire_after_the_queues_ttl(channel, name, graveyard):
     started = time.monotonic()
     channel.basic_publish("", name, b"x")
     (_, properties, body), = arrived(channel, graveyard)
-    assert 0.14 <= time.monotonic() - started < 5
+    assert 0.14 <= time.monotonic() - started < time_limit(5)
     assert body == b"x" and properties.headers["x-death"][0]["reason"] == "expired"
 
 

@@ -6,6 +6,7 @@ import pika
 import pytest
 
 from helpers import channel_closes, eventually, get_all, message_count
+from timing import time_limit
 
 
 @pytest.fixture(autouse=True)
@@ -90,5 +91,5 @@ def test_a_restart_leaves_what_remains_of_the_delay(own_isthmus):
     with connect() as connection:
         channel = connection.channel()
         eventually(lambda: message_count(channel, "q") == 2, within_s=10)
-        assert 2.4 <= time.monotonic() - started < 8
+        assert 2.4 <= time.monotonic() - started < time_limit(8)
         assert get_all(channel, "q") == [b"first", b"second"]

@@ -3,6 +3,7 @@
 Before login a connection may also end without a word, since nobody has been introduced yet.
 """
 
+import contextlib
 import socket
 import struct
 import time
@@ -10,6 +11,7 @@ import time
 import pytest
 
 import rawamqp
+from helpers import eventually, get_all, message_count
 from rawamqp import Connection, frame, method
 
 FRAME_ERROR, COMMAND_INVALID, CHANNEL_ERROR, UNEXPECTED_FRAME = 501, 503, 504, 505
@@ -298,27 +300,55 @@ def test_a_channel_above_channel_max_is_refused(isthmus, raw):
     assert raw.expect_close().code in (530, CHANNEL_ERROR)
 
 
+@pytest.fixture
+def shared_queue(channel, name):
+    channel.queue_declare(name)
+    yield name
+    channel.queue_delete(name)
+
+
+def subscribe(raw, queue):
+    """The consumer shows whether the broker still has the connection."""
+    raw.login().open_channel()
+    raw.send(rawamqp.consume(1, queue, no_ack=False))
+    raw.expect(rawamqp.BASIC_CONSUME_OK)
+
+
+def assert_nothing_is_left(channel, queue):
+    eventually(lambda: channel.queue_declare(queue, passive=True).method.consumer_count == 0)
+    channel.basic_publish("", queue, b"complete")
+    eventually(lambda: message_count(channel, queue) > 0)
+    assert get_all(channel, queue) == [b"complete"]
+
+
 @pytest.mark.parametrize("stage", ["before the header", "in start-ok", "in a publish"])
-def test_half_sent_frames_before_a_hang_up_leave_nothing(amqp, stage):
+def test_half_sent_frames_before_a_hang_up_leave_nothing(amqp, channel, shared_queue, stage):
     data = {
         "before the header": b"AM",
         "in start-ok": rawamqp.PROTOCOL_HEADER + struct.pack(">BHI", 1, 0, 100) + b"half",
-        "in a publish": rawamqp.publish(1, "", "test.nowhere", b"x" * 1000)[:-500],
+        "in a publish": rawamqp.publish(1, "", shared_queue, b"x" * 1000)[:-500],
     }[stage]
     for _ in range(50):
         with Connection(amqp.address) as raw:
             if stage == "in a publish":
-                raw.login().open_channel()
+                subscribe(raw, shared_queue)
             raw.send(data)
+            raw.socket.shutdown(socket.SHUT_WR)
+            # This times out if the broker keeps its socket.
+            with contextlib.suppress(ConnectionResetError):
+                while raw.socket.recv(4096):
+                    pass
+    assert_nothing_is_left(channel, shared_queue)
 
 
-def test_a_reset_in_mid_content_leaves_nothing(amqp):
+def test_a_reset_in_mid_content_leaves_nothing(amqp, channel, shared_queue):
     for _ in range(20):
         with Connection(amqp.address) as raw:
-            raw.login().open_channel()
-            raw.send(rawamqp.publish_method(1, "", "test.nowhere")
+            subscribe(raw, shared_queue)
+            raw.send(rawamqp.publish_method(1, "", shared_queue)
                      + rawamqp.content_header(1, 1_000_000) + frame(rawamqp.BODY, 1, bytes(4096)))
             raw.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    assert_nothing_is_left(channel, shared_queue)
 
 
 @pytest.mark.timeout(40)

@@ -8,6 +8,7 @@ import pytest
 import rawamqp
 from conftest import EXTERNAL
 from helpers import Consumer, channel_closes, eventually, get_all, message_count, settle
+from timing import time_limit
 
 
 @pytest.fixture
@@ -241,4 +242,4 @@ def test_a_message_is_on_its_way_at_once(channel, queue):
         took_s.append(time.monotonic() - started)
     # What waits for a timer does so each time, a busy machine only now and then. TCP acknowledges the
     # first ones at once, so they say nothing.
-    assert sorted(took_s[25:])[5] < 0.01, took_s
+    assert sorted(took_s[25:])[5] < time_limit(0.01), took_s

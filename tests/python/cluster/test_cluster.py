@@ -18,11 +18,11 @@ from broker import DidNotStart, binary
 from cluster import STABLE_LEADER, Cluster, Node, refusal, stranger, undisturbed, words
 from clusterload import Load
 from helpers import eventually
+from timing import time_limit
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
-IS_DEBUG = "debug" in os.environ.get("ISTHMUS_BIN", "")
 # Of the median of so many: what the machine does beside it spoils one.
-SWITCHOVER_MAX_S = 2 if IS_DEBUG else 0.5
+SWITCHOVER_MAX_S = 0.5
 SWITCHOVERS = 3
 # Time enough for a node to start, join and elect on a machine that is slow just then.
 HOLD_S = 6
@@ -76,7 +76,6 @@ def test_every_node_says_who_leads(cluster):
     eventually(all_follow)
 
 
-@pytest.mark.serial
 def test_a_switchover_by_command_is_short(cluster, name):
     with Load(cluster.nodes.values(), name) as load:
         outages = []
@@ -87,7 +86,7 @@ def test_a_switchover_by_command_is_short(cluster, name):
         violations = load.settle_account(cluster)
     print(f"switchover by command: {outages}")
     assert violations == []
-    assert statistics.median(outages) < SWITCHOVER_MAX_S, outages
+    assert statistics.median(outages) < time_limit(SWITCHOVER_MAX_S), outages
 
 
 def test_a_switchover_names_its_node_or_says_why_not(cluster):
@@ -116,7 +115,6 @@ def test_any_node_may_be_asked_for_what_is_the_leaders_to_do(cluster):
     assert "has no leader" in printed or "does not respond" in printed, printed
 
 
-@pytest.mark.serial
 def test_a_switchover_by_sigterm_is_short(cluster, name):
     outages = []
     with Load(cluster.nodes.values(), name) as load:
@@ -131,7 +129,7 @@ def test_a_switchover_by_sigterm_is_short(cluster, name):
         violations = load.settle_account(cluster)
     print(f"switchover by SIGTERM: {outages}")
     assert violations == []
-    assert statistics.median(outages) < SWITCHOVER_MAX_S, outages
+    assert statistics.median(outages) < time_limit(SWITCHOVER_MAX_S), outages
 
 
 def test_a_standby_passes_clients_through_with_their_address(cluster, queue):
@@ -270,7 +268,7 @@ def test_without_a_majority_nothing_is_acknowledged(cluster, queue, was_there):
     waited_s = time.monotonic() - sent_s
     print(f"{was_there}: {got} after {waited_s:.1f} s")
     assert got in (("nack", 320) if was_there == "after" else ("nack", 320, "closed")), got
-    assert HOLD_S - 1.5 < waited_s < HOLD_S + LATE_S, waited_s
+    assert HOLD_S - 1.5 < waited_s < time_limit(HOLD_S + LATE_S), waited_s
     # Its clients may hear it first.
     eventually(lambda: not cluster.leads(leader))
 
@@ -312,7 +310,7 @@ def check_held(cluster, publisher, queue, sent_s, leader, term):
     got = fate(publisher)
     waited_s = time.monotonic() - sent_s
     print(f"{got} after {waited_s:.1f} s, as others came back")
-    assert got == "ack" and waited_s < HOLD_S, (got, waited_s)
+    assert got == "ack" and waited_s < time_limit(HOLD_S), (got, waited_s)
     cluster.heal()
     assert cluster.leader() is leader
     assert leader.status()["term"] == term, "who came back has raised the term"
@@ -388,7 +386,7 @@ def test_a_new_client_is_refused_when_nobody_leads_for_too_long(cluster):
     assert reason is not None, "it was let in"
     assert "320" in reason or "code=" in reason or "closed" in reason, reason
     print(f"refused after {waited_s:.1f} s: {reason}")
-    assert waited_s < HOLD_S + LATE_S
+    assert waited_s < time_limit(HOLD_S + LATE_S)
     assert leader is not standby
 
 

@@ -16,6 +16,7 @@ import pytest
 from cluster import Cluster
 from clusterload import Load, held, histogram, summary
 from helpers import eventually
+from timing import time_limit
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 ROOT = Path(__file__).resolve().parents[3]
@@ -27,14 +28,12 @@ END = "<!-- the end of what is written -->\n"
 # The width of a histogram's steps, and the longest of its bars in characters.
 STEP_S = 0.25
 BAR = 40
-IS_DEBUG = "debug" in os.environ.get("ISTHMUS_BIN", "")
 
 KILLS = 200 if SOAK else 5
 DISASTERS = 100 if SOAK else 2
 PAUSE_S = 60 if SOAK else 5
 OUTAGE_MAX_S = 5
-# A debug build takes longer for everything that is not waiting.
-MEDIAN_MAX_S = 4 if IS_DEBUG else 2
+MEDIAN_MAX_S = 2
 SMALL = {"storage.segment_bytes": "4 MiB", "storage.checkpoint_after_bytes": "4 MiB"}
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(3600 if SOAK else 90)]
@@ -96,7 +95,6 @@ def same_everywhere(cluster, queue):
     return first
 
 
-@pytest.mark.serial
 @pytest.mark.soak
 def test_the_leader_is_killed_again_and_again(cluster):
     seed = random.SystemRandom().randrange(1 << 32)
@@ -120,8 +118,8 @@ def test_the_leader_is_killed_again_and_again(cluster):
     assert violations == [], f"seed {seed}"
     rewrite_document(figures)
     assert len(load.promise.confirmed) > KILLS * 50, "too little load to show anything"
-    assert figures["median_ms"] < MEDIAN_MAX_S * 1000, figures
-    assert figures["p99_ms"] < OUTAGE_MAX_S * 1000, figures
+    assert figures["median_ms"] < time_limit(MEDIAN_MAX_S) * 1000, figures
+    assert figures["p99_ms"] < time_limit(OUTAGE_MAX_S) * 1000, figures
 
 
 @pytest.mark.soak
@@ -191,7 +189,7 @@ def test_a_leader_that_was_paused_accepts_nothing(cluster):
         assert at_stale.settle_account(cluster) == []
         assert load.settle_account(cluster) == []
     print(f"outage {outage_s * 1000:.0f} ms with a leader paused")
-    assert outage_s < OUTAGE_MAX_S
+    assert outage_s < time_limit(OUTAGE_MAX_S)
 
 
 @pytest.mark.soak
@@ -230,7 +228,6 @@ def test_dead_letters_survive_their_leaders(cluster):
     print(f"{len(load.promise.confirmed)} confirmed, {len(numbers) - len(set(numbers))} twice")
 
 
-@pytest.mark.serial
 @pytest.mark.soak
 def test_nodes_are_restarted_one_after_the_other(cluster, tmp_path):
     rounds = 10 if SOAK else 1
@@ -253,10 +250,10 @@ def test_nodes_are_restarted_one_after_the_other(cluster, tmp_path):
         write_figures("rolling-restart", {"histogram": histogram(switchovers, STEP_S)} |
                       summary(switchovers))
     assert violations == []
-    assert max(switchovers + outages) < OUTAGE_MAX_S
+    assert max(switchovers + outages) < time_limit(OUTAGE_MAX_S)
     # The machine may stand still in one of them, and the leader may have gone elsewhere before.
     typical_s = statistics.median_low(switchovers or [0])
-    assert typical_s < (2 if IS_DEBUG else 0.5), "the planned switchover is slow"
+    assert typical_s < time_limit(0.5), "the planned switchover is slow"
 
 
 def test_data_of_the_released_format_opens_as_a_cluster_of_one(tmp_path):

@@ -12,6 +12,7 @@ from broker import DidNotStart
 from cluster import Cluster
 from clusterload import Load, held
 from helpers import eventually
+from timing import time_limit
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 ROUNDS = 50 if SOAK else 2
@@ -227,7 +228,7 @@ def test_a_leader_that_is_removed_is_replaced(cluster):
         code, printed = others[0].cli("remove", gone.status()["member"])
         assert code == 0, printed
         cluster.leader(among=others)
-        assert load.outage_s(removed_s) < (5 if SOAK else 15)
+        assert load.outage_s(removed_s) < time_limit(5)
         assert gone.stop() == 0, gone.log()
         load.stop()
     numbers = held(cluster.leader(among=others), "removed")

@@ -11,6 +11,7 @@ import pytest
 
 from cluster import Cluster
 from clusterload import Load, held
+from timing import time_limit
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 ROUNDS = 40 if SOAK else 1
@@ -95,7 +96,7 @@ def partition(cluster, queue, cut, minority, served):
                 proxy.heal()
             for load in by_node.values():
                 outage_s = load.outage_s(healed_s)
-                assert outage_s < HEALED_WITHIN_S, f"healed after {outage_s:.1f} s"
+                assert outage_s < time_limit(HEALED_WITHIN_S), f"healed after {outage_s:.1f} s"
             cluster.wait_whole()
         for load in by_node.values():
             load.stop()

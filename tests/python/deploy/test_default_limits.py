@@ -6,7 +6,7 @@ from pathlib import Path
 import pika
 import pytest
 
-from broker import Broker
+from broker import DEFAULT_SEGMENTS, Broker
 from deploy_clients import amqp
 from helpers import eventually
 from test_full_disk import can_mount
@@ -21,7 +21,7 @@ class Confined(Broker):
     def __init__(self, directory, volume_mib, config):
         if not can_mount(directory):
             pytest.skip("needs a mount namespace")
-        super().__init__(directory, {"log.format": "text"})
+        super().__init__(directory, DEFAULT_SEGMENTS | {"log.format": "text"})
         self.volume_mib, self.config = volume_mib, config
 
     def command(self):

@@ -18,6 +18,7 @@ import rawamqp
 from broker import DEFAULT_PASSWORDS, Broker
 from helpers import eventually
 from rawamqp import Connection
+from timing import IS_BENCHMARK, time_limit
 
 pytestmark = pytest.mark.serial
 
@@ -111,6 +112,8 @@ def busy_processors(burners):
 
 def allowed_p99_s(trips):
     """What a p99 may be on this machine now, and a line that says why."""
+    if not IS_BENCHMARK:
+        return time_limit(FLOOR_S), "no baseline"
     quiet_s = measure_for(trips, 2)
     with busy_processors(BURNERS):
         busy_s = measure_for(trips, 2)
@@ -195,7 +198,7 @@ class Flood:
         before_kib = broker.anonymous_kib()
         flooder.start()
         assert is_open.wait(30)
-        quiet_s = measure_for(trips, 2)
+        quiet_s = measure_for(trips, 2) if IS_BENCHMARK else 0
         with PeakRss(broker) as rss:
             started = time.monotonic()
             may_log_in.set()
@@ -203,7 +206,7 @@ class Flood:
             self.took_s = time.monotonic() - started
         flooder.join()
         assert flooder.exitcode == 0
-        self.quiet_s = max(quiet_s, measure_for(trips, 2))
+        self.quiet_s = max(quiet_s, measure_for(trips, 2)) if IS_BENCHMARK else 0
         self.allowed_s = max(2 * self.quiet_s, FLOODED_FLOOR_S)
         self.refused = refused.value
         self.connections_kib = rss.before_kib - before_kib
@@ -231,7 +234,7 @@ def test_500_bad_logins_at_once_leave_memory_and_others_alone(tmp_path):
             assert flooded.hashes_kib < 2.75 * HASH_MIB * KIB
             if attempt == 0:
                 assert flooded.connections_kib < BAD_LOGINS * STRANGER_KIB_MAX
-            if flooded.p99_s < flooded.allowed_s:
+            if flooded.p99_s < time_limit(flooded.allowed_s):
                 return
         pytest.fail(f"messaging was held up in each of {ATTEMPTS} floods")
 
@@ -244,7 +247,7 @@ def test_a_login_gets_through_although_its_hash_yields_to_everybody(tmp_path):
         Connection(broker.amqp, timeout_s=60).login()
         took_s = time.monotonic() - started
     print(f"a login took {took_s * 1e3:.0f} ms on busy processors")
-    assert took_s < LOGIN_S_MAX
+    assert took_s < time_limit(LOGIN_S_MAX)
 
 
 # Slow strangers.
@@ -368,11 +371,11 @@ def test_2000_slow_strangers_on_every_port_are_closed_and_hold_nobody_up(
               f"{besieged_s * 1e3:.2f} ms besieged; {rss.grown_kib / count:.1f} KiB each; "
               f"the slowest of {len(logins_s)} logins took {max(logins_s):.3f} s")
         for listener, limit_s in CLOSED_WITHIN_S.items():
-            assert 1 < took_s[listener] < limit_s + GRACE_S, f"{listener}: {took_s[listener]:.1f} s"
+            assert 1 < took_s[listener] < time_limit(limit_s + GRACE_S), took_s
         assert besieged_s < allowed_s
         # They come one after the other: what the machine does beside it spoils one or two, a broker
         # that keeps them waiting spoils them all.
-        assert sorted(logins_s)[-3:][0] < 1, logins_s
+        assert sorted(logins_s)[-3:][0] < time_limit(1), logins_s
         assert rss.grown_kib < count * STRANGER_KIB_MAX
 
 

@@ -19,7 +19,7 @@ from rawstomp import Stomp
 from test_mqtt import api
 from test_pressure import KIB, PeakRss, RoundTrips, allowed_p99_s, many_descriptors
 
-pytestmark = [pytest.mark.serial, pytest.mark.usefixtures(many_descriptors.__name__)]
+pytestmark = [pytest.mark.heavy, pytest.mark.usefixtures(many_descriptors.__name__)]
 
 # Subscribers that never read.
 COUNT = 500
@@ -76,7 +76,7 @@ def stomp(broker):
 
 
 SUBSCRIBERS = {"amqp": amqp, "mqtt-qos-0": mqtt(0), "stomp": stomp, "mqtt-qos-1": mqtt(1)}
-# Each takes 20 s with nothing beside it.
+# Each takes about 15 s.
 KINDS = SUBSCRIBERS if os.environ.get("ISTHMUS_SOAK") == "1" else ["amqp", "mqtt-qos-1"]
 
 

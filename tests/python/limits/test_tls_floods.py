@@ -23,6 +23,7 @@ from test_pressure import (
     busy_processors,
     many_descriptors,
 )
+from timing import IS_BENCHMARK, time_limit
 
 pytestmark = [pytest.mark.serial, pytest.mark.usefixtures(many_descriptors.__name__)]
 
@@ -110,9 +111,9 @@ def test_handshakes_that_are_not_gone_on_with_are_closed_and_keep_nobody_out(
     assert len(answered) == count, "some were not answered"
     assert kept_out == []
     # Behind those whose hellos are being answered, and in time.
-    assert max(came_in_s) < HANDSHAKE_S_MAX
+    assert max(came_in_s) < time_limit(HANDSHAKE_S_MAX)
     for listener, took_s in closed_s.items():
-        assert 1 < took_s < HANDSHAKE_S_MAX + GRACE_S, f"{listener}: {took_s:.1f} s"
+        assert 1 < took_s < time_limit(HANDSHAKE_S_MAX + GRACE_S), f"{listener}: {took_s:.1f} s"
     assert rss.grown_kib < count * STRANGER_KIB_MAX
 
 
@@ -162,16 +163,18 @@ def test_a_flood_of_handshakes_leaves_memory_and_others_alone(secured, certifica
     ports = [secured.ports[each] for each in PORTS]
     shake_hands(ports, certificates, time.monotonic() + 0.3, multiprocessing.Value("i", 0))
     for _ in range(ATTEMPTS):
+        with PeakRss(secured) as rss:
+            shaken, flooded = flood(secured, certificates, trips)
+        print(f"{shaken:.0f} handshakes/s, {flooded:.0f} round trips/s; {rss.grown_kib} KiB grown")
+        assert shaken > 10, "this was no flood"
+        assert rss.grown_kib < FLOOD_KIB_MAX
+        if not IS_BENCHMARK:
+            return
         quiet = trips_a_second(trips, 2)
         # The flood's clients take as much of the machine as these.
         with busy_processors(max(FLOODERS, BURNERS)):
             busy = trips_a_second(trips, 3)
-        with PeakRss(secured) as rss:
-            shaken, flooded = flood(secured, certificates, trips)
-        print(f"{shaken:.0f} handshakes a second; {quiet:.0f} round trips a second quiet, "
-              f"{busy:.0f} on busy processors, {flooded:.0f} flooded; {rss.grown_kib} KiB grown")
-        assert shaken > 10, "this was no flood"
-        assert rss.grown_kib < FLOOD_KIB_MAX
+        print(f"{quiet:.0f} round trips/s when idle, {busy:.0f} with busy CPUs")
         if flooded > min(quiet, busy) / 2:
             return
     pytest.fail(f"messaging was held up in each of {ATTEMPTS} floods")

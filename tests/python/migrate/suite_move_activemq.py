@@ -9,6 +9,7 @@ import pytest
 
 import stomp
 from cluster import Cluster
+from helpers import eventually
 from java import QUICK_START, SOURCES
 from moving import BACKLOG, Commands, NewBroker, Seen, check, taken
 from old_activemq import JARS, OldActiveMq, xml_with
@@ -241,14 +242,13 @@ def test_a_topic_is_forwarded_in_both_directions_without_echoes(jms, old, new):
     new.migrate("rollback", "topic://news.>")
     sent = jms.send(old.url, "topic://news.a", "old", 200)
     sent += jms.send(new.url, "topic://news.b", "new", 200)
-    time.sleep(3)
+    new.wait("topic://news.>", lambda move: min(taken(move), taken(move, "back")) >= 200, 60)
     for reader in readers:
         assert check(sent, jms.receive(*reader)) == 0
     move = new.wait_idle("topic://news.>")
     assert (taken(move), taken(move, "back")) == (200, 200)
     new.migrate("finish", "--all")
-    time.sleep(2)
-    assert len(old.read("InactiveDurableTopicSubscribers")) == 1
+    eventually(lambda: len(old.read("InactiveDurableTopicSubscribers")) == 1)
 
 
 USERS = """<plugins>

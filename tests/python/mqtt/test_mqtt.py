@@ -14,6 +14,7 @@ from broker import Broker
 from helpers import Consumer, eventually
 from mqttclient import V3, V5, Client, Refused, raw_connect, tls_context
 from rawmqtt import DISCONNECT, PUBLISH, Mqtt, connect_packet, packet, text
+from timing import time_limit
 
 both = pytest.mark.parametrize("version", [V3, V5], ids=["3.1.1", "5.0"])
 
@@ -531,4 +532,4 @@ def test_a_rate_limit_holds_publishers(own_isthmus, name):
         took = time.monotonic() - start
     assert sorted(got, key=int) == [b"%d" % n for n in range(80)]
     # The first second's worth is there at once at the most.
-    assert 0.9 <= took < 6, took
+    assert 0.9 <= took < time_limit(6), took

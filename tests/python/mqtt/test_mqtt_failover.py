@@ -8,7 +8,9 @@ import time
 import pytest
 
 from cluster import Cluster
+from helpers import eventually
 from mqttclient import Client, PacketTypes, Refused, properties
+from test_mqtt import api
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 KILLS = 50 if SOAK else 3
@@ -123,8 +125,10 @@ def test_delayed_wills_wait_across_a_kill_of_the_leader(cluster, name):
         for each in (dying, back):
             each.hang_up()
         gone_s = time.monotonic()
-        # Until the leader has noticed.
-        time.sleep(0.5)
+        # Only the heir is left.
+        eventually(lambda: len(api(cluster.leader(), "GET", "connections")[1]) == 1)
+        # The leader replicates this after the two disconnections.
+        heir.subscribe(f"{name}/{gone_s}")
         killed = cluster.leader()
         cluster.kill(killed.number)
         heir.fall_silent()

@@ -187,6 +187,7 @@ CHECKS = {
 }
 
 
+@pytest.mark.tools
 @pytest.mark.skipif(not shutil.which("check_rabbitmq_server"),
                     reason="nagios-plugins-rabbitmq is not installed: make test-peers installs it")
 @pytest.mark.parametrize("check", CHECKS)

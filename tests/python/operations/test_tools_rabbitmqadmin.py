@@ -185,6 +185,7 @@ def test_messages_are_published_and_got_by_version_2(isthmus, name):
     assert ask(isthmus, "DELETE", f"queues/%2F/{name}").status == 204
 
 
+@pytest.mark.tools
 @pytest.mark.skipif(not shutil.which("rabbitmqadmin"),
                     reason="rabbitmq-server is not installed: make test-peers installs it")
 def test_every_list_of_version_3(isthmus, name, tmp_path):

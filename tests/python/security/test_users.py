@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from broker import Broker
 from helpers import channel_closes, connection_closes, eventually, message_count
+from timing import time_limit
 
 ALL = "isthmus.configure:*/* isthmus.write:*/* isthmus.read:*/*"
 
@@ -229,11 +230,11 @@ def test_messages_a_second_are_limited_over_all_connections(broker, limit, name,
         channels[0].queue_declare(name)
         for channel in channels:
             channel.confirm_delivery()
-        assert timed_publish(channels, name, 100) < 2
+        assert timed_publish(channels, name, 100) < time_limit(2)
         limit(kind, of, "max-publishes-per-second", 50)
         # A bucket that nobody has drawn from may hold a second's worth.
         elapsed = timed_publish(channels, name, 150)
-        assert 1.8 < elapsed < 4.9, elapsed
+        assert 1.8 < elapsed < time_limit(4.9), elapsed
         assert message_count(channels[0], name) == 250, "nothing is lost"
         channels[0].queue_delete(name)
 
@@ -245,7 +246,7 @@ def test_bytes_a_second_are_limited(broker, limit, name):
         channel.confirm_delivery()
         limit("user", "guest", "max-publish-bytes-per-second", 100_000)
         elapsed = timed_publish([channel], name, 30, bytes(10_000))
-        assert 1.8 < elapsed < 4.5, elapsed
+        assert 1.8 < elapsed < time_limit(4.5), elapsed
 
 
 def test_who_waits_for_his_quota_holds_up_nobody_and_stays_connected(broker, provider, limit, name):
@@ -258,7 +259,7 @@ def test_who_waits_for_his_quota_holds_up_nobody_and_stays_connected(broker, pro
             channel.basic_publish("", name, b"x")
         # Others publish, settle and ask as ever.
         consumer.confirm_delivery()
-        assert timed_publish([consumer], name, 50) < 2
+        assert timed_publish([consumer], name, 50) < time_limit(2)
         received = 0
         started = time.monotonic()
         while received < 62:

@@ -14,6 +14,7 @@ from broker import Broker
 from mqttclient import Client, tls_context
 from rawstomp import Stomp
 from test_mqtt import api, permit
+from timing import time_limit
 
 versions = pytest.mark.parametrize("version", ["1.0", "1.1", "1.2"])
 CLIENTS = {"1.0": stomp.Connection10, "1.1": stomp.Connection11, "1.2": stomp.Connection12}
@@ -478,12 +479,12 @@ def test_a_delay_holds_messages_back_whatever_the_destination(amqp, port, name, 
         client.write(f"SEND\ndestination:{destination}\nAMQ_SCHEDULED_DELAY:2000\nreceipt:r\n\n"
                      "late\0".encode())
         assert client.read("RECEIPT").headers["receipt-id"] == "r"
-        assert time.monotonic() - begun < 1.9, "the receipt waits for the message"
+        assert time.monotonic() - begun < time_limit(1.9), "the receipt waits for the message"
         client.send("SEND", b"at once", destination=destination)
         assert client.read("MESSAGE").body == b"at once"
         late = client.read("MESSAGE")
         assert late.body == b"late"
-        assert 1.95 < time.monotonic() - begun < 8
+        assert 1.95 < time.monotonic() - begun < time_limit(8)
         # As with RabbitMQ's plugin: who sends it on does not have it held again.
         assert late.headers["x-delay"] == "-2000"
         assert "AMQ_SCHEDULED_DELAY" not in late.headers

@@ -10,9 +10,10 @@ import time
 import pytest
 
 import rawamqp
-from broker import Broker
+from broker import DEFAULT_SEGMENTS, Broker
 from rawamqp import Connection
 from test_pressure import PeakRss
+from timing import time_limit
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 BACKLOGS = [
@@ -135,7 +136,7 @@ class Drain:
                          ids=[each[0] for each in BACKLOGS])
 def test_a_deep_backlog_costs_disk_and_not_memory(tmp_path, name, messages, size, filling_mib,
                                                   held_mib):
-    broker = Broker(tmp_path / "data").start()
+    broker = Broker(tmp_path / "data", DEFAULT_SEGMENTS).start()
     try:
         begun_s = time.monotonic()
         with PeakRss(broker) as filling:
@@ -158,8 +159,8 @@ def test_a_deep_backlog_costs_disk_and_not_memory(tmp_path, name, messages, size
               f" ready after {ready_s:.2f} s with {held_kib // 1024} MiB;"
               f" first delivery after {first_s:.2f} s, all in {drained_s:.1f} s"
               f" ({total_mb / drained_s:.0f} MB/s), at most {draining.peak_kib // 1024} MiB")
-        assert ready_s < READY_WITHIN_S
-        assert first_s < FIRST_DELIVERY_WITHIN_S
+        assert ready_s < time_limit(READY_WITHIN_S)
+        assert first_s < time_limit(FIRST_DELIVERY_WITHIN_S)
         assert held_kib < held_mib * 1024
         assert filling.peak_kib < filling_mib * 1024
         assert draining.peak_kib < filling_mib * 1024

@@ -12,9 +12,9 @@ import rawamqp
 from broker import DEFAULT_PASSWORDS, Broker, DidNotStart, binary
 from conftest import Endpoint
 from helpers import eventually, exchange_exists, get_all, message_count, queue_exists
+from timing import time_limit
 
-# Only the long form measures speed.
-START_MS_MAX = 200 if os.environ.get("ISTHMUS_SOAK") == "1" else 1000
+START_S_MAX = 0.2
 # Twice what was measured, and less than a password hash takes.
 IDLE_ANONYMOUS_KIB_MAX = 10 * 1024
 HALF_OPEN_KIB_MAX = 64
@@ -220,7 +220,6 @@ def test_health_and_metrics(isthmus):
     assert raised.value.code in (401, 404)
 
 
-@pytest.mark.serial
 @pytest.mark.soak
 def test_a_start_on_an_empty_directory_takes_little_time(tmp_path):
     """From the spawn of the process to its line in the log: the best of five, for whatever else the
@@ -229,7 +228,7 @@ def test_a_start_on_an_empty_directory_takes_little_time(tmp_path):
     for number in range(5):
         with Broker(tmp_path / str(number), DEFAULT_PASSWORDS) as broker:
             took_ms.append(broker.ready_after_s * 1000)
-    assert min(took_ms) <= START_MS_MAX, took_ms
+    assert min(took_ms) <= time_limit(START_S_MAX) * 1000, took_ms
 
 
 @pytest.mark.serial

@@ -18,6 +18,11 @@ STOPPED_WITHIN_S = 25
 QUICK_PASSWORDS = {"auth.argon2_memory_bytes": "8 MiB", "auth.argon2_iterations": 1}
 # For tests that measure the broker with its defaults.
 DEFAULT_PASSWORDS = dict.fromkeys(QUICK_PASSWORDS)
+# A new broker fills two log segments with zeros. Benchmarks and soak runs keep the default size.
+IS_SHORT_TEST = "PYTEST_VERSION" in os.environ and not (
+    os.environ.keys() & {"ISTHMUS_SOAK", "ISTHMUS_TIMING"})
+SMALL_SEGMENTS = {"storage.segment_bytes": "4 MiB"} if IS_SHORT_TEST else {}
+DEFAULT_SEGMENTS = dict.fromkeys(SMALL_SEGMENTS)
 
 
 class DidNotStart(Exception):
@@ -49,7 +54,7 @@ class Broker:
         self.settings = {f"listeners.{name}": "127.0.0.1:0" for name in LISTENERS}
         self.settings["listeners.amqp"] = amqp
         self.settings |= {f"listeners.{name}": "off" for name in ("mqtts", "stomps", "anys", "awss")}
-        self.settings |= QUICK_PASSWORDS | (settings or {})
+        self.settings |= QUICK_PASSWORDS | SMALL_SEGMENTS | (settings or {})
         # Another binary than the one under test.
         self.program = None
         self.process = None

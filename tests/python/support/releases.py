@@ -48,7 +48,7 @@ def release_binary(commit: str) -> Path:
 
 
 def release_binary_or_skip(commit: str) -> Path:
-    """For tests. They ignore the cache outside of soak runs, so `make test` is the same everywhere."""
+    """For tests. They ignore the cache outside of soak runs, so results are the same everywhere."""
     # The benchmarks import this module without pytest.
     import pytest
 

@@ -78,6 +78,7 @@ impl Program {
             .args(["--set", "listeners.aws=off", "--set", "listeners.awss=off"])
             // An argument here would win over those of a test.
             .env("ISTHMUS__LISTENERS__ANYS", "off")
+            .env("ISTHMUS__STORAGE__SEGMENT_BYTES", "4 MiB")
             .arg("--data-dir")
             .arg(data_dir.path())
             .stderr(Stdio::piped())

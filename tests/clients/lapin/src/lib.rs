@@ -106,7 +106,7 @@ impl Broker {
         command.args(["--set", "listeners.mqtts=off", "--set", "listeners.any=off"]);
         command.args(["--set", "listeners.stomp=off", "--set", "listeners.stomps=off"]);
         command.args(["--set", "listeners.aws=off", "--set", "listeners.awss=off"]);
-        command.args(["--set", "listeners.https=off"]);
+        command.args(["--set", "listeners.https=off", "--set", "storage.segment_bytes=4 MiB"]);
         command.args(["--set", "listeners.anys=off", "--data-dir"]);
         command.arg(data.path().join("data"));
         for (key, value) in settings {

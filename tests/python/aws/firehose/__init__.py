@@ -1,1 +1,1 @@
-"""Tests of Firehose. They build on the fixtures and clients of the SQS tests."""
+"""Tests of Firehose."""

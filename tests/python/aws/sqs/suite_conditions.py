@@ -20,10 +20,11 @@ from iam import (
     restrict,
     trusting,
 )
-from .suite_iam import sends
-from .suite_revocation import poll_during
 from test_mqtt import api
 from wire import REGION, bodies, refused
+
+from .suite_iam import sends
+from .suite_revocation import poll_during
 
 SNS = {"Service": "sns.amazonaws.com"}
 

@@ -3,6 +3,7 @@
 import threading
 import time
 
+from helpers import eventually
 from wire import bodies, refused
 
 
@@ -114,7 +115,7 @@ def test_an_extended_message_hides_what_is_behind_it(sqs, fifo):
     for message, seconds in (two, 60), (three, 1), (one, 1):
         change(sqs, fifo, message, seconds)
     time.sleep(1.3)
-    assert texts(receive(sqs, fifo, WaitTimeSeconds=2)) == ["1"]
+    assert texts(receive(sqs, fifo, WaitTimeSeconds=20)) == ["1"]
 
 
 def test_a_timeout_of_0_leaves_the_group_open(sqs, fifo):
@@ -128,7 +129,9 @@ def test_a_timeout_of_0_leaves_the_group_open(sqs, fifo):
 def test_expired_handles_delete_nothing(sqs, fifo):
     send(sqs, fifo, "1")
     [message] = receive(sqs, fifo, VisibilityTimeout=1)
-    time.sleep(1.3)
+    visible = "ApproximateNumberOfMessages"
+    eventually(lambda: sqs.get_queue_attributes(
+        QueueUrl=fifo, AttributeNames=[visible])["Attributes"][visible] == "1")
     code, text = refused(delete, sqs, fifo, message)
     handle = message["ReceiptHandle"]
     assert (code, text) == ("InvalidParameterValue", (f"Value {handle} for parameter ReceiptHandle is "

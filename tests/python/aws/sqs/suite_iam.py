@@ -143,8 +143,7 @@ def test_session_tokens(broker: Broker, user: Signer, name: str, queue: str) -> 
         assert sends(other, queue) == "InvalidClientTokenId"
     other = Signer(broker, session.key, user.secret, session.token)
     assert sends(other, queue) == "SignatureDoesNotMatch"
-    time.sleep(1)
-    assert sends(short, queue) == "ExpiredToken"
+    eventually(lambda: sends(short, queue) == "ExpiredToken")
     api(broker, "DELETE", f"access-keys/{user.key}")
     assert sends(session, queue) == "InvalidClientTokenId"
 
