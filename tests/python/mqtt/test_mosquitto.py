@@ -3,7 +3,6 @@ Mosquitto that bridges to the broker."""
 
 import json
 import shutil
-import socket
 import subprocess
 import time
 from contextlib import closing
@@ -13,6 +12,7 @@ import pytest
 from broker import Broker
 from helpers import PATIENCE_S, eventually
 from interop import Amqp
+from ports import Ports
 
 pytestmark = [
     pytest.mark.mosquitto,
@@ -177,11 +177,10 @@ def test_over_tls(tmp_path, certificates, name):
 @pytest.fixture
 def home(tmp_path):
     """Starts a Mosquitto with such lines in its configuration; returns how clients reach it."""
-    running = []
+    running, ports = [], Ports()
 
     def start(*lines):
-        with socket.create_server(("127.0.0.1", 0)) as found:
-            port = found.getsockname()[1]
+        [port] = ports.take(1)
         configuration = tmp_path / "mosquitto.conf"
         configuration.write_text("\n".join(
             [f"listener {port} 127.0.0.1", "allow_anonymous true", *lines, ""]))
@@ -193,6 +192,7 @@ def home(tmp_path):
     for process in running:
         process.terminate()
         process.wait(PATIENCE_S)
+    ports.release()
 
 
 @pytest.mark.skipif(not MOSQUITTO, reason="mosquitto is not installed: make test-peers installs it")
