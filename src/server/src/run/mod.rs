@@ -138,6 +138,9 @@ async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
     let manager = ServiceManager::from_environment();
     let data_dir = config.data_dir().display();
     tracing::info!(version = VERSION, %data_dir, "isthmus is starting");
+    if cfg!(debug_assertions) {
+        tracing::info!("this development build is not for production; use `cargo run --release`");
+    }
 
     let mut server = tokio::select! {
         server = Server::start(Arc::clone(&config), &manager) => server?,
