@@ -1,13 +1,13 @@
 //! A consistent copy of a running broker, in another directory.
 //!
-//! In one turn the ledger is copied, at the index of its last entry, and the page files that it
-//! names are held. Everything else is written beside the broker, which goes on meanwhile:
-//! 1. copies of the page files, which never change; one that is removed meanwhile can still be read;
-//! 2. a checkpoint that has all bodies that are in no page, so that nothing of the log is needed;
-//! 3. a log that is empty and begins behind the index.
+//! One turn copies the ledger at its last log index and pins the page files that it refers to. The
+//! rest is written in the background while the broker keeps running:
+//! 1. copies of the page files, which are immutable and stay readable if deleted meanwhile;
+//! 2. a checkpoint with all message bodies that are not paged out, so that it needs no log;
+//! 3. an empty log that starts after the index.
 //!
-//! A broker that starts on the copy finds what was committed up to that index. Who belonged to its
-//! cluster is left out: the copy is of a node that is alone, and may begin another one.
+//! A broker started on the copy has everything that was committed up to that index. Cluster
+//! membership is omitted: the copy is a standalone node, which can form a new cluster.
 //!
 //! The copy of an encrypted node is all under the active data key, and has its own `KEYS`.
 
@@ -114,7 +114,7 @@ impl Backups {
         let source = hold(driver, &self.pager).await.ok_or(BackupError::Unavailable)?;
         let (storage, stop) = (SharedStorage::clone(&self.storage), self.stop.clone());
         let write = move || {
-            // Also if whoever asked has gone: two never write at once.
+            // Held even if the caller stops waiting, so that two backups never run at once.
             let _busy = busy;
             let target = match storage.keyring() {
                 Some(keyring) => keyring.share_with(target)?,
@@ -137,7 +137,7 @@ pub(crate) async fn hold(driver: &dyn Driver, pager: &Arc<Pager>) -> Option<Sour
             let files = pager.files(snapshot.ledger.page_files().into_keys());
             Source { snapshot, files }
         });
-        // Whoever asked may have gone.
+        // The caller may have stopped waiting.
         tell.send(source).ok();
     })));
     told.await.ok()?

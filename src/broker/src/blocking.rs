@@ -1,9 +1,9 @@
-//! Work that blocks, beside the tasks of the runtime.
+//! Runs blocking work outside the async runtime.
 
 use isthmus_storage::threads::Threads;
 
-/// Does `work`, which may block, and waits for it. It is not given up before it has ended, also if
-/// whoever waits is. `None` if it has panicked, or could not begin.
+/// Runs `work`, which may block, and waits for it. It runs to completion even if the caller is
+/// cancelled. `None` if it panicked or could not start.
 ///
 /// It runs on one of the runtime's blocking threads, or on a simulated thread called `name`.
 pub async fn blocking<T: Send + 'static>(
@@ -15,7 +15,7 @@ pub async fn blocking<T: Send + 'static>(
         return tokio::task::spawn_blocking(work).await.ok();
     }
     let (tell, told) = tokio::sync::oneshot::channel();
-    // Whoever waits may have gone.
+    // The caller may have stopped waiting.
     threads.spawn(name, move || drop(tell.send(work()))).ok()?;
     told.await.ok()
 }

@@ -1,4 +1,5 @@
-//! What the server starts, hands connections to, asks for statistics and stops.
+//! [`Broker`]: the server's handle for starting and stopping the broker, serving connections and
+//! reading statistics.
 
 mod assembly;
 
@@ -60,7 +61,7 @@ pub struct BrokerOptions {
     pub encodings: Encodings,
     /// How the filters of bindings are compiled.
     pub filters: BindingFilters,
-    /// Who may log in.
+    /// Authenticates clients.
     pub authenticate: Arc<dyn Authenticate>,
     /// Where read permissions are checked at delivery, if anywhere.
     pub delivery_checks: Option<DeliveryChecks>,
@@ -139,7 +140,7 @@ pub struct Stats {
 #[derive(Clone)]
 pub struct Broker(Arc<Inner>);
 
-/// What to do when the log or its disk fails: called once, by whoever notices first.
+/// The hook for a failure of the log or its disk. It is called only once.
 pub(crate) struct OnFailure(Mutex<Option<FailureHook>>);
 
 pub(crate) type FailureHook = Box<dyn FnOnce(StorageError) + Send>;
@@ -295,13 +296,13 @@ impl Broker {
         self.open_client(Opening::Operator).await
     }
 
-    /// A session within the process for a user, in `vhost`, with his permissions and limits as if
-    /// he had connected: it counts as one of his connections, and operators see it among them.
-    /// `peer` is where he is, or this machine, and `protocol` what operators see.
+    /// Opens an in-process session in `vhost` with the user's permissions and limits. It is counted
+    /// and listed as one of the user's connections. `peer` is the user's address or a local one,
+    /// and `protocol` is the name shown to operators.
     ///
     /// # Errors
-    /// If there is no such virtual host, he may not enter it, or a limit is reached; and
-    /// [`CommandError::NotLeader`] where this node does not lead.
+    /// If the virtual host does not exist, the user may not access it, or a limit is reached; and
+    /// [`CommandError::NotLeader`] if this node is not the leader.
     pub async fn connect(
         &self,
         user: Arc<dyn User>,
@@ -500,16 +501,16 @@ impl Broker {
             let seen = look(engine);
             let ns = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             longest.fetch_max(ns, Ordering::Relaxed);
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             sender.send(seen).ok();
         };
         self.0.driver.submit(Input::Inspect(Box::new(inspect)));
         receiver.await.ok().flatten()
     }
 
-    /// Tells of the broker itself, by the exchange that it has for it: what is news of `batch` is
-    /// sent to whoever is bound for it, and kept for who asks later. Its messages must be transient.
-    /// Nothing happens where this node does not lead.
+    /// Publishes to the broker's announcement exchange: the changed values in `batch` are sent to
+    /// subscribers and retained for later ones. The messages must be transient. Does nothing unless
+    /// this node is the leader.
     pub fn announce(&self, batch: Batch) {
         let announce = move |engine: &mut Engine| engine.announce(&batch);
         self.0.driver.submit(Input::Inspect(Box::new(announce)));

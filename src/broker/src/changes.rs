@@ -1,4 +1,4 @@
-//! Who has changed which definitions: told to whoever keeps a record of it.
+//! Reports changes of definitions and their authors, for the audit log.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -49,7 +49,7 @@ pub struct NewChanges {
 
 impl NewChanges {
     /// The changes since the last call, oldest first. Changes before the first call are not kept. A
-    /// change is here before whoever has made it is answered.
+    /// change is available before its author gets the response.
     pub fn take(&self) -> Vec<Change> {
         self.is_watched.store(true, Ordering::Relaxed);
         std::mem::take(&mut *self.waiting.lock())
@@ -61,7 +61,7 @@ impl NewChanges {
     }
 }
 
-/// See the module's documentation.
+/// Collects changes of definitions for the audit log.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) new: Arc<NewChanges>,
@@ -98,8 +98,8 @@ impl Changes {
         self.authors.lock().by_session.get(&session).cloned()
     }
 
-    /// Tells a change, unless the broker itself has made it. Called in a turn, before whoever has
-    /// made it is answered.
+    /// Reports a change, unless the broker itself made it. Called in a turn, before the author gets
+    /// the response.
     pub(crate) fn tell(&self, registry: &Registry, change: DefinitionChange) {
         if !self.new.is_watched.load(Ordering::Relaxed) {
             return;

@@ -1,20 +1,19 @@
-//! Keeping memory and the log small: from time to time what survives is written to pages, and a
-//! checkpoint that refers to them, whereupon the log forgets what came before.
+//! Bounds memory use and log size: periodically pages out messages, writes a checkpoint that refers
+//! to the pages, and purges the log before it.
 //!
-//! A round goes in this order, and each step is durable before the next begins:
-//! 1. messages that are not young any more are gathered, a page's worth at a time, each in a turn
-//!    of its own, and written to a page file; those of streams are written to segments;
-//! 2. the ledger refers to the pages instead of the bodies, again a page a turn;
-//! 3. a copy of the ledger is written as the checkpoint: it names the pages, and the log entries
-//!    that still hold the bodies of what is young;
-//! 4. the log forgets entries before those, and page files that the checkpoint does not name are
-//!    removed.
+//! The steps of a round, each durable before the next:
+//! 1. older messages are collected, one page per turn, and written to a page file; those of streams
+//!    are written to segments;
+//! 2. the ledger replaces their bodies with references to the pages, again one page per turn;
+//! 3. a copy of the ledger is written as the checkpoint. It refers to the pages, and to the log
+//!    entries that still hold the bodies of recent messages;
+//! 4. earlier log entries are purged, and unreferenced page files are deleted.
 //!
 //! A round that only has to free memory ends after step 2 until the log has grown by twice the cost
 //! of a checkpoint. So checkpoints take a bounded share of the work, however large the ledger is.
 //!
-//! A round blocks while it waits for turns and for the disk, so it runs beside the runtime's tasks,
-//! on a thread that may be simulated.
+//! A round blocks on turns and on the disk, so it runs outside the async runtime, on a thread that
+//! can be simulated.
 
 mod round;
 mod segments;
@@ -108,7 +107,7 @@ pub(crate) struct Checkpointer {
     pub(crate) running: Sender<()>,
     /// How rounds are executed.
     pub(crate) threads: Threads,
-    /// Held by whoever writes page files and checkpoints.
+    /// The lock for writing page files and checkpoints.
     pub(crate) rounds: Rounds,
     /// The newest checkpoint.
     pub(crate) checkpoint: Arc<Latest>,

@@ -1,11 +1,10 @@
 //! Clients within the process: sessions without a socket, for the management API, bridges and
 //! protocols whose requests are single calls.
 //!
-//! A client asks ([`Client::ask`]), publishes ([`Client::publish`]), consumes
-//! ([`Client::consume`], [`Client::receive`]) and settles ([`Client::settle`]). It can also take
-//! messages by leases that outlive it ([`Client::take`]). One that is opened for a user
-//! ([`Broker::connect`]) has his permissions and limits, as if he had connected, and operators see
-//! it among the connections.
+//! A client sends commands ([`Client::ask`]), publishes ([`Client::publish`]), consumes
+//! ([`Client::consume`], [`Client::receive`]) and settles ([`Client::settle`]). It can also receive
+//! messages under leases that outlive it ([`Client::take`]). A client opened for a user
+//! ([`Broker::connect`]) has that user's permissions and limits, and is listed as a connection.
 //!
 //! ```no_run
 //! use std::sync::Arc;
@@ -74,7 +73,7 @@ use crate::changes::Author;
 use crate::clock::monotonic;
 use crate::connection::Common;
 
-/// A session within the process; see the [module's documentation](self). Clones share the session.
+/// An in-process session without a socket. Clones share the session.
 ///
 /// Requests take effect in the order in which they are made. When the last clone and the last
 /// [`Consumer`] are dropped, the session ends: whatever messages it holds go back to their queues.
@@ -245,7 +244,7 @@ impl Client {
         Ok(refused)
     }
 
-    /// As [`Client::publish`], for those who tell their client to try again later.
+    /// As [`Client::publish`], for callers that ask their client to retry instead of waiting.
     ///
     /// # Errors
     /// As [`Client::publish`]; [`CommandError::Limit`] where that would wait first.
@@ -302,7 +301,7 @@ impl Client {
         let deadline = if takes_now { Time(0) } else { Time::NEVER };
         let credit = Credit::Explicit { credit: max, drain: takes_now, deadline };
         let how = Consume { mode, lease, tag: Arc::from("receive"), ..Consume::default() };
-        // What is done before and after the wait is on the heap, so that those who wait need little.
+        // The futures before and after the wait are boxed, so that waiting takes little memory.
         let mut consumer = Box::pin(self.attach(queue, how, credit, takes_now)).await?;
         if takes_now {
             consumer.ready().await?;

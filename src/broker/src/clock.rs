@@ -19,7 +19,7 @@ const WALL_EVERY: Duration = Duration::from_millis(100);
 /// slewed gently to wall time, never going back.
 pub(crate) struct ClockSource {
     start: Instant,
-    /// Tell the time of the wall.
+    /// The source of wall-clock time.
     threads: Threads,
     last: Clock,
     wall_read_at: Time,

@@ -101,7 +101,7 @@ pub(crate) struct Common {
     pub(crate) prefilter: Arc<Prefilter>,
     /// Where refused clients are logged.
     pub(crate) refusals: Arc<RefusalLog>,
-    /// Who changes definitions.
+    /// Records the authors of changes to definitions.
     pub(crate) changes: Arc<Changes>,
     /// How many logins succeed and fail.
     pub(crate) logins: LoginCounts,
@@ -130,7 +130,7 @@ pub(crate) struct Connection {
     session: Box<dyn Session>,
     rare: Option<Box<Rare>>,
     user: Option<Arc<dyn User>>,
-    /// What the user may do, once he has entered.
+    /// The user's permissions, once the virtual host is open.
     access: Option<Box<dyn Access>>,
     /// Queues that need no permission.
     owned: Owned,

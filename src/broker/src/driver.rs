@@ -1,4 +1,4 @@
-//! On which thread a turn runs.
+//! Chooses the thread that runs each turn of the engine.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub trait Driver: Send + Sync + 'static {
 pub struct Combining {
     inbox: Mutex<Inbox>,
     engine: Mutex<Work>,
-    /// Wakes the task that runs turns for those who will not.
+    /// Wakes the task that runs the turns which submitters leave undone.
     helper: Arc<Notify>,
 }
 
@@ -70,7 +70,7 @@ impl Combining {
         driver
     }
 
-    /// Runs turns until the inbox is empty, somebody else is at it, or it is enough.
+    /// Runs turns until the inbox is empty, another thread has the lock, or the limit is reached.
     ///
     /// Nothing is left behind: an input is in the inbox before its submitter tries the lock. If
     /// the lock is taken, its holder looks into the inbox again *after* it has given the lock
@@ -126,7 +126,7 @@ impl Driver for Combining {
         inbox.inputs.push(input);
         let first = inbox.inputs.len() == 1;
         drop(inbox);
-        // Behind others, it is taken with them: they are drained by whoever submitted them.
+        // If earlier input is pending, its submitter drains this input too.
         if first {
             self.helper.notify_one();
         }

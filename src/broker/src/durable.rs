@@ -1,4 +1,4 @@
-//! How far a member's own log is on stable storage.
+//! Tracks how much of a member's local log is on stable storage.
 //!
 //! An entry is committed, and applied, once a majority has it there, which need not include this
 //! node. A checkpoint that is ahead of the node's log after a power cut could not be used: bodies it
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 /// After this it is looked whether waiting still makes sense.
 const TIMEOUT: Duration = Duration::from_millis(100);
 
-/// See the module's documentation.
+/// How far the local log has been synced.
 pub(crate) struct Durable {
     log: RaftLogReader,
     waiting: Mutex<()>,

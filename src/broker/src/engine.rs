@@ -94,7 +94,7 @@ pub(crate) struct EngineContext {
     /// Told of committed changes of definitions.
     pub(crate) on_change: OnChange,
     pub(crate) notices: Arc<QueueNotices>,
-    /// Where turns leave what they did with messages, for those who watch.
+    /// Receives the trace records of each turn.
     pub(crate) traced: Arc<Feed>,
     /// How threads are run.
     pub(crate) threads: Threads,
@@ -140,8 +140,8 @@ pub struct Engine {
     is_held: bool,
     /// Whether dead letters and the like are, which comes first.
     are_moves_held: bool,
-    /// Whether nothing is written to pages, because the disk is full or worse. Who waited for memory then
-    /// could wait for ever: moves go on, as long as the log takes them.
+    /// Whether paging is failing, for example on a full disk. Waiting for memory could then take
+    /// forever, so moves continue as long as the log accepts them.
     paging_fails: bool,
     turn_times: TurnTimes,
     pressure: Arc<Pressure>,

@@ -1,11 +1,11 @@
-//! The format of the log: the members of a cluster go over to a later one together.
+//! Upgrades the log format on all members of a cluster together.
 //!
-//! Each node hears in the handshakes with the others which formats they read. The leader has the log
-//! say so, and then that the format begins; [`Ledger::next_format`] decides which. A node that is alone
-//! goes over to the newest format when it starts.
+//! Nodes exchange their supported formats in the peer handshake. The leader records these in the
+//! log, and then activates the format that [`Ledger::next_format`] chooses. A standalone node
+//! upgrades to the newest format at startup.
 //!
-//! The data directory states a format before a checkpoint is written that needs it, so that releases
-//! which do not know it refuse the directory as a whole.
+//! The data directory is marked with a format before the first checkpoint that needs it, so that
+//! older releases refuse to open the directory.
 //!
 //! [`Ledger::next_format`]: isthmus_core::Ledger::next_format
 

@@ -1,12 +1,12 @@
-//! The running whole: engine, drivers, connections, authentication, recovery and checkpoints.
+//! The broker's runtime: engine, drivers, connections, authentication, recovery and checkpoints.
 //!
-//! - [`Broker`] is what the server starts, hands connections to, asks for statistics and stops.
-//! - A [`Connection`](connection) owns a socket and a protocol's session; it is one task.
-//! - An [`Authenticate`] finds out who a client is, an [`Access`] what he may do; every command is
-//!   compared with it before it reaches the engine.
-//! - A [`Client`] is a session without a socket, for what acts within the process.
-//! - The [`Engine`] holds ledger and dispatcher. It works in turns: a turn takes what has come in,
-//!   lets it take effect, proposes what must be logged and posts what there is to say.
+//! - [`Broker`] is the server's handle to all of it.
+//! - A [`Connection`](connection) is a task that owns a socket and a protocol's session.
+//! - [`Authenticate`] identifies a client, and [`Access`] holds its permissions. Every command is
+//!   checked before it reaches the engine.
+//! - A [`Client`] is an in-process session without a socket.
+//! - The [`Engine`] holds the ledger and the dispatcher. It works in turns: a turn processes the
+//!   pending input, proposes log entries and sends events to sessions.
 //! - A [`ServiceRunner`] starts and stops the background work that only the leader does.
 //! - A [`Trace`] follows messages, for operators.
 //! - A [`Driver`] decides on which thread a turn runs. [`Combining`] is the one in use; see

@@ -1,4 +1,4 @@
-//! How much of the log lies behind which entry.
+//! Estimates how many bytes have been appended to the log since a given entry.
 
 use std::collections::VecDeque;
 

@@ -46,7 +46,7 @@ pub struct LoginSource {
     pub user: Arc<str>,
 }
 
-/// See the module's documentation.
+/// Counters of successful and failed logins.
 #[derive(Debug, Default)]
 pub struct LoginCounts(Mutex<Counts>);
 

@@ -1,4 +1,4 @@
-//! Events on their way to a connection's task.
+//! The queue of events from the engine to a connection's task.
 
 use std::task::Waker;
 

@@ -1,9 +1,9 @@
 //! A broker that is a member of a cluster.
 //!
-//! Between consensus, on a runtime of its own, and the engine, whose turns run elsewhere:
-//! - [`Applier`] takes committed entries to the engine, and snapshots from it and to it;
-//! - [`leadership`] tells the engine when the node leads, and when no more;
-//! - [`purging`] reports checkpoints, so that the log forgets what they hold.
+//! Connects consensus, which has its own runtime, to the engine:
+//! - [`Applier`] passes committed entries to the engine, and snapshots in both directions;
+//! - [`leadership`] notifies the engine when the node gains or loses leadership;
+//! - [`purging`] reports checkpoints, so that the log entries they cover can be purged.
 
 mod leadership;
 mod purging;
@@ -62,7 +62,7 @@ const HEIR_SILENT_MAX: Duration = Duration::from_secs(1);
 /// How a member of a cluster is started.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    /// Who it is, and the times of elections.
+    /// The member's identity and election timing.
     pub member: MemberOptions,
     /// How the log is kept.
     pub log: RaftLogOptions,
@@ -314,7 +314,7 @@ async fn end_with(
 ) {
     let why = match role_state.wait_for(|role_state| role_state.ended.is_some()).await {
         Ok(role_state) => role_state.ended.clone(),
-        // Whoever tells it has gone with the runtime.
+        // The sender was dropped with the runtime.
         Err(_) => return,
     };
     let is_dropped = stop.has_changed().is_err();

@@ -1,5 +1,5 @@
-//! Damage that was met while a broker ran: noted before the process ends, and verified first by the
-//! next start.
+//! Records corruption found at run time before the process exits, so that the next startup verifies
+//! that data first.
 
 use std::collections::BTreeSet;
 

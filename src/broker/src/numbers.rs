@@ -1,4 +1,4 @@
-//! Numbers of page files.
+//! Allocates unique numbers for page files.
 
 use std::ops::Range;
 

@@ -1,5 +1,4 @@
-//! What the data of a broker that does not run means: read by the rules of the start, without a
-//! start and without a change.
+//! Reads the data of a stopped broker as recovery would, without modifying it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 use crate::access::PendingCheck;
 
-/// See the module's documentation. A queue belongs to a connection once the request for it is
-/// answered: if that is refused, the queue may be somebody else's.
+/// The queues that a connection owns. A queue is added only when its request succeeds: after a
+/// refusal, it may belong to another connection.
 #[derive(Debug, Default)]
 pub(crate) struct Owned {
     /// The client's identifier, once it has told it.

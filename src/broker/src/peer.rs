@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection.
+//! The remote end of a connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the node is short of, as every connection sees it.
+//! The node's resource alarms and backpressure, shared with all connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -50,7 +50,7 @@ impl Pressure {
         }
     }
 
-    /// Gives the bits in `mask` another value; the others are somebody else's.
+    /// Changes only the bits in `mask`.
     fn change(&self, mask: u8, bits: u8) {
         let changed = self
             .shortage

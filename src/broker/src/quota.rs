@@ -1,10 +1,9 @@
-//! How much may be published in a second: token buckets of users and of virtual hosts, shared by
-//! their connections.
+//! Publish rate limits: token buckets per user and per virtual host, shared by their connections.
 //!
-//! A connection asks how many messages it may take before it decodes, and pays for them afterwards.
-//! Payment may leave a debt (a large body, several connections at once), and nobody may publish until
-//! it is refilled; so the average rate holds whatever the sizes are. Each connection gets its share
-//! of the bucket, so that none takes all of it while others wait.
+//! A connection gets an allowance before it decodes messages, and is charged afterwards. A large
+//! body or concurrent connections can overdraw the bucket, which blocks publishing until it has
+//! refilled, so the average rate holds for any message size. Each connection gets a share of the
+//! bucket, so that none starves the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The line in which busy connections wait for their next read.
+//! The FIFO queue in which busy connections wait for their next read.
 //!
 //! tokio runs its tasks round robin. If 500 publishers always have more to read, every other task
 //! gets one turn for 500 of theirs. Consumers then fall behind although their clients keep up, and
@@ -22,7 +22,7 @@ const CALL_EVERY: Duration = Duration::from_millis(20);
 /// Stands for a ticket's number while nobody waits.
 const NOBODY: u64 = u64::MAX;
 
-/// See the module's documentation.
+/// Limits how many busy connections are runnable at a time.
 pub(crate) struct ReadLine {
     tickets: Mutex<Tickets>,
     /// The number of the first ticket that waits. All lower ones were called.

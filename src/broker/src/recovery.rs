@@ -1,4 +1,4 @@
-//! From the data directory to a ledger.
+//! Recovers the ledger from the data directory.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};

@@ -1,9 +1,8 @@
 //! The log of refused clients: one line for each client that is refused or disconnected, with what
 //! an operator needs to act.
 //!
-//! Thousands may fail at once: of each kind, [`IN_FULL`] are logged in [`SPAN`], and the others are
-//! counted. Their number is logged with the first refusal, of whatever kind, or the first end of a
-//! connection after the span.
+//! Thousands may fail at once, so only [`IN_FULL`] of each kind are logged per [`SPAN`]. The rest
+//! are counted, and the count is logged at the first refusal or disconnect after that interval.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -268,7 +267,7 @@ impl RefusalLog {
     }
 
     fn log_unlogged_at(&self, now: Instant) {
-        // Outside of the lock: whoever takes log lines may be slow.
+        // Outside the lock, because logging may block.
         self.end_spans(now).into_iter().for_each(Unlogged::write);
     }
 

@@ -1,4 +1,4 @@
-//! Who may write page files and checkpoints, and where the newest checkpoint is.
+//! The lock for writing page files and checkpoints, and the log position of the newest checkpoint.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! Reading page files again, slowly, so that damage is found before somebody needs what is damaged.
+//! Scrubbing: slowly rereads page files to detect corruption before the data is needed.
 //!
-//! A start verifies some of the page files, for a large backlog must not hold it up. The others are
-//! verified behind it, one after the other; after that each is verified again whenever that has not
-//! been done for a while. A file that was just written counts as verified.
+//! Startup verifies only some page files, so that a large backlog does not delay it. The rest are
+//! verified afterwards, one at a time, and then each again periodically. A newly written file
+//! counts as verified.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;

@@ -1,7 +1,7 @@
-//! The stream of a client.
+//! The byte stream of a client connection.
 //!
-//! There is one type for all of them, so that connections are compiled once, and in this crate.
-//! Generic ones would be compiled in the program, once for TCP, TLS and WebSockets over either.
+//! One type covers all transports, so that connections are compiled once, in this crate. Generic
+//! connections would be compiled in the binary for each of TCP, TLS and WebSockets over either.
 
 use std::fmt;
 use std::io::{self, IoSlice};

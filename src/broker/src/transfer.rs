@@ -1,4 +1,4 @@
-//! Snapshots on their way between nodes.
+//! Transfers snapshots between nodes.
 //!
 //! The receiver first sends an [`Inventory`]. The sender answers with one stream:
 //!
@@ -9,16 +9,16 @@
 //!                          its length, four bytes
 //! ```
 //!
-//! Numbers are little-endian. Numbers of page files are given out by the member that wrote them, so
-//! no two of a cluster are the same and a file keeps its own. An encrypted node decrypts what it
-//! sends and encrypts what it receives, so nodes share no keys.
+//! Integers are little-endian. Page file numbers are allocated by the member that wrote the file
+//! and are unique in the cluster, so a transferred file keeps its number. An encrypted node
+//! decrypts what it sends and encrypts what it receives, so nodes share no keys.
 //!
-//! The receiver writes page files beside its own. Complete ones survive an interruption or a
-//! restart, and are in its next inventory. It installs the snapshot in this order, each step durable
+//! The receiver stores the page files next to its own. Complete files survive an interruption or a
+//! restart, and appear in its next inventory. It installs the snapshot in these steps, each durable
 //! before the next:
-//! 1. a note says that the log is to go on behind the snapshot;
-//! 2. the checkpoint is written: from here on the snapshot counts;
-//! 3. the ledger takes the place of the other, and the log forgets what came before.
+//! 1. a marker records that the log will continue after the snapshot;
+//! 2. the checkpoint is written, which commits the snapshot;
+//! 3. the new ledger replaces the old one, and earlier log entries are purged.
 
 mod chunks;
 mod plan;

@@ -1,4 +1,4 @@
-//! Answers that are given again: what the first of several equal messages was answered with.
+//! Deduplication records: the response to a message is stored and returned for its duplicates.
 //!
 //! Unlike the windows of [`dedup`](crate::dedup), these are bounded by time alone, because a protocol
 //! that promises to notice a duplicate within some minutes must not forget one early.

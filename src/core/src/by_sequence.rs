@@ -1,4 +1,4 @@
-//! Values by the sequences of messages. Neighbours with the same value take the room of one.
+//! A map keyed by message sequence. Adjacent sequences with equal values share one entry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

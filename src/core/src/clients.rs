@@ -39,7 +39,7 @@ pub(crate) fn behind(after: Option<&ClientKey>) -> (Bound<&ClientKey>, Bound<&Cl
 pub enum ClientChange {
     /// It was opened. An existing one is resumed, with its queues and notes.
     Opened {
-        /// Who began it.
+        /// The user who created it.
         user: Arc<str>,
         /// Milliseconds that it is kept after it is closed, or [`NEVER_EXPIRES`].
         expiry_ms: u64,

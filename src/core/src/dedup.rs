@@ -1,9 +1,9 @@
 //! Deduplication: windows of keys that were seen, each remembered for some time.
 //!
-//! Each deduplicating exchange or queue has a window. The dispatcher decides which keys it remembers and
-//! forgets. For durable messages of durable exchanges and queues, the log says so in the same entry as
-//! the message, so that a failure loses both or neither. The ledger has the same windows by these facts
-//! alone: it compares no clocks and counts nothing.
+//! Each deduplicating exchange or queue has a window. The dispatcher decides which keys to add and
+//! evict. For durable messages of durable exchanges and queues, this is logged in the same entry as
+//! the message, so that a failure loses both or neither. The ledger builds its windows from these
+//! facts alone, and applies no time or size limit itself.
 //!
 //! A window has a maximum number of keys. The oldest is forgotten first.
 
@@ -73,7 +73,7 @@ struct Seen {
     until: Time,
     /// Its place in the order of remembering.
     number: u64,
-    /// Whether the log says so.
+    /// Whether it is recorded in the log.
     logged: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What the log says: facts, gathered into entries.
+//! The contents of the log: facts (state changes), grouped into entries.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Ordered maps that mostly have few entries, of which there are very many.
+//! Compact ordered maps, for when there are many maps and most have few entries.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,8 @@
-//! Messages of a queue that nobody gets before some time: those that a consumer holds by a lease, and
-//! those that were sent with a delay.
+//! Messages that are invisible until a deadline: leased by a receiver, or sent with a delay.
 //!
-//! A lease belongs to the queue and not to a session, and its end is in log time. So it outlives the
-//! connection of whoever took it, and every node knows it. It ends when the log says so, or with the
-//! message; the ledger compares no clocks.
+//! A lease belongs to the queue rather than a session, and its deadline is in log time. So it
+//! outlives the receiver's connection and is known to every node. It ends through a log entry or
+//! when the message is removed; the ledger never checks deadlines itself.
 
 use isthmus_model::{LeaseEpoch, Sequence, Time};
 

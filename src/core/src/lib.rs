@@ -1,19 +1,19 @@
-//! Routing, ledger and dispatcher: the pure heart of the broker.
+//! Routing, ledger and dispatcher: the broker's logic, without I/O.
 //!
 //! Everything here is synchronous, reads no clock, opens no file and starts no thread.
 //!
-//! - [`topology`]: exchanges, bindings and queues by name; where a message goes.
+//! - [`topology`]: exchanges, bindings and queues by name, and routing.
 //! - [`filtering`]: where and when the filters of bindings are evaluated.
-//! - [`LogEntry`], [`Fact`]: what the log says; [`codec`]: as bytes.
+//! - [`LogEntry`], [`Fact`]: the contents of the log; [`codec`]: their encoding.
 //! - [`clients`]: sessions that outlive their connections.
-//! - [`leases`]: messages that nobody gets before some time; [`groups`]: those that stay in order.
-//! - [`dedup`]: messages that were seen before; [`answers`]: what they were answered with.
-//! - [`branches`]: two-phase transactions that are prepared.
+//! - [`leases`]: messages that are invisible until a deadline; [`groups`]: ordered message groups.
+//! - [`dedup`]: duplicate detection; [`answers`]: stored responses for duplicates.
+//! - [`branches`]: prepared two-phase transactions.
 //! - [`paging`]: messages that are on disk and no longer in memory.
 //! - [`stream`]: the segments of streams.
 //! - [`retained`]: the latest message of each routing key, which topic exchanges retain.
-//! - [`Ledger`]: what is true on every replica, a fold over the log.
-//! - [`Dispatcher`]: what the leader decides; it proposes facts and delivers what is committed.
+//! - [`Ledger`]: the replicated state, derived from the log.
+//! - [`Dispatcher`]: the leader's logic; it proposes facts and delivers committed messages.
 
 pub mod answers;
 pub mod branches;

@@ -38,7 +38,7 @@ pub(crate) fn forgets_the_absent() -> bool {
     FORGETS_THE_ABSENT.load(Ordering::SeqCst)
 }
 
-/// Whether leaders of this process do not log that somebody has taken messages.
+/// Makes the leaders in this process skip logging leases.
 pub fn forget_leases(is_planted: bool) {
     FORGETS_LEASES.store(is_planted, Ordering::SeqCst);
 }

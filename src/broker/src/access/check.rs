@@ -1,4 +1,4 @@
-//! Compares commands with what their user may do, and takes apart what is allowed only in part.
+//! Checks commands against the user's permissions, and splits those that are only partly allowed.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) struct Checked {
     /// Some messages of a publish are refused, of which its own answer tells: that answer's token,
     /// and why the first of them is.
     pub(crate) forbidden: Option<(Token, CommandError)>,
-    /// What is to be checked again once somebody has answered.
+    /// The command to check again once the authorization backend has responded.
     pub(crate) waiting: Option<(Command, PendingCheck)>,
 }
 
@@ -209,7 +209,7 @@ fn look_at(
 /// The records of a batch that are not allowed, and why the first of them is not.
 ///
 /// # Errors
-/// If somebody must be asked first.
+/// If an authorization backend must be queried first.
 fn forbidden(
     access: &mut dyn Access,
     encodings: Encodings,

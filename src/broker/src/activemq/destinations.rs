@@ -109,7 +109,7 @@ impl Destinations {
     ) -> Result<T, CommandError> {
         let ((sender, receiver), vhost) = (oneshot::channel(), Arc::clone(&self.vhost));
         self.common.driver.submit(Input::Inspect(Box::new(move |engine: &mut Engine| {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             sender.send(engine.leader().map(|leader| look(&leader, &vhost))).ok();
         })));
         let seen = receiver.await.ok().flatten().ok_or(CommandError::NotLeader);

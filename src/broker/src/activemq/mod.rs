@@ -1,4 +1,4 @@
-//! What the broker tells ActiveMQ's clients about itself: advisories and statistics (ADR 21).
+//! ActiveMQ's advisory messages and statistics (ADR 21).
 
 mod advisory;
 mod destinations;

@@ -1,4 +1,4 @@
-//! Puts a broker together: the engine's surroundings first, then the services beside it.
+//! Builds a broker: first the engine's dependencies, then the background services.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;

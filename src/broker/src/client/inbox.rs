@@ -1,4 +1,4 @@
-//! What the broker has said to a client, sorted by whom it is for.
+//! Distributes the broker's events to the pending requests and consumers of an in-process client.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -99,7 +99,7 @@ pub(super) struct AfterSorting {
     pub(super) closed: Option<CloseReason>,
 }
 
-/// See the module's documentation.
+/// The pending requests and received messages of an in-process client.
 #[derive(Default)]
 pub(super) struct Inbox {
     last_token: u64,
@@ -242,7 +242,7 @@ impl Inbox {
         let Some(Pending { bytes, to, .. }) = pending else { return };
         self.publishing_bytes -= bytes;
         match to {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             Requester::Caller(caller) => caller.send(result).unwrap_or_default(),
             Requester::Dropped(consumer) => self.forget_consumer(consumer),
             Requester::GivenUp(queue) => {
@@ -276,7 +276,7 @@ impl Inbox {
         after.closed = Some(reason);
         for Pending { to, .. } in std::mem::take(&mut self.pending) {
             if let Requester::Caller(caller) = to {
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 caller.send(Err(closed(reason))).unwrap_or_default();
             }
         }
@@ -337,8 +337,8 @@ impl Inbox {
         Some(message)
     }
 
-    /// So many messages are with whoever wanted them. The mailbox tells only what all of them count
-    /// together, so each counts the average.
+    /// Records that messages were handed to the caller. The mailbox reports only their total size,
+    /// so each counts as the average.
     fn has_read(&mut self, messages: u64) {
         if messages == 0 {
             return;
@@ -385,7 +385,7 @@ impl Inbox {
     }
 }
 
-/// The answer to whoever asks, or has asked, a session that is over.
+/// The error for pending and new requests of a closed session.
 fn closed(reason: CloseReason) -> CommandError {
     match reason {
         CloseReason::NotLeader => CommandError::NotLeader,

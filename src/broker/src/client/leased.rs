@@ -31,7 +31,7 @@ impl Client {
         self.enqueue_now(queue, batch, each).await
     }
 
-    /// As [`Client::enqueue`], for those who tell their client to come again later.
+    /// As [`Client::enqueue`], for callers that ask their client to retry instead of waiting.
     ///
     /// # Errors
     /// As [`Client::enqueue`]; [`CommandError::Limit`] where that would wait first.
@@ -125,7 +125,7 @@ struct Taking<'s> {
     session: &'s ClientSession,
     token: Token,
     queue: Arc<str>,
-    /// `None` once somebody has it.
+    /// `None` once it has been taken.
     answer: Option<Answer>,
 }
 

@@ -1,4 +1,4 @@
-//! A message in the hands of a consumer.
+//! A message delivered to an in-process consumer.
 
 use isthmus_model::{Batch, Delivery, Outcome, Record, Settlement};
 use tokio::time::Instant;

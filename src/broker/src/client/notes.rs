@@ -1,4 +1,4 @@
-//! A bridge's persistent session, whose notes are stored together with the messages that they are about.
+//! A bridge's persistent session, whose metadata (notes) is stored atomically with its messages.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The session behind a client: what it may do, and its way to the broker and back.
+//! The session of an in-process client: checks permissions, submits commands and receives events.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
@@ -26,9 +26,9 @@ use crate::registry::{OpenConnection, Registered};
 pub(crate) enum Opening {
     /// The broker itself: it is in no virtual host, and may change settings.
     Operator,
-    /// Whoever has `access` in `vhost`; limits do not count.
+    /// A caller with `access` in `vhost`; limits do not apply.
     Granted { vhost: Arc<str>, access: Box<dyn Access>, protocol: &'static str },
-    /// A user, as if he had connected.
+    /// A user, treated as on a network connection.
     User(Principal),
 }
 
@@ -42,8 +42,7 @@ pub(crate) struct Principal {
 }
 
 impl Principal {
-    /// Enters the virtual host as a connection does: what the user may do there, and the limits
-    /// that hold for him.
+    /// Opens the virtual host as a connection does, with the user's permissions and limits.
     async fn enter(
         self,
         common: &Common,
@@ -92,11 +91,11 @@ struct Limited {
     expiry: Option<AbortHandle>,
 }
 
-/// See the module's documentation.
+/// The state that the clones of an in-process client share.
 ///
-/// No task belongs to it: whoever leaves something in its mailbox wakes [`Sorter`], which hands it
-/// to those who wait. That may be in a turn, under the engine's lock. So nothing is submitted to the
-/// broker while `inbox` is locked: it could run a turn that waits for that very lock.
+/// It has no task: posting to its mailbox wakes [`Sorter`], which passes the events to their
+/// waiters. That can happen in a turn, under the engine's lock. So nothing is submitted to the
+/// broker while `inbox` is locked: it could run a turn that deadlocks on it.
 pub(super) struct ClientSession {
     pub(super) common: Arc<Common>,
     vhost: Option<Arc<str>>,
@@ -104,8 +103,8 @@ pub(super) struct ClientSession {
     mailbox: Arc<Mailbox>,
     sorter: Waker,
     inbox: Mutex<Inbox>,
-    /// What the client may do; `None` if everything. Locked while somebody is asked about a
-    /// command, so that those behind it wait as they do on a connection.
+    /// The client's permissions; `None` if unrestricted. Locked while a backend authorizes a
+    /// command, so that later commands wait as they do on a connection.
     access: tokio::sync::Mutex<Option<Box<dyn Access>>>,
     limited: Option<Box<Limited>>,
 }
@@ -130,7 +129,7 @@ impl ClientSession {
         id: SessionId,
         opening: Opening,
     ) -> Result<Arc<ClientSession>, CommandError> {
-        // Nobody's name: what the session does has been allowed to it by whoever opened it.
+        // No user name: the code that opened the session has already authorized it.
         let nobody = Arc::from("");
         let protocol = match &opening {
             Opening::Operator => "",
@@ -178,7 +177,7 @@ impl ClientSession {
         }
     }
 
-    /// Hands what is in the mailbox to those who wait for it.
+    /// Passes the events in the mailbox to their waiters.
     fn sort(&self) {
         let mut after = AfterSorting::default();
         let mut events = Vec::new();
@@ -313,7 +312,7 @@ impl ClientSession {
         Ok(join_all(answers).await)
     }
 
-    /// Compares a command with what the session may do. Waits for those who must be asked.
+    /// Checks a command against the session's permissions, waiting for backends if necessary.
     async fn check(&self, access: &mut Option<Box<dyn Access>>, mut command: Command) -> Checked {
         loop {
             let Some(access) = access else { return Checked::allowed(command) };
@@ -437,8 +436,7 @@ impl ClientSession {
         }
     }
 
-    /// Logs what was refused to a user. Whoever is refused otherwise has been told, and knows more
-    /// of it.
+    /// Logs a refusal for a user's session. Other callers get the error and have more context.
     fn log_refusal(&self, kind: RefusalKind, error: &CommandError) {
         if let Some(limited) = &self.limited {
             limited.principal.log_refusal(&self.common, kind, error);

@@ -1,4 +1,4 @@
-//! What a client can do with a stream beside publishing and consuming.
+//! Stream operations of an in-process client, other than publishing and consuming.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Client {
         self.ask_stream_now(stream, op).await
     }
 
-    /// As [`Client::ask_stream`], for those who tell their client to try again later.
+    /// As [`Client::ask_stream`], for callers that ask their client to retry instead of waiting.
     ///
     /// # Errors
     /// What the broker refuses; [`CommandError::Limit`] where an append would wait first.

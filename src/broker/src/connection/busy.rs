@@ -1,4 +1,4 @@
-//! When a connection waits in the [line](crate::read_line) before it reads.
+//! Decides when a busy connection must [queue](crate::read_line) for its next read.
 
 use std::task::Context;
 

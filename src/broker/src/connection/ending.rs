@@ -1,4 +1,4 @@
-//! How a connection ends: the session's last commands, its last bytes, and how long the client gets.
+//! Closing a connection: its final commands, its remaining output and the close timeout.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Who a connection's client is, and the virtual host that it enters.
+//! Authenticates a connection and opens its virtual host.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::access::{Access, Login, User, with_delivery_checks};
 use crate::engine::{Input, MailboxHandle};
 use crate::peer::Peer;
 
-/// The tag of users who may send messages that say they are from somebody else: RabbitMQ's.
+/// RabbitMQ's tag for users who may publish with another user's ID.
 const IMPERSONATOR: &str = "impersonator";
 
 /// A login under way.
@@ -42,7 +42,7 @@ impl Connection {
         self.rare().login = Some(Box::new(LoggingIn { token, login, claimed_name }));
     }
 
-    /// It is known whether the client is who he says.
+    /// Handles the result of authentication.
     pub(super) fn login_done(&mut self, result: Result<Arc<dyn User>, CommandError>) {
         let login = self.rare.as_mut().and_then(|rare| rare.login.take());
         let Some(LoggingIn { token, claimed_name, .. }) = login.map(|login| *login) else { return };
@@ -64,7 +64,7 @@ impl Connection {
         self.session.handle_event(now, Event::Done { token, result });
     }
 
-    /// The client is who he says.
+    /// Handles a successful authentication.
     fn logged_in(&mut self, user: Arc<dyn User>) -> Result<Reply, CommandError> {
         let name = Arc::clone(user.name());
         match &self.user {
@@ -80,7 +80,7 @@ impl Connection {
             Box::pin(tokio::time::sleep(left))
         });
         self.rare().expiry = expiry;
-        // What he may do may have changed with the secret.
+        // The new secret may carry different permissions.
         if let (Some(vhost), true) = (&self.vhost, self.entered) {
             let entering = (Token::SILENT, Arc::clone(vhost), user.enter(vhost));
             self.rare().entering = Some(Box::new(entering));
@@ -113,7 +113,7 @@ impl Connection {
         let result = result.map(|access| with_delivery_checks(checks, access, is_subscriber));
         let Some(user) = &self.user else { return };
         if self.entered {
-            // Refreshed: he is in already, and stays with what he may do now.
+            // After a refresh, the virtual host stays open with the new permissions.
             match result {
                 Ok(mut access) => {
                     if let Some(client) = self.owned.client() {

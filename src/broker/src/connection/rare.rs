@@ -1,4 +1,4 @@
-//! What few connections have, or have for a moment only.
+//! Cold connection state: fields that are rarely or only briefly needed.
 
 use std::io;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use super::screening::Screening;
 use crate::access::Entering;
 use crate::read_line::Ticket;
 
-/// See the module's documentation. Few idle connections have any of it.
+/// Cold connection state, which few idle connections need.
 #[derive(Default)]
 pub(super) struct Rare {
     pub(super) login: Option<Box<LoggingIn>>,
@@ -32,7 +32,7 @@ pub(super) struct Rare {
     pub(super) refusal: Option<Box<Pending>>,
     /// Why the connection is broken.
     pub(super) broken: Option<io::Error>,
-    /// Its place among those who wait for their next read.
+    /// Its place in the queue of connections that wait to read.
     pub(super) ticket: Option<Ticket>,
 }
 

@@ -1,7 +1,7 @@
-//! Why a client is refused or disconnected, for the log: one line for each.
+//! Logs why a client was refused or disconnected.
 //!
-//! What is refused is remembered until it is known whether the connection goes on: a protocol may
-//! answer with an error, or end the connection. Either is one line.
+//! A protocol may respond to a refusal with an error or by closing the connection. Logging is
+//! deferred until that is known, so that either case produces one line.
 
 use std::sync::Arc;
 

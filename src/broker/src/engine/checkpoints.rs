@@ -1,4 +1,4 @@
-//! What checkpoints, pages and snapshots ask of the engine, and tell it.
+//! The engine's interface for checkpoints, paging and snapshots.
 
 use std::sync::Arc;
 

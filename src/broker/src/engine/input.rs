@@ -1,4 +1,4 @@
-//! What an engine handles in its turns.
+//! The inputs that the engine processes in its turns.
 
 use std::fmt;
 use std::sync::Arc;

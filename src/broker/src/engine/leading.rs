@@ -1,5 +1,4 @@
-//! The leading node: its dispatcher, its sessions' mailboxes, and its entries on their way through the
-//! log.
+//! Leader-only state: the dispatcher, the sessions' mailboxes and uncommitted log entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -98,7 +97,7 @@ pub(crate) enum LogAccess {
 /// a cluster.
 type InFlight = VecDeque<(u64, Arc<LogEntry>)>;
 
-/// See the module's documentation.
+/// The engine's state while this node is the leader.
 pub(crate) struct Leading {
     pub(super) dispatcher: Dispatcher,
     pub(super) log: LogAccess,
@@ -114,7 +113,7 @@ pub(crate) struct Leading {
     pub(super) entries_proposed: u64,
     /// Input that came while the lease did not hold, in order.
     held: Vec<Input>,
-    /// What this turn does with messages, while somebody watches.
+    /// This turn's trace records, while a trace is active.
     pub(super) notes: Option<Box<Notes>>,
 }
 

@@ -1,4 +1,4 @@
-//! What every node has: the ledger, and how much of the log it has applied.
+//! The state of every node: the ledger and the last applied log entry.
 
 use bytes::Bytes;
 use isthmus_cluster::member::Point;

@@ -1,5 +1,4 @@
-//! How long turns take. Everybody waits for a turn, so the longest ones are what clients notice of
-//! each other.
+//! Measures the duration of turns. All clients wait for a turn, so long ones add to their latency.
 
 use std::time::Duration;
 

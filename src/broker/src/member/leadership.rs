@@ -19,7 +19,7 @@ const LEAD_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// How long a drain waits for the last proposals to be committed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells the engine when the node leads, and when no more.
+/// Notifies the engine when the node gains or loses leadership.
 pub(super) async fn lead(
     member: Member,
     driver: Weak<dyn Driver>,

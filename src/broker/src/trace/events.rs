@@ -1,4 +1,4 @@
-//! What a turn noted, in the names that people know.
+//! Converts a turn's raw trace records to events, resolving IDs to names.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ pub struct Traced {
     pub at: SystemTime,
     /// In which virtual host.
     pub vhost: Arc<str>,
-    /// Who has done it, or got them; `None` if the broker did it by itself.
+    /// The client that acted or received the messages; `None` for the broker itself.
     pub client: Option<Arc<TracedClient>>,
     /// What.
     pub event: TraceEvent,
@@ -232,7 +232,7 @@ impl Resolver {
         }
     }
 
-    /// Who a session is, and in which virtual host; `None` if it is in none.
+    /// A session's virtual host and client; `None` if it has no virtual host.
     fn client(&mut self, session: SessionId) -> Option<(Arc<str>, Arc<TracedClient>)> {
         if let Some(known) = self.clients.get(&session) {
             return Some(known.clone());

@@ -1,10 +1,10 @@
 //! Following messages while the broker runs: who published them, where they went, who got them, and
 //! how they were settled.
 //!
-//! A turn only notes what it did ([`Notes`]), and only while somebody watches: it copies references
-//! to messages, one for each run of them. Names and routes are found by whoever watches, in a task
-//! of its own ([`Trace`]), which rests four times as long as it works. What it cannot keep up with
-//! is left out and counted; messages never wait for it.
+//! While a trace is active, each turn records what it did ([`Notes`]), copying one reference per
+//! run of messages. Each [`Trace`] resolves names and routes in its own task, which sleeps four
+//! times as long as it works. If it falls behind, events are skipped and counted; messages never
+//! wait for it.
 
 mod events;
 mod notes;
@@ -44,7 +44,7 @@ const REST: u32 = 4;
 /// The shortest rest; shorter ones are put together. It is the least that timers can do.
 const REST_MIN: Duration = Duration::from_millis(1);
 
-/// The longest rest behind one piece of work, which may have been waiting for somebody's answer.
+/// The longest sleep after a piece of work, whose duration may include waiting for a response.
 const REST_MAX: Duration = Duration::from_secs(1);
 
 /// Where turns leave their notes.
@@ -85,7 +85,7 @@ impl Feed {
         is_watched.then(|| Box::new(Notes::new(threads.wall_clock(), topology)))
     }
 
-    /// Passes the notes of a turn on to those who watch.
+    /// Passes the records of a turn to the active traces.
     pub(crate) fn end_turn(&self, notes: Notes, topology: &Topology) {
         let Some(turn) = notes.end(topology) else { return };
         let turn = Arc::new(turn);
@@ -176,7 +176,7 @@ impl Trace {
                 let rest = std::mem::take(&mut self.rest).min(REST_MAX);
                 self.rests_until = self.rests_until.max(Instant::now()) + rest;
             }
-            // Whoever gives up waiting and asks again does not rest anew.
+            // A cancelled and repeated call does not restart the sleep.
             if self.rests_until > Instant::now() {
                 tokio::time::sleep_until(self.rests_until).await;
             }

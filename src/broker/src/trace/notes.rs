@@ -1,4 +1,4 @@
-//! What a turn did with messages, noted in its own terms.
+//! Raw trace records: what a turn did with messages, by internal IDs.
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -1,4 +1,4 @@
-//! Leases, attributes of queues, and answers in the log.
+//! Log encoding of leases, queue attributes and deduplication records.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a checkpoint says of pages.
+//! Encoding of page metadata in checkpoints.
 
 use std::sync::Arc;
 

@@ -17,8 +17,7 @@ pub(super) const REMOVE_RETAINED: u8 = 41;
 /// Messages that are written already, for what comes later in the same entry.
 pub(super) struct Enqueued<'e> {
     placements: &'e [Placement],
-    /// The records that were written, as ranges with the number of those before each; found out
-    /// when somebody asks.
+    /// The written records as ranges, each with the number of records before it. Computed lazily.
     ranges: Option<Vec<(u32, u32, u32)>>,
 }
 

@@ -1,10 +1,9 @@
-//! The dispatcher: what the leader decides.
+//! The dispatcher: the leader's routing and delivery logic.
 //!
-//! It exists on the leader only and is built anew each term. It routes, and decides what is
-//! delivered, expired, dropped and dead-lettered. What it decides about durable messages becomes facts
-//! of the next log entry; they take effect once the entry is committed and the ledger has applied it.
-//! Transient messages, and everything of queues that are not durable, take effect at once and are never
-//! in the log.
+//! It exists only on the leader and is rebuilt for each term. It routes, delivers, expires, drops
+//! and dead-letters messages. Decisions about durable messages become facts of the next log entry,
+//! and take effect once the entry is committed and applied to the ledger. Changes to transient
+//! messages and non-durable queues take effect immediately and are never logged.
 //!
 //! # Parts
 //!
@@ -93,7 +92,7 @@ pub use self::streams::{ReaderStatus, StreamStatus};
 pub use self::topology::{Definition, DefinitionChange};
 pub use self::turn::{Clock, DispatcherOptions};
 
-/// See the module's documentation.
+/// The leader's state for one term. It executes commands, proposes facts and delivers messages.
 pub struct Dispatcher {
     turn: Turn,
     queues: Queues,

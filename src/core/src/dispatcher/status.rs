@@ -1,4 +1,4 @@
-//! What operators and metrics are shown.
+//! The dispatcher's status, for the management API and metrics.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Who may call whom.
+//! Views, which define the allowed dependencies between the dispatcher's parts.
 //!
 //! A view borrows the state that one part needs. It is built from the dispatcher, or from a view that
 //! has all of that state, so a part can call only the parts listed above it here. Building one copies a

@@ -1,8 +1,8 @@
 //! Leaves out of a snapshot the messages that its receiver already has.
 //!
 //! Nodes write their own pages, so their files differ even where their messages are the same. But a
-//! message that is exactly as a page has it has not changed since that page was written. Every node
-//! that had applied the log up to then has the same message, wherever it stores it.
+//! message that still matches its page has not changed since the page was written, so every node
+//! that has applied the log up to that point has an identical copy.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,13 +1,13 @@
-//! In which format the log is, and which members of the cluster read a later one.
+//! The log's current format, and which cluster members support a newer one.
 //!
-//! A release that does not know a fact cannot apply the entry that holds it. So facts that a format
-//! has added are written only once the log says that it is in that format, and the leader lets the
-//! log say so only once it says of every member that it reads it, also of those that are away. Until
-//! then members of the release before can lead, follow, and come back.
+//! A release cannot apply an entry with an unknown fact. So the facts of a new format are written
+//! only after the log has activated it, which the leader does once the log shows that every member
+//! supports it, including those that are offline. Until then, members on the previous release can
+//! lead, follow and rejoin.
 //!
-//! A member of that release may be added just then, and the format does not begin. So the entry that was
-//! to begin it is one that all releases can read. Once it has begun, another entry marks that, which older
-//! releases refuse: a member that came too late goes no further.
+//! Activation fails if such a member is added at the same time, so the activating entry must be
+//! readable by all releases. It is followed by a marker entry that older releases reject, which
+//! stops an older member that joins later.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub const FORMAT_NEWEST: u32 = FORMAT_5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formats {
     in_use: u32,
-    /// Whether an entry says so that releases which do not know the format refuse.
+    /// Whether the log has the marker entry, which releases without this format reject.
     is_marked: bool,
     /// The newest format that members read, where it is later than the one in use.
     read: BTreeMap<u64, u32>,

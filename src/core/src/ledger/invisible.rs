@@ -1,5 +1,4 @@
-//! What format 3 knows of queues: messages that are not visible yet, attributes that may change, and
-//! answers that are given again.
+//! Queue state added by format 3: invisible messages, mutable attributes and deduplication records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The queues of a ledger, in a table that is copied at once however many there are.
+//! The ledger's queues, in a copy-on-write table that is cheap to clone.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ type Queues = IdMap<QueueId, Arc<QueueLedger>>;
 /// first changes after that. With a million queues, it has a thousand.
 const PARTS: usize = 1024;
 
-/// See the module's documentation.
+/// The queues by ID, in blocks that clones share.
 #[derive(Clone, Debug)]
 pub(super) struct QueueTable(Vec<Arc<Queues>>);
 

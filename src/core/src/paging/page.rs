@@ -1,4 +1,4 @@
-//! Pages, and what the ledger remembers of them.
+//! Pages, and their metadata in the ledger.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Patterns of topic bindings, compared with one sort key after the other.
+//! Matches topic binding patterns against the sort keys of retained messages.
 
 use super::{FIRST, SECOND, sort_key};
 

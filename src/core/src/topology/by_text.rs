@@ -1,4 +1,4 @@
-//! Persistent maps by text.
+//! Persistent maps with string keys.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};

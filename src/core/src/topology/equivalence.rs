@@ -1,4 +1,4 @@
-//! Whether a thing declared again is the thing that is there.
+//! Checks whether a redeclaration is equivalent to the existing object.
 
 use std::sync::Arc;
 

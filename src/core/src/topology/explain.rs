@@ -1,4 +1,4 @@
-//! Why a message goes where it goes, for people who ask: this takes longer than routing does.
+//! Explains the route of a message to operators. This is slower than routing itself.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;

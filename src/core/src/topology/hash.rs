@@ -1,13 +1,11 @@
 //! Bindings of a consistent hash exchange.
 //!
-//! Every candidate draws a number from the message's hash and its own, and the one that drew best
-//! takes the message (rendezvous hashing). A candidate that is added takes messages for itself
-//! only, and one that is removed gives up its own only: nothing moves between the others. The
-//! draws depend on names and weights and on nothing else, so they are the same on every node and
-//! after every restart.
+//! Rendezvous hashing: each candidate gets a score from the message's hash and its own, and the
+//! best score wins. Adding or removing a candidate moves no messages between the others. Scores
+//! depend only on names and weights, so they are the same on every node and after every restart.
 //!
-//! The hash is FNV-1a with 64 bits, its result spread by Stafford's variant 13 of the 64-bit
-//! finalizer. It must never change: queues would get other messages than before.
+//! The hash is 64-bit FNV-1a, mixed with Stafford's variant 13 of the 64-bit finalizer. It must
+//! never change, or messages would be routed to different queues.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
-//! Headers bindings, found by what they ask for.
+//! The bindings of a headers exchange, indexed by their conditions.
 //!
-//! A binding asks whether a header is there, or is there with a value: each such question has a
-//! form in bytes, the *probe*, and a message answers yes to a set of probes. A binding is filed
-//! under a probe that it cannot match without, so a message looks at those bindings only that
-//! share something with it, not at all of the exchange's.
+//! A condition requires a header to be present, or to have a given value. Its byte encoding is a
+//! *probe*, and a message satisfies a set of probes. Each binding is indexed under a probe that it
+//! needs in order to match, so routing examines only bindings that share a probe with the message.
 
 use std::sync::Arc;
 

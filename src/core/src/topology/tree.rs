@@ -1,4 +1,4 @@
-//! Persistent ordered maps whose entries lie side by side.
+//! Persistent ordered maps whose nodes store their entries contiguously.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;

@@ -1,9 +1,8 @@
-//! Values compared by meaning, and told in words.
+//! Semantic comparison of argument values, and their descriptions for error messages.
 //!
-//! Equality of tables as they were declared would tell an `i16` 10 from an `i64` 10 and one order
-//! of arguments from another, and floating-point values have no equality or order of use to a
-//! map. So values are written in a canonical form, whose bytes are equal exactly if the values
-//! mean the same: it can be compared, ordered, hashed and searched for.
+//! Structural equality would distinguish an `i16` 10 from an `i64` 10, and one order of arguments
+//! from another, and floats cannot be map keys. So values are encoded in a canonical form whose
+//! bytes are equal exactly if the values are equivalent. It can be compared, ordered and hashed.
 
 use std::fmt::Write;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub(super) struct Queue {
     pub(super) inbound: Bindings,
 }
 
-/// Who wants a name.
+/// The origin of a declaration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Declarer {
     Client,

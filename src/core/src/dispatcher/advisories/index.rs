@@ -1,4 +1,4 @@
-//! What exists in a watched virtual host, by advisory topic: for counts, replays and removals.
+//! The objects of a watched virtual host by advisory topic, for counts, replays and removals.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -33,7 +33,7 @@ const BACKLOG_MAX: u64 = 10_000;
 /// How long a new connection has to claim a client id before it is reported without one.
 const NAMING_TIME: Duration = Duration::from_millis(250);
 
-/// See the module's documentation.
+/// The state of advisory topics in all virtual hosts.
 #[derive(Default)]
 pub(crate) struct Advisories {
     watched: BTreeMap<Arc<str>, Watched>,

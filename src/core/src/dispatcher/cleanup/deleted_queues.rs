@@ -58,7 +58,7 @@ impl Dispatcher {
             takers,
             name,
         });
-        // Its consumers are mostly told before whoever has deleted it is answered.
+        // Its consumers are usually notified before the delete request gets its response.
         if self.cleanup.deleted_queues.len() == 1 {
             self.continue_queue_cleanup();
         }

@@ -89,8 +89,8 @@ impl Dispatcher {
         mut departure: Box<Departure>,
     ) {
         loop {
-            // Whoever comes back at once is to find an ordinary connection cleaned up, though others
-            // keep the broker busy.
+            // A client that reconnects immediately should find a typical connection cleaned up,
+            // even on a busy broker.
             let is_enough = if departure.steps < PROMPT_STEPS {
                 self.turn.budget.is_overdrawn()
             } else {
@@ -154,8 +154,8 @@ impl Dispatcher {
         self.clean_up_deleted_queues();
     }
 
-    /// A session is not cleaned up yet, but has lost consumers. Whoever gets messages in order from
-    /// their queues now (`Queue::waits_for_returns`) waits for what it had of them.
+    /// A session has lost its consumers but is not cleaned up yet. Their queues that deliver in
+    /// order (`Queue::waits_for_returns`) wait until its messages are requeued.
     fn await_returns(&mut self, id: SessionId, departure: &mut Departure) {
         let session = self.sessions.get(id);
         let checked_out = session.and_then(|session| session.checked_out.as_ref());

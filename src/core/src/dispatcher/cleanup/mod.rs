@@ -1,9 +1,9 @@
 //! Cleaning up connections that have ended and queues that were deleted.
 //!
-//! A connection may have had a hundred thousand consumers, as many exclusive queues and a million
-//! unsettled messages; a queue, as many consumers. All others would wait if that were cleaned up in
-//! one turn, so [`Cleanup`] keeps what is left for the next ones. The work touches every part, so it is
-//! done by the dispatcher itself.
+//! A connection may leave 100,000 consumers, as many exclusive queues and a million unsettled
+//! messages; a queue, as many consumers. Removing them in one turn would stall other clients, so
+//! [`Cleanup`] carries the remaining work over to later turns. It touches every part, so the
+//! dispatcher itself does it.
 
 mod deleted_queues;
 mod departures;
@@ -18,7 +18,7 @@ use self::deleted_queues::DeletedQueue;
 
 pub(crate) use self::departures::Departure;
 
-/// See the module's documentation.
+/// Cleanup work that is left for later turns.
 #[derive(Default)]
 pub(crate) struct Cleanup {
     /// Connections that have ended and are not cleaned up yet.

@@ -1,4 +1,4 @@
-//! Requests that wait until what a client has left behind is cleaned up.
+//! Requests that wait for the cleanup of a closed connection or cancelled consumer.
 //!
 //! A client is told at once that its connection is closed or its consumer cancelled, though the
 //! cleanup may take several turns ([`super::departures`]). If it comes back in the meantime, it must not
@@ -82,7 +82,7 @@ impl Dispatcher {
                 let Destination::Queue(name) = &first.destination else { return Some(false) };
                 let queue = self.catalog.topology().queue(vhost, name).ok()?.id;
                 let is_left = self.is_used_by_closed_connection(queue);
-                // Whoever deletes a queue is answered only when it is gone.
+                // A delete request gets its response only when the queue is gone.
                 let is_dying =
                     self.catalog.is_dying(queue) && !self.catalog.is_deleted_by_client(queue);
                 Some(is_left || is_dying || !self.queues.contains(queue))

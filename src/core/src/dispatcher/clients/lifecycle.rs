@@ -1,7 +1,7 @@
 //! Opening, taking over, closing and expiring persistent sessions, and publishing their wills.
 //!
-//! A client that opens one is answered when all that the leader has decided by is committed. A session
-//! that neither outlives its connection nor has a will is never in the log.
+//! A request to open a session gets its response once the state that it depends on is committed. A
+//! session that neither outlives its connection nor has a will is never logged.
 
 use std::sync::Arc;
 

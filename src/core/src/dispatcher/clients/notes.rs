@@ -1,4 +1,4 @@
-//! Notes that protocols keep in persistent sessions.
+//! Session metadata (notes) that protocols store in persistent sessions.
 
 use isthmus_model::{CommandError, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note, SessionId};
 

@@ -1,4 +1,4 @@
-//! What operators are shown of persistent sessions.
+//! The status of persistent sessions, for operators.
 
 use std::sync::Arc;
 

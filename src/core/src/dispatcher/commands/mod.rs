@@ -1,4 +1,4 @@
-//! What sessions ask for: each command is executed at once, or waits its turn.
+//! Executes the commands of sessions, immediately or after those that they must wait for.
 //!
 //! A command that looks at the messages of a queue must see what its own session did before, so it
 //! waits until that is committed; the session's later commands wait behind it.
@@ -195,7 +195,7 @@ impl Dispatcher {
             &command,
         );
         match command {
-            // Whoever accepts the connection answers these.
+            // The connection handles these itself.
             Command::Authenticate { .. } | Command::Enter { .. } => {}
             Command::Request(Publish { token, .. }) => {
                 let text = "only connections can send requests to the broker".to_owned();

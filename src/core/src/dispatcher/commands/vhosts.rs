@@ -75,7 +75,7 @@ impl Dispatcher {
             }
         }
         let name = &Arc::clone(&deletion.name);
-        // Somebody may have connected since, and declared more.
+        // A client may have connected and declared more since.
         deletion.users.extend(self.sessions.exclude_from(name));
         if self.remove_vhost(name) {
             let mut change = Box::new(DefinitionChange::new(session));

@@ -1,7 +1,7 @@
 //! Sticky groups: a group stays with one consumer until that leaves, or a message closes the group.
 //!
-//! Most queues with sticky groups never see a group. Their consumers are served in order, and begin to
-//! choose only when the first group has an owner.
+//! Most queues with sticky groups never see a group. Their consumers are served in order, and start
+//! scanning for their messages only once a group has an owner.
 //!
 //! A new group goes to the consumer with the fewest groups, among those that can take it. One with more
 //! does not skip the message, but lets the other look first. So a group never waits for a consumer that
@@ -142,7 +142,7 @@ impl ConsumerManager<'_> {
     pub(crate) fn give_groups(&mut self, id: QueueId, key: usize, run: &MessageRun) {
         let encodings = self.turn.options.encodings;
         let consumer = &self.consumers[key];
-        // Whoever fetches single messages does not stay.
+        // A consumer that fetches single messages is only temporary.
         let queue = self.queues.get_mut(id).filter(|queue| queue.is_sticky() && !consumer.look);
         let Some(owners) = queue.and_then(|queue| queue.rare_mut().owners.as_mut()) else { return };
         let Some(encoding) = encodings.get(run.batch.encoding) else { return };

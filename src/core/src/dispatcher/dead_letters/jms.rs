@@ -19,7 +19,8 @@ impl DeadLetters<'_> {
     /// Whether any message that leaves `queue` for this cause can go to the fallback.
     pub(super) fn has_fallback(&self, queue: &Queue, cause: Cause) -> bool {
         let applies = match cause {
-            // Whoever has set an exchange wants poison messages kept, on an upgraded broker too.
+            // A configured exchange means that poison messages should be kept, on an upgraded
+            // broker too.
             Cause::Poison => {
                 queue.has_jms_dead_letters(self.turn) || queue.has_dead_letter_target()
             }

@@ -1,4 +1,4 @@
-//! Consumers add headers to messages before they give them back.
+//! Adds a consumer's headers to the messages that it returns to the queue.
 
 use isthmus_model::{Command, SessionId, Settlement, Table};
 

@@ -1,9 +1,9 @@
-//! Consumers that choose: those with a filter take what they want and leave the rest to others,
-//! and those that browse take nothing.
+//! Delivery to selective ("choosing") consumers: those with a filter take only matching messages,
+//! and browsers remove none.
 //!
-//! Each has a cursor (`Ready`) and looks at each message once, in the order of the
-//! queue, and again at requeued ones. Pages are read for it as for others. The number of looks in a
-//! turn is bounded (`Budget`), and an expensive filter counts more than one for each message
+//! Each has a cursor (`Ready`) and examines every message once, in queue order, and again if it is
+//! requeued. Pages are loaded as for other consumers. The number of evaluations per turn is limited
+//! (`Budget`), and an expensive filter counts as several per message
 //! ([`Filter::looks`](isthmus_model::Filter::looks)).
 
 use std::cell::OnceCell;

@@ -15,7 +15,7 @@ pub(crate) struct PurgeProgress {
     end: Sequence,
     /// Messages dropped so far.
     count: u64,
-    /// Whether messages go that somebody has taken or that are not visible yet.
+    /// Whether in-flight and invisible messages are purged too.
     takes_all: bool,
     /// Whether it has waited for messages that were on their way through the log.
     has_waited: bool,
@@ -92,8 +92,8 @@ impl Deliverer<'_> {
         self.sessions.answer_committed(self.turn, session, token, Ok(Reply::Messages(count)));
     }
 
-    /// As [`Deliverer::continue_purge`], whoever has the messages. What is on its way through the log is
-    /// dropped once it has arrived.
+    /// As [`Deliverer::continue_purge`], including in-flight messages. Uncommitted ones are dropped
+    /// once they are committed.
     fn continue_purge_all(
         &mut self,
         ledger: &Ledger,

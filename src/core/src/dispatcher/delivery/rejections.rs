@@ -1,8 +1,8 @@
-//! Requests that overtake rejections which wait for memory.
+//! Lets some requests overtake rejections that are waiting for memory.
 //!
-//! Whoever rejects messages while moves are held may still settle others, change credit and detach
-//! consumers: that frees memory and disk. All else that the session asks for waits behind the
-//! rejections.
+//! A session that rejects messages while dead-lettering is paused can still settle other messages,
+//! change credit and detach consumers, because that frees memory and disk space. Its other requests
+//! wait behind the rejections.
 
 use std::collections::BTreeSet;
 

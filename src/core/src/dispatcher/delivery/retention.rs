@@ -1,4 +1,5 @@
-//! Deleting messages whatever has become of them: those that are too old, and all of a queue.
+//! Deletes messages in any state, including in flight: those past the retention period, or all
+//! messages of a queue.
 
 use std::time::Duration;
 
@@ -144,9 +145,9 @@ impl Deliverer<'_> {
         Some(old)
     }
 
-    /// Deletes as many messages below `end` as one turn may, whoever has them; all of them if
-    /// `all_at_once`. Those whose way through the log is not over are left. Returns how many, and whether
-    /// no others are left.
+    /// Deletes messages below `end`, including those in flight, within the turn's budget unless
+    /// `all_at_once`. Uncommitted ones are skipped. Returns the count, and whether no others
+    /// remain.
     pub(super) fn drop_some_below(
         &mut self,
         ledger: &Ledger,

@@ -1,4 +1,4 @@
-//! A consumer that chooses looks at the messages of one run, and says what becomes of each.
+//! Scans one run of messages for a selective consumer, and decides what to do with each.
 
 use isthmus_model::{Candidate, Encodings, FilterContext, Sequence, SharedFilter, Time};
 

@@ -233,7 +233,7 @@ impl Deliverer<'_> {
     }
 
     /// Requeues messages with one more failed delivery, and drops or dead-letters those that exceed
-    /// the queue's delivery limit. Where the queue says so, they are tried again after some time only.
+    /// the queue's delivery limit. The queue's retry delay applies, if it has one.
     pub(crate) fn requeue_failed(
         &mut self,
         ledger: &Ledger,
@@ -342,8 +342,8 @@ impl Deliverer<'_> {
         check_leases(ledger).is_ok().then_some(retry)
     }
 
-    /// Whether the queue is missing that is to get the messages which were delivered too often. They stay
-    /// where they are then: whoever set it on the queue does not want them dropped.
+    /// Whether the dead-letter queue for messages over the delivery limit is missing. They then
+    /// stay in their queue, because configuring one means that they should not be dropped.
     fn lacks_dead_letters(&self, id: QueueId) -> bool {
         let Some(queue) = self.queues.get(id) else { return false };
         let target = queue.attributes().and_then(|set| set.get(attributes::DEAD_LETTER_QUEUE));

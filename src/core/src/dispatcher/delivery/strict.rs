@@ -1,4 +1,5 @@
-//! Queues with strict groups: nobody gets a message while an earlier one of its group is away.
+//! Strict message groups: a message is not delivered while an earlier one of its group is in flight
+//! or delayed.
 
 use isthmus_model::{Candidate, DeathReason, QueueId, Sequence};
 

@@ -1,7 +1,7 @@
-//! Operators put messages of one queue into another.
+//! Transfers messages between queues at an operator's request.
 //!
-//! All of one request goes into one log entry, and each message is moved by one fact. So none is lost
-//! and none is there twice, whatever fails meanwhile.
+//! Each request is one log entry, and each message is moved by one fact, so no failure can lose or
+//! duplicate a message.
 
 use std::sync::Arc;
 

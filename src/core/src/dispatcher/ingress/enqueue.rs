@@ -1,4 +1,4 @@
-//! Messages for one queue, each with a delay or an identity of its own ([`Enqueue`]).
+//! Direct sends to one queue, with a delay or deduplication ID per message ([`Enqueue`]).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! Publishing: a batch is routed, and its messages are enqueued.
 //!
-//! [`Ingress::route_batch`] goes through the records and collects what is to be done in a
-//! [`RoutedBatch`]; [`Ingress::apply_routed`] writes the facts and lets the rest happen in the
-//! order of the session.
+//! [`Ingress::route_batch`] routes the records into a [`RoutedBatch`]. [`Ingress::apply_routed`]
+//! writes the facts and applies the other effects in session order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

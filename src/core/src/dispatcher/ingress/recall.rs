@@ -52,9 +52,9 @@ impl RecallProgress {
 }
 
 impl Ingress<'_> {
-    /// Enqueues copies of retained messages, as many as one turn may and the queue has room for, and
-    /// the rest later: the limits of a queue are for what its consumer cannot keep up with, and must
-    /// not cost a new subscriber the first half of what he asked for.
+    /// Enqueues copies of retained messages as far as the turn's budget and the queue's limits
+    /// allow, and the rest later. The limits are meant for slow consumers, and must not drop the
+    /// retained messages of a new subscriber.
     pub(crate) fn continue_recall(
         &mut self,
         ledger: &Ledger,

@@ -17,16 +17,16 @@ use crate::leases::{Lease, LeasedRun};
 /// Changes in one request at the most.
 const CHANGES_MAX: usize = 1000;
 
-/// Where a message is, for somebody whose lease is over.
+/// The state of a message after a receiver's lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// It waits for whoever comes.
+    /// It is available for delivery.
     Ready,
     /// It is visible again once that is committed.
     Returning,
     /// It is not visible, and nobody has it.
     Hidden,
-    /// Somebody else has it.
+    /// Another receiver has it.
     Taken,
 }
 
@@ -75,7 +75,7 @@ impl LeaseManager<'_> {
                 answers.extend(run.iter().map(|change| self.change_lease(ledger, id, change)));
             }
         }
-        // A message that was tried too often has left its group: somebody may wait for the next.
+        // A message over the delivery limit has left its group, which may unblock the next.
         self.queues.mark_dirty(id);
         Ok(Reply::Leases(answers))
     }
@@ -229,7 +229,7 @@ impl LeaseManager<'_> {
         queue.ready.find(sequence).map(|_| Place::Ready)
     }
 
-    /// Takes a message away from wherever it is, whoever has it.
+    /// Takes a message out of its current state, even if a receiver holds it.
     fn pull_out(&mut self, ledger: &Ledger, id: QueueId, sequence: Sequence, place: Place) {
         let Some(queue) = self.queues.get_mut(id) else { return };
         match place {

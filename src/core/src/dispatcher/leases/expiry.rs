@@ -1,4 +1,4 @@
-//! Leases that end: their messages are visible again.
+//! Lease expiry, which makes messages visible again.
 
 use isthmus_model::QueueId;
 
@@ -54,7 +54,7 @@ impl LeaseManager<'_> {
         }
     }
 
-    /// Messages that were hidden are visible again. If somebody had taken them, the delivery has failed.
+    /// Makes hidden messages visible again. For leased messages this counts as a failed delivery.
     pub(super) fn end_lease(&mut self, ledger: &Ledger, id: QueueId, run: LeasedRun) {
         let LeasedRun { first, len, lease } = run;
         self.queues.log_lease_end(self.turn, id, first, len);

@@ -1,9 +1,8 @@
-//! Requests for messages that are answered once ([`Take`]).
+//! One-shot receive requests ([`Take`]).
 //!
-//! Who takes messages is no consumer: there is no credit, and no delivery that belongs to a connection.
-//! The messages are hidden in their queue for some time, by a lease. A request for which nothing is there
-//! waits, and costs nothing meanwhile. Whatever becomes visible goes to those who wait before it goes to
-//! consumers, to whoever came first.
+//! The receiver is not a consumer: it has no credit, and its messages are not tied to a connection.
+//! A lease hides them in their queue instead. If no message is available, the request waits without
+//! polling. Waiting requests are served in arrival order, and before consumers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -178,7 +177,7 @@ impl LeaseManager<'_> {
         true
     }
 
-    /// Gives messages of a queue to those who wait for them.
+    /// Serves the waiting receive requests of a queue.
     pub(super) fn serve_takes(&mut self, ledger: &Ledger, id: QueueId) {
         loop {
             let takers = self.queues.get(id).and_then(|queue| queue.leased());
@@ -223,7 +222,8 @@ impl LeaseManager<'_> {
         self.takes.remove(number)
     }
 
-    /// Nothing is there for those who came since the queue was last served: their time begins to run.
+    /// Starts the wait time of requests that arrived since the queue was last served and found no
+    /// message.
     fn begin_waiting(&mut self, id: QueueId) {
         loop {
             let Some(leased) = self.queues.get_mut(id).and_then(|queue| queue.leased_if_any())
@@ -447,8 +447,8 @@ impl LeaseManager<'_> {
         }
         let result = Ok(Reply::Taken(Taken { deliveries, first_taken }));
         let event = Event::Done { token: to.token, result };
-        // A group must not be open twice, whoever leads next. In other queues a message may be taken
-        // twice then, as if its lease had ended.
+        // A group must not be leased twice, even after a failover. In other queues a message may
+        // then be received twice, as if its lease had expired.
         let is_strict = self.queues.get(id).is_some_and(|queue| queue.ready.groups().is_some());
         if is_strict && self.turn.proposals.has_grown_since(mark) {
             self.turn.proposals.after_next(Effect::Tell { session: to.session, event });

@@ -1,4 +1,4 @@
-//! What is set on a queue and may change, unlike the arguments it was declared with.
+//! The mutable attributes of a queue, as opposed to its declared arguments.
 
 use std::sync::Arc;
 

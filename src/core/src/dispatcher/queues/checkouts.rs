@@ -18,7 +18,7 @@ pub(crate) struct Checkout {
     pub(crate) holder: Holder,
 }
 
-/// Who has them.
+/// The holder of unsettled deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Holder {
     pub(crate) session: SessionId,
@@ -123,7 +123,7 @@ impl Checkouts {
         self.take_under(first, u64::from(len), Some(epoch))
     }
 
-    /// Takes out what of `first..first + len` is checked out, whoever has it.
+    /// Removes the checkouts in `first..first + len`, regardless of their holder.
     pub(crate) fn take_any(&mut self, first: Sequence, len: u64) -> Vec<Checkout> {
         self.take_under(first, len, None)
     }

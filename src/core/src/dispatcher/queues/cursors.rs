@@ -1,4 +1,4 @@
-//! How far consumers that choose have looked.
+//! The scan positions of selective consumers and browsers.
 
 use std::collections::BTreeMap;
 

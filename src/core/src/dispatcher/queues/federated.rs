@@ -27,7 +27,7 @@ pub enum Federated {
     InMesh,
 }
 
-/// See the module's documentation.
+/// The federation state of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct FederationState {
     /// `None` if nobody watches its demand.
@@ -43,7 +43,7 @@ pub(crate) struct FederationState {
     polls: Vec<Poll>,
 }
 
-/// A request for messages by somebody who is not a permanent consumer.
+/// A request for messages from a client that is not a permanent consumer.
 #[derive(Debug)]
 pub(crate) struct Poll {
     pub(crate) selector: Option<Arc<str>>,

@@ -1,8 +1,8 @@
-//! Groups of messages that stay in order: which may be given to whom next.
+//! Schedules ordered message groups for delivery.
 //!
-//! A message is available if no earlier one of its group is away: taken, delayed, or delivered to a
-//! consumer. Groups with an available message stand in a line. One that was taken from joins it again at
-//! its end, once it is available.
+//! A message is available if no earlier one of its group is leased, delayed or delivered to a
+//! consumer. Groups with an available message wait in a FIFO queue. After a group is served, it
+//! rejoins at the back once it is available again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

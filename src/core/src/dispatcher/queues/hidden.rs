@@ -1,5 +1,4 @@
-//! Messages of a queue that are not visible before some time: somebody has taken them, they were sent
-//! with a delay, or they are tried again later.
+//! Messages that are invisible until a deadline: leased, delayed or waiting for a retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +23,7 @@ pub(crate) struct Hidden {
     runs: BTreeMap<Sequence, (u64, Lease)>,
     /// The first sequence of each run, by the end of its lease.
     ends: BTreeSet<(Time, Sequence)>,
-    /// Messages that somebody has taken.
+    /// The number of leased messages.
     taken: u64,
     /// Messages whose last lease has timed out.
     timed_out: u64,
@@ -33,7 +32,7 @@ pub(crate) struct Hidden {
 }
 
 impl Hidden {
-    /// Messages that somebody has taken.
+    /// The number of leased messages.
     pub(crate) fn taken(&self) -> u64 {
         self.taken + self.timed_out
     }
@@ -43,8 +42,8 @@ impl Hidden {
         self.timed_out
     }
 
-    /// The first message that somebody has taken. Behind many delayed messages, it is the one whose
-    /// lease ends first instead.
+    /// The first leased message. Behind many delayed messages, it is the one whose lease ends first
+    /// instead.
     pub(crate) fn first_taken(&self) -> Option<Sequence> {
         if self.taken() == 0 {
             return None;

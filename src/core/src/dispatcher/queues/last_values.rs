@@ -21,7 +21,7 @@ pub(crate) struct Arrival {
     pub(crate) is_new: bool,
 }
 
-/// See the module's documentation.
+/// The ready messages of a last-value queue, by key.
 #[derive(Debug)]
 pub(crate) struct LastValues {
     /// The header with the key.

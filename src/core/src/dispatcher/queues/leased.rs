@@ -1,4 +1,4 @@
-//! What a queue has from which somebody takes messages by leases, or that hides some.
+//! The additional state of a queue that uses leases or has hidden messages.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,7 +11,7 @@ use super::pollers::Pollers;
 use super::ranges::Ranges;
 use crate::answers::Answers;
 
-/// See the module's documentation.
+/// The lease state of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Leased {
     /// Messages that are not visible.

@@ -13,7 +13,7 @@ const PER_MESSAGE: Duration = Duration::from_millis(10);
 /// A link that is waiting retries sooner than this.
 const RETRY_WITHIN: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// Limits how long a full queue blocks exchange links.
 #[derive(Debug, Default)]
 pub(crate) struct LinkWait {
     waited: Duration,

@@ -61,7 +61,7 @@ pub(crate) use self::queue::{Expiry, Queue};
 pub(crate) use self::ranges::Ranges;
 pub(crate) use self::ready::Range;
 
-/// See the module's documentation.
+/// All queues, their timers and the page cache.
 pub(crate) struct Queues {
     /// Boxed: the table has room for up to twice as many as there are, and moves all of them when it
     /// grows.

@@ -1,9 +1,7 @@
-//! Messages that are moved to other queues (dead letters, and delayed ones that are due) no faster than
-//! memory allows.
+//! Throttles moves between queues (dead letters and due delayed messages) by memory use.
 //!
-//! What is moved is in memory until it is written to a page, as what is published is. If a million
-//! messages were moved at once, all publishers would be held until paging has caught up. So moves wait
-//! before it comes to that.
+//! Like a published message, a moved one stays in memory until it is paged out. Moving a million at
+//! once would block all publishers until paging caught up, so moves pause before that point.
 
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, Failure};
 use isthmus_model::{Outcome, QueueId, Settlement};

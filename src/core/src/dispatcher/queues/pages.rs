@@ -16,8 +16,8 @@ const READ_AHEAD: usize = 4;
 /// Bytes of pages that requests may keep in memory at a time, beyond the usual bound.
 const HELD_BYTES_MAX: u64 = 32 << 20;
 
-/// Contents of pages, cut back to their bound at the end of each turn: by then, whoever waited for a
-/// page has used it.
+/// The page cache. It is trimmed to its limit at the end of each turn, after waiting readers have
+/// used their pages.
 #[derive(Debug)]
 pub(crate) struct Pages {
     loaded: IdMap<PageKey, Loaded>,

@@ -5,7 +5,7 @@ use isthmus_model::{IdMap, SessionId, Time};
 /// The table is not pruned below this size.
 const PRUNED_FROM: usize = 16;
 
-/// See the module's documentation.
+/// The sessions that poll one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Pollers {
     /// Until when each session counts, in monotonic time.

@@ -544,8 +544,8 @@ impl Queue {
         });
     }
 
-    /// The failed delivery of messages is committed: they are ready again, or hidden once more if
-    /// `lease` says so, all but those that were deleted or hidden meanwhile.
+    /// Called when a failed delivery is committed: makes the messages ready again, or hides them
+    /// under `lease`. Skips those that were deleted or hidden meanwhile.
     pub(crate) fn take_back(
         &mut self,
         ledger: &Ledger,

@@ -1,4 +1,4 @@
-//! Messages that a choosing consumer has looked at and left, in the order of becoming ready.
+//! Messages that a selective consumer has skipped, in the order in which they became ready.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The one way into a queue.
+//! Admission control: the single path by which messages enter a queue.
 //!
 //! [`Router::admit`] decides by the queue's header deduplication and length limits, and
 //! [`Queue::accept`] takes the messages in and assigns their sequences. Publishes, direct enqueues,

@@ -1,4 +1,5 @@
-//! What keeps a marked message the same for its receiver, wherever it is moved.
+//! Keeps the marks that bindings put on a message, so that its receiver sees the same message after
+//! it is moved to another queue.
 
 use std::sync::Arc;
 

@@ -31,7 +31,7 @@ pub(crate) use self::admission::{Admission, Checks, add_placement};
 pub(crate) use self::moves::{Origin, Targets};
 pub(crate) use self::route::{Route, headers_of};
 
-/// See the module's documentation.
+/// Deduplication windows and retained messages.
 pub(crate) struct Routing {
     windows: DedupWindows,
     retained: RetainedView,

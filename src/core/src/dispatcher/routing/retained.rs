@@ -1,8 +1,8 @@
-//! Retained messages: what topic exchanges keep as the latest of each routing key.
+//! Retained messages: the latest message per routing key of a topic exchange.
 //!
-//! The dispatcher's view includes what is not committed yet. So a message that was published before a
-//! recall is either in the queue already or among the recalled ones, and a later one comes behind
-//! them. What exchanges retain that are not durable is in the dispatcher alone.
+//! The dispatcher's view includes uncommitted changes. So a message published before a recall is
+//! either in the queue already or among the recalled ones, and a later one follows them. The
+//! retained messages of non-durable exchanges exist only in the dispatcher.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

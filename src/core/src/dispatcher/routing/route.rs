@@ -1,4 +1,4 @@
-//! Where one message goes.
+//! Routes one message.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Connections: what each is told, in which order, and which of its requests wait.
+//! Sessions: their outgoing events, the order of those, and their pending requests.
 //!
 //! [`Sessions`] owns the table of sessions and their outputs. It borrows only the turn, whose log
 //! entries the replies wait for. One rule keeps the order of a session's effects: whatever must not
@@ -25,7 +25,7 @@ use crate::few::FewMap;
 pub(crate) use self::requests::{Request, Requests, ResumeOn};
 pub(crate) use self::session::{CheckedOut, Session};
 
-/// See the module's documentation.
+/// All sessions and their pending output.
 #[derive(Default)]
 pub(crate) struct Sessions {
     /// Boxed: the table is half empty at times.

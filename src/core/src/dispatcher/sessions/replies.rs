@@ -1,8 +1,7 @@
-//! When sessions are told: never before what they are told of is committed, and in order.
+//! Sends responses and events to sessions in order, and only after their cause is committed.
 //!
-//! Each session has the number of the latest log entry that it follows (`Session::last_entry`): one
-//! that holds an effect of its own, or of which it has seen an effect. What it is told waits for that
-//! entry's commit.
+//! Each session tracks the latest log entry that it depends on (`Session::last_entry`): one with an
+//! effect that it has caused or observed. Its responses wait until that entry is committed.
 
 use isthmus_model::{CommandError, Event, Reply, SessionId, Token};
 
@@ -10,7 +9,7 @@ use super::{Output, Sessions};
 use crate::dispatcher::turn::{Effect, Mark, Turn};
 
 impl Sessions {
-    /// Tells a session something at once.
+    /// Sends an event to a session immediately.
     pub(crate) fn tell(&mut self, session: SessionId, event: Event) {
         self.outputs.push((session, Output::Event(event)));
     }
@@ -46,7 +45,7 @@ impl Sessions {
         }
     }
 
-    /// `session` follows the newest entry, whoever caused it: it has seen what may not be committed.
+    /// Makes `session` depend on the newest entry, because it may have seen uncommitted state.
     pub(crate) fn follow_newest_entry(&mut self, turn: &Turn, session: SessionId) {
         if let Some(session) = self.table.get_mut(&session) {
             session.last_entry = session.last_entry.max(turn.proposals.newest_number());
@@ -86,7 +85,7 @@ impl Sessions {
         }
     }
 
-    /// Answers a request once everything gathered or in flight is committed, whoever caused it.
+    /// Responds to a request once the pending facts of all sessions are committed.
     pub(crate) fn answer_committed(
         &mut self,
         turn: &mut Turn,

@@ -1,4 +1,4 @@
-//! The queues that a session's sends create again if they have been deleted.
+//! The queues that are recreated if a session sends to them after their deletion.
 //!
 //! JMS and STOMP sessions create a queue before their first send to it, and then remember that it
 //! exists. They cannot create it again themselves without reordering the messages that are on their

@@ -1,4 +1,4 @@
-//! What the dispatcher has of one connection.
+//! The dispatcher's state for one connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use isthmus_model::{IdMap, SessionId};
 
-/// See the module's documentation. A session is here once.
+/// The sessions with a suspended request, without duplicates.
 #[derive(Debug, Default)]
 pub(crate) struct Suspended {
     /// Those that continue with the next turn.
@@ -31,7 +31,8 @@ impl Suspended {
         self.next_turn.is_empty() && self.lacking_pages.is_empty()
     }
 
-    /// Takes them out, those that lack pages first: whoever has waited longest gets theirs.
+    /// Removes and returns them. Those waiting for pages come first, so that the longest waiter
+    /// gets its pages.
     pub(crate) fn take(&mut self) -> Vec<SessionId> {
         let mut sessions = std::mem::take(&mut self.lacking_pages);
         sessions.append(&mut self.next_turn);

@@ -1,4 +1,4 @@
-//! How much a session's client has yet to read, and how much more it may be given.
+//! Tracks and limits the output that a session's client has not read yet.
 //!
 //! A large outbox means fewer turns and writes for a fast client. For a slow one it only takes
 //! memory, and there may be many thousands of those. It also delays their heartbeats. So the
@@ -20,7 +20,7 @@ const LEAD_MIN: Duration = Duration::from_secs(1);
 /// No more lead is counted, so a client that slows down is soon taken for slow.
 const LEAD_MAX: Duration = Duration::from_secs(2);
 
-/// See the module's documentation. It is packed so that a session keeps its size.
+/// A session's unread output. It is packed to keep sessions small.
 #[derive(Debug, Default)]
 #[repr(Rust, packed(4))]
 pub(crate) struct Unread {

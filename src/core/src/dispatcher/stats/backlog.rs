@@ -1,4 +1,4 @@
-//! What autoscalers need beside a queue's length. It is computed on request, from what is in memory.
+//! Backlog metrics for autoscalers, other than queue length. Computed on request, from memory.
 
 use std::time::Duration;
 

@@ -33,7 +33,7 @@ pub(crate) use self::queues::{StatsTracker, count_delivery};
 pub use self::topics::TopicCounters;
 pub use self::traffic::{Link, LinkCount, Links, ProtocolCounters, RoutingChanges, Stop};
 
-/// See the module's documentation.
+/// The counters of the broker and its exchanges, and the totals of all queues.
 #[derive(Default)]
 pub(crate) struct Stats {
     pub(crate) counters: Counters,

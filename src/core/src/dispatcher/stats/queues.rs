@@ -1,9 +1,9 @@
 //! Statistics of queues for operators: counters, running totals, and which queues have changed.
 //!
-//! Operators look at all queues every few seconds, and walking over 100,000 of them would hold up
-//! everybody's messages. So each queue that was served is noted ([`Stats::update_queue`]): its
-//! share of the totals is corrected, and it joins the list of changes, of which observers take as
-//! much at a time as a turn can bear ([`crate::Dispatcher::take_queue_changes`]).
+//! Monitoring polls all queues every few seconds, and iterating over 100,000 of them would stall
+//! message delivery. So [`Stats::update_queue`] adjusts the totals for each queue that was served
+//! and adds it to a change list, which observers drain in bounded batches
+//! ([`crate::Dispatcher::take_queue_changes`]).
 
 use isthmus_model::{AttachMode, QueueId, Time};
 

@@ -74,7 +74,7 @@ pub struct RoutingChanges {
     pub topics: Vec<Named<TopicCounters>>,
 }
 
-/// See the module's documentation.
+/// Message counters by protocol and by link.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     protocols: Vec<ProtocolCounters>,

@@ -1,4 +1,4 @@
-//! The reads that are wanted, and the messages that were read, within one budget of memory.
+//! Pending stream reads and their results, which share one memory budget.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::stream::{Buffer, StreamRead};
 /// Identifies a buffer, which may have been evicted.
 pub(super) type Ticket = u64;
 
-/// See the module's documentation.
+/// Pending stream reads and their buffered results.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// Not handed to the reading threads yet.

@@ -12,7 +12,7 @@ use crate::stream::{Buffer, Selection};
 /// The buffers of one consumer: the one that it reads, and the next.
 pub(super) const BUFFERS_MAX: usize = 2;
 
-/// See the module's documentation.
+/// A stream consumer's position and read state.
 #[derive(Debug)]
 pub(crate) struct Reader {
     /// Marks its deliveries and its reads. It changes when the reader is moved.

@@ -1,4 +1,4 @@
-//! What operators and clients are shown of a stream.
+//! The status of a stream, for operators and clients.
 
 use std::sync::Arc;
 

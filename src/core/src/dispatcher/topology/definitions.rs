@@ -1,8 +1,8 @@
-//! Which definitions sessions change, for those who keep a record of it.
+//! Reports the definitions that sessions change, for the audit log.
 //!
-//! Definitions are what an export of the broker has: settings, and durable exchanges, queues and
-//! bindings that clients declare by name. A change is reported once its entry is committed, before
-//! whoever made it is answered.
+//! Definitions are the contents of an export: settings, and durable exchanges, queues and bindings
+//! that clients declare by name. A change is reported once its entry is committed, before its
+//! author gets the response.
 
 use std::sync::Arc;
 
@@ -168,7 +168,7 @@ impl Catalog {
         self.changing = Some(Box::new(DefinitionChange::new(session)));
     }
 
-    /// Notes what was removed, if somebody's command did it.
+    /// Records what was removed, if a client's command caused it.
     pub(super) fn note_removed(
         &mut self,
         vhost: &Arc<str>,

@@ -25,8 +25,8 @@ const BINDINGS_AT_ONCE: usize = 200;
 const UNBINDING_STEPS: u64 = 4;
 
 impl TopologyEditor<'_> {
-    /// Deletes a queue with what is in it. Its consumers and waiting requests are ended by whoever takes it
-    /// from [`super::Catalog::take_deleted`].
+    /// Deletes a queue and its messages. The caller of [`super::Catalog::take_deleted`] ends its
+    /// consumers and waiting requests.
     pub(crate) fn remove_queue(&mut self, id: QueueId) {
         let Some(mut queue) = self.queues.remove(id) else { return };
         self.stats.counters.queues_deleted += 1;

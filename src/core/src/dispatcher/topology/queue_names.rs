@@ -1,4 +1,4 @@
-//! What is derived from the random seed: names for queues that are declared without one, and id salts.
+//! Server-generated queue names and ID salts, both derived from the random seed.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ impl DispatcherOptions {
     }
 }
 
-/// Makes names that were not given out before, and that nobody can guess without knowing the key: a
-/// reply queue is open to whoever knows its name.
+/// Generates unique names that cannot be guessed without the key, because anyone who knows the name
+/// of a reply queue can use it.
 #[derive(Debug)]
 pub(super) struct QueueNames {
     key: [u8; 32],

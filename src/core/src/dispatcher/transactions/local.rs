@@ -1,4 +1,4 @@
-//! Transactions: all of what is done under one takes effect together, or none of it.
+//! Local transactions, whose operations take effect atomically.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

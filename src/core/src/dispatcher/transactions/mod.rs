@@ -27,7 +27,7 @@ use crate::Ledger;
 
 pub(crate) use self::local::SessionTransactions;
 
-/// See the module's documentation.
+/// The branches of two-phase transactions, and the memory limit of all transactions.
 pub(crate) struct Transactions {
     two_phase: TwoPhase,
     memory: Arc<TransactionMemory>,

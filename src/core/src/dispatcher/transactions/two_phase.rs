@@ -58,7 +58,7 @@ pub(crate) struct TwoPhase {
 #[derive(Debug)]
 struct Open {
     work: Transaction,
-    /// Who has added to it, and what each has consumed.
+    /// The participating sessions, and what each has consumed.
     sessions: BTreeMap<SessionId, Vec<Settlement>>,
 }
 

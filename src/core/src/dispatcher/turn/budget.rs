@@ -1,7 +1,7 @@
-//! How much one turn does before it leaves the rest to the next.
+//! Limits the work of one turn; the rest is deferred to the next.
 //!
-//! Everybody waits for a turn, so none may take more than a few milliseconds for what one client or
-//! operator has done, be it a million messages that expire or a connection with as many consumers.
+//! All clients wait for a turn, so no single operation may take more than a few milliseconds of it,
+//! even if it expires a million messages or closes a connection with as many consumers.
 
 /// Bytes gathered for the log in one slice of a turn at which the rest is left for the next turn: a
 /// million messages that expire at once are not to become one entry, nor one turn.
@@ -15,8 +15,8 @@ const STEPS_ENOUGH: u64 = 1000;
 /// queues, may give each of a hundred thousand something to do.
 const QUEUES_SERVED_MAX: u64 = 4000;
 
-/// Messages of one queue that consumers which choose look at in one turn: with a microsecond or two
-/// for each, this is what others notice of somebody who looks through a deep backlog.
+/// How many messages of one queue selective consumers examine per turn. At 1 to 2 µs each, this
+/// bounds the latency that scanning a deep backlog adds for other clients.
 const LOOKS_OF_QUEUE: u64 = 500;
 
 /// Queues that may be looked through in one turn to their bound.

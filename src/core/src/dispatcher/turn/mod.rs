@@ -28,7 +28,7 @@ pub(crate) use self::proposals::{Effect, Mark, Proposals};
 /// Moved messages whose entry is not committed yet, at the most.
 const UNCOMMITTED_MOVES_MAX: u64 = 20_000;
 
-/// See the module's documentation.
+/// The context of the current turn.
 pub(crate) struct Turn {
     pub(crate) options: DispatcherOptions,
     pub(crate) term: u64,

@@ -1,8 +1,8 @@
-//! Entries on their way through the log.
+//! Log entries that are being built or waiting to be committed.
 //!
-//! What the dispatcher decides about durable messages is added as a fact to the next entry, and
-//! what must not happen before the commit is left beside it as an [`Effect`]. The entry is taken,
-//! proposed, and later reported as committed; its effects are executed then.
+//! Decisions about durable messages are added to the next entry as facts. Work that must wait for
+//! the commit is attached as an [`Effect`]. The entry is taken and proposed, and its effects run
+//! when it is reported as committed.
 //!
 //! Entries have numbers, from 1 in each term, in the order in which they are taken and committed.
 
@@ -40,7 +40,7 @@ impl From<QueueEffect> for Effect {
     }
 }
 
-/// See the module's documentation.
+/// The next log entry, and the effects of uncommitted entries.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     next: Draft,

@@ -63,9 +63,9 @@ impl Queue {
         self.rare()?.sole.iter().next()
     }
 
-    /// Whether deliveries wait for messages that are being requeued. Whoever is the only one to consume,
-    /// or the only one that is served, or has a group, gets them in the queue's order: what was refused
-    /// comes next.
+    /// Whether deliveries wait for messages that are being requeued. A sole consumer, a single
+    /// active consumer and the owner of a group receive in queue order, so requeued messages come
+    /// first.
     pub(crate) fn waits_for_returns(&self) -> bool {
         self.rare().is_some_and(|rare| rare.returning > 0)
             && (self.competing_consumers() <= 1
