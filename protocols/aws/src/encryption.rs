@@ -21,7 +21,7 @@ use crate::Endpoint;
 use crate::call::Call;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::managed_stream::REGION;
+use crate::managed::REGION;
 use crate::sqs::settings::requested_key;
 use crate::transport::Headers;
 

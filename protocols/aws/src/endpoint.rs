@@ -6,26 +6,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::forward::{Forwarder, Notifications, SqsQueue};
-use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream, User};
+use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream};
 use isthmus_iam::Deployment;
-use isthmus_model::{CommandError, Delivery, QueueDescription};
+use isthmus_model::CommandError;
 use isthmus_notify::Guard;
 use serde_json::Value;
 
 use crate::address::Accounts;
 use crate::budget::Budgets;
 use crate::encryption::QueueIndex;
-use crate::firehose::{self, Firehose, FirehoseOptions};
+use crate::firehose::{Firehose, FirehoseOptions};
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
-use crate::kinesis::records::ShardStats;
 use crate::kinesis::{self, Kinesis, KinesisOptions};
 use crate::sns::mobile::{self, MobileErrors, MobileSections};
-use crate::sns::{
-    self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions, TopicStats,
-};
+use crate::sns::{self, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions};
 use crate::sqs::first_receives::FirstReceives;
-use crate::sqs::management::{self, QueueRequest};
 use crate::sqs::moves::{MoveTasks, Moves};
 use crate::sqs::queues::Queues;
 use crate::stats::{Counts, Stats};
@@ -203,52 +199,6 @@ impl Endpoint {
         Box::pin(sns::import(&self.0, author, sections))
     }
 
-    /// Executes a request of the management API about topics.
-    #[inline(never)]
-    pub fn manage_topics(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> Pin<Box<dyn Future<Output = Result<Value, CommandError>> + Send>> {
-        Box::pin(sns::manage(Arc::clone(&self.0), user, author, request))
-    }
-
-    /// Collects a list of the management API: topics, subscriptions, or those of SMS and push.
-    #[inline(never)]
-    pub fn list_sns(
-        &self,
-        user: Arc<dyn User>,
-        request: Value,
-    ) -> BoxFuture<'static, Result<sns::Listing, CommandError>> {
-        Box::pin(sns::Listing::collect(Arc::clone(&self.0), user, request))
-    }
-
-    /// Executes a request of the management API about a queue.
-    #[inline(never)]
-    pub fn manage_queue(
-        &self,
-        request: QueueRequest,
-    ) -> BoxFuture<'static, Result<Value, CommandError>> {
-        Box::pin(management::manage(Arc::clone(&self.0), request))
-    }
-
-    /// A queue's URL, ARN, attributes in effect, and tags, for somebody who knows this node as `host`.
-    pub fn describe_queue(
-        &self,
-        vhost: &str,
-        name: &str,
-        description: QueueDescription,
-        host: Option<&str>,
-    ) -> Value {
-        self.0.describe_queue(vhost, name, description, host)
-    }
-
-    /// What SQS knows of the first message of `run`.
-    pub fn describe_message(&self, vhost: &str, queue: &str, run: &Delivery) -> Value {
-        self.0.describe_message(vhost, queue, run)
-    }
-
     /// The definitions of SMS and mobile push, of one virtual host or of all.
     pub fn export_mobile(&self, vhost: Option<&str>) -> MobileSections {
         mobile::export(&self.0, vhost)
@@ -264,39 +214,6 @@ impl Endpoint {
         Box::pin(mobile::import(Arc::clone(&self.0), author, sections))
     }
 
-    /// Executes a request of the management API about SMS, mobile push or captured messages.
-    #[inline(never)]
-    pub fn manage_mobile(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> BoxFuture<'static, Result<Value, CommandError>> {
-        Box::pin(mobile::manage(Arc::clone(&self.0), user, author, request))
-    }
-
-    /// Encrypts the secrets of platform applications and delivery streams with the ring's newest key.
-    #[inline(never)]
-    pub fn renew_secrets(&self) -> BoxFuture<'static, Result<(), CommandError>> {
-        let shared = Arc::clone(&self.0);
-        Box::pin(async move {
-            firehose::renew_secrets(&shared).await?;
-            mobile::renew_secrets(shared).await
-        })
-    }
-
-    /// Failed SNS deliveries, for the health model. With many subscriptions this takes a while.
-    pub fn delivery_health(&self) -> Value {
-        crate::sns::health::report(&self.0)
-    }
-
-    /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
-    /// ceased to lead before they did.
-    #[inline(never)]
-    pub fn catch_up(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
-        Box::pin(async { self.0.sns.catch_up(Changed::Settings).await.is_ok() })
-    }
-
     /// What decides on the addresses of web hooks.
     pub fn guard(&self) -> &Guard {
         self.0.sns.options.web_hooks.guard()
@@ -305,31 +222,6 @@ impl Endpoint {
     /// The counters since the start.
     pub fn stats(&self) -> Stats {
         self.0.counts.stats()
-    }
-
-    /// The shards that Kinesis clients have used on this node within the last hour: those of one
-    /// virtual host or all, and of one stream or all.
-    pub fn shard_stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardStats> {
-        self.0.kinesis.records.stats(vhost, stream)
-    }
-
-    /// The counters of each topic of a virtual host. With many topics this takes a while.
-    pub fn topic_stats(&self, vhost: &str) -> Vec<TopicStats> {
-        self.0.sns.topic_stats(vhost)
-    }
-
-    /// The counters of the topics that have changed since the last call, and of `others`.
-    pub fn take_changed_topics(&self, others: Vec<isthmus_model::SettingKey>) -> Vec<TopicStats> {
-        self.0.sns.take_changed(others)
-    }
-
-    /// The topic and the protocol of a subscription, and its queue if that is in the same virtual host.
-    pub fn subscriber(
-        &self,
-        vhost: &str,
-        id: &str,
-    ) -> Option<(String, &'static str, Option<String>)> {
-        sns::subscriber(&self.0, vhost, id)
     }
 }
 

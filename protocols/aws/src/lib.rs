@@ -43,7 +43,8 @@ mod http;
 mod http2;
 mod keys;
 mod kinesis;
-mod managed_stream;
+mod managed;
+mod management;
 mod message;
 mod policy;
 mod protocol;
@@ -62,21 +63,16 @@ pub use address::is_account;
 pub use convert::{AwsEncoding, KinesisEncoding};
 pub use encryption::EncryptionRequests;
 pub use endpoint::{Endpoint, Options};
+pub use firehose::FirehoseOptions;
 pub use firehose::definitions::{FirehoseErrors, FirehoseSections, preview_firehose_definitions};
-pub use firehose::{DeliveryCounts, DeliveryError, DeliveryState, DeliveryStatus, FirehoseOptions};
 pub use isthmus_firehose as sinks;
 pub use isthmus_iam::{Deployment, Organization, VpcEndpoint};
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
 pub use kinesis::KinesisOptions;
 pub use kinesis::definitions::preview_kinesis_definitions;
-pub use kinesis::records::{HotKey, ReaderStats, ShardStats};
-pub use managed_stream::StreamRequest;
 pub use sns::mobile::{
     Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,
 };
-pub use sns::{
-    ImportErrors, Listing, SnsOptions, TopicStats, compile_filter_policy, preview_definitions,
-};
-pub use sqs::management::QueueRequest;
+pub use sns::{ImportErrors, SnsOptions, compile_filter_policy, preview_definitions};
 pub use stats::Stats;

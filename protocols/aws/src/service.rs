@@ -24,7 +24,7 @@ const BODY_BYTES_MAX: usize = (6 << 20) + (256 << 10);
 pub(crate) struct Service {
     /// Its name in the credential scope of signatures.
     pub(crate) signing_scope: &'static str,
-    /// The protocols that it accepts.
+    /// The protocols that it accepts. The management API uses the first.
     pub(crate) protocols: &'static [Protocol],
     /// What `X-Amz-Target` has before the operation, for protocols with that header.
     pub(crate) target_prefix: Option<&'static str>,

@@ -11,6 +11,7 @@ use isthmus_broker::{Broker, Environment, Peer, User};
 use isthmus_contract::Secret;
 
 use crate::config::Config;
+use crate::definitions::aws::EndpointDefinitions;
 use crate::protocols::ListenerPair;
 use crate::users::Users;
 
@@ -126,8 +127,9 @@ pub(crate) fn endpoint(
     )
 }
 
-/// Lets `api` report the resources that request encryption of a plain broker.
+/// Lets `api` manage the AWS services.
 pub(crate) fn prepare(endpoint: &Endpoint, api: &Api) {
+    api.set_aws(Arc::new(endpoint.clone()), Arc::new(EndpointDefinitions(endpoint.clone())));
     api.set_encryption_requests(Arc::new(Requests(endpoint.clone())));
 }
 

@@ -1,6 +1,6 @@
 //! Imports the definitions file that the configuration names.
 
-mod aws;
+pub(crate) mod aws;
 
 use std::fs;
 use std::path::Path;

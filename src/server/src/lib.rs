@@ -36,7 +36,6 @@ mod ring_secret;
 mod run;
 mod signals;
 mod sns;
-mod sqs;
 mod storage_cli;
 mod sys_topics;
 mod systemd;

@@ -1,5 +1,4 @@
-//! SNS's place in the server: its ways out, the addresses that it must not reach, and its part of the
-//! management API.
+//! SNS's place in the server: its ways out, and the addresses that it must not reach.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,14 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, SnsList, SnsTotals, Subscriber, TopicMetrics, TopicSource, Topics};
+use isthmus_aws::SnsOptions;
 use isthmus_aws::notify::outbound::Tls;
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
-use isthmus_aws::{Endpoint, Listing, SnsOptions, TopicStats};
-use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
-use isthmus_model::{CommandError, SettingKey};
-use serde_json::Value;
+use isthmus_broker::{Environment, LeaderService, ServiceRunner};
 
 use crate::aws::AWS;
 use crate::broker::Broker;
@@ -82,12 +78,6 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
         signs_for_queues: sns.sign_for_queues.0,
         certificate_url: Some(sns.certificate_url.0.clone()).filter(|url| !url.is_empty()),
     })
-}
-
-/// Lets `api` manage topics, and starts routing them.
-pub(crate) fn prepare(broker: &Broker, api: &Api, runner: &mut ServiceRunner) {
-    api.set_topics(Box::new(Managed(broker.aws().clone())));
-    broker.aws().start_topic_routing(runner);
 }
 
 /// Starts deliveries, as soon as the guard knows the broker's own addresses.
@@ -166,118 +156,5 @@ impl LeaderService for OwnAddresses {
     /// A new leader delivers at once, so a standby must know the addresses already.
     fn stand_by(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(self.keep_updating())
-    }
-}
-
-pub(crate) struct Managed(pub(crate) Endpoint);
-
-/// A list of SNS, as the management API reads it.
-struct Listed(Listing);
-
-impl SnsList for Listed {
-    fn count(&self) -> usize {
-        self.0.count()
-    }
-
-    fn texts(&self, row: usize) -> [&str; 3] {
-        self.0.texts(row)
-    }
-
-    fn text(&self, row: usize, field: &str) -> Option<&str> {
-        self.0.text(row, field)
-    }
-
-    fn number(&self, row: usize, field: &str) -> Option<u64> {
-        self.0.number(row, field)
-    }
-
-    fn show(&self, row: usize) -> Value {
-        self.0.show(row)
-    }
-
-    fn complete<'l>(
-        &'l self,
-        rows: &'l [usize],
-    ) -> BoxFuture<'l, Result<Vec<Value>, CommandError>> {
-        self.0.complete(rows)
-    }
-}
-
-fn metrics(stats: TopicStats) -> TopicMetrics {
-    TopicMetrics {
-        topic: stats.topic,
-        subscriptions: stats.subscriptions,
-        published: stats.published,
-        published_bytes: stats.published_bytes,
-        delivered: stats.delivered,
-        failed_attempts: stats.failed_attempts,
-        dead_lettered: stats.dead_lettered,
-        dropped: stats.dropped,
-    }
-}
-
-/// What SNS has counted over all topics.
-pub(crate) fn totals(endpoint: &Endpoint) -> SnsTotals {
-    let stats = endpoint.stats();
-    SnsTotals { published: stats.sns_published, delivered: stats.sns_delivered }
-}
-
-impl TopicSource for Managed {
-    fn totals(&self) -> SnsTotals {
-        totals(&self.0)
-    }
-
-    fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicMetrics> {
-        self.0.take_changed_topics(others).into_iter().map(metrics).collect()
-    }
-
-    fn subscriber(&self, vhost: &str, id: &str) -> Option<Subscriber> {
-        let (topic, protocol, queue) = self.0.subscriber(vhost, id)?;
-        Some(Subscriber { topic, protocol, queue })
-    }
-}
-
-impl Topics for Managed {
-    fn manage(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Value, CommandError>> {
-        self.0.manage_topics(user, author, request)
-    }
-
-    fn manage_mobile(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Value, CommandError>> {
-        self.0.manage_mobile(user, author, request)
-    }
-
-    fn list(
-        &self,
-        user: Arc<dyn User>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Box<dyn SnsList>, CommandError>> {
-        let listing = self.0.list_sns(user, request);
-        Box::pin(async { Ok(Box::new(Listed(listing.await?)) as Box<dyn SnsList>) })
-    }
-
-    fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {
-        self.0.renew_secrets()
-    }
-
-    fn health(&self) -> Value {
-        self.0.delivery_health()
-    }
-
-    fn catch_up(&self) -> BoxFuture<'_, bool> {
-        self.0.catch_up()
-    }
-
-    fn metrics(&self, vhost: &str) -> Vec<TopicMetrics> {
-        self.0.topic_stats(vhost).into_iter().map(metrics).collect()
     }
 }

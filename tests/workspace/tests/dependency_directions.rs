@@ -7,7 +7,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// Each crate, and which of the others its code may use. The server puts everything together.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-allocator", &[]),
-    ("isthmus-api", &[]),
+    ("isthmus-api", &["isthmus-model", "isthmus-broker"]),
     ("isthmus-ciphers", &[]),
     ("isthmus-console", &[]),
     ("isthmus-model", &[]),

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isthmus_api::firehose::StoredTableSchema;
 use isthmus_broker::Author;
 use isthmus_firehose::{Destination, Sinks};
 use isthmus_iam::Tags;
@@ -90,7 +91,15 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> FirehoseSections {
     };
     let all = shared.firehose.catalog.all().into_iter();
     let wanted = all.filter(|stream| vhost.is_none_or(|vhost| *stream.key.vhost == *vhost));
-    [schemas::list(shared, vhost), wanted.map(entry).collect()]
+    let schema = |StoredTableSchema { vhost, database, table, columns, .. }| {
+        json!({
+            "vhost": vhost,
+            "database": database,
+            "table": table,
+            "columns": columns,
+        })
+    };
+    [schemas::list(shared, vhost).into_iter().map(schema).collect(), wanted.map(entry).collect()]
 }
 
 /// Imports what is valid, for an administrator.

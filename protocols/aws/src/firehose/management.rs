@@ -1,86 +1,94 @@
 //! Delivery streams for the management API. Configurations have the form of AWS's API.
 
+use isthmus_api::aws::{FirehoseOperations, Pending};
+use isthmus_api::common::Object;
+use isthmus_api::firehose::{FirehoseRecordId, PutFirehoseRecord, TagDeliveryStream};
 use isthmus_model::CommandError;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::kinesis::arn::{is_name, stream_arn};
-use crate::managed_stream::{DataEncoding, Managed, REGION, TagChanges};
+use crate::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
 
 const NAME: &str = "DeliveryStreamName";
 
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Operation {
-    /// The input of CreateDeliveryStream, where `source` may name a data stream of the same account.
-    Create(Map<String, Value>),
-    Describe {},
-    /// The input of UpdateDestination; the version and the destination's id are optional.
-    Update(Map<String, Value>),
-    Tag {
-        tags: TagChanges,
-    },
-    Put {
-        data: String,
-        #[serde(default)]
-        encoding: DataEncoding,
-    },
-    Delete {},
-}
+impl FirehoseOperations for Managed {
+    fn create(&self, mut input: Object) -> Pending<'_, ()> {
+        Box::pin(async move {
+            check_name(self, &input)?;
+            expand_source(self, &mut input)?;
+            run(self, "CreateDeliveryStream", input.into()).await?;
+            Ok(())
+        })
+    }
 
-pub(crate) async fn execute(stream: &Managed, operation: Operation) -> Result<Value, CommandError> {
-    let run = |operation, mut parameters: Value| {
-        parameters[NAME] = (&*stream.name).into();
-        stream.run(operation, parameters)
-    };
-    let describe = || async {
-        let mut answer = run("DescribeDeliveryStream", json!({})).await?;
-        Ok::<_, CommandError>(answer["DeliveryStreamDescription"].take())
-    };
-    match operation {
-        Operation::Create(mut input) => {
-            check_name(stream, &input)?;
-            expand_source(stream, &mut input)?;
-            run("CreateDeliveryStream", input.into()).await?;
-        }
-        Operation::Describe {} => {
-            let mut description = describe().await?;
+    fn describe(&self) -> Pending<'_, Value> {
+        Box::pin(async move {
+            let mut description = description(self).await?;
             // AWS's description has this one secret.
             let splunk = description.pointer_mut("/Destinations/0/SplunkDestinationDescription");
             splunk.and_then(Value::as_object_mut).and_then(|splunk| splunk.remove("HECToken"));
-            description["Tags"] = run("ListTagsForDeliveryStream", json!({})).await?["Tags"].take();
-            return Ok(description);
-        }
-        Operation::Update(mut input) => {
-            check_name(stream, &input)?;
-            let current = describe().await?;
+            description["Tags"] =
+                run(self, "ListTagsForDeliveryStream", json!({})).await?["Tags"].take();
+            Ok(description)
+        })
+    }
+
+    fn update(&self, mut input: Object) -> Pending<'_, ()> {
+        Box::pin(async move {
+            check_name(self, &input)?;
+            let current = description(self).await?;
             let (version, id) =
                 (&current["VersionId"], &current["Destinations"][0]["DestinationId"]);
             input.entry("CurrentDeliveryStreamVersionId").or_insert_with(|| version.clone());
             input.entry("DestinationId").or_insert_with(|| id.clone());
-            run("UpdateDestination", input.into()).await?;
-        }
-        Operation::Tag { tags } => {
+            run(self, "UpdateDestination", input.into()).await?;
+            Ok(())
+        })
+    }
+
+    fn tag(&self, TagDeliveryStream { tags }: TagDeliveryStream) -> Pending<'_, ()> {
+        Box::pin(async move {
             let pair = |(key, value): (String, Value)| json!({ "Key": key, "Value": value });
-            let (removed, set) = (tags.removed(), Vec::from_iter(tags.set().into_iter().map(pair)));
+            let removed = tags_to_remove(&tags);
+            let set = Vec::from_iter(tags_to_set(&tags).into_iter().map(pair));
             if !removed.is_empty() {
-                run("UntagDeliveryStream", json!({ "TagKeys": removed })).await?;
+                run(self, "UntagDeliveryStream", json!({ "TagKeys": removed })).await?;
             }
             if !set.is_empty() {
-                run("TagDeliveryStream", json!({ "Tags": set })).await?;
+                run(self, "TagDeliveryStream", json!({ "Tags": set })).await?;
             }
-        }
-        Operation::Put { data, encoding } => {
-            let put = run("PutRecord", json!({ "Record": { "Data": encoding.to_base64(data) } }));
-            return Ok(json!({ "record_id": put.await?["RecordId"] }));
-        }
-        Operation::Delete {} => drop(run("DeleteDeliveryStream", json!({})).await?),
+            Ok(())
+        })
     }
-    Ok(Value::Null)
+
+    fn put(&self, record: PutFirehoseRecord) -> Pending<'_, FirehoseRecordId> {
+        let parameters = json!({ "Record": { "Data": to_base64(record.data, record.encoding) } });
+        Box::pin(async move {
+            let response = run(self, "PutRecord", parameters).await?;
+            Ok(FirehoseRecordId { record_id: member(&response, "RecordId").unwrap_or_default() })
+        })
+    }
+
+    fn delete(&self) -> Pending<'_, ()> {
+        Box::pin(async move { run(self, "DeleteDeliveryStream", json!({})).await.map(drop) })
+    }
+}
+
+async fn run(
+    stream: &Managed,
+    operation: &'static str,
+    mut parameters: Value,
+) -> Result<Value, CommandError> {
+    parameters[NAME] = (&*stream.name).into();
+    stream.run(operation, parameters).await
+}
+
+async fn description(stream: &Managed) -> Result<Value, CommandError> {
+    Ok(run(stream, "DescribeDeliveryStream", json!({})).await?["DeliveryStreamDescription"].take())
 }
 
 /// Replaces `source` by the members that AWS's API has for it.
-fn expand_source(stream: &Managed, input: &mut Map<String, Value>) -> Result<(), CommandError> {
+fn expand_source(stream: &Managed, input: &mut Object) -> Result<(), CommandError> {
     const MEMBER: &str = "KinesisStreamSourceConfiguration";
     let Some(source) = input.remove("source") else { return Ok(()) };
     let name = source.as_str().filter(|name| is_name(name) && !input.contains_key(MEMBER));
@@ -97,7 +105,7 @@ fn expand_source(stream: &Managed, input: &mut Map<String, Value>) -> Result<(),
 }
 
 /// A file that was written for another delivery stream is probably the wrong one.
-fn check_name(stream: &Managed, input: &Map<String, Value>) -> Result<(), CommandError> {
+fn check_name(stream: &Managed, input: &Object) -> Result<(), CommandError> {
     match input.get(NAME).filter(|name| **name != *stream.name) {
         Some(other) => Err(CommandError::Invalid(format!(
             "{NAME} is {other}, but the request is for '{}'; remove it, or use the same name",

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use isthmus_api::firehose::StoredTableSchema;
 use isthmus_broker::Author;
 use isthmus_firehose::{Destination, TableSchema};
 use isthmus_model::{CommandError, SettingKey, SettingKind};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 
 use super::changes::Change;
 use super::definition::{from_table, to_table};
@@ -39,15 +41,20 @@ pub(super) fn of_destination(
     })
 }
 
-/// Those of one virtual host or of all, as entries of definitions.
-pub(crate) fn list(shared: &Shared, vhost: Option<&str>) -> Vec<Value> {
+/// Those of one virtual host or of all.
+pub(crate) fn list(shared: &Shared, vhost: Option<&str>) -> Vec<StoredTableSchema> {
     let settings = shared.firehose.catalog.settings();
     let all = settings.of_kind(SettingKind::TableSchema);
     let wanted = all.filter(|(key, _)| vhost.is_none_or(|vhost| *key.vhost == *vhost));
     let entries = wanted.filter_map(|(key, value)| {
         let ((database, table), schema) = (key.name.split_once('.')?, from_table::<Value>(value)?);
-        let columns = &schema["Columns"];
-        Some(json!({ "vhost": &*key.vhost, "database": database, "table": table, "columns": columns }))
+        Some(StoredTableSchema {
+            vhost: key.vhost.to_string(),
+            name: key.name.to_string(),
+            database: database.to_owned(),
+            table: table.to_owned(),
+            columns: Vec::deserialize(&schema["Columns"]).ok()?,
+        })
     });
     entries.collect()
 }

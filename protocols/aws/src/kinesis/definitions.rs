@@ -23,7 +23,7 @@ use super::lifecycle::{HOUR_MS, ON_DEMAND_SHARDS, RETENTION_HOURS, check_shard_l
 use super::{edit, policies, settings, tags, validate};
 use crate::endpoint::Shared;
 use crate::error::Error;
-use crate::managed_stream::REGION;
+use crate::managed::REGION;
 use crate::sns::ImportErrors;
 
 #[derive(Serialize, Deserialize)]

@@ -2,124 +2,104 @@
 
 use std::ops::RangeInclusive;
 
+use isthmus_api::aws::{KinesisOperations, Pending};
+use isthmus_api::kinesis::{
+    CreateDataStream, DataStreamAttributes, DataStreamDescription, FanOutConsumer, KinesisRecordId,
+    MergeShards, PutKinesisRecord, ScaleDataStream, SplitShard, UpdateDataStream,
+};
 use isthmus_model::CommandError;
 use isthmus_model::shards::shard_id;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::arn::{is_name, stream_arn};
 use super::attributes::{Attributes, Consumer};
 use super::shards::shard_number;
 use crate::endpoint::Shared;
-use crate::managed_stream::{DataEncoding, Managed, REGION, TagChanges};
+use crate::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
 
 const RETENTION_HOURS: RangeInclusive<u32> = 24..=8760;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Operation {
-    Create {
-        shards: Option<u32>,
-        mode: Option<String>,
-        retention_hours: Option<u32>,
-        max_record_kib: Option<u32>,
-        #[serde(default)]
-        tags: TagChanges,
-    },
-    Update(Changes),
-    Scale {
-        shards: u32,
-    },
-    Split {
-        shard: Value,
-        hash_key: Option<String>,
-    },
-    Merge {
-        shard: Value,
-        adjacent_shard: Value,
-    },
-    Put {
-        partition_key: Option<String>,
-        hash_key: Option<String>,
-        data: String,
-        #[serde(default)]
-        encoding: DataEncoding,
-    },
-    Deregister {
-        consumer: String,
-    },
-    Delete {},
-}
-
-/// What is absent stays as it is.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct Changes {
-    mode: Option<String>,
-    retention_hours: Option<u32>,
-    max_record_kib: Option<u32>,
-    tags: TagChanges,
-    /// A document, or its text. An empty text removes the policy.
-    policy: Option<Value>,
-}
-
-pub(crate) async fn execute(stream: &Managed, operation: Operation) -> Result<Value, CommandError> {
-    let name = &*stream.name;
-    let (operation, mut parameters) = match operation {
-        Operation::Create { shards, mode, retention_hours, max_record_kib, tags } => {
+impl KinesisOperations for Managed {
+    fn create(&self, request: CreateDataStream) -> Pending<'_, ()> {
+        let CreateDataStream { shards, mode, retention_hours, max_record_kib, tags } = request;
+        Box::pin(async move {
             check_retention(retention_hours)?;
             let mode = mode.unwrap_or_else(|| "PROVISIONED".to_owned());
             let parameters = json!({
-                "StreamName": name,
                 "ShardCount": shards.or((mode == "PROVISIONED").then_some(1)),
                 "StreamModeDetails": { "StreamMode": mode },
                 "MaxRecordSizeInKiB": max_record_kib,
-                "Tags": Some(tags.set()).filter(|tags| !tags.is_empty()),
+                "Tags": Some(tags_to_set(&tags)).filter(|tags| !tags.is_empty()),
             });
-            stream.run("CreateStream", parameters).await?;
-            return update(stream, Changes { retention_hours, ..Changes::default() }).await;
-        }
-        Operation::Update(changes) => return update(stream, changes).await,
-        Operation::Put { partition_key, hash_key, data, encoding } => {
-            let parameters = json!({
-                "StreamName": name,
-                "PartitionKey": partition_key,
-                "ExplicitHashKey": hash_key,
-                "Data": encoding.to_base64(data),
-            });
-            let put = stream.run("PutRecord", parameters).await?;
-            return Ok(
-                json!({ "shard": put["ShardId"], "sequence_number": put["SequenceNumber"] }),
-            );
-        }
-        Operation::Deregister { consumer } => {
-            let parameters = json!({ "StreamARN": arn_of(stream), "ConsumerName": consumer });
-            return stream.run("DeregisterStreamConsumer", parameters).await.map(|_| Value::Null);
-        }
-        // Other protocols allow names that Kinesis cannot address.
-        Operation::Delete {} if !is_name(name) => {
-            return stream.client.delete_super_stream(name).await.map(|()| Value::Null);
-        }
-        Operation::Delete {} => ("DeleteStream", json!({ "EnforceConsumerDeletion": true })),
-        Operation::Scale { shards } => (
-            "UpdateShardCount",
-            json!({ "TargetShardCount": shards, "ScalingType": "UNIFORM_SCALING" }),
-        ),
-        Operation::Split { shard, hash_key } => {
-            let shard = id_of(&shard)?;
-            let hash_key = match hash_key {
+            run_by_name(self, "CreateStream", parameters).await?;
+            update(self, UpdateDataStream { retention_hours, ..Default::default() }).await
+        })
+    }
+
+    fn update(&self, request: UpdateDataStream) -> Pending<'_, ()> {
+        Box::pin(update(self, request))
+    }
+
+    fn scale(&self, ScaleDataStream { shards }: ScaleDataStream) -> Pending<'_, ()> {
+        let parameters = json!({ "TargetShardCount": shards, "ScalingType": "UNIFORM_SCALING" });
+        Box::pin(run_by_name(self, "UpdateShardCount", parameters))
+    }
+
+    fn split(&self, request: SplitShard) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let shard = id_of(&request.shard)?;
+            let hash_key = match request.hash_key {
                 Some(given) => given,
-                None => middle(stream, &shard).await?.to_string(),
+                None => middle(self, &shard).await?.to_string(),
             };
-            ("SplitShard", json!({ "ShardToSplit": shard, "NewStartingHashKey": hash_key }))
+            let parameters = json!({ "ShardToSplit": shard, "NewStartingHashKey": hash_key });
+            run_by_name(self, "SplitShard", parameters).await
+        })
+    }
+
+    fn merge(&self, request: MergeShards) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let (one, other) = (id_of(&request.shard)?, id_of(&request.adjacent_shard)?);
+            let parameters = json!({ "ShardToMerge": one, "AdjacentShardToMerge": other });
+            run_by_name(self, "MergeShards", parameters).await
+        })
+    }
+
+    fn put(&self, record: PutKinesisRecord) -> Pending<'_, KinesisRecordId> {
+        let parameters = json!({
+            "StreamName": &*self.name,
+            "PartitionKey": record.partition_key,
+            "ExplicitHashKey": record.hash_key,
+            "Data": to_base64(record.data, record.encoding),
+        });
+        Box::pin(async move {
+            let response = self.run("PutRecord", parameters).await?;
+            let text = |name| member(&response, name).unwrap_or_default();
+            Ok(KinesisRecordId { shard: text("ShardId"), sequence_number: text("SequenceNumber") })
+        })
+    }
+
+    fn deregister(&self, consumer: String) -> Pending<'_, ()> {
+        let parameters = json!({ "StreamARN": arn_of(self), "ConsumerName": consumer });
+        Box::pin(async move { self.run("DeregisterStreamConsumer", parameters).await.map(drop) })
+    }
+
+    fn delete(&self) -> Pending<'_, ()> {
+        // Other protocols allow names that Kinesis cannot address.
+        if !is_name(&self.name) {
+            return Box::pin(self.client.delete_super_stream(&self.name));
         }
-        Operation::Merge { shard, adjacent_shard } => {
-            let (one, other) = (id_of(&shard)?, id_of(&adjacent_shard)?);
-            ("MergeShards", json!({ "ShardToMerge": one, "AdjacentShardToMerge": other }))
-        }
-    };
-    parameters["StreamName"] = name.into();
-    stream.run(operation, parameters).await.map(|_| Value::Null)
+        Box::pin(run_by_name(self, "DeleteStream", json!({ "EnforceConsumerDeletion": true })))
+    }
+}
+
+async fn run_by_name(
+    stream: &Managed,
+    operation: &'static str,
+    mut parameters: Value,
+) -> Result<(), CommandError> {
+    parameters["StreamName"] = (&*stream.name).into();
+    stream.run(operation, parameters).await.map(drop)
 }
 
 fn arn_of(stream: &Managed) -> String {
@@ -151,8 +131,8 @@ fn check_retention(hours: Option<u32>) -> Result<(), CommandError> {
     Err(CommandError::Invalid(format!("the retention must be {min} to {max} hours, not {hours}")))
 }
 
-async fn update(stream: &Managed, changes: Changes) -> Result<Value, CommandError> {
-    let Changes { mode, retention_hours, max_record_kib, tags, policy } = changes;
+async fn update(stream: &Managed, changes: UpdateDataStream) -> Result<(), CommandError> {
+    let UpdateDataStream { mode, retention_hours, max_record_kib, tags, policy } = changes;
     check_retention(retention_hours)?;
     stream.client.shards(&stream.name).await?;
     let (arn, mut steps) = (arn_of(stream), Vec::new());
@@ -173,7 +153,7 @@ async fn update(stream: &Managed, changes: Changes) -> Result<Value, CommandErro
         let details = json!({ "StreamMode": mode });
         steps.push(("UpdateStreamMode", json!({ "StreamARN": arn, "StreamModeDetails": details })));
     }
-    let (removed, set) = (tags.removed(), tags.set());
+    let (removed, set) = (tags_to_remove(&tags), tags_to_set(&tags));
     if !removed.is_empty() {
         steps.push(("RemoveTagsFromStream", json!({ "StreamARN": arn, "TagKeys": removed })));
     }
@@ -193,27 +173,31 @@ async fn update(stream: &Managed, changes: Changes) -> Result<Value, CommandErro
     for (operation, parameters) in steps {
         stream.run(operation, parameters).await?;
     }
-    Ok(Value::Null)
+    Ok(())
 }
 
 fn attributes(shared: &Shared, vhost: &str, name: &str) -> Attributes {
     Attributes::of(&shared.broker.settings().borrow(), vhost, name)
 }
 
-/// The ARN is null if Kinesis cannot address the super stream.
-pub(crate) fn describe(shared: &Shared, vhost: &str, name: &str) -> Map<String, Value> {
+pub(crate) fn describe(shared: &Shared, vhost: &str, name: &str) -> DataStreamDescription {
     let attributes = attributes(shared, vhost, name);
     let arn = stream_arn(REGION, &shared.accounts.of(vhost), name);
-    let consumer = |(name, one): (&String, &Consumer)| json!({ "name": name, "arn": format!("{arn}/consumer/{name}:{}", one.created_s) });
-    let fields = [
-        ("registered_consumers", attributes.consumers.iter().map(consumer).collect()),
-        ("arn", is_name(name).then_some(arn).into()),
-        ("mode", attributes.mode().into()),
-        ("created_at", Some(attributes.created_ms).filter(|ms| *ms > 0).into()),
-        ("max_record_kib", attributes.record_kib_max.into()),
-        ("encryption", attributes.encryption_type().into()),
-        ("tags", json!(attributes.tags)),
-        ("policy", json!(attributes.policy)),
-    ];
-    fields.into_iter().map(|(name, value): (&str, Value)| (name.to_owned(), value)).collect()
+    let consumer = |(name, one): (&String, &Consumer)| FanOutConsumer {
+        name: name.clone(),
+        arn: format!("{arn}/consumer/{name}:{}", one.created_s),
+    };
+    let registered_consumers = attributes.consumers.iter().map(consumer).collect();
+    DataStreamDescription {
+        arn: is_name(name).then_some(arn),
+        mode: attributes.mode(),
+        attributes: DataStreamAttributes {
+            registered_consumers,
+            created_at: Some(attributes.created_ms).filter(|ms| *ms > 0),
+            max_record_kib: attributes.record_kib_max,
+            encryption: attributes.encryption_type().to_owned(),
+            tags: attributes.tags,
+            policy: attributes.policy,
+        },
+    }
 }

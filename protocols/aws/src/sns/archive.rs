@@ -3,13 +3,14 @@
 //! So a message enters it in the log entry that delivers it, in the topic's order, and after
 //! deduplication.
 
+use isthmus_api::sns::TopicArchive;
 use isthmus_broker::Client;
 use isthmus_broker::topology::SERVICE_STREAM_PREFIX;
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{
     BindingDef, CommandError, Destination, QueueDef, Table, TopologyChange, Value, binding,
 };
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Map, Value as Json};
 
 use super::mark::Mark;
 use super::topic::Topic;
@@ -99,16 +100,19 @@ pub(super) async fn create(client: &Client, topic: &Topic, name: &str) -> Result
 }
 
 /// The archive of a topic for the management API; null if it has none.
-pub(super) async fn show(shared: &Shared, topic: &Topic) -> Result<Json, CommandError> {
-    let Some(name) = topic.archive() else { return Ok(Json::Null) };
+pub(super) async fn show(
+    shared: &Shared,
+    topic: &Topic,
+) -> Result<Option<TopicArchive>, CommandError> {
+    let Some(name) = topic.archive() else { return Ok(None) };
     let client = service_client(&shared.broker, &topic.key.vhost).await?;
     // It may not be created yet.
     let stream = client.describe_stream(&name).await.ok();
-    Ok(json!({
-        "retention_days": topic.retention_s().map(|seconds| seconds / DAY_S),
-        "beginning": topic.archive_beginning_ms(shared.env.now_s()),
-        "messages": stream.map_or(0, |stream| stream.next - stream.first),
-        "bytes": stream.map_or(0, |stream| stream.bytes),
+    Ok(Some(TopicArchive {
+        retention_days: topic.retention_s().map(|seconds| seconds / DAY_S),
+        beginning: topic.archive_beginning_ms(shared.env.now_s()),
+        messages: stream.map_or(0, |stream| stream.next - stream.first),
+        bytes: stream.map_or(0, |stream| stream.bytes),
     }))
 }
 
@@ -122,7 +126,7 @@ mod tests {
     fn the_beginning_follows_the_retention_and_never_moves_back() {
         let blank = Topic::new(&Environment::system(), Topic::key("/", "t.fifo"), "r", "1");
         let set = |old: &Topic, days: i64, day: i64| {
-            let policy = json!({ RETENTION: days }).to_string();
+            let policy = serde_json::json!({ RETENTION: days }).to_string();
             let changed = old.with(&[(POLICY.to_owned(), policy)].into()).expect("a policy");
             changed.dated(Some(old), day * DAY_S)
         };

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isthmus_api::aws::{SnsHealth, TopicFailures};
 use parking_lot::MutexGuard;
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::catalog::{Scan, Selection};
 use super::mobile;
@@ -18,23 +17,10 @@ const SLICE: usize = 100;
 /// Failing subscriptions of a topic whose ids are reported.
 const NAMED_MAX: usize = 10;
 
-/// The failures of a topic's subscriptions, since this node started.
-#[derive(Default, Serialize)]
-struct Failures {
-    vhost: String,
-    name: String,
-    failing: u64,
-    failing_ids: Vec<String>,
-    error: Option<String>,
-    is_blocked: bool,
-    failed_attempts: u64,
-    dropped: u64,
-}
-
-type ByTopic = BTreeMap<(Arc<str>, String), Failures>;
+type ByTopic = BTreeMap<(Arc<str>, String), TopicFailures>;
 
 /// Topics with failed deliveries, failing providers, and the subscriptions' dead-letter queues.
-pub(crate) fn report(shared: &Shared) -> Value {
+pub(crate) fn report(shared: &Shared) -> SnsHealth {
     let (mut topics, mut dead_letter_queues) = (ByTopic::new(), BTreeSet::new());
     let mut scan = Scan::new(Selection::All);
     while !scan.is_done() {
@@ -44,16 +30,16 @@ pub(crate) fn report(shared: &Shared) -> Value {
         for subscription in slice {
             let arn = subscription.dead_letter_queue();
             if let Some((_, queue)) = arn.as_deref().and_then(queue_of) {
-                dead_letter_queues.insert((subscription.key.vhost.to_string(), queue.to_owned()));
+                dead_letter_queues.insert((Arc::clone(&subscription.key.vhost), queue.into()));
             }
             add_failures(&mut topics, &subscription);
         }
     }
-    json!({
-        "topics": topics.values().collect::<Vec<_>>(),
-        "providers": mobile::failing_providers(shared),
-        "dead_letter_queues": dead_letter_queues,
-    })
+    SnsHealth {
+        topics: topics.into_values().collect(),
+        providers: mobile::failing_providers(shared),
+        dead_letter_queues,
+    }
 }
 
 fn add_failures(topics: &mut ByTopic, subscription: &Subscription) {
@@ -64,11 +50,12 @@ fn add_failures(topics: &mut ByTopic, subscription: &Subscription) {
         return;
     }
     let (vhost, name) = (&subscription.key.vhost, subscription.topic());
-    let topic = topics.entry((Arc::clone(vhost), name.to_owned())).or_insert_with(|| Failures {
-        vhost: vhost.to_string(),
-        name: name.to_owned(),
-        ..Failures::default()
-    });
+    let topic =
+        topics.entry((Arc::clone(vhost), name.to_owned())).or_insert_with(|| TopicFailures {
+            vhost: vhost.to_string(),
+            name: name.to_owned(),
+            ..TopicFailures::default()
+        });
     topic.failed_attempts += status.failed_attempts;
     topic.dropped += status.dropped;
     topic.is_blocked |= status.blocked.is_some();

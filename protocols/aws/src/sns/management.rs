@@ -1,22 +1,28 @@
-//! Topics for the management API, in JSON. Changes need the same permissions as in SNS.
+//! Topics for the management API. Changes need the same permissions as in SNS.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use isthmus_broker::{Author, User};
+use futures_util::TryFutureExt;
+use isthmus_api::aws::{Pending, PendingList, SnsCaller, TopicOperations};
+use isthmus_api::sns::{
+    CreatedArn, FilterVerdict, PublishToTopic, PutTopic, SubscribeToTopic, TestFilterPolicies,
+    TestedSubscription, TopicDetails, TopicSubscription, TopicSubscriptionDetails, TopicSummary,
+    UpdateSubscription,
+};
+use isthmus_api::sqs::AcceptedMessage;
+use isthmus_broker::User;
 use isthmus_filter_policy::{Document, FilterPolicy, Scope};
 use isthmus_model::CommandError;
 use isthmus_notify::push::Platform;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::actor::Actor;
 use super::attributes::Attributes;
 use super::catalog::Selection;
 use super::changes::tagged;
-use super::listing::{Item, with_backlogs};
-use super::rows::{SubscriptionRow, TopicRow, may_see_subscriptions, visit};
+use super::listing::{Item, listing, with_backlogs};
+use super::rows::{self, SubscriptionRow, TopicRow, may_see_subscriptions, visit};
 use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
 use super::topic::{DEFAULT_REGION, Topic};
 use super::{INVALID, archive, invalid, publish, routing};
@@ -27,76 +33,134 @@ use crate::firehose;
 /// Subscriptions that a topic or a test shows.
 const SHOWN_MAX: usize = 1_000;
 
-/// The names in a route's path, with what it asks for.
-#[derive(Deserialize)]
-struct Request {
-    vhost: String,
-    #[serde(default)]
-    name: String,
-    #[serde(default)]
-    id: String,
-    request: Operation,
+/// A user of the management API.
+pub(crate) struct Operator {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) caller: SnsCaller,
 }
 
-/// Each has the body of the request.
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum Operation {
-    Get {
-        subscriptions: bool,
-    },
-    Put(Put),
-    Delete {},
-    Publish(Publish),
-    Subscribe {
-        protocol: String,
-        endpoint: String,
-        #[serde(default)]
-        attributes: Map<String, Value>,
-    },
-    GetSubscription {},
-    Change {
-        attributes: Map<String, Value>,
-    },
-    RequestConfirmation {},
-    Unsubscribe {},
-    Test(Test),
+impl Operator {
+    pub(super) fn actor(&self) -> Actor<'_> {
+        let SnsCaller { user, author, vhost } = &self.caller;
+        Actor::of_user(&self.shared, user, vhost, author.clone())
+    }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Put {
-    region: Option<String>,
-    attributes: Map<String, Value>,
-    /// Null removes a tag.
-    tags: BTreeMap<String, Option<String>>,
-    /// Refuses to change a topic that exists.
-    create_only: bool,
+pub(crate) struct ManagedTopic {
+    pub(crate) operator: Operator,
+    pub(crate) name: String,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Publish {
-    message: String,
-    subject: Option<String>,
-    group_id: Option<String>,
-    deduplication_id: Option<String>,
-    #[serde(default)]
-    attributes: Map<String, Value>,
-    /// What subscribers of some protocols get instead of `message`.
-    #[serde(default)]
-    protocol_messages: Attributes,
+impl ManagedTopic {
+    fn actor(&self) -> Actor<'_> {
+        self.operator.actor()
+    }
+
+    fn topic(&self) -> Result<Arc<Topic>, Error> {
+        self.operator.shared.sns.catalog().topic(&self.operator.caller.vhost, &self.name)
+    }
 }
 
-/// A message that is compared with filter policies, and not published.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Test {
-    attributes: Map<String, Value>,
-    body: String,
-    /// A policy to try in place of those of the subscriptions.
-    policy: Option<Value>,
-    scope: Option<String>,
+impl TopicOperations for ManagedTopic {
+    fn get(&self, with_subscriptions: bool) -> Pending<'_, TopicDetails> {
+        pending(async move { get(&self.actor(), &self.topic()?, with_subscriptions).await })
+    }
+
+    fn put(&self, request: PutTopic) -> Pending<'_, Option<CreatedArn>> {
+        pending(async move { put(&self.actor(), &self.name, self.topic().is_ok(), request).await })
+    }
+
+    fn delete(&self) -> Pending<'_, ()> {
+        pending(async move { self.actor().delete_topic(&self.name).await })
+    }
+
+    fn publish(&self, message: PublishToTopic) -> Pending<'_, AcceptedMessage> {
+        pending(async move {
+            let parameters = parameters(message)?.to_string();
+            publish::for_operator(&self.actor(), &self.name, &parameters).await
+        })
+    }
+
+    fn test(&self, message: TestFilterPolicies) -> Pending<'_, Vec<FilterVerdict>> {
+        pending(async move { test(&self.actor(), &*self.topic()?, message).await })
+    }
+
+    fn subscribe(&self, request: SubscribeToTopic) -> Pending<'_, TopicSubscription> {
+        pending(async move {
+            let SubscribeToTopic { protocol, mut endpoint, attributes } = request;
+            let actor = &self.actor();
+            let protocol = Protocol::parse(&protocol)?;
+            if protocol == Protocol::Sqs && !endpoint.starts_with("arn:") {
+                endpoint = queue_arn_prefix(actor, &*self.topic()?) + &endpoint;
+            } else if protocol == Protocol::Firehose && !endpoint.starts_with("arn:") {
+                let (topic, account) = (self.topic()?, &actor.account);
+                endpoint =
+                    firehose::Arn { region: topic.region(), account, name: &endpoint }.to_string();
+            }
+            let created =
+                actor.subscribe(&self.name, protocol, &endpoint, &texts(attributes)).await?;
+            // The catalog's copy has the delivery status.
+            let stored = actor.shared.sns.catalog().subscriptions.get(&created.key).cloned();
+            let row = SubscriptionRow::new(actor, stored.unwrap_or_else(|| Arc::new(created)));
+            Ok(row.show(actor.shared))
+        })
+    }
+
+    fn subscription(&self, id: String) -> Pending<'_, TopicSubscriptionDetails> {
+        pending(async move { get_subscription(&self.actor(), &*self.topic()?, &id).await })
+    }
+
+    fn update_subscription(&self, id: String, request: UpdateSubscription) -> Pending<'_, ()> {
+        pending(async move {
+            let attributes = texts(request.attributes);
+            self.actor().set_subscription_attributes(&self.name, &id, &attributes).await
+        })
+    }
+
+    fn request_confirmation(&self, id: String) -> Pending<'_, ()> {
+        pending(async move {
+            let (actor, name) = (self.actor(), &self.name);
+            let (_, own) = actor.own_subscription(name, &id).await?;
+            if own.state != State::Pending {
+                return Err(invalid("the subscription is already confirmed"));
+            }
+            actor.subscribe(name, own.protocol, &own.endpoint, &Attributes::new()).await.map(drop)
+        })
+    }
+
+    fn unsubscribe(&self, id: String) -> Pending<'_, ()> {
+        pending(async move { self.actor().unsubscribe(&self.name, &id).await })
+    }
+}
+
+pub(crate) fn list(
+    shared: &Arc<Shared>,
+    user: Arc<dyn User>,
+    vhosts: Vec<Arc<str>>,
+) -> PendingList<'_, TopicSummary> {
+    pending(async move {
+        let mut items = Vec::new();
+        for vhost in &vhosts {
+            rows::add_topics(&Actor::of_user(shared, &user, vhost, None), &mut items).await;
+        }
+        Ok(listing(shared, items))
+    })
+}
+
+pub(crate) fn list_subscriptions(
+    shared: &Arc<Shared>,
+    user: Arc<dyn User>,
+    vhosts: Vec<Arc<str>>,
+    topic: Option<String>,
+) -> PendingList<'_, TopicSubscription> {
+    pending(async move {
+        let mut items = Vec::new();
+        for vhost in &vhosts {
+            let actor = Actor::of_user(shared, &user, vhost, None);
+            rows::add_subscriptions(&actor, topic.as_deref(), &mut items).await?;
+        }
+        Ok(listing(shared, items))
+    })
 }
 
 /// SNS has texts only, where JSON invites booleans and objects.
@@ -112,17 +176,10 @@ pub(super) fn texts(attributes: Map<String, Value>) -> Attributes {
     attributes.into_iter().map(|(name, value)| (name, text(value))).collect()
 }
 
-/// Executes a request of a user who may see its virtual host.
-pub(crate) async fn manage(
-    shared: Arc<Shared>,
-    user: Arc<dyn User>,
-    author: Option<Author>,
-    request: Value,
-) -> Result<Value, CommandError> {
-    let Request { vhost, name, id, request } = serde_json::from_value(request)
-        .map_err(|error| CommandError::Invalid(error.to_string()))?;
-    let actor = Actor::of_user(&shared, &user, &vhost, author);
-    execute(&actor, &name, &id, request).await.map_err(command_error)
+pub(super) fn pending<'a, T>(
+    operation: impl Future<Output = Result<T, Error>> + Send + 'a,
+) -> Pending<'a, T> {
+    Box::pin(operation.map_err(command_error))
 }
 
 /// An error of SNS in the terms of the management API.
@@ -139,59 +196,19 @@ pub(super) fn command_error(error: Error) -> CommandError {
     }
 }
 
-async fn execute(
+async fn put(
     actor: &Actor<'_>,
     name: &str,
-    id: &str,
-    operation: Operation,
-) -> Result<Value, Error> {
-    let existing = actor.shared.sns.catalog().topic(&actor.vhost, name);
-    match operation {
-        Operation::Get { subscriptions } => return get(actor, &existing?, subscriptions).await,
-        Operation::Test(message) => return test(actor, &*existing?, message).await,
-        Operation::Put(asked) => return put(actor, name, existing.is_ok(), asked).await,
-        Operation::Delete {} => actor.delete_topic(name).await?,
-        Operation::Publish(message) => {
-            return publish::for_operator(actor, name, &parameters(message)?.to_string()).await;
-        }
-        Operation::Subscribe { protocol, mut endpoint, attributes } => {
-            let protocol = Protocol::parse(&protocol)?;
-            if protocol == Protocol::Sqs && !endpoint.starts_with("arn:") {
-                endpoint = queue_arn_prefix(actor, &*existing?) + &endpoint;
-            } else if protocol == Protocol::Firehose && !endpoint.starts_with("arn:") {
-                let (topic, account) = (existing?, &actor.account);
-                endpoint =
-                    firehose::Arn { region: topic.region(), account, name: &endpoint }.to_string();
-            }
-            let created = actor.subscribe(name, protocol, &endpoint, &texts(attributes)).await?;
-            // The catalog's copy has the delivery status.
-            let stored = actor.shared.sns.catalog().subscriptions.get(&created.key).cloned();
-            let row = SubscriptionRow::new(actor, stored.unwrap_or_else(|| Arc::new(created)));
-            return Ok(row.show(actor.shared));
-        }
-        Operation::GetSubscription {} => return get_subscription(actor, &*existing?, id).await,
-        Operation::Change { attributes } => {
-            actor.set_subscription_attributes(name, id, &texts(attributes)).await?;
-        }
-        Operation::RequestConfirmation {} => {
-            let (_, pending) = actor.own_subscription(name, id).await?;
-            if pending.state != State::Pending {
-                return Err(invalid("the subscription is already confirmed"));
-            }
-            actor.subscribe(name, pending.protocol, &pending.endpoint, &Attributes::new()).await?;
-        }
-        Operation::Unsubscribe {} => actor.unsubscribe(name, id).await?,
-    }
-    Ok(Value::Null)
-}
-
-async fn put(actor: &Actor<'_>, name: &str, exists: bool, asked: Put) -> Result<Value, Error> {
-    let Put { region, attributes, tags, create_only } = asked;
+    exists: bool,
+    request: PutTopic,
+) -> Result<Option<CreatedArn>, Error> {
+    let PutTopic { region, attributes, tags, create_only } = request;
     let attributes = texts(attributes);
     let set = tags.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
     if !exists {
         let region = region.as_deref().unwrap_or(DEFAULT_REGION);
-        return Ok(json!({ "arn": actor.create_topic(name, region, &attributes, set).await? }));
+        let arn = actor.create_topic(name, region, &attributes, set).await?;
+        return Ok(Some(CreatedArn { arn }));
     }
     if create_only {
         return Err(invalid(format!("a topic named '{name}' already exists")));
@@ -202,13 +219,14 @@ async fn put(actor: &Actor<'_>, name: &str, exists: bool, asked: Put) -> Result<
         tagged(&topic, set)
     };
     actor.change_topic(name, edit).await?;
-    Ok(Value::Null)
+    Ok(None)
 }
 
 /// A message as the parameters of Publish.
-fn parameters(asked: Publish) -> Result<Value, Error> {
-    let Publish { mut message, subject, group_id, deduplication_id, attributes, .. } = asked;
-    let mut by_protocol = asked.protocol_messages;
+fn parameters(request: PublishToTopic) -> Result<Value, Error> {
+    let PublishToTopic { mut message, subject, group_id, deduplication_id, attributes, .. } =
+        request;
+    let mut by_protocol = request.protocol_messages;
     let is_known = |key: &&String| {
         Protocol::ALL.iter().any(|protocol| protocol.name() == key.as_str())
             || Platform::NAMES.contains(&key.as_str())
@@ -272,36 +290,47 @@ async fn get(
     actor: &Actor<'_>,
     topic: &Arc<Topic>,
     with_subscriptions: bool,
-) -> Result<Value, Error> {
+) -> Result<TopicDetails, Error> {
     may_see_subscriptions(actor, &topic.key.name).await?;
-    let mut shown = TopicRow::of(actor.shared, topic).await.show(actor.shared);
-    shown["attributes"] = json!(topic.attributes);
-    shown["archive"] = archive::show(actor.shared, topic).await?;
-    shown["tags"] = json!(topic.tags);
-    shown["queue_arn_prefix"] = queue_arn_prefix(actor, topic).into();
-    shown["dead_lettered"] = topic.counts.dead_lettered.load(Ordering::Relaxed).into();
-    shown["dropped"] = topic.counts.dropped.load(Ordering::Relaxed).into();
+    let mut subscriptions = None;
     if with_subscriptions {
         let rows = first_subscriptions(actor, topic, |_| true).await;
-        let items = rows.iter().map(|row| row as &dyn Item).collect();
-        shown["subscriptions"] = with_backlogs(actor.shared, items).await?.into();
+        subscriptions = Some(with_backlogs(actor.shared, rows.iter().collect()).await?);
     }
-    Ok(shown)
+    Ok(TopicDetails {
+        summary: TopicRow::of(actor.shared, topic).await.show(actor.shared),
+        attributes: topic.attributes.clone(),
+        tags: topic.tags.clone(),
+        archive: archive::show(actor.shared, topic).await?,
+        queue_arn_prefix: queue_arn_prefix(actor, topic),
+        dead_lettered: topic.counts.dead_lettered.load(Ordering::Relaxed),
+        dropped: topic.counts.dropped.load(Ordering::Relaxed),
+        subscriptions,
+    })
 }
 
-async fn get_subscription(actor: &Actor<'_>, topic: &Topic, id: &str) -> Result<Value, Error> {
+async fn get_subscription(
+    actor: &Actor<'_>,
+    topic: &Topic,
+    id: &str,
+) -> Result<TopicSubscriptionDetails, Error> {
     may_see_subscriptions(actor, &topic.key.name).await?;
     let key = Subscription::key(&actor.vhost, &topic.key.name, id);
     let found = actor.shared.sns.catalog().subscriptions.get(&key).cloned();
     let row = SubscriptionRow::new(actor, found.ok_or_else(no_subscription)?);
-    let mut shown = with_backlogs(actor.shared, vec![&row]).await?.pop().unwrap_or_default();
     let delivery = row.subscription.delivery(topic).map(|policy| policy.shown_for_subscription());
-    shown["effective_delivery_policy"] = delivery.into();
-    shown["queue_arn_prefix"] = queue_arn_prefix(actor, topic).into();
-    Ok(shown)
+    Ok(TopicSubscriptionDetails {
+        subscription: with_backlogs(actor.shared, vec![&row]).await?.remove(0),
+        effective_delivery_policy: delivery,
+        queue_arn_prefix: queue_arn_prefix(actor, topic),
+    })
 }
 
-async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Error> {
+async fn test(
+    actor: &Actor<'_>,
+    topic: &Topic,
+    test: TestFilterPolicies,
+) -> Result<Vec<FilterVerdict>, Error> {
     let body = Document::of_body(test.body.as_bytes());
     let attributes = Document::of_attributes(test.attributes, false);
     let mismatch = |policy: FilterPolicy| match policy.scope() {
@@ -313,7 +342,7 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
         let scope =
             scope.ok_or_else(|| invalid("scope must be MessageAttributes or MessageBody"))?;
         let reason = mismatch(FilterPolicy::parse(&text(policy), scope).map_err(invalid)?);
-        return Ok(json!([{ "matches": reason.is_none(), "reason": reason }]));
+        return Ok(vec![FilterVerdict { matches: reason.is_none(), reason, subscription: None }]);
     }
     may_see_subscriptions(actor, &topic.key.name).await?;
     let verdict = |row: SubscriptionRow| {
@@ -323,15 +352,13 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
             true => one.filter()?.and_then(mismatch),
             false => Some("the subscription is not confirmed".to_owned()),
         };
-        let blocked = one.status.lock().blocked.clone();
-        Ok(json!({
-            "id": one.id(),
-            "protocol": one.protocol.name(),
-            "endpoint": routing::local_queue(actor.shared, one).unwrap_or(row.endpoint()),
-            "matches": reason.is_none(),
-            "reason": reason,
-            "blocked": blocked,
-        }))
+        let subscription = Some(TestedSubscription {
+            id: one.id().to_owned(),
+            protocol: one.protocol.name().to_owned(),
+            endpoint: routing::local_queue(actor.shared, one).unwrap_or(row.endpoint()).to_owned(),
+            blocked: one.status.lock().blocked.clone(),
+        });
+        Ok(FilterVerdict { matches: reason.is_none(), reason, subscription })
     };
     let may_miss = |one: &Subscription| {
         one.get(FILTER_POLICY).is_some() || one.status.lock().blocked.is_some()

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use isthmus_api::aws::{Subscriber, TopicMetrics};
 use isthmus_model::SettingKey;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -15,28 +16,7 @@ use crate::endpoint::Shared;
 /// Topics that are read under one lock of the catalog, which every publish needs too.
 const SLICE: usize = 100;
 
-/// What was counted for a topic since this node started.
-#[derive(Clone, Debug)]
-pub struct TopicStats {
-    /// Its virtual host and name.
-    pub topic: SettingKey,
-    /// Confirmed subscriptions.
-    pub subscriptions: u64,
-    /// Messages published by SNS clients.
-    pub published: u64,
-    /// The bytes of their bodies and attributes.
-    pub published_bytes: u64,
-    /// Notifications delivered from outboxes.
-    pub delivered: u64,
-    /// Failed delivery attempts.
-    pub failed_attempts: u64,
-    /// Notifications moved to a dead-letter queue.
-    pub dead_lettered: u64,
-    /// Notifications that were given up.
-    pub dropped: u64,
-}
-
-/// The same, while it is counted.
+/// The counters behind [`TopicMetrics`].
 #[derive(Debug, Default)]
 pub(super) struct TopicCounts {
     pub(super) published: AtomicU64,
@@ -52,21 +32,21 @@ pub(super) struct TopicCounts {
 /// The topics whose counters have changed since they were last taken.
 pub(super) type ChangedTopics = Mutex<BTreeSet<SettingKey>>;
 
-/// See [`crate::Endpoint::subscriber`].
-pub(crate) fn subscriber(
-    shared: &Shared,
-    vhost: &str,
-    id: &str,
-) -> Option<(String, &'static str, Option<String>)> {
+/// Where the subscription with this id delivers to.
+pub(crate) fn subscriber(shared: &Shared, vhost: &str, id: &str) -> Option<Subscriber> {
     let one = shared.sns.catalog().of_id(vhost, id)?;
     let queue =
         local_queue(shared, &one).filter(|_| one.protocol == super::subscription::Protocol::Sqs);
-    Some((one.topic().to_owned(), one.protocol.name(), queue.map(str::to_owned)))
+    Some(Subscriber {
+        topic: one.topic().to_owned(),
+        protocol: one.protocol.name(),
+        queue: queue.map(str::to_owned),
+    })
 }
 
-fn stats_of(topic: &Topic, subscriptions: usize) -> TopicStats {
+fn stats_of(topic: &Topic, subscriptions: usize) -> TopicMetrics {
     let (counts, now) = (&topic.counts, |count: &AtomicU64| count.load(Ordering::Relaxed));
-    TopicStats {
+    TopicMetrics {
         topic: topic.key.clone(),
         subscriptions: subscriptions as u64,
         published: now(&counts.published),
@@ -86,8 +66,8 @@ impl Sns {
         }
     }
 
-    /// See [`crate::Endpoint::take_changed_topics`].
-    pub(crate) fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicStats> {
+    /// The counters of the topics that have changed since the last call, and of `others`.
+    pub(crate) fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicMetrics> {
         let mut keys = std::mem::take(&mut *self.changed_topics.lock());
         keys.extend(others);
         let stats = |key: SettingKey| {
@@ -100,8 +80,8 @@ impl Sns {
     }
 
     /// The statistics of every topic of a virtual host, in the order of their names.
-    pub(crate) fn topic_stats(&self, vhost: &str) -> Vec<TopicStats> {
-        let mut all: Vec<TopicStats> = Vec::new();
+    pub(crate) fn topic_stats(&self, vhost: &str) -> Vec<TopicMetrics> {
+        let mut all: Vec<TopicMetrics> = Vec::new();
         loop {
             let last = all.last().map_or_else(|| Topic::key(vhost, ""), |last| last.topic.clone());
             let (catalog, before) = (self.catalog(), all.len());

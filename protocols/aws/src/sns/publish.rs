@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_api::sqs::AcceptedMessage;
 use isthmus_aws_mapping::Attribute;
 use isthmus_aws_mapping::json::Value as Json;
 use isthmus_broker::Client;
@@ -253,7 +254,7 @@ pub(super) async fn for_operator(
     actor: &Actor<'_>,
     name: &str,
     parameters: &str,
-) -> Result<serde_json::Value, Error> {
+) -> Result<AcceptedMessage, Error> {
     let topic = actor.topic(Need::Write, name).await?;
     let parameters: Json<'_> = serde_json::from_str(parameters).map_err(invalid)?;
     let fields = Fields::of(&parameters, crate::protocol::Protocol::Json);
@@ -262,7 +263,7 @@ pub(super) async fn for_operator(
     let client = actor.shared.broker.client(Arc::clone(&actor.vhost), access).await?;
     let (id, sequence) = store(actor, &client, &topic, vec![message]).await?.remove(0)?;
     let sequence = sequence.map(sequence_number);
-    Ok(serde_json::json!({ "message_id": uuid(&id), "sequence_number": sequence }))
+    Ok(AcceptedMessage { message_id: uuid(&id), sequence_number: sequence })
 }
 
 /// PublishBatch. As at SNS, an invalid entry fails the whole request.

@@ -4,12 +4,13 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_api::field;
+use isthmus_api::sns::{TopicSubscription, TopicSummary};
 use isthmus_model::SettingKey;
-use serde_json::{Value, json};
 
 use super::actor::{Actor, Need, stored_subscriber};
 use super::catalog::{SLICE, Scan, Selection, after};
-use super::listing::{Item, Items};
+use super::listing::Item;
 use super::replay::Progress;
 use super::routing;
 use super::subscription::{Protocol, State, Subscription};
@@ -33,40 +34,48 @@ impl TopicRow {
 }
 
 impl Item for TopicRow {
+    type Shown = TopicSummary;
+
     fn texts(&self) -> [&str; 3] {
         [&self.topic.key.name, self.topic.get("DisplayName").unwrap_or_default(), ""]
     }
 
     fn text(&self, field: &str) -> Option<&str> {
+        const VHOST: &str = field!(TopicSummary, vhost);
+        const ARN: &str = field!(TopicSummary, arn);
         match field {
-            "vhost" => Some(&self.topic.key.vhost),
-            "arn" => Some(&self.topic.arn),
+            VHOST => Some(&self.topic.key.vhost),
+            ARN => Some(&self.topic.arn),
             _ => None,
         }
     }
 
     fn number(&self, field: &str) -> Option<u64> {
+        const FIFO: &str = field!(TopicSummary, fifo);
+        const SUBSCRIPTIONS_CONFIRMED: &str = field!(TopicSummary, subscriptions_confirmed);
+        const SUBSCRIPTIONS_PENDING: &str = field!(TopicSummary, subscriptions_pending);
+        const SUBSCRIPTIONS_FAILING: &str = field!(TopicSummary, subscriptions_failing);
         match field {
-            "fifo" => Some(self.topic.is_fifo().into()),
-            "subscriptions_confirmed" => Some(self.confirmed as u64),
-            "subscriptions_pending" => Some(self.pending as u64),
-            "subscriptions_failing" => Some(self.failing as u64),
+            FIFO => Some(self.topic.is_fifo().into()),
+            SUBSCRIPTIONS_CONFIRMED => Some(self.confirmed as u64),
+            SUBSCRIPTIONS_PENDING => Some(self.pending as u64),
+            SUBSCRIPTIONS_FAILING => Some(self.failing as u64),
             _ => None,
         }
     }
 
-    fn show(&self, _: &Shared) -> Value {
+    fn show(&self, _: &Shared) -> TopicSummary {
         let topic = &self.topic;
-        json!({
-            "name": &*topic.key.name,
-            "vhost": &*topic.key.vhost,
-            "arn": topic.arn,
-            "fifo": topic.is_fifo(),
-            "display_name": topic.get("DisplayName"),
-            "subscriptions_confirmed": self.confirmed,
-            "subscriptions_pending": self.pending,
-            "subscriptions_failing": self.failing,
-        })
+        TopicSummary {
+            name: topic.key.name.to_string(),
+            vhost: topic.key.vhost.to_string(),
+            arn: topic.arn.clone(),
+            fifo: topic.is_fifo(),
+            display_name: topic.get("DisplayName").map(str::to_owned),
+            subscriptions_confirmed: self.confirmed,
+            subscriptions_pending: self.pending,
+            subscriptions_failing: self.failing,
+        }
     }
 }
 
@@ -97,75 +106,94 @@ impl SubscriptionRow {
 }
 
 impl Item for SubscriptionRow {
+    type Shown = TopicSubscription;
+
     fn texts(&self) -> [&str; 3] {
         [self.endpoint(), self.subscription.topic(), self.subscription.id()]
     }
 
     fn text(&self, field: &str) -> Option<&str> {
+        const ENDPOINT: &str = field!(TopicSubscription, endpoint);
+        const ID: &str = field!(TopicSubscription, id);
+        const TOPIC: &str = field!(TopicSubscription, topic);
+        const VHOST: &str = field!(TopicSubscription, vhost);
+        const PROTOCOL: &str = field!(TopicSubscription, protocol);
+        const STATE: &str = field!(TopicSubscription, state);
         let subscription = &self.subscription;
         match field {
             "name" if subscription.protocol == Protocol::Sqs => self.endpoint().rsplit(':').next(),
-            "endpoint" => Some(self.endpoint()),
-            "id" => Some(subscription.id()),
-            "topic" => Some(subscription.topic()),
-            "vhost" => Some(&subscription.key.vhost),
-            "protocol" => Some(subscription.protocol.name()),
-            "state" => Some(self.state()),
+            ENDPOINT => Some(self.endpoint()),
+            ID => Some(subscription.id()),
+            TOPIC => Some(subscription.topic()),
+            VHOST => Some(&subscription.key.vhost),
+            PROTOCOL => Some(subscription.protocol.name()),
+            STATE => Some(self.state()),
             _ => None,
         }
     }
 
     fn number(&self, field: &str) -> Option<u64> {
+        const PENDING_CONFIRMATION: &str = field!(TopicSubscription, pending_confirmation);
+        const PROBLEM: &str = field!(TopicSubscription, problem);
+        const BLOCKED: &str = field!(TopicSubscription, blocked);
+        const DELIVERED: &str = field!(TopicSubscription, delivered);
+        const FAILED_ATTEMPTS: &str = field!(TopicSubscription, failed_attempts);
+        const DEAD_LETTERED: &str = field!(TopicSubscription, dead_lettered);
+        const DROPPED: &str = field!(TopicSubscription, dropped);
         let status = self.subscription.status.lock();
         match field {
-            "pending_confirmation" => Some((self.subscription.state == State::Pending).into()),
-            "problem" => Some(status.problem().is_some().into()),
-            "blocked" => Some(status.blocked.is_some().into()),
-            "delivered" => Some(status.delivered),
-            "failed_attempts" => Some(status.failed_attempts),
-            "dead_lettered" => Some(status.dead_lettered),
-            "dropped" => Some(status.dropped),
+            PENDING_CONFIRMATION => Some((self.subscription.state == State::Pending).into()),
+            PROBLEM => Some(status.problem().is_some().into()),
+            BLOCKED => Some(status.blocked.is_some().into()),
+            DELIVERED => Some(status.delivered),
+            FAILED_ATTEMPTS => Some(status.failed_attempts),
+            DEAD_LETTERED => Some(status.dead_lettered),
+            DROPPED => Some(status.dropped),
             _ => None,
         }
     }
 
-    fn show(&self, shared: &Shared) -> Value {
+    fn show(&self, shared: &Shared) -> TopicSubscription {
         let subscription = &self.subscription;
         let subscriber = stored_subscriber(&subscription.subscriber).ok();
         let queue = routing::local_queue(shared, subscription);
         let replay = Progress::of(shared, subscription);
         let status = subscription.status.lock();
-        json!({
-            "id": subscription.id(),
-            "arn": subscription.arn,
-            "vhost": &*subscription.key.vhost,
-            "topic": subscription.topic(),
-            "protocol": subscription.protocol.name(),
-            "endpoint": self.endpoint(),
-            "queue": queue,
-            "state": self.state(),
-            "state_since": subscription.since_s * 1_000,
-            "pending_confirmation": subscription.state == State::Pending,
-            "user": subscriber.as_ref().map(|subscriber| subscriber.user()),
-            "attributes": subscription.attributes,
-            "direct": status.direct,
-            "replay_status": replay.map(|progress| progress.status.name()),
-            "paused": subscription.is_paused(),
-            "waiting": null,
-            "delivered": status.delivered,
-            "failed_attempts": status.failed_attempts,
-            "dead_lettered": status.dead_lettered,
-            "dropped": status.dropped,
-            "blocked": status.blocked,
-            "last_error": status.last_error,
-            "problem": status.problem(),
-        })
+        TopicSubscription {
+            id: subscription.id().to_owned(),
+            arn: subscription.arn.clone(),
+            vhost: subscription.key.vhost.to_string(),
+            topic: subscription.topic().to_owned(),
+            protocol: subscription.protocol.name().to_owned(),
+            endpoint: self.endpoint().to_owned(),
+            queue: queue.map(str::to_owned),
+            state: self.state().to_owned(),
+            state_since: subscription.since_s * 1_000,
+            pending_confirmation: subscription.state == State::Pending,
+            user: subscriber.as_ref().map(|subscriber| subscriber.user().to_owned()),
+            attributes: subscription.attributes.clone(),
+            direct: status.direct,
+            replay_status: replay.map(|progress| progress.status.name().to_owned()),
+            paused: subscription.is_paused(),
+            waiting: None,
+            delivered: status.delivered,
+            failed_attempts: status.failed_attempts,
+            dead_lettered: status.dead_lettered,
+            dropped: status.dropped,
+            blocked: status.blocked.clone(),
+            last_error: status.last_error.clone(),
+            problem: status.problem().map(str::to_owned),
+        }
     }
 
     fn outbox(&self) -> Option<(&Arc<str>, String)> {
         let subscription = &self.subscription;
         let has_outbox = !subscription.status.lock().lacks_outbox;
         has_outbox.then(|| (&subscription.key.vhost, subscription.outbox()))
+    }
+
+    fn set_backlog(shown: &mut TopicSubscription, messages: u64) {
+        shown.waiting = Some(messages);
     }
 }
 
@@ -208,7 +236,7 @@ fn next_topics(shared: &Shared, last: SettingKey) -> Vec<TopicRow> {
     after(&catalog.topics, last).take(SLICE).map(row).collect()
 }
 
-pub(super) async fn add_topics(actor: &Actor<'_>, items: &mut Items) {
+pub(super) async fn add_topics(actor: &Actor<'_>, items: &mut Vec<TopicRow>) {
     let failing = failing(actor.shared, Selection::Vhost(Arc::clone(&actor.vhost))).await;
     let mut last = Topic::key(&actor.vhost, "");
     loop {
@@ -217,7 +245,7 @@ pub(super) async fn add_topics(actor: &Actor<'_>, items: &mut Items) {
         last = end.topic.key.clone();
         for mut row in slice {
             row.failing = failing.get(&*row.topic.key.name).copied().unwrap_or(0);
-            items.push(Box::new(row));
+            items.push(row);
         }
         tokio::task::yield_now().await;
     }
@@ -236,7 +264,7 @@ pub(super) async fn may_see_subscriptions(actor: &Actor<'_>, topic: &str) -> Res
 pub(super) async fn add_subscriptions(
     actor: &Actor<'_>,
     topic: Option<&str>,
-    items: &mut Items,
+    items: &mut Vec<SubscriptionRow>,
 ) -> Result<(), Error> {
     let selection = match topic {
         Some(name) => {
@@ -263,7 +291,7 @@ pub(super) async fn add_subscriptions(
                 is_seen = Need::Any.check(&mut **access, &checked).await.is_ok();
             }
             if is_seen {
-                items.push(Box::new(SubscriptionRow::new(actor, subscription)));
+                items.push(SubscriptionRow::new(actor, subscription));
             }
         }
         tokio::task::yield_now().await;

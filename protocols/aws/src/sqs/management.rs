@@ -1,106 +1,89 @@
-//! SQS for the management API. Its requests become SQS operations of the same user, so validation,
-//! permissions and IAM policies are those that an SDK meets.
+//! Queues for the management API.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use isthmus_broker::{Client, Peer, User};
+use futures_util::TryFutureExt;
+use isthmus_api::aws::{Pending, QueueOperations};
+use isthmus_api::sqs::{
+    AcceptedMessage, DeleteSqsMessage, ReceiveSqsMessages, SendSqsMessage, SqsMessage,
+    SqsMessageAttribute, SqsMessages, SqsSettings,
+};
 use isthmus_model::{
     CommandError, NOT_YET, QueueDef, Table, Value as Stored, attributes as stored,
 };
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::overview::REGION;
 use super::settings::{
     BY_GROUP, POLICY, REDRIVE, REDRIVE_ALLOW, RETENTION, SQS_SSE, default_of, is_fifo, wrong,
 };
-use super::{SERVICE, manage, reroute, tags};
+use super::{manage, reroute, tags};
 use crate::address::{arn, url};
 use crate::call::Call;
-use crate::connection::{Caller, Connection};
-use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::managed::{Managed, REGION, member, tags_to_remove, tags_to_set};
 use crate::protocol::{Names, Protocol, read_json};
-use crate::service::invalid_action;
-use crate::transport::Headers;
 use crate::value::Fields;
 
-/// A request of the management API about one queue.
-pub struct QueueRequest {
-    /// Who asks.
-    pub user: Arc<dyn User>,
-    /// From where.
-    pub peer: Peer,
-    /// The user's session in the queue's virtual host.
-    pub client: Client,
-    /// That virtual host.
-    pub vhost: Arc<str>,
-    /// The queue's name.
-    pub name: Arc<str>,
-    /// Set if `update` is to create the queue.
-    pub def: Option<QueueDef>,
-    /// `{OPERATION: BODY}`
-    pub operation: Value,
-}
+pub(crate) struct ManagedQueue(pub(crate) Managed);
 
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum Operation {
-    Update(Settings),
-    Send {
-        body: String,
-        group_id: Option<String>,
-        deduplication_id: Option<String>,
-        delay_seconds: Option<i64>,
-        #[serde(default)]
-        attributes: Map<String, Value>,
-    },
-    Receive {
-        count: Option<i64>,
-        visibility_timeout: Option<i64>,
-        #[serde(default)]
-        wait_seconds: i64,
-    },
-    DeleteMessage {
-        receipt_handle: String,
-    },
-}
-
-/// Attributes by their names in SQS, and tags. Null resets an attribute and removes a tag.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Settings {
-    attributes: Map<String, Value>,
-    tags: BTreeMap<String, Option<String>>,
-}
-
-impl Settings {
-    fn tags_to_set(&self) -> Value {
-        self.tags
-            .iter()
-            .filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
-            .collect()
+impl QueueOperations for ManagedQueue {
+    fn create(&self, def: QueueDef, settings: SqsSettings) -> Pending<'_, ()> {
+        pending(async move { self.declare(def, &settings).await })
     }
 
-    fn asks_for_fifo(&self) -> bool {
-        let is_true = |value: &Value| text(value).trim().eq_ignore_ascii_case("true");
-        self.attributes.get("FifoQueue").is_some_and(is_true)
+    fn update(&self, settings: SqsSettings) -> Pending<'_, ()> {
+        pending(async move { self.apply(&settings).await })
+    }
+
+    fn send(&self, message: SendSqsMessage) -> Pending<'_, AcceptedMessage> {
+        let SendSqsMessage { body, group_id, deduplication_id, delay_seconds, attributes } =
+            message;
+        pending(async move {
+            let attributes = attributes.iter().map(|(name, value)| {
+                message_attribute(name, value).map(|value| (name.as_str(), value))
+            });
+            let parameters = json!({
+                "MessageBody": body,
+                "MessageGroupId": group_id,
+                "MessageDeduplicationId": deduplication_id,
+                "DelaySeconds": delay_seconds,
+                "MessageAttributes": attributes.collect::<Result<Value, Error>>()?,
+            });
+            let sent = self.run("SendMessage", parameters).await?;
+            Ok(AcceptedMessage {
+                message_id: member(&sent, "MessageId").unwrap_or_default(),
+                sequence_number: member(&sent, "SequenceNumber"),
+            })
+        })
+    }
+
+    fn receive(&self, request: ReceiveSqsMessages) -> Pending<'_, SqsMessages> {
+        let ReceiveSqsMessages { count, visibility_timeout, wait_seconds } = request;
+        pending(async move {
+            let parameters = json!({
+                "MaxNumberOfMessages": count,
+                "VisibilityTimeout": visibility_timeout,
+                "WaitTimeSeconds": wait_seconds,
+                "AttributeNames": ["All"],
+                "MessageAttributeNames": ["All"],
+            });
+            let response = self.run("ReceiveMessage", parameters).await?;
+            let messages = response["Messages"].as_array().into_iter().flatten();
+            Ok(SqsMessages { messages: messages.map(received).collect() })
+        })
+    }
+
+    fn delete_message(&self, request: DeleteSqsMessage) -> Pending<'_, ()> {
+        let parameters = json!({ "ReceiptHandle": request.receipt_handle });
+        pending(self.run("DeleteMessage", parameters).map_ok(drop))
     }
 }
 
-/// Executes a request. The answer is null if there is nothing to return.
-pub(crate) async fn manage(
-    shared: Arc<Shared>,
-    request: QueueRequest,
-) -> Result<Value, CommandError> {
-    let QueueRequest { user, peer, client, vhost, name, def, operation } = request;
-    let operation = serde_json::from_value(operation)
-        .map_err(|error| CommandError::Invalid(error.to_string()))?;
-    let account = shared.accounts.of(&vhost).into_owned();
-    let (connection, caller) = Connection::of_management(shared, user, peer, vhost, client);
-    let queue = Managed { connection, caller, headers: Headers::default(), account, name };
-    queue.execute(operation, def).await.map_err(command_error)
+fn pending<'a, T>(operation: impl Future<Output = Result<T, Error>> + Send + 'a) -> Pending<'a, T> {
+    Box::pin(operation.map_err(command_error))
+}
+
+fn requests_fifo(settings: &SqsSettings) -> bool {
+    let is_true = |value: &Value| text(value).trim().eq_ignore_ascii_case("true");
+    settings.attributes.get("FifoQueue").is_some_and(is_true)
 }
 
 fn command_error(error: Error) -> CommandError {
@@ -115,123 +98,48 @@ fn command_error(error: Error) -> CommandError {
     }
 }
 
-/// A queue, and the caller's way to it.
-struct Managed {
-    connection: Connection,
-    caller: Arc<Caller>,
-    headers: Headers,
-    account: String,
-    name: Arc<str>,
-}
-
-impl Managed {
-    async fn execute(&self, operation: Operation, def: Option<QueueDef>) -> Result<Value, Error> {
-        match operation {
-            Operation::Update(settings) => {
-                match def {
-                    Some(def) => self.create(def, &settings).await?,
-                    None => self.update(&settings).await?,
-                }
-                Ok(Value::Null)
-            }
-            Operation::Send { body, group_id, deduplication_id, delay_seconds, attributes } => {
-                let attributes = attributes.iter().map(|(name, value)| {
-                    message_attribute(name, value).map(|value| (name.as_str(), value))
-                });
-                let parameters = json!({
-                    "MessageBody": body,
-                    "MessageGroupId": group_id,
-                    "MessageDeduplicationId": deduplication_id,
-                    "DelaySeconds": delay_seconds,
-                    "MessageAttributes": attributes.collect::<Result<Value, Error>>()?,
-                });
-                let sent = self.run("SendMessage", parameters).await?;
-                Ok(
-                    json!({ "message_id": sent["MessageId"], "sequence_number": sent["SequenceNumber"] }),
-                )
-            }
-            Operation::Receive { count, visibility_timeout, wait_seconds } => {
-                let parameters = json!({
-                    "MaxNumberOfMessages": count,
-                    "VisibilityTimeout": visibility_timeout,
-                    "WaitTimeSeconds": wait_seconds,
-                    "AttributeNames": ["All"],
-                    "MessageAttributeNames": ["All"],
-                });
-                let answer = self.run("ReceiveMessage", parameters).await?;
-                let messages = answer["Messages"].as_array().into_iter().flatten();
-                Ok(json!({ "messages": messages.map(received).collect::<Value>() }))
-            }
-            Operation::DeleteMessage { receipt_handle } => {
-                self.run("DeleteMessage", json!({ "ReceiptHandle": receipt_handle })).await?;
-                Ok(Value::Null)
-            }
-        }
-    }
-
-    fn call(&self, operation: &'static str) -> Call<'_> {
-        Call {
-            connection: &self.connection,
-            caller: &self.caller,
-            region: REGION,
-            method: "POST",
-            // The path selects the account in which a queue is created.
-            path: &self.account,
-            headers: &self.headers,
-            protocol: Protocol::Json,
-            service: &SERVICE,
-            operation,
-            events: None,
-        }
-    }
-
+impl ManagedQueue {
     /// The body of a request about this queue.
     fn body(&self, mut parameters: Value) -> String {
-        parameters["QueueUrl"] = url("", &self.account, &self.name).into();
+        parameters["QueueUrl"] = url("", &self.0.account, &self.0.name).into();
         parameters.to_string()
     }
 
     /// Runs an operation of SQS's table.
     async fn run(&self, name: &'static str, parameters: Value) -> Result<Value, Error> {
-        let operation = SERVICE.operations.iter().find(|operation| operation.name == name);
-        let operation = operation.ok_or_else(|| invalid_action(name))?;
-        let (call, body) = (self.call(name), self.body(parameters));
-        let parameters = read_json(&body)?;
-        let answer = (operation.execute)(&call, Fields::of(&parameters, Protocol::Json)).await?;
-        serde_json::from_slice(&answer.finish(""))
-            .map_err(|error| Error::new(Code::InternalFailure, error.to_string()))
+        self.0.execute(name, &self.body(parameters)).await
     }
 
     /// CreateQueue, with the arguments and under any name that the broker allows.
-    async fn create(&self, def: QueueDef, settings: &Settings) -> Result<(), Error> {
-        if is_fifo(&self.name) || settings.asks_for_fifo() {
+    async fn declare(&self, def: QueueDef, settings: &SqsSettings) -> Result<(), Error> {
+        if is_fifo(&self.0.name) || requests_fifo(settings) {
             self.check_can_be_fifo(&def.arguments)?;
         }
         let attributes = self.attributes(settings);
-        let body = self.body(json!({ "Attributes": attributes, "tags": settings.tags_to_set() }));
+        let tags = tags_to_set(&settings.tags);
+        let body = self.body(json!({ "Attributes": attributes, "tags": tags }));
         let parameters = read_json(&body)?;
-        let (call, fields) = (self.call("CreateQueue"), Fields::of(&parameters, Protocol::Json));
+        let (call, fields) = (self.0.call("CreateQueue"), Fields::of(&parameters, Protocol::Json));
         // RabbitMQ's tools use the same route, and their messages must not begin to expire.
         manage::declare(&call, fields, def, manage::Retention::Unlimited).await.map(drop)
     }
 
     /// SetQueueAttributes, UntagQueue and TagQueue.
-    async fn update(&self, settings: &Settings) -> Result<(), Error> {
-        let tags = settings.tags_to_set();
+    async fn apply(&self, settings: &SqsSettings) -> Result<(), Error> {
+        let tags = tags_to_set(&settings.tags);
         let body = self.body(json!({ "Attributes": self.attributes(settings), "Tags": tags }));
         let parameters = read_json(&body)?;
         let fields = Fields::of(&parameters, Protocol::Json);
         // An invalid tag is refused before anything changes.
         let has_tags = !tags::read(fields, Names("Tags", "Tag"))?.set.is_empty();
         if !settings.attributes.is_empty() {
-            let call = self.call("SetQueueAttributes");
+            let call = self.0.call("SetQueueAttributes");
             let setting = async {
                 self.set_attributes(&call, fields, settings).await.map(|()| call.answer(0))
             };
             reroute(&call, setting).await?;
         }
-        let removed = settings.tags.iter().filter(|(_, value)| value.is_none());
-        let removed: Vec<&String> = removed.map(|(key, _)| key).collect();
+        let removed = tags_to_remove(&settings.tags);
         if !removed.is_empty() {
             self.run("UntagQueue", json!({ "TagKeys": removed })).await?;
         }
@@ -247,7 +155,7 @@ impl Managed {
         &self,
         call: &Call<'_>,
         fields: Fields<'_, '_>,
-        settings: &Settings,
+        settings: &SqsSettings,
     ) -> Result<(), Error> {
         let named = match settings.attributes.keys().all(|name| name == POLICY) {
             true => call.queue_for_policy(fields).await?,
@@ -260,7 +168,7 @@ impl Managed {
         if settings.attributes.get(SQS_SSE).is_some_and(Value::is_null) {
             more.push((SQS_SSE.to_owned(), Stored::Null));
         }
-        let converts = settings.asks_for_fifo() && !named.queue.is_fifo;
+        let converts = requests_fifo(settings) && !named.queue.is_fifo;
         if converts {
             self.check_can_be_fifo(named.queue.arguments())?;
             let scope = settings.attributes.get("DeduplicationScope").and_then(Value::as_str);
@@ -271,7 +179,7 @@ impl Managed {
     }
 
     fn check_can_be_fifo(&self, arguments: &Table) -> Result<(), Error> {
-        if !is_fifo(&self.name) {
+        if !is_fifo(&self.0.name) {
             return Err(wrong("FifoQueue", " Reason: The name of a FIFO queue must end in .fifo."));
         }
         if arguments.get("x-max-priority").is_some() {
@@ -283,7 +191,7 @@ impl Managed {
     }
 
     /// The attributes as SQS takes them: as text, and with ARNs in place of queue names.
-    fn attributes(&self, settings: &Settings) -> Value {
+    fn attributes(&self, settings: &SqsSettings) -> Value {
         let one = |name: &str, value: &Value| match (name, value) {
             (RETENTION | SQS_SSE, Value::Null) => None,
             (_, Value::Null) => Some(default_of(name).unwrap_or_default()),
@@ -299,7 +207,7 @@ impl Managed {
         let Ok(Value::Object(mut fields)) = serde_json::from_str(&policy) else { return policy };
         let expand = |queue: &mut Value| {
             if let Some(name) = queue.as_str().filter(|name| !name.starts_with("arn:")) {
-                *queue = arn(REGION, &self.account, name).into();
+                *queue = arn(REGION, &self.0.account, name).into();
             }
         };
         fields.get_mut("deadLetterTargetArn").into_iter().for_each(expand);
@@ -331,25 +239,26 @@ fn message_attribute(name: &str, given: &Value) -> Result<Value, Error> {
     Ok(json!({ "DataType": kind, field: text(value) }))
 }
 
-/// A message of ReceiveMessage's answer, in the names of the management API.
-fn received(message: &Value) -> Value {
+/// A message of ReceiveMessage's response, in the names of the management API.
+fn received(message: &Value) -> SqsMessage {
     let system = &message["Attributes"];
     let number = |name: &str| system[name].as_str().and_then(|text| text.parse::<u64>().ok());
     let attributes = message["MessageAttributes"].as_object().into_iter().flatten();
     let attributes = attributes.map(|(name, one)| {
-        let value = one.get("StringValue").unwrap_or(&one["BinaryValue"]);
-        (name.as_str(), json!({ "type": one["DataType"], "value": value }))
+        let data_type = member(one, "DataType").unwrap_or_default();
+        let value = member(one, "StringValue").or_else(|| member(one, "BinaryValue"));
+        (name.clone(), SqsMessageAttribute { data_type, value: value.unwrap_or_default() })
     });
-    json!({
-        "message_id": message["MessageId"],
-        "receipt_handle": message["ReceiptHandle"],
-        "body": message["Body"],
-        "attributes": attributes.collect::<Value>(),
-        "group_id": system["MessageGroupId"],
-        "deduplication_id": system["MessageDeduplicationId"],
-        "sequence_number": system["SequenceNumber"],
-        "sender": system["SenderId"],
-        "sent_at": number("SentTimestamp"),
-        "receive_count": number("ApproximateReceiveCount"),
-    })
+    SqsMessage {
+        message_id: member(message, "MessageId").unwrap_or_default(),
+        receipt_handle: member(message, "ReceiptHandle").unwrap_or_default(),
+        body: member(message, "Body").unwrap_or_default(),
+        attributes: attributes.collect(),
+        group_id: member(system, "MessageGroupId"),
+        deduplication_id: member(system, "MessageDeduplicationId"),
+        sequence_number: member(system, "SequenceNumber"),
+        sender: member(system, "SenderId"),
+        sent_at: number("SentTimestamp"),
+        receive_count: number("ApproximateReceiveCount"),
+    }
 }

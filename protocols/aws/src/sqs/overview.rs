@@ -2,18 +2,16 @@
 
 use std::net::IpAddr;
 
+use isthmus_api::sqs::{SqsMessageFields, SqsQueue};
 use isthmus_model::{Delivery, QueueDescription, attributes};
-use serde_json::{Value, json};
 
 use super::queue::{Naming, Queue};
 use super::settings::{CREATED, MODIFIED, RETENTION};
 use crate::address::url;
 use crate::endpoint::Shared;
 use crate::head::{Field, Head, id_of_place, uuid};
+use crate::managed::REGION;
 use crate::sns::{Notification, Reader};
-
-/// The region in ARNs where no SDK has named one. Every region means the same queues.
-pub(super) const REGION: &str = "us-east-1";
 
 impl Shared {
     /// A queue's URL, ARN, attributes in effect, and tags. `host` is the name under which the operator
@@ -24,7 +22,7 @@ impl Shared {
         name: &str,
         description: QueueDescription,
         host: Option<&str>,
-    ) -> Value {
+    ) -> SqsQueue {
         let (queue, account) = (Queue::new(name, description), self.accounts.of(vhost));
         let naming = Naming { region: REGION, account: &account };
         let is_encrypted = self.broker.is_encrypted();
@@ -37,16 +35,21 @@ impl Shared {
         });
         let listener = self.sns.base_url.get().map_or("http://localhost", String::as_str);
         let base = self.options.url.clone().unwrap_or_else(|| reached_as(listener, host));
-        json!({
-            "url": url(&base, &account, name),
-            "arn": naming.arn(name),
-            "attributes": shown.into_iter().collect::<Value>(),
-            "tags": queue.tags,
-        })
+        SqsQueue {
+            url: url(&base, &account, name),
+            arn: naming.arn(name),
+            attributes: shown.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            tags: queue.tags,
+        }
     }
 
-    /// What SQS knows of the first message of `run`. `protocol` is null if another one has sent it.
-    pub(crate) fn describe_message(&self, vhost: &str, queue: &str, run: &Delivery) -> Value {
+    /// What SQS knows of the first message of `run`.
+    pub(crate) fn describe_message(
+        &self,
+        vhost: &str,
+        queue: &str,
+        run: &Delivery,
+    ) -> SqsMessageFields {
         let notification = Notification::of(run, 0, self);
         let record = &run.batch.records[run.record as usize];
         let head = Head::of(&run.batch, record);
@@ -65,14 +68,14 @@ impl Shared {
             None if run.batch.exchange(record).is_empty() => "SQS",
             None => "SNS",
         });
-        json!({
-            "sqs_message_id": id.map(|id| uuid(&id)),
-            "group_id": notification.text(Field::Group),
-            "deduplication_id": notification.text(Field::DeduplicationId),
-            "subject": notification.text(Field::Subject),
-            "sent_at": notification.sent_ms,
-            "protocol": protocol,
-        })
+        SqsMessageFields {
+            sqs_message_id: id.map(|id| uuid(&id)),
+            group_id: notification.text(Field::Group).map(str::to_owned),
+            deduplication_id: notification.text(Field::DeduplicationId).map(str::to_owned),
+            subject: notification.text(Field::Subject).map(str::to_owned),
+            sent_at: Some(notification.sent_ms),
+            protocol: protocol.map(str::to_owned),
+        }
     }
 }
 

@@ -19,10 +19,9 @@ mod process;
 mod traffic;
 
 pub use api::{
-    Api, ApiError, AwsStreams, BridgeAction, Bridges, EncryptionFailure, EncryptionOperation,
+    Api, ApiError, BridgeAction, Bridges, EncryptionFailure, EncryptionOperation,
     EncryptionRequest, EncryptionRequests, EncryptionResult, Federation, FederationLink,
-    KeyProblems, LinkState, Mesh, MqttMapping, OtherNodes, RequestedFor, SnsList, Sqs, SqsCaller,
-    StreamService, TopicMetrics, Topics, local_worker_router,
+    KeyProblems, LinkState, Mesh, MqttMapping, OtherNodes, RequestedFor, local_worker_router,
 };
 pub use axum::Router;
 pub use console::Console;
@@ -32,8 +31,5 @@ pub use metrics::{
     Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, ReplicaState, Snapshot,
     Traces,
 };
-pub use mirror::{
-    BridgeEnd, BridgeReading, BridgeSource, DeliveryCounts, DeliveryReading, ShardReader,
-    ShardUsage, StreamSource, Subscriber, TopicSource,
-};
-pub use traffic::{ProtocolTraffic, SnsTotals, StreamTotals};
+pub use mirror::{BridgeEnd, BridgeReading, BridgeSource};
+pub use traffic::ProtocolTraffic;

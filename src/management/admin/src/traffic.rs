@@ -1,5 +1,6 @@
 //! Traffic by protocol. The core counts by the names that sessions give, which include versions.
 
+use isthmus_api::aws::{SnsTotals, StreamTotals};
 use isthmus_broker::ProtocolCounters;
 
 /// The protocols as the API and the metrics name them.
@@ -41,24 +42,6 @@ pub(crate) fn family(protocol: &str) -> Option<&'static str> {
         (HTTP, "http"),
     ];
     BY_PREFIX.iter().find(|(prefix, _)| protocol.starts_with(prefix)).map(|(_, family)| *family)
-}
-
-/// What SNS has counted itself.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SnsTotals {
-    /// Messages published by SNS clients.
-    pub published: u64,
-    /// Notifications delivered from outboxes.
-    pub delivered: u64,
-}
-
-/// What Kinesis and Firehose have counted themselves: the records received and delivered.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct StreamTotals {
-    /// Put and read by Kinesis clients.
-    pub kinesis: (u64, u64),
-    /// Put into delivery streams, and delivered to their destinations.
-    pub firehose: (u64, u64),
 }
 
 /// The traffic of one protocol.

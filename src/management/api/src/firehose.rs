@@ -1,1 +1,193 @@
+//! The delivery streams of Firehose, and the table schemas of their Parquet files.
 
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::common::Object;
+use crate::kinesis::RecordEncoding;
+use crate::sqs::TagChanges;
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeliveryStreamStatus {
+    #[serde(flatten)]
+    pub reading: DeliveryReading,
+    pub receive_rate: f64,
+    pub deliver_rate: f64,
+}
+
+/// What a delivery stream is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DeliveryState {
+    /// Everything is delivered.
+    #[default]
+    Idle,
+    /// Records wait for the buffer's size or interval.
+    Buffering,
+    /// Records are being sent.
+    Delivering,
+    /// The destination has failed, and is tried again.
+    Retrying,
+    /// Nothing can be sent until somebody fixes a permission, a setting or the source.
+    Failed,
+    /// The broker was restored from a backup, and waits for an operator.
+    Paused,
+}
+
+impl DeliveryState {
+    pub fn name(self) -> &'static str {
+        match self {
+            DeliveryState::Idle => "idle",
+            DeliveryState::Buffering => "buffering",
+            DeliveryState::Delivering => "delivering",
+            DeliveryState::Retrying => "retrying",
+            DeliveryState::Failed => "failed",
+            DeliveryState::Paused => "paused",
+        }
+    }
+}
+
+/// A delivery stream at one moment. Times are in Unix milliseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeliveryReading {
+    pub vhost: String,
+    pub name: String,
+    pub arn: String,
+    /// The data stream that it reads; `None` for direct puts.
+    pub source: Option<String>,
+    /// The kind of destination, such as `s3`.
+    pub destination: String,
+    /// The bucket, URL, index or table, without secrets.
+    pub target: String,
+    /// The size at which the buffer is delivered.
+    pub buffer_bytes: u64,
+    /// The age at which it is delivered.
+    pub buffer_seconds: u64,
+    /// How long the source keeps records.
+    pub retention_seconds: Option<u64>,
+    pub state: DeliveryState,
+    /// Records that are not delivered yet.
+    pub lag: u64,
+    /// About how many bytes they have.
+    pub lag_bytes: u64,
+    /// The age of the oldest of them.
+    pub oldest_seconds: Option<u64>,
+    /// When the last delivery was completed.
+    pub last_delivery_at: Option<u64>,
+    /// Since when every attempt has failed.
+    pub failing_since: Option<u64>,
+    /// The last error, even if deliveries have succeeded since.
+    pub last_error: Option<String>,
+    /// When that happened.
+    pub last_error_at: Option<u64>,
+    /// Counts since this node became the leader.
+    pub counts: DeliveryCounts,
+}
+
+/// The counters of a delivery stream.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeliveryCounts {
+    /// Records that have arrived.
+    pub received: u64,
+    /// Records delivered.
+    pub delivered: u64,
+    /// Their bytes.
+    pub delivered_bytes: u64,
+    /// Objects written and requests sent.
+    pub deliveries: u64,
+    /// Attempts that failed.
+    pub failed_attempts: u64,
+    /// Records written to the error output instead of the destination.
+    pub error_records: u64,
+    /// Records that a processor dropped.
+    pub dropped: u64,
+    /// Records that retention removed before they were delivered.
+    pub lost: u64,
+}
+
+impl DeliveryReading {
+    /// Its virtual host and name.
+    pub fn full_name(&self) -> (Arc<str>, Arc<str>) {
+        (self.vhost.as_str().into(), self.name.as_str().into())
+    }
+}
+
+/// The input of Firehose's CreateDeliveryStream, with any of its members.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "PascalCase", example = json!({
+    "ExtendedS3DestinationConfiguration": {
+        "BucketARN": "arn:aws:s3:::events",
+        "RoleARN": "arn:aws:iam::000000000000:role/firehose",
+    },
+}))]
+pub struct CreateDeliveryStream {
+    /// DirectPut or KinesisStreamAsSource.
+    pub delivery_stream_type: Option<String>,
+    /// The name of a data stream to read; short for KinesisStreamSourceConfiguration.
+    #[schemars(rename = "source")]
+    pub source: Option<String>,
+    /// The destination, or another member that ends in DestinationConfiguration.
+    pub extended_s3_destination_configuration: Option<Object>,
+}
+
+/// The input of Firehose's UpdateDestination; the version and DestinationId are optional.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "PascalCase", example = json!({
+    "ExtendedS3DestinationUpdate": {"BufferingHints": {"SizeInMBs": 64, "IntervalInSeconds": 60}},
+}))]
+pub struct UpdateDeliveryDestination {
+    pub current_delivery_stream_version_id: Option<String>,
+    /// The changes, or another member that ends in DestinationUpdate.
+    pub extended_s3_destination_update: Option<Object>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(example = json!({"tags": {"team": "shop"}}))]
+pub struct TagDeliveryStream {
+    /// Tags to set; null removes one.
+    pub tags: TagChanges,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(example = json!({"data": "hello"}))]
+pub struct PutFirehoseRecord {
+    pub data: String,
+    #[serde(default)]
+    pub encoding: RecordEncoding,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct FirehoseRecordId {
+    pub record_id: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct StoredTableSchema {
+    pub vhost: String,
+    /// `DATABASE.TABLE`
+    pub name: String,
+    pub database: String,
+    pub table: String,
+    pub columns: Vec<GlueColumn>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct GlueColumn {
+    pub name: String,
+    #[serde(rename = "Type")]
+    pub data_type: String,
+}
+
+/// The output of `aws glue get-table`, a TableInput and a bare list of columns are accepted too.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "PascalCase")]
+#[schemars(example = json!({"Columns": [{"Name": "id", "Type": "bigint"}]}))]
+pub struct PutTableSchema {
+    pub columns: Option<Vec<GlueColumn>>,
+}

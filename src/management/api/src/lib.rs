@@ -9,6 +9,7 @@
 #![allow(missing_docs, reason = "a field is documented only where its name does not explain it")]
 
 pub mod audit_log;
+pub mod aws;
 pub mod backup;
 pub mod behaviours;
 pub mod bridges;
@@ -25,6 +26,7 @@ pub mod health;
 pub mod iam;
 pub mod jobs;
 pub mod kinesis;
+pub mod lenient;
 pub mod login;
 pub mod messages;
 pub mod migrations;

@@ -3,14 +3,21 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use isthmus_api::kinesis::{
+    CreateDataStream, DataStreamConsumer, DataStreamDetails, DataStreamShard, DataStreamSummary,
+    KinesisRecordId, MergeShards, PutKinesisRecord, RecordEncoding, ScaleDataStream, SplitShard,
+    UpdateDataStream,
+};
+use isthmus_api::sqs::TagChanges;
+use isthmus_api::units::{ByteSize, TimeSpan};
 use isthmus_model::stream::parse_age;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::objects::{list_path, texts};
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, json_file, say};
-use crate::api_client::segment;
-use isthmus_api::units::{ByteSize, TimeSpan};
+use crate::api_client::{Reply, segment};
 
 const BASE: &str = "/api/data-streams";
 
@@ -134,21 +141,22 @@ fn hours(text: &str) -> Result<u64, String> {
 }
 
 /// Tags to set as `KEY=VALUE`, and keys to remove, in the form of the API.
-pub(super) fn tag_changes(
-    set: &[String],
-    removed: &[String],
-) -> Result<Map<String, Value>, ManageError> {
-    Ok(removed.iter().map(|key| (key.clone(), Value::Null)).chain(texts(set)?).collect())
+pub(super) fn tag_changes(set: &[String], removed: &[String]) -> Result<TagChanges, ManageError> {
+    let set = texts(set)?.into_iter().map(|(key, value)| (key, value.as_str().map(str::to_owned)));
+    Ok(removed.iter().map(|key| (key.clone(), None)).chain(set).collect())
 }
 
 impl Settings {
-    fn body(&self, untag: &[String]) -> Result<Value, ManageError> {
-        Ok(json!({
-            "retention_hours": self.retention,
-            "mode": self.mode.as_ref().map(|mode| mode.to_uppercase().replace('-', "_")),
-            "max_record_kib": self.max_record_size.map(|size| size.0.div_ceil(1024)),
-            "tags": tag_changes(&self.tag, untag)?,
-        }))
+    fn body(&self, untag: &[String]) -> Result<UpdateDataStream, ManageError> {
+        // The broker checks the ranges.
+        let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        Ok(UpdateDataStream {
+            retention_hours: self.retention.map(narrow),
+            mode: self.mode.as_ref().map(|mode| mode.to_uppercase().replace('-', "_")),
+            max_record_kib: self.max_record_size.map(|size| narrow(size.0.div_ceil(1024))),
+            tags: tag_changes(&self.tag, untag)?,
+            policy: None,
+        })
     }
 }
 
@@ -156,25 +164,22 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
     use DataStreamsCommand as Command;
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str, part: &str| format!("{BASE}/{vhost}/{}{part}", segment(name));
-    let reshard = |name: &str, how: &str, body: Value| {
-        broker.old_post(&path(name, how), &body)?;
-        show_shards(broker, &broker.old_get(&path(name, "/shards"))?);
-        Ok(())
-    };
     let done = match args.command.as_ref().unwrap_or(&Command::List) {
         Command::List => return list(broker, args.vhost.as_deref()),
         Command::Show { name } => return show(broker, &path(name, "")),
         Command::Create { name, shards, settings } => {
-            let mut body = settings.body(&[])?;
-            body["shards"] = (*shards).into();
-            broker.old_put(&path(name, ""), &body)?;
+            let UpdateDataStream { mode, retention_hours, max_record_kib, tags, .. } =
+                settings.body(&[])?;
+            let body =
+                CreateDataStream { shards: *shards, mode, retention_hours, max_record_kib, tags };
+            broker.put(&path(name, ""), &body)?;
             format!("data stream {name} created")
         }
         Command::Update { name, settings, untag, policy, no_policy } => {
             let mut body = settings.body(untag)?;
             let policy = policy.as_deref().map(json_file::read).transpose()?;
-            body["policy"] = policy.or_else(|| no_policy.then(|| "".into())).into();
-            broker.old_put(&path(name, "/settings"), &body)?;
+            body.policy = policy.or_else(|| no_policy.then(|| "".into()));
+            broker.put(&path(name, "/settings"), &body)?;
             format!("data stream {name} updated")
         }
         Command::Delete { name } => {
@@ -182,20 +187,28 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
             format!("data stream {name} deleted")
         }
         Command::Split { name, shard, at } => {
-            return reshard(name, "/split", json!({ "shard": shard, "hash_key": at }));
+            let body = SplitShard { shard: json!(shard), hash_key: at.clone() };
+            return reshard(broker, &path(name, ""), "split", &body);
         }
-        Command::Merge { name, shard, adjacent_shard: other } => {
-            return reshard(name, "/merge", json!({ "shard": shard, "adjacent_shard": other }));
+        Command::Merge { name, shard, adjacent_shard } => {
+            let body = MergeShards { shard: json!(shard), adjacent_shard: json!(adjacent_shard) };
+            return reshard(broker, &path(name, ""), "merge", &body);
         }
         Command::Scale { name, shards } => {
-            return reshard(name, "/scale", json!({ "shards": shards }));
+            let body = ScaleDataStream { shards: *shards };
+            return reshard(broker, &path(name, ""), "scale", &body);
         }
         Command::Put { name, data, partition_key } => {
-            let record = json!({ "partition_key": partition_key, "data": data });
-            let put = broker.old_post(&path(name, "/records"), &record)?;
-            let (shard, number) = (cell(&put["shard"]), cell(&put["sequence_number"]));
+            let record = PutKinesisRecord {
+                partition_key: Some(partition_key.clone()),
+                hash_key: None,
+                data: data.clone(),
+                encoding: RecordEncoding::String,
+            };
+            let put = broker.post_for::<KinesisRecordId>(&path(name, "/records"), &record)?;
+            let (shard, number) = (cell(&put.shard), cell(&put.sequence_number));
             match broker.json {
-                true => format!("{put:#}"),
+                true => format!("{:#}", put.json),
                 false => format!("put into {shard} with the sequence number {number}"),
             }
         }
@@ -208,104 +221,110 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
     Ok(())
 }
 
-/// A number of seconds in human units.
-pub(super) fn span(seconds: &Value) -> Value {
-    seconds.as_u64().map(|seconds| TimeSpan::secs(seconds).to_string()).into()
-}
-
-/// Adds the fields of a stream, shard, consumer or hot key in human units.
-fn with_texts(row: &Value) -> Value {
-    let mut texts = row.clone();
-    texts["size"] = row["bytes"].as_u64().map(ByteSize::rounded).into();
-    texts["retention"] = span(&row["retention_seconds"]);
-    texts["behind"] = span(&row["behind_ms"].as_u64().map(|ms| ms / 1000).into());
-    texts["share"] = row["share"].as_f64().map(|share| format!("{:.1}%", share * 100.0)).into();
-    texts["state"] = if row["open"] == true { "open" } else { "closed" }.into();
-    for rate in ["publish_rate", "deliver_rate", "rate"] {
-        texts[rate] = row[rate].as_f64().map(|rate| (rate * 10.0).round() / 10.0).into();
-    }
-    texts
-}
-
-fn show_rows(broker: &Broker, rows: &Value, columns: &[(&str, &str)]) {
-    match rows.as_array().filter(|_| !broker.json) {
-        Some(rows) => broker.old_show(&rows.iter().map(with_texts).collect(), columns),
-        None => broker.old_show(rows, columns),
-    }
-}
-
-fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let columns = [
-        ("vhost", "vhost"),
-        ("name", "name"),
-        ("shards", "open_shards"),
-        ("records", "messages"),
-        ("size", "size"),
-        ("retention", "retention"),
-        ("in/s", "publish_rate"),
-        ("out/s", "deliver_rate"),
-        ("consumers", "consumers"),
-        ("max lag", "max_lag"),
-    ];
-    show_rows(broker, &broker.old_get(&list_path(BASE, vhost))?, &columns);
+fn reshard(
+    broker: &Broker,
+    path: &str,
+    operation: &str,
+    body: &impl Serialize,
+) -> Result<(), ManageError> {
+    broker.post(&format!("{path}/{operation}"), body)?;
+    show_shards(broker, &broker.get(&format!("{path}/shards"))?);
     Ok(())
 }
 
-fn show_shards(broker: &Broker, shards: &Value) {
-    let columns = [
-        ("shard", "name"),
-        ("state", "state"),
-        ("hash keys", "share"),
-        ("records", "messages"),
-        ("size", "size"),
-        ("in/s", "publish_rate"),
-        ("out/s", "deliver_rate"),
-        ("parents", "parents"),
-    ];
-    show_rows(broker, shards, &columns);
+/// A number of seconds in human units.
+pub(super) fn span(seconds: u64) -> String {
+    TimeSpan::secs(seconds).to_string()
 }
 
-/// Prints the fields that have a value, each with its label.
-pub(super) fn show_fields(object: &Value, fields: &[(&str, &str)]) {
-    for (label, field) in fields {
-        let value = field.split('.').fold(object, |value, name| &value[name]);
-        if !value.is_null() && !cell(value).is_empty() {
-            say(&format!("{label:<18} {}", cell(value)));
-        }
+fn percent(share: f64) -> String {
+    format!("{:.1}%", share * 100.0)
+}
+
+fn rounded(rate: f64) -> f64 {
+    (rate * 10.0).round() / 10.0
+}
+
+fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
+    let streams = broker.get::<Vec<DataStreamSummary>>(&list_path(BASE, vhost))?;
+    let text = table!(streams, |stream| {
+        "vhost" => stream.vhost,
+        "name" => stream.name,
+        "shards" => stream.open_shards,
+        "records" => stream.messages,
+        "size" => ByteSize::rounded(stream.bytes),
+        "retention" => stream.retention_seconds.map(span),
+        "in/s" => rounded(stream.publish_rate),
+        "out/s" => rounded(stream.deliver_rate),
+        "consumers" => stream.consumers,
+        "max lag" => stream.max_lag,
+    });
+    broker.show(&streams, &text);
+    Ok(())
+}
+
+fn show_shards(broker: &Broker, shards: &Reply<Vec<DataStreamShard>>) {
+    let text = table!(shards, |shard| {
+        "shard" => shard.range.name,
+        "state" => if shard.open { "open" } else { "closed" },
+        "hash keys" => percent(shard.range.share),
+        "records" => shard.messages,
+        "size" => ByteSize::rounded(shard.bytes),
+        "in/s" => rounded(shard.range.publish_rate),
+        "out/s" => rounded(shard.deliver_rate),
+        "parents" => shard.parents,
+    });
+    broker.show(shards, &text);
+}
+
+/// Prints a field with its label, if it has a value.
+pub(super) fn show_field(label: &str, value: &impl Serialize) {
+    let value = json!(value);
+    if !value.is_null() && !cell(&value).is_empty() {
+        say(&format!("{label:<18} {}", cell(&value)));
     }
 }
 
 fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
-    let mut stream = broker.old_get(path)?;
-    stream["shards"] = broker.old_get(&format!("{path}/shards"))?;
-    stream["consumer_details"] = broker.old_get(&format!("{path}/consumers"))?;
+    let Reply { body, mut json } = broker.get(path)?;
+    let shards = broker.get(&format!("{path}/shards"))?;
+    let consumers = broker.get::<Vec<DataStreamConsumer>>(&format!("{path}/consumers"))?;
     if broker.json {
-        say(&format!("{stream:#}"));
+        json["shards"] = shards.json;
+        json["consumer_details"] = consumers.json;
+        say(&format!("{json:#}"));
         return Ok(());
     }
-    let fields = [
-        ("name", "name"),
-        ("virtual host", "vhost"),
-        ("ARN", "arn"),
-        ("capacity mode", "mode"),
-        ("retention", "retention"),
-        ("records", "messages"),
-        ("size", "size"),
-        ("throttled records", "throttled_records"),
-        ("tags", "tags"),
-        ("resource policy", "policy"),
-    ];
-    show_fields(&with_texts(&stream), &fields);
+    let DataStreamDetails { summary, attributes, hot_keys, .. } = body;
+    show_field("name", &summary.name);
+    show_field("virtual host", &summary.vhost);
+    show_field("ARN", &summary.arn);
+    show_field("capacity mode", &summary.mode);
+    show_field("retention", &summary.retention_seconds.map(span));
+    show_field("records", &summary.messages);
+    show_field("size", &ByteSize::rounded(summary.bytes));
+    show_field("throttled records", &summary.throttled_records);
+    show_field("tags", &attributes.tags);
+    show_field("resource policy", &attributes.policy);
     say("");
-    show_shards(broker, &stream["shards"]);
-    let of_consumers =
-        [("consumer", "name"), ("type", "type"), ("lag", "lag"), ("behind", "behind")];
-    let of_keys = [("hot key", "key"), ("shard", "shard"), ("share", "share"), ("in/s", "rate")];
-    for (list, columns) in [("consumer_details", of_consumers), ("hot_keys", of_keys)] {
-        if !stream[list][0].is_null() {
-            say("");
-            show_rows(broker, &stream[list], &columns);
-        }
+    show_shards(broker, &shards);
+    if !consumers.is_empty() {
+        let text = table!(consumers, |consumer| {
+            "consumer" => consumer.name,
+            "type" => consumer.kind,
+            "lag" => consumer.lag,
+            "behind" => consumer.behind_ms.map(|ms| span(ms / 1000)),
+        });
+        say(&format!("\n{}", text.trim_end()));
+    }
+    if !hot_keys.is_empty() {
+        let text = table!(hot_keys, |hot| {
+            "hot key" => hot.key,
+            "shard" => hot.shard,
+            "share" => percent(hot.share),
+            "in/s" => rounded(hot.rate),
+        });
+        say(&format!("\n{}", text.trim_end()));
     }
     Ok(())
 }

@@ -3,15 +3,21 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::field;
+use isthmus_api::firehose::{
+    DeliveryReading, DeliveryStreamStatus, FirehoseRecordId, PutFirehoseRecord, StoredTableSchema,
+    TagDeliveryStream,
+};
+use isthmus_api::kinesis::RecordEncoding;
+use isthmus_api::units::ByteSize;
+use serde_json::Value;
 
-use super::data_streams::{show_fields, span, tag_changes};
+use super::data_streams::{show_field, span, tag_changes};
 use super::objects::list_path;
 use super::streams::time_text;
-use super::table::cell;
+use super::table::table;
 use super::{Broker, ManageError, Target, json_file, say};
-use crate::api_client::segment;
-use isthmus_api::units::ByteSize;
+use crate::api_client::{Reply, segment};
 
 const STREAMS: &str = "/api/delivery-streams";
 const SCHEMAS: &str = "/api/table-schemas";
@@ -118,18 +124,21 @@ pub(super) fn streams(
             return show(broker, &path(name, ""));
         }
         StreamsCommand::Show { name, configuration: true } => {
-            format!("{:#}", broker.old_get(&path(name, "/configuration"))?)
+            format!("{:#}", broker.get::<Value>(&path(name, "/configuration"))?.json)
         }
         StreamsCommand::Create { name, file } => {
-            broker.old_put(&path(name, ""), &json_file::read(file)?)?;
+            broker.put(&path(name, ""), &json_file::read(file)?)?;
             format!("delivery stream {name} created")
         }
         StreamsCommand::Update { name, file } => {
-            broker.old_put(&path(name, "/destination"), &json_file::read(file)?)?;
+            broker.put(&path(name, "/destination"), &json_file::read(file)?)?;
             format!("delivery stream {name} updated")
         }
         StreamsCommand::Tag { name, tags, remove } => {
-            broker.old_put(&path(name, "/tags"), &json!({ "tags": tag_changes(tags, remove)? }))?;
+            broker.put(
+                &path(name, "/tags"),
+                &TagDeliveryStream { tags: tag_changes(tags, remove)? },
+            )?;
             format!("delivery stream {name} updated")
         }
         StreamsCommand::Delete { name } => {
@@ -137,74 +146,64 @@ pub(super) fn streams(
             format!("delivery stream {name} deleted")
         }
         StreamsCommand::Put { name, data } => {
-            let put = broker.old_post(&path(name, "/records"), &json!({ "data": data }))?;
-            if broker.json { format!("{put:#}") } else { format!("record put into {name}") }
+            let record = PutFirehoseRecord { data: data.clone(), encoding: RecordEncoding::String };
+            let put = broker.post_for::<FirehoseRecordId>(&path(name, "/records"), &record)?;
+            if broker.json { format!("{:#}", put.json) } else { format!("record put into {name}") }
         }
     };
     say(&done);
     Ok(())
 }
 
-fn add_texts(stream: &mut Value) {
-    let size = stream["buffer_bytes"].as_u64().map(ByteSize::rounded);
-    stream["buffer"] =
-        format!("{} or {}", cell(&json!(size)), cell(&span(&stream["buffer_seconds"]))).into();
-    stream["oldest"] = span(&stream["oldest_seconds"]);
-    if stream["source"].is_null() {
-        stream["source"] = "(direct put)".into();
-    }
-    for field in ["last_delivery_at", "failing_since", "last_error_at"] {
-        stream[field] = time_text(&stream[field]);
-    }
+fn source(stream: &DeliveryReading) -> &str {
+    stream.source.as_deref().unwrap_or("(direct put)")
 }
 
 fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let mut list = broker.old_get(&list_path(STREAMS, vhost))?;
-    list.as_array_mut().into_iter().flatten().filter(|_| !broker.json).for_each(add_texts);
-    let columns = [
-        ("vhost", "vhost"),
-        ("name", "name"),
-        ("state", "state"),
-        ("source", "source"),
-        ("destination", "target"),
-        ("lag", "lag"),
-        ("oldest", "oldest"),
-        ("delivered", "counts.delivered"),
-        ("errors", "counts.error_records"),
-    ];
-    broker.old_show(&list, &columns);
+    let streams = broker.get::<Vec<DeliveryStreamStatus>>(&list_path(STREAMS, vhost))?;
+    let text = table!(streams, |DeliveryStreamStatus { reading: stream, .. }| {
+        "vhost" => stream.vhost,
+        "name" => stream.name,
+        "state" => stream.state,
+        "source" => source(stream),
+        "destination" => stream.target,
+        "lag" => stream.lag,
+        "oldest" => stream.oldest_seconds.map(span),
+        "delivered" => stream.counts.delivered,
+        "errors" => stream.counts.error_records,
+    });
+    broker.show(&streams, &text);
     Ok(())
 }
 
 fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
-    let mut stream = broker.old_get(path)?;
+    let reply = broker.get::<DeliveryStreamStatus>(path)?;
     if broker.json {
-        say(&format!("{stream:#}"));
+        say(&format!("{:#}", reply.json));
         return Ok(());
     }
-    add_texts(&mut stream);
-    let fields = [
-        ("name", "name"),
-        ("virtual host", "vhost"),
-        ("ARN", "arn"),
-        ("state", "state"),
-        ("source", "source"),
-        ("destination type", "destination"),
-        ("destination", "target"),
-        ("buffer", "buffer"),
-        ("lag", "lag"),
-        ("oldest record", "oldest"),
-        ("received", "counts.received"),
-        ("delivered", "counts.delivered"),
-        ("error records", "counts.error_records"),
-        ("lost records", "counts.lost"),
-        ("failed attempts", "counts.failed_attempts"),
-        ("last delivery", "last_delivery_at"),
-        ("failing since", "failing_since"),
-        ("last error at", "last_error_at"),
-        ("last error", "last_error"),
-    ];
-    show_fields(&stream, &fields);
+    let stream = &reply.reading;
+    let size = ByteSize::rounded(stream.buffer_bytes);
+    let time = |ms: Option<u64>| time_text(&ms.into());
+    show_field("name", &stream.name);
+    show_field("virtual host", &stream.vhost);
+    show_field("ARN", &stream.arn);
+    show_field("state", &stream.state);
+    show_field("source", &source(stream));
+    show_field("destination type", &stream.destination);
+    show_field("destination", &stream.target);
+    show_field("buffer", &format!("{size} or {}", span(stream.buffer_seconds)));
+    show_field("lag", &stream.lag);
+    show_field("oldest record", &stream.oldest_seconds.map(span));
+    show_field("received", &stream.counts.received);
+    show_field("delivered", &stream.counts.delivered);
+    show_field("error records", &stream.counts.error_records);
+    show_field("lost records", &stream.counts.lost);
+    show_field("failed attempts", &stream.counts.failed_attempts);
+    show_field("last delivery", &time(stream.last_delivery_at));
+    show_field("failing since", &time(stream.failing_since));
+    show_field("last error at", &time(stream.last_error_at));
+    show_field("last error", &stream.last_error);
     Ok(())
 }
 
@@ -214,18 +213,28 @@ pub(super) fn schemas(
 ) -> Result<(), ManageError> {
     match args.command.as_ref().unwrap_or(&SchemasCommand::List) {
         SchemasCommand::List => {
-            let mut list = broker.old_get(&list_path(SCHEMAS, args.vhost.as_deref()))?;
-            for row in list.as_array_mut().into_iter().flatten().filter(|_| !broker.json) {
-                row["columns"] = row["columns"].as_array().map(Vec::len).into();
-            }
-            broker.old_show(&list, &[("vhost", "vhost"), ("name", "name"), ("columns", "columns")]);
+            let path = list_path(SCHEMAS, args.vhost.as_deref());
+            let schemas = broker.get::<Vec<StoredTableSchema>>(&path)?;
+            let text = table!(schemas, |schema| {
+                "vhost" => schema.vhost,
+                "name" => schema.name,
+                "columns" => schema.columns.len(),
+            });
+            broker.show(&schemas, &text);
         }
         SchemasCommand::Show { name } => {
-            let schema = broker.old_get(&args.path(SCHEMAS, name))?;
-            broker.old_show(&schema["columns"], &[("column", "Name"), ("type", "Type")]);
+            let Reply { body, mut json } =
+                broker.get::<StoredTableSchema>(&args.path(SCHEMAS, name))?;
+            let columns =
+                Reply { body: body.columns, json: json[field!(StoredTableSchema, columns)].take() };
+            let text = table!(columns, |column| {
+                "column" => column.name,
+                "type" => column.data_type,
+            });
+            broker.show(&columns, &text);
         }
         SchemasCommand::Set { name, file } => {
-            broker.old_put(&args.path(SCHEMAS, name), &json_file::read(file)?)?;
+            broker.put(&args.path(SCHEMAS, name), &json_file::read(file)?)?;
             say(&format!("table schema {name} stored"));
         }
         SchemasCommand::Delete { name } => {

@@ -3,12 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::field;
+use isthmus_api::mobile::{
+    CapturedMessages, CursorPage, PlatformApplication, PlatformEndpoint, PutPlatformApplication,
+    SetEndpoint, SetSmsAttributes, SetSmsOptOut, SmsOptOut, SmsStatus,
+};
+use isthmus_api::sns::CreatedArn;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use super::table::cell;
+use super::table::{cell, table};
 use super::topics::Attributes;
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
 
 #[derive(Debug, Args)]
 pub struct MobileArgs<C: Subcommand> {
@@ -110,12 +117,15 @@ pub enum CapturedCommand {
 }
 
 /// The items of all pages of a list.
-fn all_pages(broker: &Broker, path: &str) -> Result<Value, ManageError> {
-    let (mut items, mut page) = (Vec::new(), broker.old_get(path)?);
+fn all_pages<T: DeserializeOwned>(
+    broker: &Broker,
+    path: &str,
+) -> Result<Reply<Vec<T>>, ManageError> {
+    let (mut items, mut page) = (Vec::new(), broker.get::<CursorPage<Value>>(path)?.body);
     loop {
-        items.extend(page["items"].as_array().into_iter().flatten().cloned());
-        let Some(next) = page["next"].as_str() else { return Ok(items.into()) };
-        page = broker.old_get(&format!("{path}?from={}", segment(next)))?;
+        items.append(&mut page.items);
+        let Some(next) = page.next else { return Ok(Reply::decode(path, items.into())?) };
+        page = broker.get(&format!("{path}?from={}", segment(&next)))?.body;
     }
 }
 
@@ -133,8 +143,15 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
     let endpoints = |of| format!("{}/endpoints", one(of));
     match &args.command {
         None => {
-            let columns = ["platform", "name", "waiting", "problem", "arn"];
-            broker.old_show(&all_pages(broker, &all)?, &columns.map(|name| (name, name)));
+            let applications = all_pages::<PlatformApplication>(broker, &all)?;
+            let text = table!(applications, |application| {
+                "platform" => application.platform,
+                "name" => application.name,
+                "waiting" => application.waiting,
+                "problem" => application.problem,
+                "arn" => application.arn,
+            });
+            broker.show(&applications, &text);
         }
         Some(PushCommand::Declare { of, credential_file, principal_file, region, with }) => {
             let mut attributes = with.texts();
@@ -145,7 +162,7 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                     attributes.insert(name.to_owned(), read(file)?.into());
                 }
             }
-            broker.old_put(&one(of), &json!({ "region": region, "attributes": attributes }))?;
+            broker.put(&one(of), &PutPlatformApplication { region: region.clone(), attributes })?;
             say(&format!("platform application {} declared", of.name));
         }
         Some(PushCommand::Delete(of)) => {
@@ -153,23 +170,25 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
             say(&format!("platform application {} deleted", of.name));
         }
         Some(PushCommand::Endpoints(of)) => {
-            let columns = [
-                ("id", "id"),
-                ("enabled", "attributes.Enabled"),
-                ("user_data", "attributes.CustomUserData"),
-                ("token", "attributes.Token"),
-            ];
-            broker.old_show(&all_pages(broker, &endpoints(of))?, &columns);
+            let found = all_pages::<PlatformEndpoint>(broker, &endpoints(of))?;
+            let text = table!(found, |endpoint| {
+                "id" => endpoint.id,
+                "enabled" => endpoint.attributes.get("Enabled"),
+                "user_data" => endpoint.attributes.get("CustomUserData"),
+                "token" => endpoint.attributes.get("Token"),
+            });
+            broker.show(&found, &text);
         }
         Some(PushCommand::AddEndpoint { of, token, with }) => {
             let mut attributes = with.texts();
             attributes.insert("Token".to_owned(), token.as_str().into());
-            let created = broker.old_post(&endpoints(of), &json!({ "attributes": attributes }))?;
-            say(&if broker.json { format!("{created:#}") } else { cell(&created["arn"]) });
+            let created =
+                broker.post_for::<CreatedArn>(&endpoints(of), &SetEndpoint { attributes })?;
+            broker.show(&created, &cell(&created.arn));
         }
         Some(PushCommand::ChangeEndpoint { of, id, with }) => {
             let path = format!("{}/{}", endpoints(of), segment(id));
-            broker.old_put(&path, &json!({ "attributes": with.texts() }))?;
+            broker.put(&path, &SetEndpoint { attributes: with.texts() })?;
             say(&format!("endpoint {id} changed"));
         }
         Some(PushCommand::DeleteEndpoint { of, id }) => {
@@ -184,21 +203,26 @@ pub(super) fn sms(broker: &Broker, args: &MobileArgs<SmsCommand>) -> Result<(), 
     let (settings, opt_outs) = (args.path("sms"), args.path("sms/opt-outs"));
     match &args.command {
         None => {
-            let columns = ["messages_per_minute", "waiting", "attributes"];
-            broker
-                .old_show(&json!([broker.old_get(&settings)?]), &columns.map(|name| (name, name)));
+            let Reply { body, json } = broker.get::<SmsStatus>(&settings)?;
+            let rows = Reply { body: [body], json: vec![json].into() };
+            let text = table!(rows, |sms| {
+                "messages_per_minute" => sms.messages_per_minute,
+                "waiting" => sms.waiting,
+                "attributes" => sms.attributes,
+            });
+            broker.show(&rows, &text);
         }
         Some(SmsCommand::Set(with)) => {
-            broker.old_put(&settings, &json!({ "attributes": with.texts() }))?;
+            broker.put(&settings, &SetSmsAttributes { attributes: with.texts() })?;
             say("SMS attributes set");
         }
         Some(SmsCommand::OptOuts) => {
-            broker.old_show(&all_pages(broker, &opt_outs)?, &[("phone_number", "phone_number")]);
+            let all = all_pages::<SmsOptOut>(broker, &opt_outs)?;
+            broker.show(&all, &table!(all, |one| { "phone_number" => one.phone_number }));
         }
         Some(command @ (SmsCommand::OptOut { number } | SmsCommand::OptIn { number })) => {
             let opted_out = matches!(command, SmsCommand::OptOut { .. });
-            broker
-                .old_post(&opt_outs, &json!({ "phone_number": number, "opted_out": opted_out }))?;
+            broker.post(&opt_outs, &SetSmsOptOut { phone_number: number.clone(), opted_out })?;
             let stored = isthmus_notify::sms::PhoneNumber::parse(number);
             let number = stored.as_ref().map_or(&**number, |stored| stored.reveal());
             say(&format!("{number} is opted {}", if opted_out { "out" } else { "in" }));
@@ -214,8 +238,15 @@ pub(super) fn captured(
     let path = args.path("captured");
     match &args.command {
         None => {
-            let columns = ["channel", "to", "text"].map(|name| (name, name));
-            broker.old_show(&broker.old_get(&path)?["items"], &columns);
+            let Reply { body, mut json } = broker.get::<CapturedMessages>(&path)?;
+            let messages =
+                Reply { body: body.items, json: json[field!(CapturedMessages, items)].take() };
+            let text = table!(messages, |message| {
+                "channel" => message.channel,
+                "to" => message.to,
+                "text" => message.text,
+            });
+            broker.show(&messages, &text);
         }
         Some(CapturedCommand::Purge) => {
             broker.delete(&path)?;

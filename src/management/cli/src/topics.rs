@@ -3,9 +3,14 @@
 use std::io::Write;
 
 use clap::{Args, Subcommand};
+use isthmus_api::sns::{
+    FilterVerdict, PublishToTopic, PutTopic, SubscribeToTopic, TestFilterPolicies, TopicDetails,
+    TopicSubscription, TopicSummary, UpdateSubscription,
+};
+use isthmus_api::sqs::AcceptedMessage;
 use serde_json::{Map, Value, json};
 
-use super::table::cell;
+use super::table::{cell, render, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
@@ -77,7 +82,7 @@ struct Publish {
 }
 
 impl Publish {
-    fn body(&self) -> Value {
+    fn body(&self) -> PublishToTopic {
         let typed = |text: &str| match serde_json::from_str(text) {
             Ok(list @ Value::Array(_)) => list,
             // As text, so that no digit is lost.
@@ -85,14 +90,14 @@ impl Publish {
             Ok(quoted @ Value::String(_)) => quoted,
             _ => text.into(),
         };
-        json!({
-            "message": self.message,
-            "subject": self.subject,
-            "group_id": self.group_id,
-            "deduplication_id": self.deduplication_id,
-            "attributes": object(&self.attributes, typed),
-            "protocol_messages": object(&self.protocol_messages, |text| text.into()),
-        })
+        PublishToTopic {
+            message: self.message.clone(),
+            subject: self.subject.clone(),
+            group_id: self.group_id.clone(),
+            deduplication_id: self.deduplication_id.clone(),
+            attributes: object(&self.attributes, typed),
+            protocol_messages: self.protocol_messages.iter().cloned().collect(),
+        }
     }
 }
 
@@ -167,15 +172,6 @@ enum TopicsCommand {
     },
 }
 
-const TOPIC_COLUMNS: [(&str, &str); 6] = [
-    ("vhost", "vhost"),
-    ("name", "name"),
-    ("subscriptions", "subscriptions_confirmed"),
-    ("pending", "subscriptions_pending"),
-    ("failing", "subscriptions_failing"),
-    ("arn", "arn"),
-];
-
 pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageError> {
     let in_vhost = format!("/api/topics/{}", segment(args.vhost.as_deref().unwrap_or("/")));
     let topic = |of: &Topic| format!("{in_vhost}/{}", segment(&of.topic));
@@ -183,22 +179,37 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
     match &args.command {
         None => {
             let path = if args.vhost.is_some() { &in_vhost } else { "/api/topics" };
-            broker.old_show(&broker.old_get(path)?, &TOPIC_COLUMNS);
+            let topics = broker.get::<Vec<TopicSummary>>(path)?;
+            let text = table!(topics, |topic| {
+                "vhost" => topic.vhost,
+                "name" => topic.name,
+                "subscriptions" => topic.subscriptions_confirmed,
+                "pending" => topic.subscriptions_pending,
+                "failing" => topic.subscriptions_failing,
+                "arn" => topic.arn,
+            });
+            broker.show(&topics, &text);
         }
         Some(TopicsCommand::Declare { of, region, with, tags, untagged }) => {
-            let mut tags = object(tags, |text| text.into());
-            tags.extend(untagged.iter().map(|key| (key.clone(), Value::Null)));
-            let body = json!({ "region": region, "attributes": with.texts(), "tags": tags });
-            broker.old_put(&topic(of), &body)?;
+            let set = tags.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+            let body = PutTopic {
+                region: region.clone(),
+                attributes: with.texts(),
+                tags: set.chain(untagged.iter().map(|key| (key.clone(), None))).collect(),
+                create_only: false,
+            };
+            broker.put(&topic(of), &body)?;
             say(&format!("topic {} declared", of.topic));
         }
         Some(TopicsCommand::Show(of)) => {
-            show(broker, &broker.old_get(&format!("{}?subscriptions=false", topic(of)))?);
+            let found =
+                broker.get::<TopicDetails>(&format!("{}?subscriptions=false", topic(of)))?;
+            broker.show(&found, &describe(&found));
         }
         Some(TopicsCommand::Publish(message)) => {
-            let sent =
-                broker.old_post(&format!("{}/publish", topic(&message.of)), &message.body())?;
-            say(&if broker.json { format!("{sent:#}") } else { cell(&sent["message_id"]) });
+            let path = format!("{}/publish", topic(&message.of));
+            let sent = broker.post_for::<AcceptedMessage>(&path, &message.body())?;
+            broker.show(&sent, &cell(&sent.message_id));
         }
         Some(TopicsCommand::Delete(of)) => {
             broker.delete(&topic(of))?;
@@ -208,10 +219,14 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             subscriptions(broker, args.vhost.as_deref(), topic.as_deref())?;
         }
         Some(TopicsCommand::Subscribe { of, protocol, endpoint, with }) => {
-            let body =
-                json!({ "protocol": protocol, "endpoint": endpoint, "attributes": with.texts() });
-            let made = broker.old_post(&format!("{}/subscriptions", topic(of)), &body)?;
-            say(&if broker.json { format!("{made:#}") } else { cell(&made["id"]) });
+            let body = SubscribeToTopic {
+                protocol: protocol.clone(),
+                endpoint: endpoint.clone(),
+                attributes: with.texts(),
+            };
+            let path = format!("{}/subscriptions", topic(of));
+            let created = broker.post_for::<TopicSubscription>(&path, &body)?;
+            broker.show(&created, &cell(&created.id));
             // SNS accepts a queue that does not exist, so a typo would go unnoticed.
             if protocol == "sqs" && !endpoint.contains(':') {
                 let queues = in_vhost.replacen("/topics/", "/queues/", 1);
@@ -223,7 +238,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             }
         }
         Some(TopicsCommand::Change { of, id, with }) => {
-            broker.old_put(&subscription(of, id), &json!({ "attributes": with.texts() }))?;
+            broker.put(&subscription(of, id), &UpdateSubscription { attributes: with.texts() })?;
             say(&format!("subscription {id} changed"));
         }
         Some(TopicsCommand::Unsubscribe { of, id }) => {
@@ -233,27 +248,32 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
         Some(TopicsCommand::Test { of, body, with }) => {
             let typed =
                 with.with(|text| serde_json::from_str(text).unwrap_or_else(|_| text.into()));
-            let message = json!({ "body": body, "attributes": typed });
-            let verdicts = broker.old_post(&format!("{}/test", topic(of)), &message)?;
-            let columns = ["endpoint", "matches", "reason", "blocked"];
-            broker.old_show(&verdicts, &columns.map(|name| (name, name)));
+            let message =
+                TestFilterPolicies { body: body.clone(), attributes: typed, ..Default::default() };
+            let path = format!("{}/test", topic(of));
+            let verdicts = broker.post_for::<Vec<FilterVerdict>>(&path, &message)?;
+            let text = table!(verdicts, |verdict| {
+                "endpoint" => verdict.subscription.as_ref().map(|one| &one.endpoint),
+                "matches" => verdict.matches,
+                "reason" => verdict.reason,
+                "blocked" => verdict.subscription.as_ref().map(|one| &one.blocked),
+            });
+            broker.show(&verdicts, &text);
         }
     }
     Ok(())
 }
 
-fn show(broker: &Broker, topic: &Value) {
-    if broker.json {
-        return say(&format!("{topic:#}"));
-    }
-    let row = |name: &str, value: &Value| json!({ "name": name, "value": value });
-    let fields = ["arn", "fifo", "subscriptions_confirmed", "subscriptions_pending"];
-    let mut rows = Vec::from(fields.map(|name| row(name, &topic[name])));
-    for (field, prefix) in [("attributes", ""), ("tags", "tag ")] {
-        let members = topic[field].as_object().into_iter().flatten();
-        rows.extend(members.map(|(name, value)| row(&format!("{prefix}{name}"), value)));
-    }
-    broker.old_show(&rows.into(), &["name", "value"].map(|name| (name, name)));
+fn describe(TopicDetails { summary, attributes, tags, .. }: &TopicDetails) -> String {
+    let mut rows = vec![
+        ("arn".to_owned(), cell(&summary.arn)),
+        ("fifo".to_owned(), cell(&summary.fifo)),
+        ("subscriptions_confirmed".to_owned(), cell(&summary.subscriptions_confirmed)),
+        ("subscriptions_pending".to_owned(), cell(&summary.subscriptions_pending)),
+    ];
+    rows.extend(attributes.clone());
+    rows.extend(tags.iter().map(|(key, value)| (format!("tag {key}"), value.clone())));
+    table!(rows, |(name, value)| { "name" => name, "value" => value })
 }
 
 fn subscriptions(
@@ -272,6 +292,21 @@ fn subscriptions(
     let columns =
         ["vhost", "topic", "id", "protocol", "endpoint", "state", "waiting", "dropped", "problem"];
     let first = if topic.is_some() { 2 } else { 0 };
-    broker.old_show(&broker.old_get(&path)?, &columns.map(|name| (name, name))[first..]);
+    let row = |one: &TopicSubscription| {
+        let cells = [
+            json!(one.vhost),
+            json!(one.topic),
+            json!(one.id),
+            json!(one.protocol),
+            json!(one.endpoint),
+            json!(one.state),
+            json!(one.waiting),
+            json!(one.dropped),
+            json!(one.problem),
+        ];
+        cells[first..].to_vec()
+    };
+    let all = broker.get::<Vec<TopicSubscription>>(&path)?;
+    broker.show(&all, &render(&columns[first..], &Vec::from_iter(all.iter().map(row))));
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use isthmus_admin::{Cluster, Histogram, ProtocolTraffic, ReplicaState, Snapshot};
+use isthmus_api::aws::{StreamSource, TopicSource};
 use isthmus_broker::RestorePause;
 use isthmus_broker::cluster::member::{ClusterStatus, Drain, PeerStatus, Role};
 
@@ -77,8 +78,8 @@ impl Broker {
             protocols: ProtocolTraffic::all(
                 &stats.protocols,
                 counters.notified,
-                crate::sns::totals(&self.aws),
-                crate::aws_streams::totals(&self.aws.stats()),
+                TopicSource::totals(&self.aws),
+                StreamSource::totals(&self.aws),
             ),
             counts: crate::aws::counts(&self.aws.stats()),
             ..Snapshot::default()

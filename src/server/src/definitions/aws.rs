@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_aws::Endpoint;
 use isthmus_broker::Author;
 use isthmus_definitions::{AwsDefinitions, AwsErrors, AwsSections};
 use isthmus_model::{CommandError, Table};
 use serde_json::Value;
 
 use crate::config::Config;
-use crate::sns::Managed;
 
 /// One `T` for each section, by the part of the endpoint that handles it.
 struct ByService<T> {
@@ -48,7 +48,9 @@ pub(super) fn preview(config: &Config, sections: &AwsSections) -> AwsErrors {
     errors.joined()
 }
 
-impl AwsDefinitions for Managed {
+pub(crate) struct EndpointDefinitions(pub(crate) Endpoint);
+
+impl AwsDefinitions for EndpointDefinitions {
     fn export(&self, vhost: Option<&str>) -> AwsSections {
         let sections = ByService {
             topics: self.0.export_topics(vhost),

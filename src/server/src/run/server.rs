@@ -113,9 +113,7 @@ impl Server {
             crate::federation::prepare(&config, broker.inner(), &users, &management.api);
         let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
         crate::aws::prepare(broker.aws(), &management.api);
-        crate::sqs::prepare(broker.aws(), &management.api);
-        crate::aws_streams::prepare(broker.aws(), &management.api);
-        crate::sns::prepare(&broker, &management.api, &mut leader_services);
+        broker.aws().start_topic_routing(&mut leader_services);
         management.set_broker(&broker);
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());

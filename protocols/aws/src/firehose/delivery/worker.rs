@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_api::firehose::DeliveryState;
 use isthmus_broker::{Client, RestorePause, Unrestricted};
 use isthmus_firehose::{self as sinks, Destination, Outcome, Record, TableSchema};
 use isthmus_model::stream::Offset;
@@ -20,7 +21,7 @@ use crate::firehose::access::{no_source, owner_access};
 use crate::firehose::catalog::DeliveryStream;
 use crate::firehose::changes::Change;
 use crate::firehose::definition::{offset_name, to_table};
-use crate::firehose::status::{DeliveryError, DeliveryState};
+use crate::firehose::status::DeliveryError;
 use crate::firehose::{not_found, schemas, service_client};
 use crate::kinesis::errors::refusal;
 use crate::kinesis::sequence::Position;
@@ -177,7 +178,7 @@ impl Worker {
         *activity.watched.lock() = shards.iter().map(ShardState::watched).collect();
         let mut report = activity.report.lock();
         report.backlog = backlog;
-        report.counts.records_in += arrived;
+        report.counts.received += arrived;
         Ok((found.ok_or_else(|| no_source(def.source_stream().unwrap_or_default()))?, backlog))
     }
 
@@ -200,7 +201,7 @@ impl Worker {
                 "records expired before Firehose delivered them"
             );
             let mut report = self.stream.activity.report.lock();
-            report.counts.records_lost += std::mem::take(&mut report.backlog.overtaken);
+            report.counts.lost += std::mem::take(&mut report.backlog.overtaken);
         }
         Ok(())
     }
@@ -421,10 +422,10 @@ impl Worker {
             tracing::info!(vhost = &*key.vhost, name = &*key.name, "Firehose delivery resumed");
         }
         (report.state, report.last_delivery_ms) = (DeliveryState::Delivering, Some(now_ms));
-        report.counts.records_delivered += outcome.records_delivered;
-        report.counts.bytes_delivered += outcome.bytes_delivered;
+        report.counts.delivered += outcome.records_delivered;
+        report.counts.delivered_bytes += outcome.bytes_delivered;
         report.counts.deliveries += outcome.requests;
-        report.counts.records_dropped += outcome.records_dropped;
+        report.counts.dropped += outcome.records_dropped;
         report.counts.error_records += outcome.error_records;
         if let Some(message) = outcome.last_error {
             report.last_error = Some(DeliveryError { at_ms: now_ms, message });

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use isthmus_api::aws::{ShardReader, ShardUsage};
 use isthmus_model::QueueId;
-use isthmus_model::stream::Offset;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::hot_keys::{HotKey, HotKeys};
+use super::hot_keys::HotKeys;
 use super::rates::Rates;
 
 /// The most readers of a shard that are listed.
@@ -23,66 +23,21 @@ const SHARD_KEPT_FOR: Duration = Duration::from_secs(60 * 60);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The traffic of one shard through the Kinesis API, since this node first served it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ShardStats {
-    /// The virtual host.
-    pub vhost: Arc<str>,
-    /// The name of the Kinesis stream.
-    pub stream: Arc<str>,
-    /// The shard's number.
-    pub shard: u32,
-    /// The id of the shard's own stream, which may have been deleted since.
-    pub id: QueueId,
-    /// Records that were put.
-    pub records_in: u64,
-    /// The bytes of their data and partition keys.
-    pub bytes_in: u64,
-    /// Records that were read, by polling or by enhanced fan-out.
-    pub records_out: u64,
-    /// The bytes of their data and partition keys.
-    pub bytes_out: u64,
-    /// Records that a rate limit or a shortage has refused.
-    pub throttled_records: u64,
-    /// Calls of `GetRecords` that a rate limit or a shortage has refused.
-    pub throttled_reads: u64,
-    /// The hottest partition keys of the last minute or two, the hottest first.
-    pub hot_keys: Vec<HotKey>,
-    /// Who has read recently.
-    pub readers: Vec<ReaderStats>,
-}
-
-/// A reader of a shard. All polling applications of one user count as one reader.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReaderStats {
-    /// The name of the registered consumer, or of the user who polls.
-    pub name: Arc<str>,
-    /// Whether it uses enhanced fan-out.
-    pub is_fan_out: bool,
-    /// The offset that it reads next.
-    pub next: Offset,
-    /// The `MillisBehindLatest` of its last read.
-    pub ms_behind: u64,
-    /// The time since its last read.
-    pub idle_ms: u64,
-}
-
 /// The state of one shard.
 pub(super) struct ShardActivity {
     /// Its lists are empty: they are filled in for each report.
-    pub(super) totals: ShardStats,
+    pub(super) totals: ShardUsage,
     pub(super) hot_keys: HotKeys,
     pub(super) rates: Rates,
     /// Each with the time of its last read, the idlest first.
-    readers: Vec<(Instant, ReaderStats)>,
+    readers: Vec<(Instant, ShardReader)>,
     used_at: Instant,
 }
 
 impl ShardActivity {
     fn new(ShardKey { vhost, stream, number, id }: ShardKey<'_>, now: Instant) -> ShardActivity {
-        let totals = ShardStats {
-            vhost: Arc::clone(vhost),
-            stream: Arc::clone(stream),
+        let totals = ShardUsage {
+            stream: (Arc::clone(vhost), Arc::clone(stream)),
             shard: number,
             id,
             records_in: 0,
@@ -104,7 +59,7 @@ impl ShardActivity {
     }
 
     /// Counts a read, and notes where its reader is. A new reader replaces the idlest one.
-    pub(super) fn count_read(&mut self, reader: ReaderStats, records: u64, bytes: u64) {
+    pub(super) fn count_read(&mut self, reader: ShardReader, records: u64, bytes: u64) {
         self.totals.records_out += records;
         self.totals.bytes_out += bytes;
         self.readers.retain(|(_, known)| {
@@ -116,14 +71,14 @@ impl ShardActivity {
         self.readers.push((self.used_at, reader));
     }
 
-    fn stats(&self, now: Instant) -> ShardStats {
+    fn stats(&self, now: Instant) -> ShardUsage {
         let readers = self.readers.iter().filter_map(|(read_at, reader)| {
             let idle = now.duration_since(*read_at);
             let idle_ms = idle.as_millis() as u64;
-            (idle < READER_KEPT_FOR).then(|| ReaderStats { idle_ms, ..reader.clone() })
+            (idle < READER_KEPT_FOR).then(|| ShardReader { idle_ms, ..reader.clone() })
         });
         let (hot_keys, readers) = (self.hot_keys.report(now), readers.collect());
-        ShardStats { hot_keys, readers, ..self.totals.clone() }
+        ShardUsage { hot_keys, readers, ..self.totals.clone() }
     }
 }
 
@@ -168,15 +123,15 @@ impl Activity {
     }
 
     /// The statistics of one virtual host or all, and of one stream or all, in order.
-    pub(super) fn stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardStats> {
+    pub(super) fn stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardUsage> {
         let now = Instant::now();
         self.sweep(now);
         let wanted = self.shards.iter().filter(|shard| {
-            vhost.is_none_or(|vhost| *shard.totals.vhost == *vhost)
-                && stream.is_none_or(|stream| *shard.totals.stream == *stream)
+            vhost.is_none_or(|vhost| *shard.totals.stream.0 == *vhost)
+                && stream.is_none_or(|stream| *shard.totals.stream.1 == *stream)
         });
         let mut stats: Vec<_> = wanted.map(|shard| shard.stats(now)).collect();
-        stats.sort_by(|a, b| (&a.vhost, &a.stream, a.shard).cmp(&(&b.vhost, &b.stream, b.shard)));
+        stats.sort_by(|a, b| (&a.stream, a.shard).cmp(&(&b.stream, b.shard)));
         stats
     }
 }
@@ -191,7 +146,7 @@ mod tests {
         let key = ShardKey { vhost: &name, stream: &name, number: 0, id: QueueId(1) };
         for number in (0..100).chain([99]) {
             tokio::time::advance(Duration::from_millis(1)).await;
-            let reader = ReaderStats { name: number.to_string().into(), ..ReaderStats::default() };
+            let reader = ShardReader { name: number.to_string().into(), ..ShardReader::default() };
             activity.update(key, Instant::now(), |shard| shard.count_read(reader, 1, 10));
         }
         let [shard] = &activity.stats(Some("s"), None)[..] else { panic!("one shard") };

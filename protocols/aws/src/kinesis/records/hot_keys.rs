@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use isthmus_api::aws::HotKey;
 use tokio::time::Instant;
 
 /// The keys that are tracked. Every key with more than 1/16 of the samples is among them.
@@ -17,15 +18,6 @@ const STALE_AFTER: Duration = Duration::from_secs(120);
 
 const REPORTED_MAX: usize = 5;
 const REPORTED_SHARE_MIN: f64 = 0.05;
-
-/// A partition key with many of a shard's recent records.
-#[derive(Clone, Debug, PartialEq)]
-pub struct HotKey {
-    /// The partition key.
-    pub key: String,
-    /// Its estimated share of the records, from 0 to 1.
-    pub share: f64,
-}
 
 struct Counter {
     key: String,

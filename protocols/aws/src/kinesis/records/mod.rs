@@ -16,14 +16,13 @@ mod shard;
 mod start;
 mod subscribe;
 
+use isthmus_api::aws::ShardUsage;
 use isthmus_broker::{User, decide};
 use isthmus_model::shards::shard_id;
 use isthmus_model::{Action, QueueId, Resource};
 
 use self::activity::{Activity, ShardKey};
-pub use self::activity::{ReaderStats, ShardStats};
 use self::claims::Claims;
-pub use self::hot_keys::HotKey;
 pub(crate) use self::iterator::ShardIterator;
 pub(crate) use self::poll::{get_records, get_shard_iterator};
 pub(crate) use self::put::{put_record, put_records};
@@ -49,7 +48,7 @@ pub(crate) struct Records {
 
 impl Records {
     /// The statistics of the shards of one virtual host or all, and of one stream or all.
-    pub(crate) fn stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardStats> {
+    pub(crate) fn stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardUsage> {
         self.activity.stats(vhost, stream)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_api::aws::ShardReader as ReaderStats;
 use isthmus_broker::{Consume, Consumer, Message};
 use isthmus_model::shards::{Shard, shard_id};
 use isthmus_model::stream::{Offset, Start, offset_of};
@@ -9,7 +10,7 @@ use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{Attach, AttachMode, CommandError, Table, Value};
 use tokio::time::Instant;
 
-use super::activity::{ReaderStats, ShardActivity};
+use super::activity::ShardActivity;
 use super::page::{Page, RECORD_OVERHEAD_BYTES, size_of_record};
 use super::{key_of, shard_name};
 use crate::budget::SMALL_BODY_BYTES_MAX;
@@ -169,7 +170,7 @@ impl<'c> ShardReader<'c> {
         add(&counts.kinesis_read_bytes, bytes);
         let Page { next, ms_behind, .. } = *page;
         let name = Arc::clone(name);
-        let reader = ReaderStats { name, is_fan_out, next, ms_behind, idle_ms: 0 };
+        let reader = ReaderStats { name, is_fan_out, next, behind_ms: ms_behind, idle_ms: 0 };
         self.activity(|shard| shard.count_read(reader, records, bytes));
     }
 }

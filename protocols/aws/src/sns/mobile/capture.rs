@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isthmus_api::mobile::CapturedMessage;
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
     AttachMode, Candidate, CommandError, EnqueueOptions, Filter, QueueOptions, SharedFilter,
@@ -111,13 +112,13 @@ fn unless_missing<T>(result: Result<T, CommandError>) -> Result<Option<T>, Error
 
 impl Actor<'_> {
     /// The captured messages of one channel or of all, newest first.
-    pub(super) async fn captured(&self, only: Option<&str>) -> Result<Vec<Value>, Error> {
+    pub(super) async fn captured(&self, only: Option<&str>) -> Result<Vec<CapturedMessage>, Error> {
         self.rights().may_manage(Reach::Captured)?;
         if only.is_some_and(|channel| !CHANNELS.contains(&channel)) {
             return Err(Error::new(Code::INVALID_PARAMETER, "channel must be sms, push or mail"));
         }
         let client = service_client(&self.shared.broker, &self.vhost).await?;
-        let mut records: Vec<Value> = Vec::new();
+        let mut records: Vec<CapturedMessage> = Vec::new();
         for channel in CHANNELS.into_iter().filter(|one| only.is_none_or(|only| only == *one)) {
             let (queue, filter) = (queue_name(channel), SharedFilter(Arc::new(Genuine)));
             let found = client.look(&queue, AttachMode::Browse, MESSAGES_MAX, filter).await;
@@ -126,7 +127,7 @@ impl Actor<'_> {
                 records.extend(serde_json::from_slice(message.body()).ok());
             }
         }
-        records.sort_by_key(|record| record["timestamp"].as_u64());
+        records.sort_by_key(|record| record.timestamp);
         records.reverse();
         Ok(records)
     }

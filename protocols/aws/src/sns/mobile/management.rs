@@ -1,136 +1,146 @@
-//! SMS and mobile push for the management API, in JSON. It needs the same grants as SNS's API.
+//! SMS and mobile push for the management API. It needs the same grants as SNS's API.
 
-use std::sync::Arc;
-
-use isthmus_broker::{Author, User};
-use isthmus_model::CommandError;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use isthmus_api::aws::{MobileOperations, Pending, PendingList};
+use isthmus_api::mobile::{
+    CapturedMessages, CursorPage, PlatformApplication, PlatformEndpoint, PutPlatformApplication,
+    SetEndpoint, SetSmsAttributes, SetSmsOptOut, SmsOptOut, SmsStatus,
+};
+use isthmus_api::sns::CreatedArn;
 
 use super::outbox::queue_name;
-use super::rows::show_endpoint;
+use super::rows::{self, show_endpoint};
 use super::sms::phone_number;
-use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::sns::actor::Actor;
-use crate::sns::listing::{Item, with_backlogs};
-use crate::sns::management::{command_error, texts};
+use crate::sns::listing::{listing, with_backlogs};
+use crate::sns::management::{Operator, pending, texts};
 use crate::sns::service_client;
 use crate::sns::topic::DEFAULT_REGION;
 
-/// The names in a route's path and query, with what it asks for.
-#[derive(Deserialize)]
-struct Request {
-    vhost: String,
-    #[serde(default)]
-    platform: String,
-    #[serde(default)]
-    name: String,
-    #[serde(default)]
-    id: String,
-    /// The `next` of the previous page.
-    from: Option<String>,
-    channel: Option<String>,
-    request: Operation,
-}
-
-/// Each has the body of the request.
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum Operation {
-    ListApplications {},
-    GetApplication {},
-    PutApplication { region: Option<String>, attributes: Map<String, Value> },
-    DeleteApplication {},
-    ListEndpoints {},
-    CreateEndpoint { attributes: Map<String, Value> },
-    ChangeEndpoint { attributes: Map<String, Value> },
-    DeleteEndpoint {},
-    GetSms {},
-    PutSms { attributes: Map<String, Value> },
-    ListOptOuts {},
-    SetOptOut { phone_number: String, opted_out: bool },
-    ListCaptured {},
-    PurgeCaptured {},
-}
-
-/// Executes a request of a user who may see its virtual host.
-pub(crate) async fn manage(
-    shared: Arc<Shared>,
-    user: Arc<dyn User>,
-    author: Option<Author>,
-    request: Value,
-) -> Result<Value, CommandError> {
-    // serde's own text would quote a value, which may be a credential.
-    let request: Request = serde_json::from_value(request).map_err(|error| {
-        let text = error.to_string();
-        let is_safe = text.starts_with("unknown field") || text.starts_with("missing field");
-        CommandError::Invalid(if is_safe { text } else { "a field has the wrong type".to_owned() })
-    })?;
-    let actor = Actor::of_user(&shared, &user, &request.vhost, author);
-    execute(&actor, request).await.map_err(command_error)
-}
-
-async fn execute(actor: &Actor<'_>, request: Request) -> Result<Value, Error> {
-    let Request { platform, name, id, from, channel, request, .. } = request;
-    let (path, from) = (&format!("{platform}/{name}"), from.as_deref());
-    let options = &actor.shared.sns.options.mobile;
-    match request {
-        Operation::ListApplications {} => return applications(actor, from).await,
-        Operation::GetApplication {} => {
-            let application = actor.application(path).await?;
-            return Ok(with_backlogs(actor.shared, vec![&application]).await?.pop().into());
-        }
-        Operation::PutApplication { region, attributes } => {
-            let (region, attributes) =
-                (region.as_deref().unwrap_or(DEFAULT_REGION), texts(attributes));
-            match actor.set_application_attributes(path, &attributes).await {
-                Err(error) if error.code == Code::NOT_FOUND => {
-                    let arn = actor.create_application(path, region, &attributes).await?;
-                    return Ok(json!({ "arn": arn }));
-                }
-                changed => changed?,
-            }
-        }
-        Operation::DeleteApplication {} => actor.delete_application(path).await?,
-        Operation::ListEndpoints {} => {
-            let (application, page) = actor.devices(path, from).await?;
-            let items = page.items.iter().map(|device| show_endpoint(&application, device));
-            return Ok(json!({ "items": items.collect::<Value>(), "next": page.next_token }));
-        }
-        Operation::CreateEndpoint { attributes } => {
-            return Ok(json!({ "arn": actor.create_device(path, &texts(attributes)).await? }));
-        }
-        Operation::ChangeEndpoint { attributes } => {
-            actor.set_device_attributes(path, &id, &texts(attributes)).await?;
-        }
-        Operation::DeleteEndpoint {} => actor.delete_device(path, &id).await?,
-        Operation::GetSms {} => {
-            let (attributes, waiting) = (actor.sms_attributes().await?, waiting_sms(actor).await?);
-            let limit = options.sms_per_minute;
-            return Ok(
-                json!({ "attributes": attributes, "waiting": waiting, "messages_per_minute": limit }),
-            );
-        }
-        Operation::PutSms { attributes } => actor.set_sms_attributes(&texts(attributes)).await?,
-        Operation::ListOptOuts {} => {
-            let page = actor.opted_out(from).await?;
-            let items = page.items.iter().map(|number| json!({ "phone_number": number }));
-            return Ok(json!({ "items": items.collect::<Value>(), "next": page.next_token }));
-        }
-        Operation::SetOptOut { phone_number: number, opted_out: true } => {
-            actor.opt_out(&phone_number(&number)?).await?;
-        }
-        Operation::SetOptOut { phone_number: number, opted_out: false } => {
-            actor.opt_in(&phone_number(&number)?).await?;
-        }
-        Operation::ListCaptured {} => {
-            let items = actor.captured(channel.as_deref()).await?;
-            return Ok(json!({ "items": items, "capture": options.capture }));
-        }
-        Operation::PurgeCaptured {} => actor.purge_captured().await?,
+impl MobileOperations for Operator {
+    fn list_applications(&self) -> PendingList<'_, PlatformApplication> {
+        pending(async move { Ok(listing(&self.shared, rows::applications(&self.actor()))) })
     }
-    Ok(Value::Null)
+
+    fn applications(&self, from: Option<String>) -> Pending<'_, CursorPage<PlatformApplication>> {
+        pending(async move {
+            let page = self.actor().applications(from.as_deref()).await?;
+            let items = with_backlogs(&self.shared, page.items.iter().collect()).await?;
+            Ok(CursorPage { items, next: page.next_token })
+        })
+    }
+
+    fn application(&self, path: String) -> Pending<'_, PlatformApplication> {
+        pending(async move {
+            let application = self.actor().application(&path).await?;
+            Ok(with_backlogs(&self.shared, vec![&application]).await?.remove(0))
+        })
+    }
+
+    fn put_application(
+        &self,
+        path: String,
+        request: PutPlatformApplication,
+    ) -> Pending<'_, Option<CreatedArn>> {
+        pending(async move {
+            let (actor, attributes) = (self.actor(), texts(request.attributes));
+            match actor.set_application_attributes(&path, &attributes).await {
+                Err(error) if error.code == Code::NOT_FOUND => {
+                    let region = request.region.as_deref().unwrap_or(DEFAULT_REGION);
+                    let arn = actor.create_application(&path, region, &attributes).await?;
+                    Ok(Some(CreatedArn { arn }))
+                }
+                updated => updated.map(|()| None),
+            }
+        })
+    }
+
+    fn delete_application(&self, path: String) -> Pending<'_, ()> {
+        pending(async move { self.actor().delete_application(&path).await })
+    }
+
+    fn list_endpoints(&self, path: String) -> PendingList<'_, PlatformEndpoint> {
+        pending(
+            async move { Ok(listing(&self.shared, rows::endpoints(&self.actor(), &path).await?)) },
+        )
+    }
+
+    fn endpoints(
+        &self,
+        path: String,
+        from: Option<String>,
+    ) -> Pending<'_, CursorPage<PlatformEndpoint>> {
+        pending(async move {
+            let (application, page) = self.actor().devices(&path, from.as_deref()).await?;
+            let items = page.items.iter().map(|device| show_endpoint(&application, device));
+            Ok(CursorPage { items: items.collect(), next: page.next_token })
+        })
+    }
+
+    fn create_endpoint(&self, path: String, request: SetEndpoint) -> Pending<'_, CreatedArn> {
+        pending(async move {
+            let arn = self.actor().create_device(&path, &texts(request.attributes)).await?;
+            Ok(CreatedArn { arn })
+        })
+    }
+
+    fn update_endpoint(&self, path: String, id: String, request: SetEndpoint) -> Pending<'_, ()> {
+        pending(async move {
+            self.actor().set_device_attributes(&path, &id, &texts(request.attributes)).await
+        })
+    }
+
+    fn delete_endpoint(&self, path: String, id: String) -> Pending<'_, ()> {
+        pending(async move { self.actor().delete_device(&path, &id).await })
+    }
+
+    fn sms(&self) -> Pending<'_, SmsStatus> {
+        pending(async move {
+            let actor = self.actor();
+            Ok(SmsStatus {
+                attributes: actor.sms_attributes().await?,
+                waiting: waiting_sms(&actor).await?,
+                messages_per_minute: self.shared.sns.options.mobile.sms_per_minute,
+            })
+        })
+    }
+
+    fn set_sms_attributes(&self, request: SetSmsAttributes) -> Pending<'_, ()> {
+        pending(async move { self.actor().set_sms_attributes(&texts(request.attributes)).await })
+    }
+
+    fn list_opt_outs(&self) -> PendingList<'_, SmsOptOut> {
+        pending(async move { Ok(listing(&self.shared, rows::opt_outs(&self.actor()).await?)) })
+    }
+
+    fn opt_outs(&self, from: Option<String>) -> Pending<'_, CursorPage<SmsOptOut>> {
+        pending(async move {
+            let page = self.actor().opted_out(from.as_deref()).await?;
+            let items = page.items.into_iter().map(|phone_number| SmsOptOut { phone_number });
+            Ok(CursorPage { items: items.collect(), next: page.next_token })
+        })
+    }
+
+    fn set_opt_out(&self, request: SetSmsOptOut) -> Pending<'_, ()> {
+        pending(async move {
+            let (actor, number) = (self.actor(), phone_number(&request.phone_number)?);
+            match request.opted_out {
+                true => actor.opt_out(&number).await,
+                false => actor.opt_in(&number).await,
+            }
+        })
+    }
+
+    fn captured(&self, channel: Option<String>) -> Pending<'_, CapturedMessages> {
+        pending(async move {
+            let items = self.actor().captured(channel.as_deref()).await?;
+            Ok(CapturedMessages { items, capture: self.shared.sns.options.mobile.capture })
+        })
+    }
+
+    fn purge_captured(&self) -> Pending<'_, ()> {
+        pending(async move { self.actor().purge_captured().await })
+    }
 }
 
 /// The SMS messages that were published directly and are not delivered yet.
@@ -138,10 +148,4 @@ async fn waiting_sms(actor: &Actor<'_>) -> Result<u64, Error> {
     let client = service_client(&actor.shared.broker, &actor.vhost).await?;
     let outbox = client.describe_queue(&queue_name(None)).await;
     Ok(outbox.map_or(0, |queue| queue.ready + queue.taken + queue.delayed))
-}
-
-async fn applications(actor: &Actor<'_>, from: Option<&str>) -> Result<Value, Error> {
-    let page = actor.applications(from).await?;
-    let items = page.items.iter().map(|application| application as &dyn Item).collect();
-    Ok(json!({ "items": with_backlogs(actor.shared, items).await?, "next": page.next_token }))
 }

@@ -41,12 +41,10 @@ pub(crate) use self::changes::renew_secrets;
 pub use self::definitions::{MobileErrors, MobileSections, preview_mobile_definitions};
 pub(crate) use self::definitions::{export, import};
 pub use self::grants::Grant;
-pub(crate) use self::management::manage;
 pub(super) use self::operations::operate;
 pub(crate) use self::outbox::DirectDeliveries;
 pub(super) use self::publish::{is_direct, publish};
 pub(super) use self::rate::Pace;
-pub(super) use self::rows::{add_applications, add_endpoints, add_opt_outs};
 pub(super) use self::sending::{Miss, failing_providers};
 pub(super) use self::subscriptions::{
     check_format, check_subscriber, check_subscription, normalized, notify, push_provider,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use isthmus_api::field;
+use isthmus_api::mobile::{PlatformApplication, PlatformEndpoint, SmsOptOut};
 use isthmus_model::{SettingKey, Table, Value as Stored};
 use isthmus_notify::sms::PhoneNumber;
-use serde_json::{Value, json};
 
 use super::application::{Application, ENABLED};
 use super::device::{Device, TOKEN, USER_DATA};
@@ -16,40 +17,46 @@ use super::{settings, with_prefix};
 use crate::endpoint::Shared;
 use crate::error::Error;
 use crate::sns::actor::Actor;
-use crate::sns::listing::{Item, Items};
+use crate::sns::listing::Item;
 
 impl Item for Application {
+    type Shown = PlatformApplication;
+
     fn texts(&self) -> [&str; 3] {
         [self.name(), self.platform.name(), ""]
     }
 
     fn text(&self, field: &str) -> Option<&str> {
-        (field == "platform").then(|| self.platform.name())
+        (field == field!(PlatformApplication, platform)).then(|| self.platform.name())
     }
 
-    fn show(&self, shared: &Shared) -> Value {
-        json!({
-            "platform": self.platform.name(),
-            "name": self.name(),
-            "arn": self.arn,
-            "attributes": self.shown(),
-            "waiting": 0,
-            "problem": credentials_problem(shared, self),
-        })
+    fn show(&self, shared: &Shared) -> PlatformApplication {
+        PlatformApplication {
+            platform: self.platform.name().to_owned(),
+            name: self.name().to_owned(),
+            arn: self.arn.clone(),
+            attributes: self.shown(),
+            waiting: 0,
+            problem: credentials_problem(shared, self),
+        }
     }
 
     fn outbox(&self) -> Option<(&Arc<str>, String)> {
         Some((&self.key.vhost, queue_name(Some(self))))
     }
+
+    fn set_backlog(shown: &mut PlatformApplication, messages: u64) {
+        shown.waiting = messages;
+    }
 }
 
-pub(super) fn show_endpoint(application: &Application, device: &Device) -> Value {
+pub(super) fn show_endpoint(application: &Application, device: &Device) -> PlatformEndpoint {
     let arn = application.endpoint_arn(device.id());
-    json!({ "id": device.id(), "arn": arn, "attributes": device.shown() })
+    PlatformEndpoint { id: device.id().to_owned(), arn, attributes: device.shown() }
 }
 
 /// An endpoint as it is stored: there can be a million, and few are shown.
-struct EndpointRow {
+pub(super) struct EndpointRow {
     application: Arc<Application>,
     key: SettingKey,
     table: Arc<Table>,
@@ -67,78 +74,84 @@ impl EndpointRow {
 }
 
 impl Item for EndpointRow {
+    type Shown = PlatformEndpoint;
+
     fn texts(&self) -> [&str; 3] {
         [self.id(), self.attribute(TOKEN), self.attribute(USER_DATA)]
     }
 
     fn text(&self, field: &str) -> Option<&str> {
-        match field.strip_prefix("attributes.") {
+        let nested = field.strip_prefix(field!(PlatformEndpoint, attributes));
+        match nested.and_then(|rest| rest.strip_prefix('.')) {
             Some(ENABLED) if self.attribute(ENABLED).is_empty() => Some("true"),
             Some(name) => Some(self.attribute(name)),
-            None => (field == "id").then(|| self.id()),
+            None => (field == field!(PlatformEndpoint, id)).then(|| self.id()),
         }
     }
 
-    fn show(&self, _: &Shared) -> Value {
+    fn show(&self, _: &Shared) -> PlatformEndpoint {
         let device = Device::read(&self.key, &self.table);
-        device.map(|device| show_endpoint(&self.application, &device)).unwrap_or_default()
+        PlatformEndpoint {
+            id: self.id().to_owned(),
+            arn: self.application.endpoint_arn(self.id()),
+            attributes: device.map(|device| device.shown()).unwrap_or_default(),
+        }
     }
 }
 
-struct OptOutRow(Arc<str>);
+pub(super) struct OptOutRow(Arc<str>);
 
 impl Item for OptOutRow {
+    type Shown = SmsOptOut;
+
     fn texts(&self) -> [&str; 3] {
         [&self.0, "", ""]
     }
 
     fn text(&self, field: &str) -> Option<&str> {
-        (field == "phone_number").then_some(&*self.0)
+        (field == field!(SmsOptOut, phone_number)).then_some(&*self.0)
     }
 
-    fn show(&self, _: &Shared) -> Value {
-        json!({ "phone_number": &*self.0 })
+    fn show(&self, _: &Shared) -> SmsOptOut {
+        SmsOptOut { phone_number: self.0.to_string() }
     }
 }
 
-pub(in crate::sns) fn add_applications(actor: &Actor<'_>, items: &mut Items) {
+pub(super) fn applications(actor: &Actor<'_>) -> Vec<Application> {
     let (now, rights) = (settings(actor.shared), actor.rights());
+    let mut items = Vec::new();
     for (key, table) in with_prefix(&now, Application::key(&actor.vhost, "")) {
         if rights.may_manage(Reach::Application(&key.name)).is_ok()
             && let Some(application) = Application::read(key, table)
         {
-            items.push(Box::new(application));
+            items.push(application);
         }
     }
+    items
 }
 
-pub(in crate::sns) async fn add_endpoints(
-    actor: &Actor<'_>,
-    path: &str,
-    items: &mut Items,
-) -> Result<(), Error> {
+pub(super) async fn endpoints(actor: &Actor<'_>, path: &str) -> Result<Vec<EndpointRow>, Error> {
     let application = Arc::new(actor.application(path).await?);
     let now = settings(actor.shared);
+    let mut items = Vec::new();
     for (key, table) in with_prefix(&now, Device::key(&application, "")) {
         let (application, table) = (Arc::clone(&application), Arc::clone(table));
-        items.push(Box::new(EndpointRow { application, key: key.clone(), table }));
+        items.push(EndpointRow { application, key: key.clone(), table });
         tokio::task::consume_budget().await;
     }
-    Ok(())
+    Ok(items)
 }
 
-pub(in crate::sns) async fn add_opt_outs(
-    actor: &Actor<'_>,
-    items: &mut Items,
-) -> Result<(), Error> {
+pub(super) async fn opt_outs(actor: &Actor<'_>) -> Result<Vec<OptOutRow>, Error> {
     actor.check_sms(Reach::Sms).await?;
     let (now, rights) = (settings(actor.shared), actor.rights());
+    let mut items = Vec::new();
     for (key, table) in with_prefix(&now, Consent::key(&actor.vhost, "+")) {
         let may_see = |number: PhoneNumber| rights.may_manage(Reach::Phone(&number)).is_ok();
         if Consent::read(table).is_opted_out && PhoneNumber::parse(&key.name).is_some_and(may_see) {
-            items.push(Box::new(OptOutRow(Arc::clone(&key.name))));
+            items.push(OptOutRow(Arc::clone(&key.name)));
         }
         tokio::task::consume_budget().await;
     }
-    Ok(())
+    Ok(items)
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_api::aws::ProviderFailures;
 use isthmus_aws_mapping::Attribute;
 use isthmus_model::{Delivery, SettingKey};
 use isthmus_notify::push::{Content, Lifetime, Provider, Push, Sender};
 use isthmus_notify::sms::{PhoneNumber, Sms};
 use isthmus_notify::{ATTEMPT_TIMEOUT, Failure, Undelivered};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -103,14 +103,12 @@ impl Failures {
         }
     }
 
-    fn report(&self, name: &str) -> Option<Value> {
-        (self.credentials.is_some() || self.in_a_row > 0).then(|| {
-            json!({
-                "name": name,
-                "credentials_error": self.credentials,
-                "failures_in_a_row": self.in_a_row,
-                "error": self.last_error,
-            })
+    fn report(&self, name: &str) -> Option<ProviderFailures> {
+        (self.credentials.is_some() || self.in_a_row > 0).then(|| ProviderFailures {
+            name: name.to_owned(),
+            credentials_error: self.credentials.clone(),
+            failures_in_a_row: self.in_a_row,
+            error: self.last_error.clone(),
         })
     }
 }
@@ -170,7 +168,7 @@ pub(super) fn credentials_problem(shared: &Shared, application: &Application) ->
 }
 
 /// The providers whose last request failed, for the health model.
-pub(in crate::sns) fn failing_providers(shared: &Shared) -> Vec<Value> {
+pub(in crate::sns) fn failing_providers(shared: &Shared) -> Vec<ProviderFailures> {
     let sms = shared.sns.mobile.providers.sms_failures.lock().report("SMS");
     let now = settings(shared);
     let applications = Application::all(&now).filter_map(|application| {

@@ -6,26 +6,78 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use serde_json::{Value, json};
+use isthmus_api::aws::FirehoseOperations;
+use isthmus_api::common::Unchecked;
+use isthmus_api::firehose::{
+    CreateDeliveryStream, DeliveryReading, DeliveryStreamStatus, FirehoseRecordId,
+    PutFirehoseRecord, PutTableSchema, StoredTableSchema, TagDeliveryStream,
+    UpdateDeliveryDestination,
+};
+use serde_json::Value;
 
-use super::aws_streams::handlers;
+use super::aws::{NoBody, Target, decode, decode_json};
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::Part;
+use super::signature::List;
 use super::streams::missing;
 use super::view::spawn_blocking;
-use super::{Api, ApiError, ApiState, request};
-use crate::mirror::DeliveryReading;
+use super::{Api, ApiError, ApiState, publish, request};
 use crate::pace;
 
-handlers!(Firehose: create, describe, update, tag, put, delete);
+async fn open(target: &Target) -> Result<Box<dyn FirehoseOperations>, ApiError> {
+    let (api, caller, peer, Path((vhost, name))) = target;
+    let caller = caller.for_aws(api, peer.0.clone(), vhost).await?;
+    Ok(api.aws_streams()?.delivery_stream(caller, name.as_str().into()))
+}
+
+pub(super) async fn create(
+    target: Target,
+    body: Body<Unchecked<CreateDeliveryStream>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.create(decode_json(body.0?.json)?).await?;
+    Ok(StatusCode::CREATED)
+}
+
+pub(super) async fn describe(target: Target, _: NoBody) -> Result<Json<Value>, ApiError> {
+    Ok(Json(open(&target).await?.describe().await?))
+}
+
+pub(super) async fn update(
+    target: Target,
+    body: Body<Unchecked<UpdateDeliveryDestination>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.update(decode_json(body.0?.json)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn tag(
+    target: Target,
+    body: Body<Unchecked<TagDeliveryStream>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.tag(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn put(
+    target: Target,
+    body: Body<Unchecked<PutFirehoseRecord>>,
+) -> Result<Json<FirehoseRecordId>, ApiError> {
+    let stream = open(&target).await?;
+    publish::must_have_room(&target.0)?;
+    Ok(Json(stream.put(decode(body)?).await?))
+}
+
+pub(super) async fn delete(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    open(&target).await?.delete().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
 
 /// The delivery streams that are wanted, in the order of lists.
 async fn rows(
     api: &Api,
     is_wanted: impl Fn(&DeliveryReading) -> bool + Send + 'static,
-) -> Result<Vec<Value>, ApiError> {
+) -> Result<Vec<DeliveryStreamStatus>, ApiError> {
     // A node that does not lead knows no state.
     api.inspect(|_| ()).await?;
     let (service, routing) = (api.aws_streams()?, api.mirror.shared_routing());
@@ -34,12 +86,13 @@ async fn rows(
         all.retain(is_wanted);
         all.sort_unstable_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
         let routing = routing.blocking_lock();
-        let row = |one: DeliveryReading| {
-            let (history, mut row) =
-                (routing.streams.delivery_streams.get(&one.full_name()), json!(one));
-            row["receive_rate"] = history.rate(0).into();
-            row["deliver_rate"] = history.rate(1).into();
-            row
+        let row = |reading: DeliveryReading| {
+            let history = routing.streams.delivery_streams.get(&reading.full_name());
+            DeliveryStreamStatus {
+                reading,
+                receive_rate: history.rate(0),
+                deliver_rate: history.rate(1),
+            }
         };
         pace::each(all).map(row).collect()
     })
@@ -51,17 +104,17 @@ pub(super) async fn list(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<DeliveryStreamStatus>, ApiError> {
     let seen: BTreeSet<Arc<str>> = caller.vhosts(&api, vhost).await?.into_iter().collect();
     let rows = rows(&api, move |one| seen.contains(&*one.vhost)).await?;
-    spawn_blocking(move || part.old_of(&rows)).await?
+    spawn_blocking(move || part.of_shown(&rows)).await?
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<DeliveryStreamStatus>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let not_found = missing("delivery stream", &vhost, &name);
     let mut found = rows(&api, move |one| one.vhost == vhost && one.name == name).await?;
@@ -73,12 +126,12 @@ pub(super) async fn list_schemas(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<StoredTableSchema>, ApiError> {
     let (mut vhosts, service) = (caller.vhosts(&api, vhost).await?, api.aws_streams()?);
     spawn_blocking(move || {
         vhosts.sort_unstable();
         let rows: Vec<_> = vhosts.iter().flat_map(|vhost| service.table_schemas(vhost)).collect();
-        part.old_of(&rows)
+        part.of_shown(&rows)
     })
     .await?
 }
@@ -87,12 +140,12 @@ pub(super) async fn get_schema(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<StoredTableSchema>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let service = api.aws_streams()?;
     spawn_blocking(move || {
         let wanted = name.to_lowercase();
-        let found = service.table_schemas(&vhost).into_iter().find(|one| one["name"] == *wanted);
+        let found = service.table_schemas(&vhost).into_iter().find(|one| one.name == wanted);
         found.map(Json).ok_or_else(|| missing("table schema", &vhost, &name))
     })
     .await?
@@ -102,9 +155,9 @@ pub(super) async fn put_schema(
     State(api): ApiState,
     caller: Caller,
     Path(names): Path<(String, String)>,
-    body: Body<Value>,
+    body: Body<Unchecked<PutTableSchema>>,
 ) -> Result<StatusCode, ApiError> {
-    set_schema(&api, &caller, names, Some(body.0?)).await
+    set_schema(&api, &caller, names, Some(&body.0?.json)).await
 }
 
 pub(super) async fn delete_schema(
@@ -119,7 +172,7 @@ async fn set_schema(
     api: &Api,
     caller: &Caller,
     (vhost, name): (String, String),
-    schema: Option<Value>,
+    schema: Option<&Value>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(api, &vhost).await?;
     let (database, table) = name.split_once('.').ok_or_else(|| {

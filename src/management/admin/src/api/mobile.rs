@@ -1,86 +1,181 @@
 //! SMS, mobile push and captured messages. This module checks who sees the virtual host; whoever
 //! serves SNS checks the grants.
 
-use std::sync::Arc;
-
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use isthmus_api::aws::MobileOperations;
+use isthmus_api::common::Unchecked;
+use isthmus_api::mobile::{
+    CapturedMessages, CursorPage, PlatformApplication, PlatformEndpoint, PutPlatformApplication,
+    SetEndpoint, SetSmsAttributes, SetSmsOptOut, SmsOptOut, SmsStatus,
+};
+use isthmus_api::sns::CreatedArn;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 
+use super::aws::{CreatedOrUpdated, NoBody, created_or_updated};
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::Part;
-use super::sns_lists::{self, Names};
-use super::{Api, ApiError, ApiState, request};
+use super::signature::{Either, List};
+use super::{ApiError, ApiState, sns_lists};
 
 #[derive(Deserialize)]
 pub(super) struct Selection {
     /// The `next` of the previous page.
     from: Option<String>,
-    page: Option<String>,
     /// Of captured messages: `sms`, `push` or `mail`.
     channel: Option<String>,
 }
 
-async fn ask(
-    api: &Api,
-    caller: &Caller,
-    asked: Value,
-    status: StatusCode,
-) -> Result<Response, ApiError> {
-    caller.must_see(api, asked["vhost"].as_str().unwrap_or_default()).await?;
-    let topics = api.topics.get().ok_or(ApiError::Unavailable)?;
-    Ok(match topics.manage_mobile(Arc::clone(&caller.user), request::author(), asked).await? {
-        Value::Null => StatusCode::NO_CONTENT.into_response(),
-        answer => (status, Json(answer)).into_response(),
+/// The names in a route's path; only some routes name an application.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Names {
+    vhost: String,
+    platform: String,
+    name: String,
+}
+
+type Target = (ApiState, Caller, Path<Names>);
+
+type EndpointPath = Path<(String, String, String, String)>;
+
+/// Like other lists with `page`, and otherwise with a cursor.
+type PagedList<T> = Either<List<T>, Json<CursorPage<T>>>;
+
+async fn open((api, caller, names): &Target) -> Result<Box<dyn MobileOperations>, ApiError> {
+    let caller = caller.for_sns(api, &names.vhost).await?;
+    Ok(api.sns()?.mobile(caller))
+}
+
+fn application((_, _, names): &Target) -> String {
+    format!("{}/{}", names.platform, names.name)
+}
+
+/// serde's own error would quote a value, which may be a credential.
+fn decode<T: DeserializeOwned>(body: Body<Unchecked<T>>) -> Result<T, ApiError> {
+    serde_json::from_value(body.0?.json).map_err(|error| {
+        let text = error.to_string();
+        let is_safe = text.starts_with("unknown field") || text.starts_with("missing field");
+        ApiError::Invalid(if is_safe { text } else { "a field has the wrong type".to_owned() })
     })
 }
 
-/// Handlers that pass on the operation of their name, with the status of an answer that has a body.
-macro_rules! handlers {
-    ($($operation:ident: $status:ident),*) => {$(
-        pub(super) async fn $operation(
-            State(api): ApiState,
-            caller: Caller,
-            Path(names): Path<Names>,
-            Query(Selection { from, channel, .. }): Query<Selection>,
-            body: Body<Value>,
-        ) -> Result<Response, ApiError> {
-            let mut asked = json!(names);
-            (asked["from"], asked["channel"]) = (from.into(), channel.into());
-            asked["request"][stringify!($operation)] = body.0?;
-            ask(&api, &caller, asked, StatusCode::$status).await
-        }
-    )*};
+pub(super) async fn list_applications(
+    target: Target,
+    Query(selection): Query<Selection>,
+    part: Part,
+) -> Result<PagedList<PlatformApplication>, ApiError> {
+    let mobile = open(&target).await?;
+    Ok(match part.is_paged() {
+        true => Either::Left(sns_lists::respond(part, mobile.list_applications()).await?),
+        false => Either::Right(Json(mobile.applications(selection.from).await?)),
+    })
 }
 
-handlers!(get_application: OK, put_application: CREATED, delete_application: OK);
-handlers!(create_endpoint: CREATED, change_endpoint: OK, delete_endpoint: OK);
-handlers!(get_sms: OK, put_sms: OK, set_opt_out: OK);
-handlers!(list_captured: OK, purge_captured: OK);
-
-/// Handlers of lists. With `page` they answer as other lists do, and otherwise by a cursor.
-macro_rules! lists {
-    ($($operation:ident: $kind:literal),*) => {$(
-        pub(super) async fn $operation(
-            State(api): ApiState,
-            caller: Caller,
-            Path(names): Path<Names>,
-            Query(Selection { from, page, .. }): Query<Selection>,
-            part: Part,
-        ) -> Result<Response, ApiError> {
-            if page.is_some() {
-                return sns_lists::answer(&api, &caller, $kind, names, part).await;
-            }
-            let mut asked = json!(names);
-            asked["from"] = from.into();
-            asked["request"][stringify!($operation)] = json!({});
-            ask(&api, &caller, asked, StatusCode::OK).await
-        }
-    )*};
+pub(super) async fn get_application(
+    target: Target,
+    _: NoBody,
+) -> Result<Json<PlatformApplication>, ApiError> {
+    Ok(Json(open(&target).await?.application(application(&target)).await?))
 }
 
-lists!(list_applications: "applications", list_endpoints: "endpoints", list_opt_outs: "opt_outs");
+pub(super) async fn put_application(
+    target: Target,
+    body: Body<Unchecked<PutPlatformApplication>>,
+) -> Result<CreatedOrUpdated, ApiError> {
+    Ok(created_or_updated(
+        open(&target).await?.put_application(application(&target), decode(body)?).await?,
+    ))
+}
+
+pub(super) async fn delete_application(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    open(&target).await?.delete_application(application(&target)).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn list_endpoints(
+    target: Target,
+    Query(selection): Query<Selection>,
+    part: Part,
+) -> Result<PagedList<PlatformEndpoint>, ApiError> {
+    let mobile = open(&target).await?;
+    let path = application(&target);
+    Ok(match part.is_paged() {
+        true => Either::Left(sns_lists::respond(part, mobile.list_endpoints(path)).await?),
+        false => Either::Right(Json(mobile.endpoints(path, selection.from).await?)),
+    })
+}
+
+pub(super) async fn create_endpoint(
+    target: Target,
+    body: Body<Unchecked<SetEndpoint>>,
+) -> Result<(StatusCode, Json<CreatedArn>), ApiError> {
+    let created = open(&target).await?.create_endpoint(application(&target), decode(body)?).await?;
+    Ok((StatusCode::CREATED, Json(created)))
+}
+
+pub(super) async fn change_endpoint(
+    target: Target,
+    Path((_, _, _, id)): EndpointPath,
+    body: Body<Unchecked<SetEndpoint>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.update_endpoint(application(&target), id, decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn delete_endpoint(
+    target: Target,
+    Path((_, _, _, id)): EndpointPath,
+    _: NoBody,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.delete_endpoint(application(&target), id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn get_sms(target: Target, _: NoBody) -> Result<Json<SmsStatus>, ApiError> {
+    Ok(Json(open(&target).await?.sms().await?))
+}
+
+pub(super) async fn put_sms(
+    target: Target,
+    body: Body<Unchecked<SetSmsAttributes>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.set_sms_attributes(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn list_opt_outs(
+    target: Target,
+    Query(selection): Query<Selection>,
+    part: Part,
+) -> Result<PagedList<SmsOptOut>, ApiError> {
+    let mobile = open(&target).await?;
+    Ok(match part.is_paged() {
+        true => Either::Left(sns_lists::respond(part, mobile.list_opt_outs()).await?),
+        false => Either::Right(Json(mobile.opt_outs(selection.from).await?)),
+    })
+}
+
+pub(super) async fn set_opt_out(
+    target: Target,
+    body: Body<Unchecked<SetSmsOptOut>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.set_opt_out(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn list_captured(
+    target: Target,
+    Query(selection): Query<Selection>,
+    _: NoBody,
+) -> Result<Json<CapturedMessages>, ApiError> {
+    Ok(Json(open(&target).await?.captured(selection.channel).await?))
+}
+
+pub(super) async fn purge_captured(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    open(&target).await?.purge_captured().await?;
+    Ok(StatusCode::NO_CONTENT)
+}

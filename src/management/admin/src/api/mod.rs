@@ -7,6 +7,7 @@
 mod access_keys;
 mod act;
 mod activity;
+mod aws;
 mod aws_streams;
 mod backup;
 mod behaviours;
@@ -90,15 +91,16 @@ use axum::Router;
 use axum::extract::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use isthmus_api::aws::{AwsStreams, Sqs, Topics};
 use isthmus_auth::single_sign_on::SingleSignOn;
 use isthmus_auth::{AccessKeys, Hashing, SharedDirectory};
 use isthmus_broker::{Authenticate, Broker, Client, Leader, Settings};
 use isthmus_contract::{Command, ManageOp};
+use isthmus_definitions::AwsDefinitions;
 use isthmus_model::{SettingKey, Table};
 use tokio::sync::Mutex;
 
 use self::activity::Activities;
-pub use self::aws_streams::{AwsStreams, StreamService};
 pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
 pub use self::encryption::{EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems};
@@ -108,11 +110,7 @@ pub use self::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::login::{Cookies, Failures};
 pub use self::mqtt::MqttMapping;
 pub use self::nodes::OtherNodes;
-pub use self::object_metrics::TopicMetrics;
 pub use self::queries::workers::local_worker_router;
-pub use self::sns_lists::SnsList;
-pub use self::sqs::{Sqs, SqsCaller};
-pub use self::topics::Topics;
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};
 
@@ -140,6 +138,7 @@ pub struct Api {
     topics: OnceLock<Arc<dyn Topics>>,
     sqs: OnceLock<Arc<dyn Sqs>>,
     aws_streams: OnceLock<Arc<dyn AwsStreams>>,
+    aws_definitions: OnceLock<Arc<dyn AwsDefinitions>>,
     encryption: encryption::Local,
     encryption_requests: OnceLock<Arc<dyn EncryptionRequests>>,
     queue_index: queue_index::Cache,
@@ -191,6 +190,7 @@ impl Api {
             topics: OnceLock::new(),
             sqs: OnceLock::new(),
             aws_streams: OnceLock::new(),
+            aws_definitions: OnceLock::new(),
             encryption: encryption::Local::default(),
             encryption_requests: OnceLock::new(),
             queue_index: queue_index::Cache::default(),

@@ -25,7 +25,6 @@ use futures_util::stream;
 use isthmus_broker::QueueStats;
 use isthmus_model::{IdSet, QueueId};
 
-pub use self::topics::TopicMetrics;
 use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
 use super::federation::metrics as federation;

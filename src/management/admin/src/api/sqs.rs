@@ -3,111 +3,72 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::Json;
+use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
-use futures_util::future::BoxFuture;
-use isthmus_broker::{Client, Peer, User};
-use isthmus_model::{CommandError, Delivery, QueueDef, QueueDescription};
-use serde_json::{Value, json};
+use isthmus_api::aws::{AwsCaller, QueueOperations};
+use isthmus_api::common::{Object, Unchecked};
+use isthmus_api::sqs::{
+    AcceptedMessage, DeleteSqsMessage, ReceiveSqsMessages, SendSqsMessage, SqsMessages, SqsSettings,
+};
+use isthmus_model::QueueDef;
 
+use super::aws::{Target, decode, decode_json};
 use super::body::Body;
-use super::caller::Caller;
-use super::{Api, ApiError, ApiState, publish};
+use super::{Api, ApiError, publish};
 
-/// Serves SQS.
-pub trait Sqs: Send + Sync + 'static {
-    /// Executes `{OPERATION: BODY}` on the queue `name`; with `def`, `update` creates the queue. The
-    /// answer is null if there is nothing to return.
-    fn manage(
-        &self,
-        caller: SqsCaller,
-        name: Arc<str>,
-        def: Option<QueueDef>,
-        operation: Value,
-    ) -> BoxFuture<'_, Result<Value, CommandError>>;
-
-    /// A queue's URL, ARN, attributes in effect, and tags. `host` is the one that the request named.
-    fn describe_queue(
-        &self,
-        vhost: &str,
-        name: &str,
-        description: QueueDescription,
-        host: Option<&str>,
-    ) -> Value;
-
-    /// The fields that SQS adds to the first message of `run`.
-    fn describe_message(&self, vhost: &str, queue: &str, run: &Delivery) -> Value;
+async fn open(target: &Target) -> Result<Box<dyn QueueOperations>, ApiError> {
+    let (api, caller, peer, Path((vhost, name))) = target;
+    let caller = caller.for_aws(api, peer.0.clone(), vhost).await?;
+    Ok(api.sqs()?.queue(caller, name.as_str().into()))
 }
 
-/// A user of the management API in a virtual host.
-pub struct SqsCaller {
-    /// Whose permissions and IAM policies apply.
-    pub user: Arc<dyn User>,
-    /// Where the request comes from.
-    pub peer: Peer,
-    /// The virtual host.
-    pub vhost: Arc<str>,
-    /// The user's session there, whose changes are in the audit log.
-    pub client: Client,
-}
-
-impl SqsCaller {
-    pub(super) async fn new(
-        api: &Api,
-        caller: Caller,
-        peer: Peer,
-        vhost: &str,
-    ) -> Result<SqsCaller, ApiError> {
-        let client = caller.client(api, vhost).await?;
-        Ok(SqsCaller { user: caller.user, peer, vhost: vhost.into(), client })
-    }
-}
-
-impl Api {
-    /// Says who serves SQS. Only the first call has an effect.
-    pub fn set_sqs(&self, sqs: Arc<dyn Sqs>) {
-        self.sqs.set(sqs).ok();
-    }
-
-    pub(super) fn sqs(&self) -> Result<&dyn Sqs, ApiError> {
-        self.sqs.get().map(|sqs| &**sqs).ok_or(ApiError::Unavailable)
-    }
-}
-
-async fn execute(
+/// Applies the attributes and tags of a declaration. With `def`, it also creates the queue.
+pub(super) async fn declare(
     api: &Api,
-    caller: Caller,
-    peer: Peer,
-    (vhost, name): (String, String),
-    operation: &str,
-    body: Body<Value>,
-) -> Result<Response, ApiError> {
-    let request = json!({ operation: body.0? });
-    let caller = SqsCaller::new(api, caller, peer, &vhost).await?;
-    if operation == "send" {
-        publish::must_have_room(api)?;
+    caller: AwsCaller,
+    name: Arc<str>,
+    def: Option<QueueDef>,
+    attributes: Object,
+    tags: Object,
+) -> Result<(), ApiError> {
+    let queue = api.sqs()?.queue(caller, name);
+    let settings = SqsSettings { attributes, tags: decode_json(tags.into())? };
+    match def {
+        Some(def) => queue.create(def, settings).await?,
+        None => queue.update(settings).await?,
     }
-    Ok(match api.sqs()?.manage(caller, name.into(), None, request).await? {
-        Value::Null => StatusCode::NO_CONTENT.into_response(),
-        answer => Json(answer).into_response(),
-    })
+    Ok(())
 }
 
-/// Handlers that pass on the operation of their name.
-macro_rules! handlers {
-    ($($operation:ident),*) => {$(
-        pub(super) async fn $operation(
-            State(api): ApiState,
-            caller: Caller,
-            Extension(peer): Extension<Peer>,
-            Path(names): Path<(String, String)>,
-            body: Body<Value>,
-        ) -> Result<Response, ApiError> {
-            execute(&api, caller, peer, names, stringify!($operation), body).await
-        }
-    )*};
+pub(super) async fn update(
+    target: Target,
+    body: Body<Unchecked<SqsSettings>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.update(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
-handlers!(update, send, receive, delete_message);
+pub(super) async fn send(
+    target: Target,
+    body: Body<Unchecked<SendSqsMessage>>,
+) -> Result<Json<AcceptedMessage>, ApiError> {
+    let queue = open(&target).await?;
+    publish::must_have_room(&target.0)?;
+    Ok(Json(queue.send(decode(body)?).await?))
+}
+
+pub(super) async fn receive(
+    target: Target,
+    body: Body<Unchecked<ReceiveSqsMessages>>,
+) -> Result<Json<SqsMessages>, ApiError> {
+    Ok(Json(open(&target).await?.receive(decode(body)?).await?))
+}
+
+pub(super) async fn delete_message(
+    target: Target,
+    body: Body<Unchecked<DeleteSqsMessage>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.delete_message(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -8,67 +8,21 @@ use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use futures_util::future::BoxFuture;
-use isthmus_broker::{Author, User};
-use isthmus_definitions::AwsDefinitions;
-use isthmus_model::CommandError;
+use isthmus_api::aws::TopicOperations;
+use isthmus_api::common::Unchecked;
+use isthmus_api::sns::{
+    FilterVerdict, PublishToTopic, PutTopic, SubscribeToTopic, TestFilterPolicies, TopicDetails,
+    TopicSubscription, TopicSubscriptionDetails, TopicSummary, UpdateSubscription,
+};
+use isthmus_api::sqs::AcceptedMessage;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
+use super::aws::{CreatedOrUpdated, NoBody, created_or_updated, decode};
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::Part;
-use super::sns_lists::{self, Names, SnsList};
-use super::{Api, ApiError, ApiState, TopicMetrics, request};
-
-/// Serves SNS.
-pub trait Topics: AwsDefinitions + crate::TopicSource {
-    /// Carries out `{"vhost": …, "name": …, "id": …, "request": {OPERATION: BODY}}`. The answer is
-    /// null if there is nothing to tell.
-    fn manage(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Value, CommandError>>;
-
-    /// The same for SMS, mobile push and captured messages.
-    fn manage_mobile(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Value, CommandError>>;
-
-    /// Collects the list `{"of": KIND, "vhosts": […], "name": …, "platform": …}`.
-    fn list(
-        &self,
-        user: Arc<dyn User>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Box<dyn SnsList>, CommandError>>;
-
-    /// Encrypts the credentials of platform applications with the key ring's newest key.
-    fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>>;
-
-    /// Failed deliveries, for the health model. Called on a thread that may block.
-    fn health(&self) -> Value;
-
-    /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
-    /// ceased to lead before they did.
-    fn catch_up(&self) -> BoxFuture<'_, bool>;
-
-    /// The counters of each topic of a virtual host. Called on a thread that may block.
-    fn metrics(&self, vhost: &str) -> Vec<TopicMetrics>;
-}
-
-impl Api {
-    /// Says who serves SNS. Only the first call has an effect.
-    pub fn set_topics(&self, topics: Box<dyn Topics>) {
-        let topics: Arc<dyn Topics> = topics.into();
-        self.mirror.topics.set(topics.clone()).ok();
-        self.topics.set(topics).ok();
-    }
-}
+use super::signature::List;
+use super::{Api, ApiError, ApiState, sns_lists, vhosts};
 
 /// Answers a change only once subscriptions follow it: no message may reach a subscriber after the
 /// operator was told that the permission is gone.
@@ -79,7 +33,7 @@ pub(super) async fn catch_up(State(api): ApiState, request: Request, next: Next)
     let before = version().filter(|_| !request.method().is_safe() && leads());
     let response = next.run(request).await;
     if let Some(topics) = api.topics.get().filter(|_| before.is_some() && before != version())
-        && !topics.catch_up().await
+        && topics.catch_up().await.is_err()
         // A request that has failed may have changed some settings, too. It keeps its own error.
         && response.status().is_success()
     {
@@ -88,34 +42,21 @@ pub(super) async fn catch_up(State(api): ApiState, request: Request, next: Next)
     response
 }
 
-async fn ask(api: &Api, caller: &Caller, asked: Value) -> Result<Value, ApiError> {
-    caller.must_see(api, asked["vhost"].as_str().unwrap_or_default()).await?;
-    let topics = api.topics.get().ok_or(ApiError::Unavailable)?;
-    Ok(topics.manage(Arc::clone(&caller.user), request::author(), asked).await?)
+#[derive(Deserialize)]
+pub(super) struct TopicPath {
+    vhost: String,
+    name: String,
 }
 
-/// Handlers that pass on the operation of their name, with the status of an answer that has a body.
-macro_rules! handlers {
-    ($($operation:ident: $status:ident),*) => {$(
-        pub(super) async fn $operation(
-            State(api): ApiState,
-            caller: Caller,
-            Path(names): Path<Names>,
-            body: Body<Value>,
-        ) -> Result<Response, ApiError> {
-            let mut asked = json!(names);
-            asked["request"][stringify!($operation)] = body.0?;
-            Ok(match ask(&api, &caller, asked).await? {
-                Value::Null => StatusCode::NO_CONTENT.into_response(),
-                answer => (StatusCode::$status, Json(answer)).into_response(),
-            })
-        }
-    )*};
-}
+type SubscriptionPath = Path<(String, String, String)>;
 
-handlers!(put: CREATED, delete: OK, publish: OK, test: OK);
-handlers!(subscribe: CREATED, get_subscription: OK, change: OK, unsubscribe: OK);
-handlers!(request_confirmation: OK);
+/// A request about a topic or one of its subscriptions.
+type Target = (ApiState, Caller, Path<TopicPath>);
+
+async fn open((api, caller, path): &Target) -> Result<Box<dyn TopicOperations>, ApiError> {
+    let caller = caller.for_sns(api, &path.vhost).await?;
+    Ok(api.sns()?.topic(caller, path.name.clone()))
+}
 
 #[derive(Deserialize)]
 pub(super) struct Shown {
@@ -124,34 +65,115 @@ pub(super) struct Shown {
 }
 
 pub(super) async fn get(
-    State(api): ApiState,
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
+    target: Target,
     Query(shown): Query<Shown>,
-) -> Result<Json<Value>, ApiError> {
-    let request = json!({ "get": { "subscriptions": shown.subscriptions.unwrap_or(true) } });
-    let asked = json!({ "vhost": vhost, "name": name, "request": request });
-    Ok(Json(ask(&api, &caller, asked).await?))
+) -> Result<Json<TopicDetails>, ApiError> {
+    Ok(Json(open(&target).await?.get(shown.subscriptions.unwrap_or(true)).await?))
 }
 
-/// The topics of one virtual host, or of all that the caller sees.
+pub(super) async fn put(
+    target: Target,
+    body: Body<Unchecked<PutTopic>>,
+) -> Result<CreatedOrUpdated, ApiError> {
+    Ok(created_or_updated(open(&target).await?.put(decode(body)?).await?))
+}
+
+pub(super) async fn delete(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    open(&target).await?.delete().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn publish(
+    target: Target,
+    body: Body<Unchecked<PublishToTopic>>,
+) -> Result<Json<AcceptedMessage>, ApiError> {
+    Ok(Json(open(&target).await?.publish(decode(body)?).await?))
+}
+
+pub(super) async fn test(
+    target: Target,
+    body: Body<Unchecked<TestFilterPolicies>>,
+) -> Result<Json<Vec<FilterVerdict>>, ApiError> {
+    Ok(Json(open(&target).await?.test(decode(body)?).await?))
+}
+
+pub(super) async fn subscribe(
+    target: Target,
+    body: Body<Unchecked<SubscribeToTopic>>,
+) -> Result<(StatusCode, Json<TopicSubscription>), ApiError> {
+    let created = open(&target).await?.subscribe(decode(body)?).await?;
+    Ok((StatusCode::CREATED, Json(created)))
+}
+
+pub(super) async fn get_subscription(
+    target: Target,
+    Path((_, _, id)): SubscriptionPath,
+    _: NoBody,
+) -> Result<Json<TopicSubscriptionDetails>, ApiError> {
+    Ok(Json(open(&target).await?.subscription(id).await?))
+}
+
+pub(super) async fn change(
+    target: Target,
+    Path((_, _, id)): SubscriptionPath,
+    body: Body<Unchecked<UpdateSubscription>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.update_subscription(id, decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn unsubscribe(
+    target: Target,
+    Path((_, _, id)): SubscriptionPath,
+    _: NoBody,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.unsubscribe(id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn request_confirmation(
+    target: Target,
+    Path((_, _, id)): SubscriptionPath,
+    _: NoBody,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.request_confirmation(id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// The virtual host and the topic that a list is limited to.
+#[derive(Default, Deserialize)]
+pub(super) struct Scope {
+    vhost: Option<String>,
+    name: Option<String>,
+}
+
+impl Scope {
+    async fn vhosts(&self, api: &Api, caller: &Caller) -> Result<Vec<Arc<str>>, ApiError> {
+        match self.vhost.as_deref() {
+            Some(vhost) => caller.must_see(api, vhost).await.map(|()| vec![vhost.into()]),
+            None => vhosts::seen_by(caller, api).await,
+        }
+    }
+}
+
 pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
-    names: Option<Path<Names>>,
+    scope: Option<Path<Scope>>,
     part: Part,
-) -> Result<Response, ApiError> {
-    let names = names.map(|Path(names)| names).unwrap_or_default();
-    sns_lists::answer(&api, &caller, "topics", names, part).await
+) -> Result<List<TopicSummary>, ApiError> {
+    let scope = scope.map(|Path(scope)| scope).unwrap_or_default();
+    let vhosts = scope.vhosts(&api, &caller).await?;
+    sns_lists::respond(part, api.sns()?.list(caller.user, vhosts)).await
 }
 
-/// The subscriptions of one topic, of one virtual host, or all that the caller sees.
 pub(super) async fn list_subscriptions(
     State(api): ApiState,
     caller: Caller,
-    names: Option<Path<Names>>,
+    scope: Option<Path<Scope>>,
     part: Part,
-) -> Result<Response, ApiError> {
-    let names = names.map(|Path(names)| names).unwrap_or_default();
-    sns_lists::answer(&api, &caller, "subscriptions", names, part).await
+) -> Result<List<TopicSubscription>, ApiError> {
+    let scope = scope.map(|Path(scope)| scope).unwrap_or_default();
+    let vhosts = scope.vhosts(&api, &caller).await?;
+    sns_lists::respond(part, api.sns()?.list_subscriptions(caller.user, vhosts, scope.name)).await
 }

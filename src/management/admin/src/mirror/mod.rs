@@ -24,14 +24,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
+use isthmus_api::aws::{StreamSource, TopicSource};
 use isthmus_broker::{Broker, Leader, QueueCounters, QueueStats};
 use isthmus_model::{QueueId, SessionId, unix_ms};
 
 pub(crate) use self::aws_streams::{
     ACTIVE_MS, DATA_STREAM_SERIES, DELIVERY_STREAM_SERIES, StreamHistories,
-};
-pub use self::aws_streams::{
-    DeliveryCounts, DeliveryReading, ShardReader, ShardUsage, StreamSource,
 };
 pub(crate) use self::histories::History;
 pub(crate) use self::links::Used;
@@ -42,7 +40,7 @@ pub(crate) use self::roster::{
     Member, Roster, connection_name, host_name, is_internal, session_name,
 };
 pub(crate) use self::routing::{BRIDGE_SERIES, Bridge, EXCHANGE_SERIES, Routing, TOPIC_SERIES};
-pub use self::sources::{BridgeEnd, BridgeReading, BridgeSource, Subscriber, TopicSource};
+pub use self::sources::{BridgeEnd, BridgeReading, BridgeSource};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
 use crate::ProtocolTraffic;
 use crate::traffic::PROTOCOLS;

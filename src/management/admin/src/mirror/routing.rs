@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_api::aws::{TopicMetrics, TopicSource};
 use isthmus_broker::{Broker, Leader, Links, Named, Stop};
 use isthmus_model::{Destination, SettingKey, SettingKind};
 
 use super::aws_streams::StreamHistories;
 use super::histories::{Histories, Name};
 use super::links::RecentLinks;
-use super::sources::{BridgeEnd, BridgeReading, BridgeSource, TopicSource};
+use super::sources::{BridgeEnd, BridgeReading, BridgeSource};
 use super::track::Point;
 use super::{now_ms, paced};
-use crate::{TopicMetrics, pace};
+use crate::pace;
 
 pub(crate) const EXCHANGE_SERIES: [&str; 2] = ["publish_in", "publish_out"];
 pub(crate) const TOPIC_SERIES: [&str; 3] = ["publish", "deliver", "fail"];

@@ -1,33 +1,8 @@
-//! What SNS and the bridges report for history and for the flow map.
+//! What the bridges report for history and for the flow map.
 
 use std::sync::Arc;
 
-use isthmus_model::{Destination, SettingKey};
-
-use crate::{SnsTotals, TopicMetrics};
-
-/// The statistics of SNS.
-pub trait TopicSource: Send + Sync {
-    /// The totals of all topics.
-    fn totals(&self) -> SnsTotals;
-
-    /// The counters of the topics that have changed since the last call, and of `others`.
-    fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicMetrics>;
-
-    /// The subscription with this id.
-    fn subscriber(&self, vhost: &str, id: &str) -> Option<Subscriber>;
-}
-
-/// Where the outbox of a subscription delivers to.
-#[derive(Clone, Debug)]
-pub struct Subscriber {
-    /// The topic's name.
-    pub topic: String,
-    /// As SNS names it, such as `https` or `sms`.
-    pub protocol: &'static str,
-    /// The subscribed queue, if it is in the topic's virtual host.
-    pub queue: Option<String>,
-}
+use isthmus_model::Destination;
 
 /// The statistics of the bridges.
 pub trait BridgeSource: Send + Sync {

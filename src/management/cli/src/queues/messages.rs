@@ -3,7 +3,12 @@
 use std::io;
 
 use clap::Args;
-use serde_json::{Number, Value, json};
+use isthmus_api::field;
+use isthmus_api::sqs::{
+    AcceptedMessage, DeleteSqsMessage, ReceiveSqsMessages, SendSqsMessage, SqsMessage,
+    SqsMessageAttribute, SqsMessages,
+};
+use serde_json::{Number, json};
 
 use super::settings::seconds;
 use crate::messages::printable;
@@ -65,32 +70,30 @@ pub(super) fn send(broker: &Broker, queue: &str, args: &SendArgs) -> Result<(), 
     // SQS has no booleans, and JSON would round a long number.
     for (name, text) in args.attribute.iter().filter_map(|pair| pair.split_once('=')) {
         let kind = if serde_json::from_str::<Number>(text).is_ok() { "Number" } else { "String" };
-        attributes[name] = json!({ "type": kind, "value": text });
+        let attribute = SqsMessageAttribute { data_type: kind.to_owned(), value: text.to_owned() };
+        attributes[name] = json!(attribute);
     }
-    let message = json!({
-        "body": body,
-        "group_id": args.group_id,
-        "deduplication_id": args.deduplication_id,
-        "delay_seconds": args.delay,
-        "attributes": attributes,
-    });
-    let answer = broker.old_post(&format!("{queue}/send"), &message)?;
-    match broker.json {
-        true => say(&format!("{answer:#}")),
-        false => say(&format!("sent message {}", cell(&answer["message_id"]))),
-    }
+    let message = SendSqsMessage {
+        body,
+        group_id: args.group_id.clone(),
+        deduplication_id: args.deduplication_id.clone(),
+        delay_seconds: args.delay.map(u64::cast_signed),
+        attributes,
+    };
+    let sent = broker.post_for::<AcceptedMessage>(&format!("{queue}/send"), &message)?;
+    broker.show(&sent, &format!("sent message {}", cell(&sent.message_id)));
     Ok(())
 }
 
 pub(super) fn receive(broker: &Broker, queue: &str, args: &ReceiveArgs) -> Result<(), ManageError> {
-    let request = json!({
-        "count": args.count,
-        "visibility_timeout": args.visibility_timeout,
-        "wait_seconds": args.wait,
-    });
-    let messages = broker.old_post(&format!("{queue}/receive"), &request)?["messages"].take();
-    match messages.as_array().map_or(&[][..], Vec::as_slice) {
-        _ if broker.json => say(&format!("{messages:#}")),
+    let request = ReceiveSqsMessages {
+        count: Some(args.count.into()),
+        visibility_timeout: args.visibility_timeout.map(u64::cast_signed),
+        wait_seconds: args.wait.cast_signed(),
+    };
+    let reply = broker.post_for::<SqsMessages>(&format!("{queue}/receive"), &request)?;
+    match &reply.messages[..] {
+        _ if broker.json => say(&format!("{:#}", reply.json[field!(SqsMessages, messages)])),
         [] => say("no message is available"),
         all => all.iter().for_each(|message| say(&text(message))),
     }
@@ -102,23 +105,26 @@ pub(super) fn delete(
     queue: &str,
     args: &DeleteMessageArgs,
 ) -> Result<(), ManageError> {
-    let request = json!({ "receipt_handle": args.receipt_handle });
-    broker.old_post(&format!("{queue}/delete-message"), &request)?;
+    let request = DeleteSqsMessage { receipt_handle: args.receipt_handle.clone() };
+    broker.post(&format!("{queue}/delete-message"), &request)?;
     say("message deleted");
     Ok(())
 }
 
-fn text(message: &Value) -> String {
-    let mut lines = vec![format!("message {}", cell(&message["message_id"]))];
-    for field in ["receipt_handle", "receive_count", "group_id", "deduplication_id"] {
-        if !message[field].is_null() {
-            lines.push(format!("  {}: {}", field.replace('_', " "), cell(&message[field])));
-        }
+fn text(message: &SqsMessage) -> String {
+    let mut lines = vec![format!("message {}", cell(&message.message_id))];
+    let fields = [
+        ("receipt handle", Some(cell(&message.receipt_handle))),
+        ("receive count", message.receive_count.as_ref().map(cell)),
+        ("group id", message.group_id.as_ref().map(cell)),
+        ("deduplication id", message.deduplication_id.as_ref().map(cell)),
+    ];
+    lines.extend(
+        fields.into_iter().filter_map(|(label, value)| Some(format!("  {label}: {}", value?))),
+    );
+    for (name, attribute) in &message.attributes {
+        lines.push(format!("  attribute {}: {}", cell(name), cell(&attribute.value)));
     }
-    for (name, attribute) in message["attributes"].as_object().into_iter().flatten() {
-        let name = cell(&name.as_str());
-        lines.push(format!("  attribute {name}: {}", cell(&attribute["value"])));
-    }
-    lines.push(printable(message["body"].as_str().unwrap_or_default()));
+    lines.push(printable(&message.body));
     lines.join("\n")
 }

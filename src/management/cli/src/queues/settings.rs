@@ -3,12 +3,16 @@
 use std::path::Path;
 
 use clap::Args;
-use serde_json::{Map, Value, json};
+use isthmus_api::queues::QueueDetails;
+use isthmus_api::sqs::SqsSettings;
+use isthmus_api::units::{ByteSize, TimeSpan};
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::ManageError;
+use crate::data_streams::tag_changes;
 use crate::objects::texts;
 use crate::table::cell;
-use isthmus_api::units::{ByteSize, TimeSpan};
 
 /// The value that removes a setting.
 const NONE: &str = "none";
@@ -71,8 +75,7 @@ fn retention(text: &str) -> Result<Value, String> {
 }
 
 impl Settings {
-    /// `attributes` and `tags` for the API.
-    pub(super) fn body(&self) -> Result<Value, ManageError> {
+    pub(super) fn body(&self) -> Result<SqsSettings, ManageError> {
         let redrive = self.dead_letter_queue.as_deref().map(|queue| match queue {
             NONE => Value::Null,
             _ => json!({ "deadLetterTargetArn": queue, "maxReceiveCount": self.max_receives }),
@@ -103,7 +106,7 @@ impl Settings {
         let mut attributes = texts(&self.attribute)?;
         attributes
             .extend(named.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
-        Ok(json!({ "attributes": attributes, "tags": texts(&self.tag)? }))
+        Ok(SqsSettings { attributes, tags: tag_changes(&self.tag, &[])? })
     }
 }
 
@@ -117,53 +120,57 @@ fn read_policy(file: &Path) -> Result<String, ManageError> {
     }
 }
 
-/// A queue of the API, one line for each thing that it has.
-pub(super) fn describe(queue: &Value) -> String {
-    let (sqs, attributes) = (&queue["sqs"], &queue["sqs"]["attributes"]);
-    let text =
-        |value: &Value| Some(cell(value)).filter(|text| !value.is_null() && !text.is_empty());
-    let number = |name: &str| attributes[name].as_str()?.parse::<u64>().ok();
+/// `None` if the value is null or empty.
+fn text(value: &impl Serialize) -> Option<String> {
+    let value = json!(value);
+    Some(cell(&value)).filter(|text| !value.is_null() && !text.is_empty())
+}
+
+fn pairs<'a>(all: impl Iterator<Item = (&'a String, impl Serialize)>) -> Option<String> {
+    text(&Vec::from_iter(all.map(|(key, value)| format!("{key}={}", cell(&value)))))
+}
+
+/// One line for each property that the queue has.
+pub(super) fn describe(details: &QueueDetails) -> String {
+    let (queue, sqs) = (&details.queue, details.sqs.as_ref());
+    let attribute = |name: &str| sqs?.attributes.get(name);
+    let number = |name: &str| attribute(name)?.parse::<u64>().ok();
     let time = |name: &str| number(name).map(|seconds| TimeSpan::secs(seconds).to_string());
-    let document = |name: &str| serde_json::from_str::<Value>(attributes[name].as_str()?).ok();
-    let pairs = |value: &Value| {
-        let all = value.as_object().into_iter().flat_map(Map::iter);
-        let all: Value = all.map(|(key, value)| format!("{key}={}", cell(value))).collect();
-        text(&all)
-    };
-    let kind = match cell(&queue["type"]) {
+    let document = |name: &str| serde_json::from_str::<Value>(attribute(name)?).ok();
+    let kind = match cell(&queue.kind) {
         kind if kind == "stream" => kind,
-        kind if queue["fifo"] == true => format!("FIFO, {kind}"),
+        kind if queue.fifo => format!("FIFO, {kind}"),
         kind => format!("standard, {kind}"),
     };
     let retention = time("MessageRetentionPeriod").unwrap_or_else(|| "unlimited".to_owned());
     let lines = [
-        ("name", text(&queue["name"])),
-        ("virtual host", text(&queue["vhost"])),
+        ("name", text(&queue.name)),
+        ("virtual host", text(&queue.vhost)),
         ("type", Some(kind)),
-        ("internal", text(&queue["internal"])),
-        ("URL", text(&sqs["url"])),
-        ("ARN", text(&sqs["arn"])),
-        ("ready", text(&queue["messages_ready"])),
-        ("in flight", text(&queue["messages_unacknowledged"])),
-        ("delayed", text(&queue["messages_delayed"])),
-        ("consumers", text(&queue["consumers"])),
+        ("internal", text(&queue.internal)),
+        ("URL", sqs.map(|sqs| cell(&sqs.url))),
+        ("ARN", sqs.map(|sqs| cell(&sqs.arn))),
+        ("ready", text(&queue.lengths.messages_ready)),
+        ("in flight", text(&queue.lengths.messages_unacknowledged)),
+        ("delayed", text(&details.messages_delayed)),
+        ("consumers", text(&queue.consumers)),
         ("visibility timeout", time("VisibilityTimeout")),
         ("delay", time("DelaySeconds")),
-        ("retention", sqs.is_object().then_some(retention)),
+        ("retention", sqs.map(|_| retention)),
         ("maximum message size", number("MaximumMessageSize").map(|n| ByteSize(n).to_string())),
         ("receive wait time", time("ReceiveMessageWaitTimeSeconds")),
-        ("content deduplication", text(&attributes["ContentBasedDeduplication"])),
-        ("deduplication scope", text(&attributes["DeduplicationScope"])),
-        ("dead-letter queue", text(&queue["dead_letter_queue"])),
+        ("content deduplication", text(&attribute("ContentBasedDeduplication"))),
+        ("deduplication scope", text(&attribute("DeduplicationScope"))),
+        ("dead-letter queue", text(&queue.dead_letter_queue)),
         ("maximum receives", document("RedrivePolicy").map(|one| cell(&one["maxReceiveCount"]))),
-        ("dead-letter exchange", text(&queue["dead_letter_exchange"])),
-        ("dead letters from", text(&queue["dead_letter_sources"])),
+        ("dead-letter exchange", text(&queue.dead_letter_exchange)),
+        ("dead letters from", text(&details.dead_letter_sources)),
         ("redrive allow policy", document("RedriveAllowPolicy").as_ref().map(cell)),
         ("access policy", document("Policy").as_ref().map(cell)),
-        ("tags", pairs(&sqs["tags"])),
-        ("arguments", pairs(&queue["arguments"])),
-        ("policy", text(&queue["policy"])),
-        ("operator policy", text(&queue["operator_policy"])),
+        ("tags", sqs.and_then(|sqs| pairs(sqs.tags.iter()))),
+        ("arguments", pairs(queue.arguments.iter())),
+        ("policy", text(&queue.policy)),
+        ("operator policy", text(&queue.operator_policy)),
     ];
     let lines =
         lines.into_iter().filter_map(|(label, value)| Some(format!("{label:<22} {}", value?)));

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use isthmus_api::kinesis::{DataStreamConsumer, DataStreamConsumerKind as Kind, FanOutConsumer};
 use isthmus_broker::client::FIREHOSE_OFFSET_PREFIX;
-use serde_json::{Value, json};
 
 use super::snapshot::{DataStream, ShardState};
 use crate::api::streams::reading::lag;
@@ -14,7 +14,7 @@ use crate::pace;
 const OFFSETS_MAX: usize = 1_000;
 
 /// A consumer's name and type.
-type Who<'s> = (&'s str, &'static str);
+type Who<'s> = (&'s str, Kind);
 
 #[derive(Debug, Default)]
 pub(super) struct Progress {
@@ -35,22 +35,22 @@ impl Progress {
 
 fn of_offset(name: &str) -> Who<'_> {
     match name.strip_prefix(FIREHOSE_OFFSET_PREFIX) {
-        Some(name) => (name, "delivery_stream"),
-        None => (name, "stored_offset"),
+        Some(name) => (name, Kind::DeliveryStream),
+        None => (name, Kind::StoredOffset),
     }
 }
 
 fn add_shard<'s>(all: &mut BTreeMap<Who<'s>, Progress>, shard: &'s ShardState) {
     let (held, mut named) = (&shard.reading.status.description, HashSet::new());
     for reader in shard.usage.iter().flat_map(|usage| &usage.readers) {
-        let kind = if reader.is_fan_out { "fan_out" } else { "polling" };
+        let kind = if reader.is_fan_out { Kind::FanOut } else { Kind::Polling };
         let progress = all.entry((&*reader.name, kind)).or_default();
         progress.add(lag(held, reader.next));
         progress.behind_ms = progress.behind_ms.max(Some(reader.behind_ms));
         progress.idle_ms = progress.idle_ms.into_iter().chain([reader.idle_ms]).min();
     }
     for (consumer, reader) in shard.reading.readers() {
-        let who = reader.name.as_deref().map_or((&*consumer.tag, "connected"), of_offset);
+        let who = reader.name.as_deref().map_or((&*consumer.tag, Kind::Connected), of_offset);
         named.extend(reader.name.as_deref());
         all.entry(who).or_default().add(reader.lag);
     }
@@ -61,32 +61,31 @@ fn add_shard<'s>(all: &mut BTreeMap<Who<'s>, Progress>, shard: &'s ShardState) {
     }
 }
 
-/// The consumers of enhanced fan-out, each with its `name` and `arn`.
-fn registered(stream: &DataStream) -> impl Iterator<Item = &Value> {
-    stream.attributes.get("registered_consumers").and_then(Value::as_array).into_iter().flatten()
+fn registered(stream: &DataStream) -> impl Iterator<Item = &FanOutConsumer> {
+    stream.description.attributes.registered_consumers.iter()
 }
 
 pub(super) fn of(stream: &DataStream) -> BTreeMap<Who<'_>, Progress> {
-    let names: HashSet<&str> = registered(stream).filter_map(|one| one["name"].as_str()).collect();
-    let mut all = names.iter().map(|name| ((*name, "fan_out"), Progress::default())).collect();
+    let names: HashSet<&str> = registered(stream).map(|one| &*one.name).collect();
+    let mut all = names.iter().map(|name| ((*name, Kind::FanOut), Progress::default())).collect();
     pace::each(&stream.shards).for_each(|shard| add_shard(&mut all, shard));
-    all.retain(|(name, kind), _| *kind != "fan_out" || names.contains(name));
+    all.retain(|(name, kind), _| *kind != Kind::FanOut || names.contains(name));
     all
 }
 
-pub(super) fn rows(stream: &DataStream) -> Vec<Value> {
+pub(super) fn rows(stream: &DataStream) -> Vec<DataStreamConsumer> {
     let now_ms = now_ms();
     let row = |((name, kind), progress): (Who<'_>, Progress)| {
-        let own = registered(stream).find(|one| kind == "fan_out" && one["name"] == name);
-        json!({
-            "name": name,
-            "type": kind,
-            "arn": own.map(|one| &one["arn"]),
-            "shards": progress.shards,
-            "lag": progress.lag,
-            "behind_ms": progress.behind_ms,
-            "last_read_at": progress.idle_ms.map(|idle_ms| now_ms.saturating_sub(idle_ms)),
-        })
+        let own = registered(stream).find(|one| kind == Kind::FanOut && one.name == name);
+        DataStreamConsumer {
+            name: name.to_owned(),
+            kind,
+            arn: own.map(|one| one.arn.clone()),
+            shards: progress.shards,
+            lag: progress.lag,
+            behind_ms: progress.behind_ms,
+            last_read_at: progress.idle_ms.map(|idle_ms| now_ms.saturating_sub(idle_ms)),
+        }
     };
     pace::each(of(stream)).map(row).collect()
 }

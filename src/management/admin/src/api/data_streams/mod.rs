@@ -7,25 +7,31 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
-use axum::response::Response;
+use axum::http::StatusCode;
 use axum::{Extension, Json};
+use isthmus_api::aws::KinesisOperations;
+use isthmus_api::common::Unchecked;
+use isthmus_api::field;
+use isthmus_api::kinesis::{
+    CreateDataStream, DataStreamConsumer, DataStreamDetails, DataStreamShard, DataStreamSummary,
+    KinesisRecordId, MergeShards, PutKinesisRecord, ScaleDataStream, SplitShard, UpdateDataStream,
+};
 use isthmus_broker::{Access, Peer, decide};
 use isthmus_model::{Action, Resource};
-use serde_json::{Value, json};
 
 use self::snapshot::DataStream;
-use super::aws_streams::{StreamService, execute, handlers};
+use super::aws::{NoBody, Target, decode};
+use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row};
+use super::signature::List;
 use super::streams::missing;
 use super::view::spawn_blocking;
-use super::{Api, ApiError, ApiState};
+use super::{Api, ApiError, ApiState, publish};
 use crate::pace;
 
 /// The most hot keys that are shown.
 const HOT_KEYS_MAX: usize = 10;
-
-handlers!(Kinesis: create, update, scale, split, merge, put, delete);
 
 /// A data stream in a list.
 #[derive(Clone)]
@@ -33,26 +39,32 @@ struct Listed {
     vhost: Arc<str>,
     name: Arc<str>,
     /// `None` until the row is completed, or if the stream was deleted meanwhile.
-    summary: Option<Value>,
+    summary: Option<DataStreamSummary>,
 }
 
 impl Row for Listed {
-    type Shown = Value;
+    type Shown = DataStreamSummary;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.name)
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const NAME: &str = field!(DataStreamSummary, name);
+        const VHOST: &str = field!(DataStreamSummary, vhost);
         match field {
-            "name" => Some(Key::Text(self.name())),
-            "vhost" => Some(Key::Text(Cow::Borrowed(&self.vhost))),
+            NAME => Some(Key::Text(self.name())),
+            VHOST => Some(Key::Text(Cow::Borrowed(&self.vhost))),
             _ => None,
         }
     }
 
-    fn show(&self) -> Value {
-        let bare = || json!({ "name": &*self.name, "vhost": &*self.vhost });
+    fn show(&self) -> DataStreamSummary {
+        let bare = || DataStreamSummary {
+            name: self.name.to_string(),
+            vhost: self.vhost.to_string(),
+            ..DataStreamSummary::default()
+        };
         self.summary.clone().unwrap_or_else(bare)
     }
 }
@@ -75,7 +87,7 @@ pub(super) async fn list(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<DataStreamSummary>, ApiError> {
     let mut vhosts = caller.vhosts(&api, vhost).await?;
     let topology = api.view().await?.topology;
     let rows = spawn_blocking(move || {
@@ -91,7 +103,7 @@ pub(super) async fn list(
         }
         rows
     });
-    part.old_of_completed(&api, rows.await?).await
+    part.of_completed(&api, rows.await?).await
 }
 
 async fn find(
@@ -109,22 +121,20 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(names): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<DataStreamDetails>, ApiError> {
     let stream = find(&api, &caller, names).await?;
     let access = caller.user.enter(&stream.vhost).await.ok();
     let (mut shown, hottest) =
         spawn_blocking(move || (stream.details(), stream.hot_keys(HOT_KEYS_MAX))).await?;
     // Partition keys are part of the records, so they need the same permission.
-    let mut readable = Vec::new();
     if let Some(mut access) = access {
         for (shard, key) in hottest {
             let may = |access: &mut dyn Access| access.check(Action::Read, Resource::Queue(&shard));
             if decide(&mut *access, may).await.is_ok() {
-                readable.push(key);
+                shown.hot_keys.push(key);
             }
         }
     }
-    shown["hot_keys"] = readable.into();
     Ok(Json(shown))
 }
 
@@ -133,9 +143,9 @@ pub(super) async fn list_shards(
     caller: Caller,
     Path(names): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<DataStreamShard>, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    spawn_blocking(move || part.old_of(&stream.shard_rows())).await?
+    spawn_blocking(move || part.of_shown(&stream.shard_rows())).await?
 }
 
 pub(super) async fn list_consumers(
@@ -143,9 +153,9 @@ pub(super) async fn list_consumers(
     caller: Caller,
     Path(names): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<DataStreamConsumer>, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    spawn_blocking(move || part.old_of(&consumers::rows(&stream))).await?
+    spawn_blocking(move || part.of_shown(&consumers::rows(&stream))).await?
 }
 
 pub(super) async fn deregister(
@@ -153,7 +163,68 @@ pub(super) async fn deregister(
     caller: Caller,
     Extension(peer): Extension<Peer>,
     Path((vhost, name, consumer)): Path<(String, String, String)>,
-) -> Result<Response, ApiError> {
-    let operation = ("deregister", json!({ "consumer": consumer }));
-    execute(&api, (caller, peer), StreamService::Kinesis, (vhost, name), operation).await
+) -> Result<StatusCode, ApiError> {
+    let caller = caller.for_aws(&api, peer, &vhost).await?;
+    api.aws_streams()?.data_stream(caller, name.into()).deregister(consumer).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn open(target: &Target) -> Result<Box<dyn KinesisOperations>, ApiError> {
+    let (api, caller, peer, Path((vhost, name))) = target;
+    let caller = caller.for_aws(api, peer.0.clone(), vhost).await?;
+    Ok(api.aws_streams()?.data_stream(caller, name.as_str().into()))
+}
+
+pub(super) async fn create(
+    target: Target,
+    body: Body<Unchecked<CreateDataStream>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.create(decode(body)?).await?;
+    Ok(StatusCode::CREATED)
+}
+
+pub(super) async fn update(
+    target: Target,
+    body: Body<Unchecked<UpdateDataStream>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.update(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn scale(
+    target: Target,
+    body: Body<Unchecked<ScaleDataStream>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.scale(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn split(
+    target: Target,
+    body: Body<Unchecked<SplitShard>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.split(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn merge(
+    target: Target,
+    body: Body<Unchecked<MergeShards>>,
+) -> Result<StatusCode, ApiError> {
+    open(&target).await?.merge(decode(body)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn put(
+    target: Target,
+    body: Body<Unchecked<PutKinesisRecord>>,
+) -> Result<Json<KinesisRecordId>, ApiError> {
+    let stream = open(&target).await?;
+    publish::must_have_room(&target.0)?;
+    Ok(Json(stream.put(decode(body)?).await?))
+}
+
+pub(super) async fn delete(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
+    open(&target).await?.delete().await?;
+    Ok(StatusCode::NO_CONTENT)
 }

@@ -3,40 +3,44 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_api::aws::ShardUsage;
+use isthmus_api::field;
+use isthmus_api::kinesis::{
+    DataStreamDescription, DataStreamDetails, DataStreamShard, DataStreamSummary, HotPartitionKey,
+    ShardRange,
+};
 use isthmus_broker::Leader;
 use isthmus_model::IdMap;
 use isthmus_model::shards::{Shard, shard_id};
-use serde_json::{Map, Value, json};
 
 use super::consumers;
 use crate::api::streams::reading::{self, Reading};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
-use crate::mirror::{QUEUE_SERIES, ShardUsage, now_ms};
+use crate::mirror::{QUEUE_SERIES, now_ms};
 use crate::pace;
 
 /// The fields of [`DataStream::summary`] beside the name and the virtual host.
 pub(super) const SUMMARY_FIELDS: &[&str] = &[
-    "arn",
-    "mode",
-    "open_shards",
-    "closed_shards",
-    "retention_seconds",
-    "messages",
-    "bytes",
-    "publish_rate",
-    "deliver_rate",
-    "throttled_records",
-    "throttled_reads",
-    "consumers",
-    "max_lag",
+    field!(DataStreamSummary, arn),
+    field!(DataStreamSummary, mode),
+    field!(DataStreamSummary, open_shards),
+    field!(DataStreamSummary, closed_shards),
+    field!(DataStreamSummary, retention_seconds),
+    field!(DataStreamSummary, messages),
+    field!(DataStreamSummary, bytes),
+    field!(DataStreamSummary, publish_rate),
+    field!(DataStreamSummary, deliver_rate),
+    field!(DataStreamSummary, throttled_records),
+    field!(DataStreamSummary, throttled_reads),
+    field!(DataStreamSummary, consumers),
+    field!(DataStreamSummary, max_lag),
 ];
 
 pub(super) struct DataStream {
     pub(super) vhost: Arc<str>,
     name: Arc<str>,
-    /// See [`AwsStreams::describe_data_stream`](crate::AwsStreams::describe_data_stream).
-    pub(super) attributes: Map<String, Value>,
+    pub(super) description: DataStreamDescription,
     /// In the order of their numbers.
     pub(super) shards: Vec<ShardState>,
 }
@@ -61,15 +65,15 @@ impl ShardState {
     }
 
     /// The fields that place it among the hash keys.
-    fn range(&self) -> Value {
+    fn range(&self) -> ShardRange {
         let (first, last) = (*self.shard.range.start(), *self.shard.range.end());
-        json!({
-            "name": shard_id(self.shard.number),
-            "number": self.shard.number,
-            "start": fraction(first),
-            "share": fraction(last - first),
-            "publish_rate": self.publish_rate,
-        })
+        ShardRange {
+            name: shard_id(self.shard.number),
+            number: self.shard.number,
+            start: fraction(first),
+            share: fraction(last - first),
+            publish_rate: self.publish_rate,
+        }
     }
 }
 
@@ -94,7 +98,7 @@ impl DataStream {
         spawn_blocking(move || {
             let used = service.shards(Some(&vhost), Some(&name)).into_iter();
             let mut used: IdMap<_, _> = used.map(|one| (one.id, one)).collect();
-            let attributes = service.describe_data_stream(&vhost, &name);
+            let description = service.describe_data_stream(&vhost, &name);
             let (routing, now_ms) = (routing.blocking_lock(), now_ms());
             let state = |shard: &Shard| {
                 let rate = |series: &str| {
@@ -113,7 +117,7 @@ impl DataStream {
                 })
             };
             let shards = pace::each(&routes.map.shards).filter_map(state).collect();
-            Some(DataStream { vhost, name, attributes, shards })
+            Some(DataStream { vhost, name, description, shards })
         })
         .await
     }
@@ -122,61 +126,61 @@ impl DataStream {
         self.shards.iter().filter(|one| one.shard.is_open())
     }
 
-    pub(super) fn summary(&self) -> Value {
+    pub(super) fn summary(&self) -> DataStreamSummary {
         let total = |of: &dyn Fn(&ShardState) -> u64| self.shards.iter().map(of).sum::<u64>();
         let rate = |of: fn(&ShardState) -> f64| self.shards.iter().map(of).fold(0.0, |a, b| a + b);
         let ages = self.open().filter_map(|one| one.reading.status.description.options.age_ms_max);
         let consumers = consumers::of(self);
-        json!({
-            "name": &*self.name,
-            "vhost": &*self.vhost,
-            "arn": self.attributes.get("arn"),
-            "mode": self.attributes.get("mode"),
-            "open_shards": self.open().count(),
-            "closed_shards": self.shards.len() - self.open().count(),
-            "retention_seconds": ages.min().map(|ms| ms / 1000),
-            "messages": total(&|one| one.reading.stats.ready),
-            "bytes": total(&|one| one.reading.stats.ready_bytes),
-            "publish_rate": rate(|one| one.publish_rate),
-            "deliver_rate": rate(|one| one.deliver_rate),
-            "throttled_records": total(&|one| one.count(|usage| usage.throttled_records)),
-            "throttled_reads": total(&|one| one.count(|usage| usage.throttled_reads)),
-            "consumers": consumers.len(),
-            "max_lag": consumers.values().filter_map(|progress| progress.lag).max(),
-        })
+        DataStreamSummary {
+            name: self.name.to_string(),
+            vhost: self.vhost.to_string(),
+            arn: self.description.arn.clone(),
+            mode: self.description.mode.to_owned(),
+            open_shards: self.open().count(),
+            closed_shards: self.shards.len() - self.open().count(),
+            retention_seconds: ages.min().map(|ms| ms / 1000),
+            messages: total(&|one| one.reading.stats.ready),
+            bytes: total(&|one| one.reading.stats.ready_bytes),
+            publish_rate: rate(|one| one.publish_rate),
+            deliver_rate: rate(|one| one.deliver_rate),
+            throttled_records: total(&|one| one.count(|usage| usage.throttled_records)),
+            throttled_reads: total(&|one| one.count(|usage| usage.throttled_reads)),
+            consumers: consumers.len(),
+            max_lag: consumers.values().filter_map(|progress| progress.lag).max(),
+        }
     }
 
-    /// The summary with all attributes, and the open shards in the order of their hash keys.
-    pub(super) fn details(&self) -> Value {
-        let mut shown = self.summary();
-        for (name, value) in &self.attributes {
-            shown[name] = value.clone();
-        }
+    /// Without the hot keys, which need a permission check.
+    pub(super) fn details(&self) -> DataStreamDetails {
         let mut open: Vec<_> = self.open().collect();
         open.sort_unstable_by_key(|one| *one.shard.range.start());
-        shown["ranges"] = open.into_iter().map(ShardState::range).collect();
-        shown
+        DataStreamDetails {
+            summary: self.summary(),
+            attributes: self.description.attributes.clone(),
+            ranges: open.into_iter().map(ShardState::range).collect(),
+            hot_keys: Vec::new(),
+        }
     }
 
     /// The busiest partition keys, each with the stream of its shard.
-    pub(super) fn hot_keys(&self, max: usize) -> Vec<(Arc<str>, Value)> {
+    pub(super) fn hot_keys(&self, max: usize) -> Vec<(Arc<str>, HotPartitionKey)> {
         let mut all = Vec::new();
         for one in self.open() {
             let keys = one.usage.iter().flat_map(|usage| &usage.hot_keys);
             all.extend(
-                keys.map(|(key, share)| (share * one.publish_rate, *share, key, &one.shard)),
+                keys.map(|hot| (hot.share * one.publish_rate, hot.share, &hot.key, &one.shard)),
             );
         }
         all.sort_by(|a, b| b.0.total_cmp(&a.0).then(b.1.total_cmp(&a.1)));
         let shown = all.into_iter().take(max).map(|(rate, share, key, shard)| {
             let id = shard_id(shard.number);
-            let shown = json!({ "key": key, "shard": id, "share": share, "rate": rate });
+            let shown = HotPartitionKey { key: key.clone(), shard: id, share, rate };
             (Arc::clone(&shard.stream), shown)
         });
         shown.collect()
     }
 
-    pub(super) fn shard_rows(&self) -> Vec<Value> {
+    pub(super) fn shard_rows(&self) -> Vec<DataStreamShard> {
         let mut children: HashMap<u32, Vec<String>> = HashMap::new();
         for ShardState { shard, .. } in &self.shards {
             for parent in &shard.parents {
@@ -184,21 +188,23 @@ impl DataStream {
             }
         }
         let row = |one: &ShardState| {
-            let (shard, mut row) = (&one.shard, one.range());
-            row["stream"] = (&*shard.stream).into();
-            row["open"] = shard.is_open().into();
-            row["first_hash_key"] = shard.range.start().to_string().into();
-            row["last_hash_key"] = shard.range.end().to_string().into();
-            row["parents"] = shard.parents.iter().copied().map(shard_id).collect();
-            row["children"] = children.remove(&shard.number).unwrap_or_default().into();
-            row["opened_at"] = Some(shard.opened_ms).filter(|ms| *ms > 0).into();
-            row["closed_at"] = shard.closed_ms.into();
-            row["messages"] = one.reading.stats.ready.into();
-            row["bytes"] = one.reading.stats.ready_bytes.into();
-            row["deliver_rate"] = one.deliver_rate.into();
-            row["throttled_records"] = one.count(|usage| usage.throttled_records).into();
-            row["throttled_reads"] = one.count(|usage| usage.throttled_reads).into();
-            row
+            let shard = &one.shard;
+            DataStreamShard {
+                range: one.range(),
+                stream: shard.stream.to_string(),
+                open: shard.is_open(),
+                first_hash_key: shard.range.start().to_string(),
+                last_hash_key: shard.range.end().to_string(),
+                parents: shard.parents.iter().copied().map(shard_id).collect(),
+                children: children.remove(&shard.number).unwrap_or_default(),
+                opened_at: Some(shard.opened_ms).filter(|ms| *ms > 0),
+                closed_at: shard.closed_ms,
+                messages: one.reading.stats.ready,
+                bytes: one.reading.stats.ready_bytes,
+                deliver_rate: one.deliver_rate,
+                throttled_records: one.count(|usage| usage.throttled_records),
+                throttled_reads: one.count(|usage| usage.throttled_reads),
+            }
         };
         pace::each(&self.shards).map(row).collect()
     }

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use isthmus_api::firehose::DeliveryReading;
+
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use super::trend::Increase;
 use super::words::{counted, duration, quoted};
-use crate::mirror::DeliveryReading;
 
 /// How long error records and lost records are reported.
 const MEMORY: Duration = Duration::from_secs(15 * 60);

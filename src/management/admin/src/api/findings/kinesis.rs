@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use isthmus_api::aws::ShardUsage;
 use isthmus_broker::Topology;
 use isthmus_model::shards::{ShardMap, shard_id};
 use isthmus_model::{IdMap, QueueId};
@@ -13,7 +14,7 @@ use super::trend::Growth;
 use super::words::duration;
 use crate::api::ApiError;
 use crate::api::view::spawn_blocking;
-use crate::mirror::{ACTIVE_MS, ShardUsage};
+use crate::mirror::ACTIVE_MS;
 use crate::pace;
 
 /// A trend must last for two of these.
@@ -161,8 +162,9 @@ impl Track {
 
 #[cfg(test)]
 mod tests {
+    use isthmus_api::aws::ShardReader;
+
     use super::*;
-    use crate::mirror::ShardReader;
 
     /// The findings after a minute, in which `change` sets the state of two shards each half.
     fn found(change: fn(u64, &mut [ShardUsage; 2])) -> Vec<Kind> {

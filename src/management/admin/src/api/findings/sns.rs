@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
+use isthmus_api::aws::{ProviderFailures, SnsHealth, TopicFailures};
 
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use super::trend::Increase;
 use super::words::{counted, messages, quoted};
-use crate::Topics;
 
 /// How long a failure is reported if no further attempt shows whether it persists.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
@@ -19,50 +18,6 @@ const DROPPING: Duration = Duration::from_secs(120);
 /// Failures in a row that are the provider's fault rather than a message's.
 const PROVIDER_FAILURES_MIN: u64 = 5;
 
-/// What [`Topics::health`] reports.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct Deliveries {
-    topics: Vec<Topic>,
-    providers: Vec<Provider>,
-    dead_letter_queues: Vec<(String, String)>,
-}
-
-/// A topic whose deliveries have failed at some time.
-#[derive(Debug, Default, Deserialize)]
-struct Topic {
-    vhost: String,
-    name: String,
-    /// Subscriptions whose last attempt failed, and the ids of the first few.
-    failing: u64,
-    failing_ids: Vec<String>,
-    error: Option<String>,
-    /// Whether one of them cannot work at all, for example because its queue is gone.
-    is_blocked: bool,
-    failed_attempts: u64,
-    dropped: u64,
-}
-
-/// A provider whose last request failed.
-#[derive(Debug, Deserialize)]
-struct Provider {
-    /// What it delivers for: `SMS`, or a platform application.
-    name: String,
-    credentials_error: Option<String>,
-    failures_in_a_row: u64,
-    error: Option<String>,
-}
-
-impl Deliveries {
-    /// Blocks.
-    pub(super) fn of(sns: Option<&dyn Topics>) -> Deliveries {
-        sns.and_then(|sns| serde_json::from_value(sns.health()).ok()).unwrap_or_default()
-    }
-
-    pub(super) fn dead_letter_queues(&self) -> impl Iterator<Item = Name> {
-        self.dead_letter_queues.iter().map(|(vhost, name)| (vhost[..].into(), name[..].into()))
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     /// Failed attempts, and dropped messages.
@@ -71,7 +26,7 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub(super) fn check(&mut self, deliveries: &Deliveries, now: Instant) -> Vec<Finding> {
+    pub(super) fn check(&mut self, deliveries: &SnsHealth, now: Instant) -> Vec<Finding> {
         let mut before = std::mem::take(self);
         let mut found = Vec::new();
         for topic in &deliveries.topics {
@@ -94,7 +49,7 @@ impl Checks {
 }
 
 fn of_topic(
-    topic: &Topic,
+    topic: &TopicFailures,
     name: &Name,
     has_failed: bool,
     (dropped, is_dropping): (u64, bool),
@@ -131,8 +86,8 @@ fn of_topic(
     })
 }
 
-fn of_provider(provider: &Provider, has_failed: bool) -> Option<Finding> {
-    let Provider { name, failures_in_a_row: failures, .. } = provider;
+fn of_provider(provider: &ProviderFailures, has_failed: bool) -> Option<Finding> {
+    let ProviderFailures { name, failures_in_a_row: failures, .. } = provider;
     let about = About::Provider(name.clone());
     if let Some(error) = &provider.credentials_error {
         return Some(Finding::new(
@@ -163,8 +118,13 @@ mod tests {
     fn drops_are_urgent_until_the_endpoint_recovers() {
         let (start, mut checks) = (Instant::now(), Checks::default());
         let mut at = |minutes: u64, failing, failed_attempts, dropped| {
-            let topics = vec![Topic { failing, failed_attempts, dropped, ..Topic::default() }];
-            let deliveries = Deliveries { topics, ..Deliveries::default() };
+            let topics = vec![TopicFailures {
+                failing,
+                failed_attempts,
+                dropped,
+                ..TopicFailures::default()
+            }];
+            let deliveries = SnsHealth { topics, ..SnsHealth::default() };
             let found = checks.check(&deliveries, start + Duration::from_secs(minutes * 60));
             found.first().map(|finding| (finding.kind, finding.severity))
         };

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use isthmus_api::aws::ShardUsage;
+use isthmus_api::firehose::DeliveryReading;
 use isthmus_model::shards::shard_id;
 
 use super::{Metric, PIECE, Pieces, family};
 use crate::metrics::{Format, Page, Type};
-use crate::mirror::{DeliveryReading, ShardUsage};
 
 pub(super) const KINESIS_GROUP: &str = "kinesis_metrics";
 pub(super) const FIREHOSE_GROUP: &str = "firehose_metrics";

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_api::aws::{TopicMetrics, Topics};
 use isthmus_broker::TopicCounters;
 use isthmus_model::SettingKey;
 
@@ -11,27 +12,6 @@ use crate::api::{Api, ApiError};
 use crate::metrics::{Format, Type};
 
 pub(super) const GROUP: &str = "topic_metrics";
-
-/// What SNS has counted for a topic since this node started.
-#[derive(Clone, Debug)]
-pub struct TopicMetrics {
-    /// Its virtual host and name.
-    pub topic: SettingKey,
-    /// Confirmed subscriptions.
-    pub subscriptions: u64,
-    /// Messages published by SNS clients.
-    pub published: u64,
-    /// The bytes of their bodies and attributes.
-    pub published_bytes: u64,
-    /// Notifications delivered from outboxes.
-    pub delivered: u64,
-    /// Failed delivery attempts.
-    pub failed_attempts: u64,
-    /// Notifications moved to a dead-letter queue.
-    pub dead_lettered: u64,
-    /// Notifications that were given up.
-    pub dropped: u64,
-}
 
 type Row = (TopicMetrics, TopicCounters);
 
@@ -77,7 +57,7 @@ pub(super) async fn pieces(
 ) -> Result<Pieces, ApiError> {
     let sns = api.topics.get().cloned();
     let of_vhosts = move || {
-        let of_sns = |sns: Arc<dyn crate::Topics>| {
+        let of_sns = |sns: Arc<dyn Topics>| {
             vhosts.iter().flat_map(|vhost| sns.metrics(vhost)).collect::<Vec<_>>()
         };
         sns.map(of_sns).unwrap_or_default()
