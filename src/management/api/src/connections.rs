@@ -1,1 +1,177 @@
+//! Connections, channels and consumers.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::common::Object;
+use crate::stats::RateDetails;
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Connection {
+    pub name: String,
+    /// The client ID or the name that the client has provided, or else `name`.
+    #[serde(default)]
+    pub client: String,
+    pub node: String,
+    /// `network`, or `direct` within the broker.
+    pub r#type: String,
+    /// Empty until the client has logged in.
+    pub user: String,
+    pub vhost: String,
+    pub protocol: String,
+    /// `opening` or `running`.
+    pub state: String,
+    pub peer_host: String,
+    pub peer_port: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// In milliseconds since 1970.
+    pub connected_at: u64,
+    pub recv_oct: u64,
+    pub recv_oct_details: RateDetails,
+    pub send_oct: u64,
+    pub send_oct_details: RateDetails,
+    pub ssl: bool,
+    pub ssl_protocol: Option<String>,
+    pub ssl_cipher: Option<String>,
+    pub peer_cert_subject: Option<String>,
+    pub client_properties: Object,
+    pub channels: usize,
+    /// The heartbeat timeout in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auth_mechanism: Option<Option<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_provided_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub frame_max: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub channel_max: Option<u16>,
+}
+
+/// A connection as other objects refer to it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionRef {
+    pub name: String,
+    pub peer_host: String,
+    pub peer_port: u16,
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ConnectionGroups {
+    pub connections: usize,
+    pub groups: usize,
+    /// At most 200, largest first.
+    pub largest: Vec<ConnectionGroup>,
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ConnectionGroup {
+    pub name: String,
+    pub connections: usize,
+    pub protocols: Vec<&'static str>,
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Channel {
+    pub name: String,
+    pub number: u16,
+    pub node: String,
+    pub vhost: Option<String>,
+    pub user: Option<String>,
+    pub state: &'static str,
+    pub connection_details: ConnectionRef,
+    pub consumer_count: usize,
+    pub confirm: bool,
+    pub transactional: bool,
+    pub prefetch_count: u32,
+    pub global_prefetch_count: u32,
+    pub messages_unacknowledged: u64,
+    pub messages_unconfirmed: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Consumer {
+    pub consumer_tag: String,
+    pub queue: QueueRef,
+    pub channel_details: ConsumerChannel,
+    pub ack_required: bool,
+    pub exclusive: bool,
+    pub prefetch_count: u32,
+    pub messages_unacknowledged: u32,
+    pub active: bool,
+    pub activity_status: ConsumerActivity,
+    pub arguments: Object,
+    /// Always 0: acknowledgements do not time out.
+    pub consumer_timeout: u64,
+    // Absent rather than null, on which `rabbitmqadmin list consumers` fails.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<String>,
+    /// Streams only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_offset: Option<u64>,
+    /// Streams only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<u64>,
+    /// Streams only: the name that its offset is stored under.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consumer_name: Option<String>,
+}
+
+/// A queue as other objects refer to it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct QueueRef {
+    pub name: String,
+    pub vhost: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ConsumerActivity {
+    Up,
+    SingleActive,
+    Waiting,
+}
+
+impl ConsumerActivity {
+    /// `is_single` is true for a member of a single active consumer group.
+    pub fn new(is_single: bool, is_active: bool) -> Self {
+        match (is_single, is_active) {
+            (_, false) => Self::Waiting,
+            (true, true) => Self::SingleActive,
+            (false, true) => Self::Up,
+        }
+    }
+}
+
+/// The channel of a consumer; empty if the consumer has no connection.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ConsumerChannel {
+    #[serde(flatten)]
+    pub channel: Option<ChannelRef>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_provided_name: Option<String>,
+}
+
+impl ConsumerChannel {
+    pub fn connection_name(&self) -> Option<&str> {
+        self.channel.as_ref().map(|channel| &*channel.connection_name)
+    }
+}
+
+/// A channel as other objects refer to it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ChannelRef {
+    pub name: String,
+    pub number: u16,
+    pub node: String,
+    pub user: Option<String>,
+    pub connection_name: String,
+    #[serde(default)]
+    pub protocol: String,
+    pub peer_host: String,
+    pub peer_port: u16,
+}

@@ -4,13 +4,15 @@ mod messages;
 mod settings;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::queues::{DeclareQueue, Queue, QueueDetails};
+use isthmus_api::sqs::SqsSettings;
 
 use self::messages::{DeleteMessageArgs, ReceiveArgs, SendArgs};
 use self::settings::Settings;
 use super::objects::{arguments, list_path};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::table::table;
 
 #[derive(Debug, Args)]
 pub struct QueuesArgs {
@@ -95,28 +97,28 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             if let Some(kind) = kind {
                 arguments.insert("x-queue-type".to_owned(), kind.as_str().into());
             }
-            let mut body = settings.body()?;
+            let SqsSettings { mut attributes, tags } = settings.body()?;
             if let Some(scope) = deduplication_scope {
-                body["attributes"]["DeduplicationScope"] = scope.as_str().into();
+                attributes.insert("DeduplicationScope".to_owned(), scope.as_str().into());
             }
-            body["durable"] = true.into();
-            body["arguments"] = arguments.into();
-            broker.old_put(&path(name), &body)?;
+            let tags = tags.into_iter().map(|(key, value)| (key, value.into())).collect();
+            let body = DeclareQueue { attributes, tags, ..DeclareQueue::durable(arguments) };
+            broker.put(&path(name), &body)?;
             say(&format!("queue {name} declared"));
         }
         QueuesCommand::Edit { name, settings, remove_tag } => {
             let mut body = settings.body()?;
-            remove_tag.iter().for_each(|key| body["tags"][key] = Value::Null);
-            if body == json!({ "attributes": {}, "tags": {} }) {
+            body.tags.extend(remove_tag.iter().map(|key| (key.clone(), None)));
+            if body.attributes.is_empty() && body.tags.is_empty() {
                 let why = "nothing to change: `isthmus queues edit --help` lists the settings";
                 return Err(ManageError::Usage(why.to_owned()));
             }
-            broker.old_put(&format!("{}/settings", path(name)), &body)?;
+            broker.put(&format!("{}/settings", path(name)), &body)?;
             say(&format!("queue {name} changed"));
         }
         QueuesCommand::Show { name } => {
-            let queue = broker.old_get(&path(name))?;
-            say(&if broker.json { format!("{queue:#}") } else { settings::describe(&queue) });
+            let queue = broker.get::<QueueDetails>(&path(name))?;
+            broker.show(&queue, &settings::describe(&queue));
         }
         QueuesCommand::Send(args) => messages::send(broker, &path(&args.name), args)?,
         QueuesCommand::Receive(args) => messages::receive(broker, &path(&args.name), args)?,
@@ -136,22 +138,18 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
 
 fn list(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
     let filter = if args.no_internal { "?without=internal" } else { "" };
-    let mut list = broker.old_get(&(list_path("/api/queues", args.vhost.as_deref()) + filter))?;
-    let rows = list.as_array_mut().into_iter().flatten();
-    rows.filter(|row| row["fifo"] == true && !broker.json)
-        .for_each(|row| row["type"] = "fifo".into());
-    broker.old_show(
-        &list,
-        &[
-            ("vhost", "vhost"),
-            ("name", "name"),
-            ("type", "type"),
-            ("ready", "messages_ready"),
-            ("unacked", "messages_unacknowledged"),
-            ("consumers", "consumers"),
-            ("policy", "policy"),
-            ("state", "state"),
-        ],
-    );
+    let path = list_path("/api/queues", args.vhost.as_deref()) + filter;
+    let queues = broker.get::<Vec<Queue>>(&path)?;
+    let text = table!(queues, |queue| {
+        "vhost" => queue.vhost,
+        "name" => queue.name,
+        "type" => if queue.fifo { "fifo" } else { &queue.kind },
+        "ready" => queue.lengths.messages_ready,
+        "unacked" => queue.lengths.messages_unacknowledged,
+        "consumers" => queue.consumers,
+        "policy" => queue.policy,
+        "state" => queue.state,
+    });
+    broker.show(&queues, &text);
     Ok(())
 }

@@ -90,7 +90,8 @@ pub(super) async fn list(
         last = message.delivery().first;
         let mut one = shown(&message, encodings, truncate);
         if let Ok(sqs) = api.sqs()
-            && let Value::Object(more) = sqs.describe_message(&vhost, &queue, message.delivery())
+            && let Value::Object(more) =
+                json!(sqs.describe_message(&vhost, &queue, message.delivery()))
         {
             more.into_iter()
                 .filter(|(_, value)| !value.is_null())

@@ -23,7 +23,6 @@ use serde_json::{Map, Value, json};
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
 use super::queue_index::{self, Index};
-use super::sqs::SqsCaller;
 use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState, body, consumers, stats, streams, vhosts};
 use crate::mirror::{Known, Placed, QUEUE_SERIES, QueueFlags, Ranges, Wanted, now_ms, queue_point};
@@ -356,7 +355,7 @@ pub(super) async fn get(
             && !def.is_stream()
         {
             shown["sqs"] =
-                sqs.describe_queue(&vhost, &name, description, host_of(&headers).as_deref());
+                json!(sqs.describe_queue(&vhost, &name, description, host_of(&headers).as_deref()));
         }
     }
     if let Some(stream) = stream {
@@ -419,7 +418,7 @@ pub(super) async fn put(
     let bytes = bytes?;
     let (queue, SqsBody { attributes, tags }): (QueueBody, _) =
         (body::read(&bytes)?, body::read(&bytes)?);
-    let caller = SqsCaller::new(&api, caller, peer, &vhost).await?;
+    let caller = caller.for_aws(&api, peer, &vhost).await?;
     let name: Arc<str> = name.into();
     let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
     let asked = Arc::clone(&name);
@@ -446,8 +445,7 @@ pub(super) async fn put(
         None
     };
     if needs_sqs {
-        let update = json!({ "update": { "attributes": attributes, "tags": tags } });
-        api.sqs()?.manage(caller, name, to_create, update).await?;
+        super::sqs::declare(&api, caller, name, to_create, attributes, tags).await?;
     }
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }

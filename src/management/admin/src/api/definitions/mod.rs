@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use isthmus_definitions::{AwsDefinitions, Definitions, Document};
+use isthmus_definitions::{Definitions, Document};
 use serde_json::json;
 
 use super::caller::{Caller, Tag};
@@ -28,7 +28,7 @@ impl Api {
             directory: Arc::clone(&self.directory),
             hashing: self.hashing.clone(),
             settings_lock: Arc::clone(&self.changing),
-            aws: self.topics.get().map(|topics| Arc::clone(topics) as Arc<dyn AwsDefinitions>),
+            aws: self.aws_definitions.get().cloned(),
             author: request::author(),
         })
     }

@@ -180,7 +180,8 @@ impl Api {
         let (metrics, topics) = (self.metrics.get().cloned(), self.topics.get().cloned());
         let (snapshot, usage, deliveries) = spawn_blocking(move || {
             let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
-            (snapshot, crate::process::ProcessUsage::read(), sns::Deliveries::of(topics.as_deref()))
+            let deliveries = topics.map(|sns| sns.health()).unwrap_or_default();
+            (snapshot, crate::process::ProcessUsage::read(), deliveries)
         })
         .await?;
         let all_bridges = super::bridges::summaries(self).await?;
@@ -205,7 +206,7 @@ impl Api {
         let bridged = roles.bridge_sources.iter().cloned().collect();
         let (of_links, links) = self.check_federation(state, view.clone(), bridged, now).await?;
         found.extend(of_links);
-        roles.dead_letter_queues.extend(deliveries.dead_letter_queues());
+        roles.dead_letter_queues.extend(deliveries.dead_letter_queues);
         found.extend(state.queues.check(self, view, roles, now).await?);
 
         let findings = state.onsets.confirm(found, now);

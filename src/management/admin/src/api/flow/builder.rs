@@ -4,6 +4,7 @@ mod aws_streams;
 
 use std::sync::Arc;
 
+use isthmus_api::aws::TopicSource;
 use isthmus_broker::Stop;
 use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
 use isthmus_model::federation::{self, FEDERATION, MESH};
@@ -16,7 +17,7 @@ use super::clients::{Clients, Role, anonymous};
 use super::graph::{CONSUMERS, Focus, Graph, Node, PRODUCERS, QUEUES, ROUTERS, Selection};
 use crate::api::aws_streams::Usage;
 use crate::api::view::View;
-use crate::mirror::{Bridge, Routing, TopicSource, Used};
+use crate::mirror::{Bridge, Routing, Used};
 use crate::traffic::family;
 use crate::{internal, pace};
 

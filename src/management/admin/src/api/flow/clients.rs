@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_api::aws::ShardReader;
 use isthmus_model::{IdMap, SessionId};
 
 use super::graph::{CONSUMERS, Graph, Node, PRODUCERS};
-use crate::mirror::{Member, ShardReader, Used};
+use crate::mirror::{Member, Used};
 use crate::pace;
 use crate::traffic::family;
 

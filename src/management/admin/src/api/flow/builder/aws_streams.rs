@@ -1,13 +1,15 @@
 //! Kinesis consumers and delivery streams. They read without being consumers of the core, so no link
 //! leads to them.
 
+use isthmus_api::aws::ShardUsage;
+use isthmus_api::firehose::DeliveryReading;
 use isthmus_model::QueueId;
 
 use super::Builder;
 use crate::api::flow::clients::{Role, anonymous};
 use crate::api::flow::graph::{CONSUMERS, Node};
 use crate::api::streams::super_streams;
-use crate::mirror::{ACTIVE_MS, DeliveryReading, ShardUsage, StreamHistories};
+use crate::mirror::{ACTIVE_MS, StreamHistories};
 use crate::pace;
 
 impl Builder<'_> {
@@ -44,7 +46,7 @@ impl Builder<'_> {
     fn add_delivery_stream(&mut self, delivery: &DeliveryReading, rate: f64) {
         let at = self.graph.node(format!("delivery_stream:{}", delivery.name), || {
             let node = Node::new("delivery_stream", CONSUMERS, &delivery.name);
-            let node = node.with("protocol", "firehose").with("state", &*delivery.state);
+            let node = node.with("protocol", "firehose").with("state", delivery.state.name());
             let node = node.with("destination", &*delivery.destination);
             Node { rate: Some(rate), messages: delivery.lag, is_active: true, ..node }
         });
