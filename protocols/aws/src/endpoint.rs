@@ -1,92 +1,27 @@
-//! The endpoint: what all of its connections share.
+//! The endpoint: what the server and bridges can request of the services.
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::forward::{Forwarder, Notifications, SqsQueue};
 use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream};
-use isthmus_iam::Deployment;
 use isthmus_model::CommandError;
 use isthmus_notify::Guard;
 use serde_json::Value;
 
-use crate::address::Accounts;
-use crate::budget::Budgets;
-use crate::encryption::QueueIndex;
-use crate::firehose::{Firehose, FirehoseOptions};
-use crate::http;
-use crate::keys::{AccessKeys, HandleKeys};
-use crate::kinesis::{self, Kinesis, KinesisOptions};
+use crate::common::error::ImportErrors;
+use crate::common::keys::{AccessKeys, HandleKeys};
+use crate::common::shared::{Options, Shared};
+use crate::common::stats::Stats;
+use crate::firehose::definitions::{FirehoseErrors, FirehoseSections};
+use crate::firehose::{self, FirehoseOptions};
 use crate::sns::mobile::{self, MobileErrors, MobileSections};
-use crate::sns::{self, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions};
-use crate::sqs::first_receives::FirstReceives;
-use crate::sqs::moves::{MoveTasks, Moves};
-use crate::sqs::queues::Queues;
-use crate::stats::{Counts, Stats};
+use crate::sns::{self, EnvelopeForwarder, Reconciler, Sns, SnsOptions};
+use crate::sqs::moves::MoveTasks;
+use crate::{handler, kinesis, services};
 
-/// Settings of the endpoint.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// The virtual host of the account `000000000000`.
-    pub default_vhost: Arc<str>,
-    /// Where clients reach the endpoint, like `https://queues.example`, if that is not where it
-    /// listens.
-    pub url: Option<String>,
-    /// Numbers of accounts, with their virtual hosts.
-    pub accounts: Vec<(String, Arc<str>)>,
-    /// The organization and the VPC endpoints that policies see.
-    pub deployment: Deployment,
-    /// Whether SNS delivers only to queues whose policy allows it, as at AWS.
-    pub requires_queue_policy: bool,
-    /// Whether a plain broker refuses requests for encryption, and encrypted resources need HTTPS.
-    pub requires_encryption: bool,
-    /// Those of Kinesis.
-    pub kinesis: KinesisOptions,
-}
-
-impl Options {
-    /// The host and the port of [`Options::url`].
-    pub(crate) fn host(&self) -> Option<&str> {
-        Some(self.url.as_deref()?.split_once("://")?.1)
-    }
-}
-
-/// What connections share.
-pub(crate) struct Shared {
-    pub(crate) broker: Broker,
-    pub(crate) env: Environment,
-    pub(crate) options: Options,
-    pub(crate) keys: Arc<dyn AccessKeys>,
-    pub(crate) handles: Arc<dyn HandleKeys>,
-    pub(crate) accounts: Accounts,
-    pub(crate) queues: Queues,
-    pub(crate) requesting_queues: QueueIndex,
-    pub(crate) first_receives: FirstReceives,
-    pub(crate) counts: Counts,
-    pub(crate) moves: Moves,
-    pub(crate) sns: Sns,
-    pub(crate) firehose: Firehose,
-    pub(crate) kinesis: Kinesis,
-    pub(crate) budgets: Budgets,
-    /// The first half of the ids of requests, and how many there were.
-    request_ids: (u64, AtomicU64),
-}
-
-impl Shared {
-    /// The id of another request.
-    pub(crate) fn request_id(&self) -> String {
-        let (first, next) = &self.request_ids;
-        let number = next.fetch_add(1, Ordering::Relaxed);
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&first.to_be_bytes());
-        id[8..].copy_from_slice(&number.to_be_bytes());
-        crate::head::uuid(&id)
-    }
-}
-
-/// Serves SQS and SNS. Clones share it.
+/// Serves all AWS services. Clones share it.
 #[derive(Clone)]
 pub struct Endpoint(pub(crate) Arc<Shared>);
 
@@ -101,26 +36,8 @@ impl Endpoint {
         sns: SnsOptions,
         firehose: FirehoseOptions,
     ) -> Endpoint {
-        let accounts = Accounts::new(Arc::clone(&options.default_vhost), options.accounts.clone());
-        let first = u64::from_le_bytes(env.random());
-        Endpoint(Arc::new(Shared {
-            sns: Sns::new(&broker, sns),
-            firehose: Firehose::new(&broker, firehose),
-            kinesis: Kinesis::new(&broker),
-            broker,
-            env,
-            options,
-            keys,
-            handles,
-            accounts,
-            queues: Queues::default(),
-            requesting_queues: QueueIndex::default(),
-            first_receives: FirstReceives::default(),
-            counts: Counts::default(),
-            moves: Moves::default(),
-            budgets: Budgets::default(),
-            request_ids: (first, AtomicU64::new(0)),
-        }))
+        let states = services::states(&broker, sns, firehose);
+        Endpoint(Arc::new(Shared::new(broker, env, keys, handles, options, states)))
     }
 
     /// Serves a connection until it ends, or the server closes and the request is answered.
@@ -133,7 +50,7 @@ impl Endpoint {
         peer: Peer,
         closing: Closing,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(http::serve(Arc::clone(&self.0), stream, peer, closing))
+        Box::pin(handler::serve_connection(Arc::clone(&self.0), stream, peer, closing))
     }
 
     /// Keeps the bindings of subscriptions up to date on the leader. Start it before definitions are
@@ -168,15 +85,35 @@ impl Endpoint {
         Box::pin(kinesis::definitions::import(&self.0, author, sections))
     }
 
-    /// Sets what links in notifications begin with, unless [`Options::url`] is set.
-    pub fn set_listener_url(&self, url: String) {
-        self.0.sns.base_url.get_or_init(|| self.0.options.url.clone().unwrap_or(url));
+    /// Runs the deliveries on the leader, once they are [enabled](Endpoint::enable_deliveries).
+    pub fn start_firehose(&self, runner: &mut ServiceRunner) {
+        runner.start(firehose::Deliveries(Arc::clone(&self.0)));
     }
 
-    /// Lets SNS deliver from its outboxes. Set the listener's URL and the [guard](Endpoint::guard)'s
+    /// The definitions of table schemas and delivery streams, of one virtual host or of all.
+    pub fn export_firehose(&self, vhost: Option<&str>) -> FirehoseSections {
+        firehose::definitions::export(&self.0, vhost)
+    }
+
+    /// Imports such definitions for an administrator.
+    #[inline(never)]
+    pub fn import_firehose<'a>(
+        &'a self,
+        author: Option<Author>,
+        sections: &'a FirehoseSections,
+    ) -> BoxFuture<'a, Result<FirehoseErrors, CommandError>> {
+        Box::pin(firehose::definitions::import(&self.0, author, sections))
+    }
+
+    /// Sets what links in notifications begin with, unless [`Options::url`] is set.
+    pub fn set_listener_url(&self, url: String) {
+        self.0.state::<Sns>().base_url.get_or_init(|| self.0.options.url.clone().unwrap_or(url));
+    }
+
+    /// Lets SNS and Firehose deliver. Set the listener's URL and the [guard](Endpoint::guard)'s
     /// own addresses first.
     pub fn enable_deliveries(&self) {
-        self.0.sns.is_serving.send_replace(true);
+        self.0.is_serving.send_replace(true);
     }
 
     /// Drops the cached attributes of a queue, after a change that SQS did not make.
@@ -216,7 +153,7 @@ impl Endpoint {
 
     /// What decides on the addresses of web hooks.
     pub fn guard(&self) -> &Guard {
-        self.0.sns.options.web_hooks.guard()
+        self.0.state::<Sns>().options.web_hooks.guard()
     }
 
     /// The counters since the start.

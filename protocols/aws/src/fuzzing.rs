@@ -7,18 +7,21 @@ use bytes::{Bytes, BytesMut};
 use isthmus_broker::{Closing, Stream};
 use tokio::sync::Semaphore;
 
-use crate::address::Address;
-use crate::answer::{Answer, XmlStyle};
-use crate::budget::Budget;
-use crate::keys::HandleKeys;
+use crate::common::address::Address;
+use crate::common::answer::{Answer, XmlStyle};
+use crate::common::budget::Budget;
+use crate::common::keys::HandleKeys;
+use crate::common::protocol::{Names, Protocol};
+use crate::common::queue::settings::Given;
+use crate::common::signature::{Claim, signing_key};
+use crate::common::transport::{
+    BodyError, Exchange, HEAD_TIMEOUT, Handler, Head, Payload, Response,
+};
+use crate::common::value::Fields;
+use crate::common::{attributes, batch, cbor, http, http2};
 use crate::kinesis::records::ShardIterator;
 use crate::kinesis::sequence::Position;
-use crate::protocol::{Names, Protocol};
-use crate::signature::{Claim, signing_key};
-use crate::sqs::settings::Given;
-use crate::transport::{BodyError, Exchange, HEAD_TIMEOUT, Head, Payload, Response};
-use crate::value::Fields;
-use crate::{attributes, batch, cbor, http, http2, service};
+use crate::services;
 
 /// Reads `input` as an HTTP request.
 ///
@@ -42,7 +45,7 @@ fn read_parameters(head: Head<'_>, body: &[u8]) {
         assert!(!claim.is_made_by(&signing_key("secret", claim.scope()), &head, b"", None));
     }
     for protocol in [Protocol::Json, Protocol::Query] {
-        let Ok(request) = service::Request::read(protocol, head.headers, head.query, body) else {
+        let Ok(request) = services::read_request(protocol, head.headers, head.query, body) else {
             continue;
         };
         let fields = Fields::of(&request.fields, protocol);
@@ -111,7 +114,7 @@ impl Echo {
     pub(crate) const BODY_BYTES_MAX: usize = 600_000;
 }
 
-impl http2::Handler for Echo {
+impl Handler for Echo {
     fn sibling(&self) -> Echo {
         Echo::default()
     }

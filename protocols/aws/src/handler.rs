@@ -1,34 +1,84 @@
 //! Handles one request of any service: authenticates it, executes its operation, and builds the
-//! response. It knows the HTTP server only through [`transport`](crate::transport).
+//! response.
+
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use isthmus_broker::{Closing, Peer, Stream};
 use tokio::sync::mpsc;
 
-use crate::access::{not_public, unsigned};
-use crate::answer::{Answer, refusal, refusal_to_form};
-use crate::budget::{Budgets, Reservation, SMALL_BODY_BYTES_MAX, STEP_BYTES};
-use crate::call::Call;
-use crate::connection::{Connection, is_of_other_site};
-use crate::error::{Code, Error};
-use crate::protocol::{JSON_TO_FORM, Protocol, TARGET, wants_json};
-use crate::service::{Request, Service, body_bytes_max, of_signing_scope, of_target};
-use crate::signature::Claim;
+use crate::common::access::{not_public, unsigned};
+use crate::common::answer::{Answer, refusal, refusal_to_form};
+use crate::common::budget::{Budgets, Reservation, SMALL_BODY_BYTES_MAX, STEP_BYTES};
+use crate::common::call::Call;
+use crate::common::connection::{Connection, is_of_other_site};
+use crate::common::error::{Code, Error};
+use crate::common::http::{self, Ended, Wire};
+use crate::common::protocol::{JSON_TO_FORM, Protocol, TARGET, wants_json};
+use crate::common::service::{Request, Service};
+use crate::common::shared::Shared;
+use crate::common::signature::Claim;
+use crate::common::stats::{Counts, Requests, add};
+use crate::common::transport::{
+    BODY_TIMEOUT, BodyError, Exchange, Gone, Handler, Head, Payload, Response,
+};
+use crate::common::value::Fields;
+use crate::common::{events, http2};
+use crate::services::{body_bytes_max, of_signing_scope, of_target, protocol_of, read_request};
 use crate::sns::{self, links};
-use crate::stats::{Counts, Requests, add};
-use crate::transport::{BODY_TIMEOUT, BodyError, Exchange, Gone, Head, Payload, Response};
-use crate::value::Fields;
-use crate::{events, firehose, sqs};
+use crate::{firehose, sqs};
 
 /// The largest body of a request that is not signed, or whose key is not known.
-pub(crate) const UNKNOWN_BODY_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
+const UNKNOWN_BODY_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
+
+/// Serves a connection until the client closes it, is too slow, or `closing` is requested and the
+/// current request is answered.
+pub(crate) async fn serve_connection(
+    shared: Arc<Shared>,
+    stream: Stream,
+    peer: Peer,
+    closing: Closing,
+) {
+    let connection = Connection::new(shared, peer, closing);
+    let mut wire = Wire::new(stream);
+    match http::serve(&connection, &mut wire, &connection.closing).await {
+        Ok(Ended::Closed) => {}
+        Ok(Ended::Http2) => {
+            let first_streams = Arc::clone(&connection.shared.budgets.first_streams);
+            let closing = connection.closing.clone();
+            Box::pin(http2::serve(wire.into_stream(), connection, first_streams, closing)).await;
+        }
+        // Clients that disconnect or time out are normal.
+        Err(error) => tracing::debug!(%error, "SQS connection ended"),
+    }
+}
+
+impl Handler for Connection {
+    fn sibling(&self) -> Connection {
+        Connection::new(Arc::clone(&self.shared), self.peer().clone(), self.closing.clone())
+    }
+
+    fn handle(
+        &self,
+        head: &Head<'_>,
+        exchange: &mut impl Exchange,
+    ) -> impl Future<Output = Response> + Send {
+        self.identify(head);
+        handle(self, head, exchange)
+    }
+
+    fn count_bytes(&self, counts: (u64, u64)) {
+        Connection::count_bytes(self, counts);
+    }
+
+    fn has_caller(&self) -> bool {
+        Connection::has_caller(self)
+    }
+}
 
 /// Answers a request, whatever it is.
-pub(crate) async fn handle(
-    connection: &Connection,
-    head: &Head<'_>,
-    body: &mut impl Exchange,
-) -> Response {
-    let (protocol, shared) = (Protocol::of(head.headers), &connection.shared);
+async fn handle(connection: &Connection, head: &Head<'_>, body: &mut impl Exchange) -> Response {
+    let (protocol, shared) = (protocol_of(head.headers), &connection.shared);
     if let Some(pem) = links::certificate(shared, head.path) {
         return Response::new(200, "text/plain", pem.into());
     }
@@ -157,7 +207,7 @@ async fn serve(
         _reservation = Some(Box::pin(read_large_body(connection, body, &mut bytes, max)).await?);
     }
     let caller = connection.authenticate(&claim, key.as_ref(), head, &bytes)?;
-    let request = Request::read(protocol, headers, head.query, &bytes)?;
+    let request = read_request(protocol, headers, head.query, &bytes)?;
     *service = Some(request.service);
     let scope = request.service.signing_scope;
     if claim.service() != scope {
@@ -233,7 +283,7 @@ async fn serve_unsigned(
         let text = format!("The request is not signed. {}", error.message);
         Error::new(Code::MissingAuthenticationToken, text)
     })?;
-    let request = Request::read(protocol, head.headers, head.query, &bytes).ok();
+    let request = read_request(protocol, head.headers, head.query, &bytes).ok();
     *service = request.as_ref().map(|request| request.service);
     let request = request.filter(|request| request.operation.can_be_public).ok_or_else(unsigned)?;
     let call = Call::new(connection, &caller, "us-east-1", head, &request);
@@ -333,7 +383,7 @@ fn too_large(max: usize) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::Headers;
+    use crate::common::transport::Headers;
 
     #[test]
     fn other_methods_and_pages_of_other_sites_are_refused() {

@@ -11,9 +11,10 @@ use isthmus_broker::{Author, User};
 use isthmus_model::{CommandError, Delivery, QueueDescription, SettingKey};
 use serde_json::Value;
 
-use crate::managed::Managed;
-use crate::sns::Changed;
+use crate::common::managed::Managed;
+use crate::kinesis::Kinesis;
 use crate::sns::management::{ManagedTopic, Operator};
+use crate::sns::{Changed, Sns};
 use crate::sqs::management::ManagedQueue;
 use crate::{Endpoint, firehose, kinesis, sns, sqs};
 
@@ -68,7 +69,11 @@ impl Topics for Endpoint {
 
     fn catch_up(&self) -> Pending<'_, ()> {
         Box::pin(async {
-            self.0.sns.catch_up(Changed::Settings).await.map_err(|_| CommandError::NotLeader)
+            self.0
+                .state::<Sns>()
+                .catch_up(Changed::Settings)
+                .await
+                .map_err(|_| CommandError::NotLeader)
         })
     }
 
@@ -77,7 +82,7 @@ impl Topics for Endpoint {
     }
 
     fn metrics(&self, vhost: &str) -> Vec<TopicMetrics> {
-        self.0.sns.topic_stats(vhost)
+        self.0.state::<Sns>().topic_stats(vhost)
     }
 }
 
@@ -88,7 +93,7 @@ impl TopicSource for Endpoint {
     }
 
     fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicMetrics> {
-        self.0.sns.take_changed(others)
+        self.0.state::<Sns>().take_changed(others)
     }
 
     fn subscriber(&self, vhost: &str, id: &str) -> Option<Subscriber> {
@@ -134,7 +139,7 @@ impl StreamSource for Endpoint {
     }
 
     fn shards(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardUsage> {
-        self.0.kinesis.records.stats(vhost, stream)
+        self.0.state::<Kinesis>().records.stats(vhost, stream)
     }
 
     fn delivery_streams(&self) -> Vec<DeliveryReading> {

@@ -5,16 +5,16 @@ use std::sync::{Arc, OnceLock};
 
 use isthmus_iam::{Key, Kind, Policy, Principal, Role, is_account, is_name};
 
-use crate::access::{Target, unsigned};
-use crate::answer::{Answer, XmlStyle};
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::policy::check_format;
-use crate::protocol::Protocol;
-use crate::service::{Operation, Service, invalid_action};
-use crate::session::{Assumed, Grant, Session};
-use crate::signature::iso;
-use crate::value::Fields;
+use crate::common::access::{Target, unsigned};
+use crate::common::answer::{Answer, XmlStyle};
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::policy::check_format;
+use crate::common::protocol::Protocol;
+use crate::common::service::{Operation, Service, invalid_action};
+use crate::common::session::{Assumed, Grant, Session};
+use crate::common::signature::iso;
+use crate::common::value::Fields;
 
 /// STS's row in the table of services.
 pub(crate) static SERVICE: Service = Service {

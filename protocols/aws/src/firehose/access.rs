@@ -14,10 +14,11 @@ use isthmus_model::{Action, CommandError, Resource};
 use super::catalog::DeliveryStream;
 use super::definition::{Source, key_of};
 use super::{PROTOCOL, not_found, service_client};
-use crate::access::{Subscriber, Target};
-use crate::call::{Account, Call, sees};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::access::{Subscriber, Target};
+use crate::common::call::{Account, Call, sees};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
+use crate::kinesis::Kinesis;
 use crate::kinesis::arn::Address;
 use crate::kinesis::errors::{invalid, refusal};
 use crate::kinesis::lookup::Subject;
@@ -100,7 +101,7 @@ impl<'a> Requester<'a> {
         action: Option<Action>,
         tag_change: Option<&TagChange>,
     ) -> Result<Arc<DeliveryStream>, Error> {
-        let stream = self.shared.firehose.catalog.get(&key_of(&self.account.vhost, name));
+        let stream = self.shared.firehose().catalog.get(&key_of(&self.account.vhost, name));
         self.authorize(name, stream.as_ref().map(|stream| &stream.def.tags), tag_change).await?;
         if action.is_some() || !sees(&mut *self.access, name).await {
             check(&mut *self.access, action.unwrap_or(Action::Read), name).await?;
@@ -138,7 +139,7 @@ pub(super) fn check_destination(
     vhost: &str,
     destination: &Destination,
 ) -> Result<(), Error> {
-    shared.firehose.sinks.check(destination)?;
+    shared.firehose().sinks.check(destination)?;
     super::schemas::of_destination(shared, vhost, destination).map(drop)
 }
 
@@ -148,7 +149,7 @@ pub(super) async fn find_source(
     vhost: &Arc<str>,
     name: &str,
 ) -> Result<Option<Arc<Stream>>, CommandError> {
-    let streams = &shared.kinesis.streams;
+    let streams = &shared.state::<Kinesis>().streams;
     match streams.cached(vhost, name) {
         None => streams.load(&service_client(&shared.broker, vhost).await?, vhost, name).await,
         cached => Ok(cached),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::definition::{Arn, Definition, from_table};
 use super::status::Activity;
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// A delivery stream at one moment.
 pub(super) struct DeliveryStream {

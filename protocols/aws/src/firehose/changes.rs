@@ -17,9 +17,9 @@ use super::catalog::DeliveryStream;
 use super::definition::{Arn, Definition, key_of, offset_name, to_table};
 use super::delivery::{Progress, look, set_offsets};
 use super::{command_error, not_found, service_client};
-use crate::encryption::Warning;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::encryption::Warning;
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 use crate::kinesis::errors::refusal;
 
 /// Delivery streams of one account, as in AWS's largest regions.
@@ -44,7 +44,7 @@ pub(super) struct Change {
 
 impl Change {
     pub(super) async fn begin(shared: &Arc<Shared>, author: Option<Author>) -> Change {
-        let _guard = Arc::clone(&shared.firehose.changing).write_owned().await;
+        let _guard = Arc::clone(&shared.firehose().changing).write_owned().await;
         Change { shared: Arc::clone(shared), author, _guard }
     }
 
@@ -66,7 +66,7 @@ impl Change {
 
     fn current(&self, stream: &DeliveryStream) -> Result<Arc<DeliveryStream>, Error> {
         let missing = || not_found(&self.shared.accounts.of(&stream.key.vhost), &stream.key.name);
-        self.shared.firehose.catalog.current(stream).ok_or_else(missing)
+        self.shared.firehose().catalog.current(stream).ok_or_else(missing)
     }
 
     /// Changes the current definition of `stream`.
@@ -92,7 +92,7 @@ impl Change {
         key: &SettingKey,
         def: &Definition,
     ) -> Result<(Warning, String), Error> {
-        let (shared, old) = (&self.shared, self.shared.firehose.catalog.get(key));
+        let (shared, old) = (&self.shared, self.shared.firehose().catalog.get(key));
         let old_key = old.as_ref().and_then(|old| old.def.requested_key());
         let warning =
             shared.check_encryption(old_key, def.requested_key(), Code::INVALID_ARGUMENT)?;
@@ -101,7 +101,7 @@ impl Change {
     }
 
     pub(super) async fn create(self, key: SettingKey, def: Definition) -> Result<(), Error> {
-        let settings = self.shared.firehose.catalog.settings();
+        let settings = self.shared.firehose().catalog.settings();
         if settings.get(&key).is_some() {
             let (name, account) = (&key.name, self.shared.accounts.of(&key.vhost));
             let text = format!("Firehose {name} under accountId {account} already exists");
@@ -160,7 +160,7 @@ impl Change {
 
     /// Removes what is left of the delivery stream `key`, unless that exists.
     pub(super) async fn clean_up(&self, key: &SettingKey) -> Result<(), Error> {
-        let settings = self.shared.firehose.catalog.settings();
+        let settings = self.shared.firehose().catalog.settings();
         let (None, Some(progress)) = (settings.get(key), Progress::of(&settings, key)) else {
             return Ok(());
         };
@@ -185,7 +185,7 @@ impl Change {
 /// Encrypts the secrets of all destinations with the ring's newest key.
 pub(crate) async fn renew_secrets(shared: &Arc<Shared>) -> Result<(), CommandError> {
     let change = Change::begin(shared, None).await;
-    for stream in shared.firehose.catalog.all() {
+    for stream in shared.firehose().catalog.all() {
         if let Some(secrets) = stream.def.secrets(&*shared.keys) {
             let mut def = stream.def.clone();
             def.seal(&*shared.keys, Some(&secrets)).map_err(command_error)?;

@@ -10,11 +10,11 @@ use isthmus_model::{SettingKey, SettingKind, Table, Value};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::access::Subscriber;
-use crate::address::is_account;
-use crate::encryption::SERVICE_KEY;
-use crate::error::{Code, Error};
-use crate::keys::AccessKeys;
+use crate::common::access::Subscriber;
+use crate::common::address::is_account;
+use crate::common::encryption::SERVICE_KEY;
+use crate::common::error::{Code, Error};
+use crate::common::keys::AccessKeys;
 
 /// The purpose of the key that encrypts the secrets of destinations.
 const SECRETS: &str = "firehose secrets";
@@ -56,7 +56,7 @@ pub(super) struct Source {
     pub(super) owner: Subscriber,
 }
 
-/// Server-side encryption as it was requested. See [`crate::encryption`].
+/// Server-side encryption as it was requested. See [`crate::common::encryption`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Encryption {

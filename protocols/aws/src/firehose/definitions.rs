@@ -19,9 +19,9 @@ use super::catalog::DeliveryStream;
 use super::changes::Change;
 use super::definition::{Definition, Encryption, Source, is_name, key_of};
 use super::{FirehoseOptions, command_error, invalid, parameters, schemas};
-use crate::access::{Subscriber, SubscriberDefinition};
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::access::{Subscriber, SubscriberDefinition};
+use crate::common::error::Error;
+use crate::common::shared::Shared;
 
 /// The entries of the two sections.
 pub type FirehoseSections = [Vec<Value>; 2];
@@ -89,7 +89,7 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> FirehoseSections {
             destination: serde_json::from_str(&stream.def.destination).unwrap_or_default(),
         })
     };
-    let all = shared.firehose.catalog.all().into_iter();
+    let all = shared.firehose().catalog.all().into_iter();
     let wanted = all.filter(|stream| vhost.is_none_or(|vhost| *stream.key.vhost == *vhost));
     let schema = |StoredTableSchema { vhost, database, table, columns, .. }| {
         json!({
@@ -185,7 +185,7 @@ async fn import_stream(
 ) -> Result<(), Error> {
     let (entry, keys) = (read_stream(entry)?, &*shared.keys);
     let (key, change) = (key_of(&entry.vhost, &entry.name), Change::begin(shared, author).await);
-    let existing = shared.firehose.catalog.get(&key);
+    let existing = shared.firehose().catalog.get(&key);
     let old = existing.as_ref().map(|stream| &stream.def);
     let secrets = old.and_then(|old| old.secrets(keys));
     let destination = Destination::from_stored(&entry.destination.to_string(), secrets.as_deref())?;

@@ -27,14 +27,14 @@ use self::worker::Worker;
 use super::catalog::DeliveryStream;
 use super::changes::Change;
 use super::status::Activity;
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// How often sources are checked for new records. One turn checks them all, and only the workers of
 /// those that have changed are woken.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// The leader service.
-pub(super) struct Deliveries(pub(super) Arc<Shared>);
+pub(crate) struct Deliveries(pub(crate) Arc<Shared>);
 
 impl LeaderService for Deliveries {
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
@@ -43,7 +43,7 @@ impl LeaderService for Deliveries {
     }
 
     fn step_down(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(async { self.0.firehose.catalog.clear() })
+        Box::pin(async { self.0.firehose().catalog.clear() })
     }
 }
 
@@ -110,7 +110,7 @@ impl Workers<'_> {
 
     /// Starts, wakes or stops the worker of a delivery stream.
     fn follow(&mut self, key: &SettingKey) {
-        let current = self.shared.firehose.catalog.get(key);
+        let current = self.shared.firehose().catalog.get(key);
         if let Some((known, task)) = self.running.get(key) {
             if current.as_ref().is_some_and(|current| current.def.id == known.def.id) {
                 return known.activity.wake.notify_one();

@@ -6,8 +6,8 @@ use isthmus_api::firehose::{FirehoseRecordId, PutFirehoseRecord, TagDeliveryStre
 use isthmus_model::CommandError;
 use serde_json::{Value, json};
 
+use crate::common::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
 use crate::kinesis::arn::{is_name, stream_arn};
-use crate::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
 
 const NAME: &str = "DeliveryStreamName";
 

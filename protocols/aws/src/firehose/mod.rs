@@ -13,7 +13,6 @@ mod changes;
 mod definition;
 pub(crate) mod definitions;
 mod delivery;
-mod endpoint;
 mod management;
 mod operations;
 mod parameters;
@@ -31,11 +30,12 @@ use tokio::sync::RwLock;
 use self::catalog::Catalog;
 pub(crate) use self::changes::renew_secrets;
 pub(crate) use self::definition::Arn;
+pub(crate) use self::delivery::Deliveries;
 pub(crate) use self::operations::SERVICE;
 pub(crate) use self::put::{may_put, put_as};
 pub(crate) use self::status::statuses;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 use crate::kinesis::errors::invalid;
 
 /// What the audit log and the statistics call it.
@@ -66,6 +66,12 @@ pub(crate) struct Firehose {
     changing: Arc<RwLock<()>>,
 }
 
+impl Shared {
+    fn firehose(&self) -> &Firehose {
+        self.state()
+    }
+}
+
 impl Firehose {
     pub(crate) fn new(broker: &Broker, options: FirehoseOptions) -> Firehose {
         Firehose {
@@ -79,7 +85,7 @@ impl Firehose {
 
 /// The delivery streams that request encryption.
 pub(crate) fn requesting_encryption(shared: &Shared) -> Vec<SettingKey> {
-    let all = shared.firehose.catalog.all().into_iter();
+    let all = shared.firehose().catalog.all().into_iter();
     all.filter(|stream| stream.def.encryption.is_some()).map(|stream| stream.key.clone()).collect()
 }
 

@@ -11,14 +11,14 @@ use super::changes::Change;
 use super::definition::{Arn, Definition, Encryption, Source, key_of};
 use super::parameters::{self, AWS_KEY, CUSTOMER_KEY, DIRECT_PUT, FROM_KINESIS, stream_name};
 use super::{invalid, put};
-use crate::access::Target;
-use crate::answer::{Answer, XmlStyle};
-use crate::call::{Call, sees};
-use crate::error::{Code, Error};
+use crate::common::access::Target;
+use crate::common::answer::{Answer, XmlStyle};
+use crate::common::call::{Call, sees};
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Protocol;
+use crate::common::service::{Operation, Service, invalid_action};
+use crate::common::value::Fields;
 use crate::kinesis::validate::{self, missing};
-use crate::protocol::Protocol;
-use crate::service::{Operation, Service, invalid_action};
-use crate::value::Fields;
 
 /// A delivery stream has one destination.
 const DESTINATION_ID: &str = "destinationId-000000000001";
@@ -149,7 +149,7 @@ async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> 
     let after = parameters::name(fields, "ExclusiveStartDeliveryStreamName")?.unwrap_or_default();
     let Requester { shared, account, mut access, .. } = Requester::of(call).await?;
     call.authorize("firehose", call.operation, &Target::named(&account.id, "*")).await?;
-    let (catalog, mut names) = (&shared.firehose.catalog, Vec::new());
+    let (catalog, mut names) = (&shared.firehose().catalog, Vec::new());
     let settings = catalog.settings();
     let keys = settings.starting_at(key_of(&account.vhost, after)).map(|(key, _)| key);
     for key in keys.filter(|key| *key.name != *after).collect::<Vec<_>>() {

@@ -4,11 +4,11 @@ use isthmus_iam::Tags;
 
 use super::definition::{Encryption, is_name};
 use super::invalid;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 use crate::kinesis::arn::Address;
 use crate::kinesis::validate::{self, length, mismatch, missing, required};
-use crate::protocol::Names;
-use crate::value::Fields;
 
 pub(super) const TAGS_MAX: usize = 50;
 

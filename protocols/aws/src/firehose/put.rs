@@ -14,15 +14,15 @@ use super::catalog::DeliveryStream;
 use super::definition::{Arn, key_of};
 use super::parameters::stream_name;
 use super::{invalid, not_found, service_client};
-use crate::access::{Subscriber, Target};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::access::{Subscriber, Target};
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::shared::Shared;
+use crate::common::stats;
+use crate::common::value::Fields;
 use crate::kinesis::validate::{length, missing};
-use crate::protocol::Names;
-use crate::stats;
-use crate::value::Fields;
 
 const RECORD_BYTES_MAX: usize = 1_000 << 10;
 const BATCH_RECORDS_MAX: usize = 500;
@@ -140,7 +140,7 @@ async fn find_for(
         if error.is_of_sender() { Error::new(Code::AccessDenied, text) } else { error }
     })?;
     let (stream, name) =
-        (shared.firehose.catalog.get(&key_of(&vhost, arn.name)), resource(arn.name));
+        (shared.firehose().catalog.get(&key_of(&vhost, arn.name)), resource(arn.name));
     let tags = stream.as_ref().map(|stream| &stream.def.tags);
     let target = Target { tags, ..Target::named(arn.account, &name) };
     subscriber.actor(shared).await?.check("firehose", "PutRecordBatch", arn.region, &target)?;

@@ -12,8 +12,8 @@ use serde_json::Value;
 use super::changes::Change;
 use super::definition::{from_table, to_table};
 use super::{command_error, invalid};
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::error::Error;
+use crate::common::shared::Shared;
 
 /// Schemas of one virtual host.
 const SCHEMAS_MAX: usize = 5_000;
@@ -32,7 +32,7 @@ pub(super) fn of_destination(
     destination: &Destination,
 ) -> Result<Option<Value>, Error> {
     let Some(name) = destination.table() else { return Ok(None) };
-    let settings = shared.firehose.catalog.settings();
+    let settings = shared.firehose().catalog.settings();
     settings.get(&key_of(vhost, name)).and_then(|table| from_table(table)).map(Some).ok_or_else(|| {
         invalid(format!(
             "SchemaConfiguration: there is no schema for the table {name}. This broker does not use \
@@ -43,7 +43,7 @@ pub(super) fn of_destination(
 
 /// Those of one virtual host or of all.
 pub(crate) fn list(shared: &Shared, vhost: Option<&str>) -> Vec<StoredTableSchema> {
-    let settings = shared.firehose.catalog.settings();
+    let settings = shared.firehose().catalog.settings();
     let all = settings.of_kind(SettingKind::TableSchema);
     let wanted = all.filter(|(key, _)| vhost.is_none_or(|vhost| *key.vhost == *vhost));
     let entries = wanted.filter_map(|(key, value)| {
@@ -80,7 +80,7 @@ pub(crate) async fn set(
     let value = schema.transpose().map_err(command_error)?.as_ref().map(to_table);
     let key = key_of(vhost, &TableSchema::name(database, table));
     let change = Change::begin(shared, author).await;
-    let (catalog, name) = (&shared.firehose.catalog, &*key.name);
+    let (catalog, name) = (&shared.firehose().catalog, &*key.name);
     let settings = catalog.settings();
     match (settings.get(&key), &value) {
         (None, None) => return Err(CommandError::NotFound(format!("no table schema '{name}'"))),

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::catalog::DeliveryStream;
 use super::delivery::{Backlog, Watched};
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// A failure, or the reason for error records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) struct Report {
 
 /// Every delivery stream, by virtual host and name. It needs no turn of the broker.
 pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
-    let (catalog, now_ms) = (&shared.firehose.catalog, shared.env.now_ms());
+    let (catalog, now_ms) = (&shared.firehose().catalog, shared.env.now_ms());
     let is_paused = RestorePause::of(&catalog.settings()).is_some();
     let status = |stream: Arc<DeliveryStream>| {
         let Report { state, backlog, mut counts, last_delivery_ms, failing_since_ms, last_error } =

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::attributes::{from_setting, to_setting};
 use super::errors::refusal;
 use super::{edit, validate};
-use crate::access::Target;
-use crate::answer::Answer;
-use crate::call::{Account, Call};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::access::Target;
+use crate::common::answer::Answer;
+use crate::common::call::{Account, Call};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
+use crate::common::value::Fields;
 
 const COMMITMENT: &str = "MinimumThroughputBillingCommitment";
 
@@ -81,7 +81,7 @@ pub(super) async fn update(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
             "UpdateAccountSettings requires a user with the tag policymaker or administrator.";
         return Err(Error::new(Code::AccessDenied, text));
     }
-    let lock = shared.kinesis.locks.lock(&account.vhost, "").await;
+    let lock = shared.kinesis().locks.lock(&account.vhost, "").await;
     let mut settings = AccountSettings::of(shared, &account.vhost);
     if settings.has_commitment() != is_enabled {
         settings.commitment_started_ms = is_enabled.then(|| call.env().now_ms());

@@ -1,6 +1,6 @@
 //! The ARNs of streams and consumers. Their region is ignored, as with SQS and SNS.
 
-use crate::address::is_account;
+use crate::common::address::is_account;
 
 /// The ARN of a stream.
 pub(crate) fn stream_arn(region: &str, account: &str, name: &str) -> String {

@@ -11,12 +11,12 @@ use super::lookup::{self, Subject};
 use super::permissions::Need;
 use super::validate::{self, required};
 use super::{paging, tags};
-use crate::access::Target;
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::access::Target;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 
 const PAGE: usize = 100;
 

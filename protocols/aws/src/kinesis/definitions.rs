@@ -21,10 +21,9 @@ use super::attributes::{
 use super::errors::invalid;
 use super::lifecycle::{HOUR_MS, ON_DEMAND_SHARDS, RETENTION_HOURS, check_shard_limit, new_shards};
 use super::{edit, policies, settings, tags, validate};
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::managed::REGION;
-use crate::sns::ImportErrors;
+use crate::common::error::{Error, ImportErrors};
+use crate::common::managed::REGION;
+use crate::common::shared::Shared;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -294,7 +293,7 @@ async fn import_account(
 ) -> Result<(), CommandError> {
     let AccountEntry { vhost, commitment_started_ms } = read(entry)?;
     let (lock, new) =
-        (shared.kinesis.locks.lock(&vhost, "").await, AccountSettings { commitment_started_ms });
+        (shared.kinesis().locks.lock(&vhost, "").await, AccountSettings { commitment_started_ms });
     if new == AccountSettings::of(shared, &vhost) {
         return Ok(());
     }
@@ -313,8 +312,8 @@ async fn import_stream(
     if let Some(author) = &author {
         client.act_for(author.clone());
     }
-    let lock = shared.kinesis.locks.lock(&key.vhost, &key.name).await;
-    let old = shared.kinesis.streams.load(&client, &key.vhost, &key.name).await?;
+    let lock = shared.kinesis().locks.lock(&key.vhost, &key.name).await;
+    let old = shared.kinesis().streams.load(&client, &key.vhost, &key.name).await?;
     let existing = old.as_ref().map(|old| (&old.routes.map, &old.attributes));
     let (map, attributes) = entry.plan(existing, shared.env.now_ms()).map_err(refused)?;
     let checked = settings::check_encryption(shared, existing.map(|(_, old)| old), &attributes);

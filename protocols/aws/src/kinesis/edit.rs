@@ -15,10 +15,10 @@ use super::arn::Address;
 use super::attributes::{Attributes, to_setting};
 use super::lookup::{self, Named};
 use super::permissions::Need;
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::value::Fields;
 
 /// Streams share these locks by their names.
 #[derive(Default)]
@@ -92,7 +92,8 @@ impl<'c> Edit<'c> {
         tag_change: Option<&TagChange>,
     ) -> Result<Edit<'c>, Error> {
         let account = lookup::account(call, address).await?;
-        let lock = call.connection.shared.kinesis.locks.lock(&account.vhost, address.stream).await;
+        let lock =
+            call.connection.shared.kinesis().locks.lock(&account.vhost, address.stream).await;
         let named = lookup::current(call, account, address, need, tag_change).await?;
         Ok(Edit { call, named, lock })
     }
@@ -132,7 +133,7 @@ impl<'c> Edit<'c> {
         let Edit { call, named, lock } = self;
         let (client, name) = (named.account.client.clone(), Arc::clone(&named.stream.name));
         let deleted = lock.commit(async move { client.delete_super_stream(&name).await }).await;
-        call.connection.shared.kinesis.streams.forget(&named.account.vhost, &named.stream.name);
+        call.connection.shared.kinesis().streams.forget(&named.account.vhost, &named.stream.name);
         deleted.map(|()| call.answer(0)).map_err(|error| named.refusal(error))
     }
 }

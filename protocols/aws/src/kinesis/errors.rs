@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use isthmus_model::CommandError;
 
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
 
 /// An `InvalidArgumentException`.
 pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Error {

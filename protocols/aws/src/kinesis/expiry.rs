@@ -12,7 +12,7 @@ use isthmus_model::stream::StreamOp;
 use isthmus_model::{CommandError, SettingKey, SettingKind, TopologyChange};
 use tokio::time::{Instant, timeout_at};
 
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// How often all streams are checked. One whose shards have changed is checked at once.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -74,7 +74,7 @@ async fn expire(
         return Ok(());
     }
     let client = shared.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?;
-    let _lock = shared.kinesis.locks.lock(vhost, name).await;
+    let _lock = shared.kinesis().locks.lock(vhost, name).await;
     let mut map = client.shards(name).await?.map.clone();
     let mut left: BTreeSet<_> = map.shards.iter().map(|shard| shard.number).collect();
     for shard in &map.shards {

@@ -18,12 +18,12 @@ use super::lookup::{self, Named};
 use super::shard_lists::{with_histories, write_shards};
 use super::validate::{self, INT_MAX, required};
 use super::{settings, tags};
-use crate::access::Target;
-use crate::answer::Answer;
-use crate::call::{Account, Call};
-use crate::error::{Code, Error};
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::access::Target;
+use crate::common::answer::Answer;
+use crate::common::call::{Account, Call};
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 
@@ -117,7 +117,7 @@ async fn store_new(
         client.ask_stream(&stream, StreamOp::CreateSuperStream(Box::new(new))).await?;
         storing.await
     };
-    shared.kinesis.locks.lock(&account.vhost, name).await.commit(creating).await
+    shared.kinesis().locks.lock(&account.vhost, name).await.commit(creating).await
 }
 
 /// DeleteStream

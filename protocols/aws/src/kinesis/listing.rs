@@ -15,12 +15,12 @@ use super::attributes::Attributes;
 use super::lifecycle::write_summary;
 use super::permissions::Need;
 use super::{account, paging, validate};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::Error;
+use crate::common::protocol::Names;
+use crate::common::shared::Shared;
+use crate::common::value::Fields;
 
 const PAGE: usize = 100;
 
@@ -91,7 +91,7 @@ async fn listing(
     let topology = shared.broker.inspect(|leader| leader.dispatcher().topology().clone()).await;
     let (topology, vhost) = (topology.ok_or(CommandError::NotLeader)?, Arc::clone(vhost));
     let (revision, known) =
-        (topology.revision(), shared.kinesis.listings.0.lock().get(&vhost).cloned());
+        (topology.revision(), shared.kinesis().listings.0.lock().get(&vhost).cloned());
     if let Some(known) = known
         && known.since.elapsed() < REUSED_FOR
         && (has_token || known.revision == revision)
@@ -114,7 +114,7 @@ pub(super) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
     let after = next.as_deref().or(start);
     let (shared, account) = (&call.connection.shared, account::own(call).await?);
     let listing = listing(shared, &account.vhost, next.is_some()).await?;
-    let (all, listings) = (&listing.streams, &shared.kinesis.listings.0);
+    let (all, listings) = (&listing.streams, &shared.kinesis().listings.0);
     let (mut access, mut names) = (call.access(&account.vhost).await?, Vec::new());
     for one in &all[all.partition_point(|one| Some(&*one.name) <= after)..] {
         if one.is_visible(&mut *access).await {

@@ -14,11 +14,11 @@ use super::permissions::Need;
 use super::shards::shard_number;
 use super::streams::Stream;
 use super::validate;
-use crate::access::Target;
-use crate::answer::Answer;
-use crate::call::{Account, Call};
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::access::Target;
+use crate::common::answer::Answer;
+use crate::common::call::{Account, Call};
+use crate::common::error::{Code, Error};
+use crate::common::value::Fields;
 
 /// The stream that a request names.
 pub(crate) struct Named {
@@ -56,7 +56,7 @@ pub(crate) async fn stream(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Na
 /// that itself for puts and reads.
 pub(crate) async fn find(call: &Call<'_>, address: Address<'_>) -> Result<Named, Error> {
     let account = account(call, address).await?;
-    let streams = &call.connection.shared.kinesis.streams;
+    let streams = &call.connection.shared.kinesis().streams;
     let stream = match streams.cached(&account.vhost, address.stream) {
         None => Box::pin(load(call, &account, address.stream)).await?,
         cached => cached,
@@ -129,7 +129,7 @@ pub(super) async fn load(
     account: &Account,
     name: &str,
 ) -> Result<Option<Arc<Stream>>, Error> {
-    let streams = &call.connection.shared.kinesis.streams;
+    let streams = &call.connection.shared.kinesis().streams;
     streams.load(&account.client, &account.vhost, name).await.map_err(refusal)
 }
 

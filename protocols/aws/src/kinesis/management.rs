@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::arn::{is_name, stream_arn};
 use super::attributes::{Attributes, Consumer};
 use super::shards::shard_number;
-use crate::endpoint::Shared;
-use crate::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
+use crate::common::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
+use crate::common::shared::Shared;
 
 const RETENTION_HOURS: RangeInclusive<u32> = 24..=8760;
 

@@ -44,14 +44,7 @@ use self::listing::Listings;
 pub(crate) use self::operations::SERVICE;
 use self::records::Records;
 use self::streams::Streams;
-use crate::endpoint::Shared;
-
-/// Settings of Kinesis.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct KinesisOptions {
-    /// Whether AWS's limits on the throughput of a shard apply.
-    pub rate_limits: bool,
-}
+use crate::common::shared::Shared;
 
 /// The state of Kinesis on this node.
 pub(crate) struct Kinesis {
@@ -59,6 +52,12 @@ pub(crate) struct Kinesis {
     locks: Locks,
     listings: Listings,
     pub(crate) records: Records,
+}
+
+impl Shared {
+    fn kinesis(&self) -> &Kinesis {
+        self.state()
+    }
 }
 
 impl Kinesis {

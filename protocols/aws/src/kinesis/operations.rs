@@ -4,10 +4,10 @@ use super::records::{self, PUT_BODY_BYTES_MAX};
 use super::{
     account, consumers, lifecycle, listing, policies, scaling, settings, shard_lists, tags,
 };
-use crate::answer::XmlStyle;
-use crate::error::{Code, Error};
-use crate::protocol::Protocol;
-use crate::service::{Operation, Service, invalid_action};
+use crate::common::answer::XmlStyle;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Protocol;
+use crate::common::service::{Operation, Service, invalid_action};
 
 /// Kinesis's row in the table of services.
 pub(crate) static SERVICE: Service = Service {

@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 use super::errors::{invalid, no_stream};
 use super::lookup::Named;
 use super::validate;
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::value::Fields;
 
 const PURPOSE: &str = "kinesis next tokens";
 const VALID_FOR_S: i64 = 300;

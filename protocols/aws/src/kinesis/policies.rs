@@ -8,10 +8,10 @@ use super::errors::invalid;
 use super::lookup;
 use super::permissions::Need;
 use super::validate::{self, required};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::value::Fields;
 
 /// Refuses a policy that is malformed, or says what is not enforced.
 pub(super) fn check(text: &str) -> Result<(), Error> {

@@ -8,10 +8,10 @@ use super::lifecycle::check_shard_limit;
 use super::lookup::Named;
 use super::reshard::Reshard;
 use super::validate::{self, INT_MAX, required};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::value::Fields;
 
 /// Begins to change the shards of a provisioned stream.
 fn begin<'n>(call: &Call<'_>, named: &'n Named) -> Result<Reshard<'n>, Error> {

@@ -5,13 +5,13 @@ use super::attributes::{Attributes, RECORD_KIB_MAX, RECORD_KIB_MIN};
 use super::edit::Edit;
 use super::errors::invalid;
 use super::validate::{self, INT_MAX, required};
-use crate::answer::Answer;
-use crate::call::{Account, Call};
-use crate::encryption::Warning;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::{Account, Call};
+use crate::common::encryption::Warning;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::shared::Shared;
+use crate::common::value::Fields;
 
 /// The values of `ShardLevelMetrics`. The last one stands for the others.
 pub(super) const METRICS: [&str; 8] = [
@@ -153,7 +153,7 @@ pub(super) async fn set_warm_throughput(
     edit.store(&attributes).await.map(|_| out)
 }
 
-/// StartStreamEncryption and StopStreamEncryption. See [`crate::encryption`].
+/// StartStreamEncryption and StopStreamEncryption. See [`crate::common::encryption`].
 pub(super) async fn set_encryption(
     call: &Call<'_>,
     fields: Fields<'_, '_>,

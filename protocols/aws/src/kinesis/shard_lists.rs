@@ -12,11 +12,11 @@ use super::errors::invalid;
 use super::lookup::{self, Named};
 use super::shards::write_shard;
 use super::{paging, validate};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::Error;
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::Error;
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 
 const PAGE: usize = 1000;
 

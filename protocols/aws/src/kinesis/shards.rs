@@ -4,8 +4,8 @@ use isthmus_model::shards::{Shard, ShardMap, shard_id};
 use isthmus_model::timeline::StreamHistory;
 
 use super::sequence::Position;
-use crate::answer::Answer;
-use crate::protocol::Names;
+use crate::common::answer::Answer;
+use crate::common::protocol::Names;
 
 /// The number in an id like `shardId-000000000001`.
 pub(crate) fn shard_number(id: &str) -> Option<u32> {

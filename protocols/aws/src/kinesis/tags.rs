@@ -8,11 +8,11 @@ use super::errors::invalid;
 use super::lookup;
 use super::permissions::Need;
 use super::validate::{self, required};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::Error;
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::Error;
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 
 /// The most tags of a resource.
 const TAGS_MAX: usize = 50;

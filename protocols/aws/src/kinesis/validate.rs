@@ -6,9 +6,9 @@ use std::ops::RangeInclusive;
 
 use super::arn::{Address, is_name};
 use super::errors::invalid;
-use crate::error::{Code, Error};
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 
 /// The largest value of the model's integers.
 pub(super) const INT_MAX: u32 = i32::MAX as u32;

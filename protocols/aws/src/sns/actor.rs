@@ -8,10 +8,10 @@ use isthmus_model::{Action, Resource};
 
 use super::EXCHANGE;
 use super::topic::{Topic, no_topic};
-use crate::access::{Subscriber, Target};
-use crate::call::{Account, Call};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::access::{Subscriber, Target};
+use crate::common::call::{Account, Call};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 
 /// The broker's permission that an operation needs on a topic.
 #[derive(Clone, Copy, Debug)]
@@ -127,7 +127,7 @@ impl<'a> Actor<'a> {
         name: &str,
         keys: &[(Key, &str)],
     ) -> Result<Option<Arc<Topic>>, Error> {
-        let topic = self.shared.sns.catalog().topic(&self.vhost, name).ok();
+        let topic = self.shared.sns().catalog().topic(&self.vhost, name).ok();
         self.check_policies(name, topic.as_deref(), keys).await?;
         self.may(need, name).await?;
         Ok(topic)

@@ -15,8 +15,8 @@ use serde_json::{Map, Value as Json};
 use super::mark::Mark;
 use super::topic::Topic;
 use super::{EXCHANGE, apply, service_client};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 
 pub(super) const POLICY: &str = "ArchivePolicy";
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use isthmus_model::{Table, Value};
 
 use super::{INVALID, invalid};
-use crate::error::Error;
-use crate::sqs::queue::is_same_json;
+use crate::common::error::Error;
+use crate::common::queue::is_same_json;
 
 pub(super) type Attributes = BTreeMap<String, String>;
 

@@ -21,9 +21,9 @@ use super::subscription::{
     FILTER_POLICY, Protocol, State, Subscription, no_subscription, queue_of,
 };
 use super::topic::{Topic, no_topic};
-use crate::error::Error;
-use crate::head::uuid;
-use crate::message::message_id;
+use crate::common::error::Error;
+use crate::common::head::uuid;
+use crate::common::message::message_id;
 
 /// Topics or subscriptions that are read at a time under the lock.
 pub(super) const SLICE: usize = 1_000;

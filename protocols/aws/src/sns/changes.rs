@@ -16,12 +16,12 @@ use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
 use super::{Changed, SnsOptions, archive, delivery, ended, invalid, mobile, replay, routing};
-use crate::encryption::Warning;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::encryption::Warning;
+use crate::common::error::{Code, Error};
+use crate::common::policy::check_format;
+use crate::common::queue::settings::{POLICY, is_fifo};
+use crate::common::shared::Shared;
 use crate::firehose;
-use crate::policy::check_format;
-use crate::sqs::settings::{POLICY, is_fifo};
 
 /// Filter policies of one topic. Its publishers evaluate them all.
 pub(super) const FILTERS_MAX: usize = 200;
@@ -47,7 +47,7 @@ pub(super) struct Change<'c> {
 
 impl<'c> Change<'c> {
     pub(super) async fn begin(shared: &'c Shared, author: Option<Author>) -> Change<'c> {
-        Change { shared, author, guard: Arc::clone(&shared.sns.changing).lock_owned().await }
+        Change { shared, author, guard: Arc::clone(&shared.sns().changing).lock_owned().await }
     }
 
     /// Sets or removes settings, in order.
@@ -84,7 +84,7 @@ impl<'c> Change<'c> {
     async fn commit(self, settings: Vec<(SettingKey, Option<Table>)>) -> Result<(), Error> {
         let (shared, last) = (self.shared, settings.last().map(|(key, _)| key.clone()));
         self.write(settings).await?;
-        shared.sns.reconciler.catch_up(last.map_or(Changed::Settings, Changed::Setting)).await
+        shared.sns().reconciler.catch_up(last.map_or(Changed::Settings, Changed::Setting)).await
     }
 
     /// Lets the outboxes of subscriptions outlive them. This is no change for the audit log.
@@ -96,12 +96,12 @@ impl<'c> Change<'c> {
             .collect();
         set_all(&self.shared.broker.operator().await?, records).await?;
         // The records take over the status of subscriptions that the catalog still has.
-        self.shared.sns.catalog().refresh();
+        self.shared.sns().catalog().refresh();
         Ok(())
     }
 
     async fn store_topic(self, topic: &Topic) -> Result<(), Error> {
-        let old = self.shared.sns.catalog().topics.get(&topic.key).cloned();
+        let old = self.shared.sns().catalog().topics.get(&topic.key).cloned();
         let warning = check_encryption(self.shared, old.as_deref(), topic)?;
         let table = topic.clone().dated(old.as_deref(), self.shared.env.now_s()).table();
         self.commit(vec![(topic.key.clone(), Some(table))]).await?;
@@ -169,11 +169,11 @@ async fn delete_in_slices(
 ) -> Result<(), Error> {
     loop {
         let change = Change::begin(&shared, author.clone()).await;
-        let current = shared.sns.catalog().topics.get(&topic.key).cloned();
+        let current = shared.sns().catalog().topics.get(&topic.key).cloned();
         let Some(topic) = current.filter(|current| current.id == topic.id) else { return Ok(()) };
         topic.check_deletable()?;
         let mut scan = Scan::new(Selection::Topic(topic.key.clone()));
-        let slice = scan.next(&shared.sns.catalog(), catalog::SLICE);
+        let slice = scan.next(&shared.sns().catalog(), catalog::SLICE);
         change.keep_outboxes(&topic, &slice).await?;
         let mut gone: Vec<_> = slice.iter().map(|one| (one.key.clone(), None)).collect();
         if scan.is_done() {
@@ -301,8 +301,8 @@ impl Actor<'_> {
             return Ok(topic.arn);
         }
         self.may(Need::Configure, name).await?;
-        let count = self.shared.sns.catalog().topics.len() + 1;
-        let max = self.shared.sns.options.topics_max;
+        let count = self.shared.sns().catalog().topics.len() + 1;
+        let max = self.shared.sns().options.topics_max;
         check_count(count, max, Code::TOPIC_LIMIT_EXCEEDED, TOPICS)?;
         change.store_topic(&topic).await?;
         Ok(topic.arn)
@@ -334,7 +334,7 @@ impl Actor<'_> {
 
     /// Lets what a FIFO topic has accepted reach its subscriptions, before any of them ends.
     async fn flush(&self, name: &str) {
-        let topic = self.shared.sns.catalog().topic(&self.vhost, name);
+        let topic = self.shared.sns().catalog().topic(&self.vhost, name);
         if let Ok(topic) = topic {
             topic.intake.flush().await;
         }
@@ -362,7 +362,7 @@ impl Actor<'_> {
         let topic = self.look_up(Need::Read, name, &keys).await?.ok_or_else(no_topic)?;
         self.check_endpoint(&topic, protocol, endpoint).await?;
         let env = &self.shared.env;
-        let id = self.shared.sns.catalog().new_subscription_id(env, &topic, endpoint);
+        let id = self.shared.sns().catalog().new_subscription_id(env, &topic, endpoint);
         let new = Subscription::new(
             env,
             &topic,
@@ -371,7 +371,7 @@ impl Actor<'_> {
             endpoint,
             self.subscriber().await?.text(),
         );
-        let existing = self.shared.sns.catalog().of_endpoint(&topic, protocol, endpoint);
+        let existing = self.shared.sns().catalog().of_endpoint(&topic, protocol, endpoint);
         let is_new = existing.as_ref().is_none_or(|old| old.state == State::Unsubscribed);
         let mut subscription = match existing {
             Some(old) if old.state != State::Unsubscribed => {
@@ -395,8 +395,8 @@ impl Actor<'_> {
                 new.with(attributes).map_err(among_attributes)?
             }
             None => {
-                let count = self.shared.sns.catalog().subscriptions.len() + 1;
-                let max = self.shared.sns.options.subscriptions_max;
+                let count = self.shared.sns().catalog().subscriptions.len() + 1;
+                let max = self.shared.sns().options.subscriptions_max;
                 check_count(count, max, Code::SUBSCRIPTION_LIMIT_EXCEEDED, SUBSCRIPTIONS)?;
                 new.with(attributes).map_err(among_attributes)?
             }
@@ -432,14 +432,14 @@ impl Actor<'_> {
         protocol: Protocol,
         endpoint: &str,
     ) -> Result<(), Error> {
-        validate_endpoint(&self.shared.sns.options, topic, protocol, endpoint)?;
+        validate_endpoint(&self.shared.sns().options, topic, protocol, endpoint)?;
         match protocol {
             Protocol::Sqs => self.check_queue(topic, endpoint).await,
             Protocol::Lambda => {
                 let (mut access, vhost) = (self.access().await?, &topic.key.vhost);
                 // Programs subscribe again at each start.
                 let is_stored =
-                    self.shared.sns.catalog().of_endpoint(topic, protocol, endpoint).is_some();
+                    self.shared.sns().catalog().of_endpoint(topic, protocol, endpoint).is_some();
                 super::functions::resolve(self.shared, &mut *access, vhost, endpoint, is_stored)
                     .await
                     .map(drop)
@@ -468,7 +468,7 @@ impl Actor<'_> {
         given: &Attributes,
     ) -> Result<(), Error> {
         if subscription.get(FILTER_POLICY).is_some() {
-            let catalog = self.shared.sns.catalog();
+            let catalog = self.shared.sns().catalog();
             let old = catalog.subscriptions.get(&subscription.key);
             let is_added = old.is_none_or(|old| old.get(FILTER_POLICY).is_none());
             let count = catalog.filter_count(&topic.key) + usize::from(is_added);
@@ -506,7 +506,7 @@ impl Actor<'_> {
     ) -> Result<(Arc<Topic>, Arc<Subscription>), Error> {
         self.look_up(Need::Any, name, &[]).await?;
         let key = Subscription::key(&self.vhost, name, id);
-        let (topic, subscription) = self.shared.sns.catalog().subscription(&key)?;
+        let (topic, subscription) = self.shared.sns().catalog().subscription(&key)?;
         let is_own = match (stored_subscriber(&subscription.subscriber), self.subscriber().await) {
             (Ok(stored), Ok(actor)) => stored.user() == actor.user(),
             _ => false,

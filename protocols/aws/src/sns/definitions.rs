@@ -21,15 +21,12 @@ use super::management::{command_error, texts};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{DEFAULT_REGION, Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, invalid, mobile};
-use crate::access::{Subscriber, SubscriberDefinition};
-use crate::address::{Accounts, arn};
-use crate::endpoint::{Options, Shared};
-use crate::error::Error;
+use crate::common::access::{Subscriber, SubscriberDefinition};
+use crate::common::address::{Accounts, arn};
+use crate::common::error::{Error, ImportErrors};
+use crate::common::head::parse_uuid;
+use crate::common::shared::{Options, Shared};
 use crate::firehose;
-use crate::head::parse_uuid;
-
-/// For topics and for subscriptions: the index of each entry that was not imported, and why.
-pub type ImportErrors = [Vec<(usize, CommandError)>; 2];
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -68,11 +65,11 @@ fn values(attributes: &Attributes) -> Map<String, Value> {
 /// Topics and subscriptions, without the secrets of links.
 pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
     let is_wanted = |key: &SettingKey| vhost.is_none_or(|vhost| *key.vhost == *vhost);
-    let topics: Vec<_> = shared.sns.catalog().topics.values().cloned().collect();
+    let topics: Vec<_> = shared.sns().catalog().topics.values().cloned().collect();
     let mut scan = Scan::new(vhost.map_or(Selection::All, |vhost| Selection::Vhost(vhost.into())));
     let mut subscriptions = Vec::new();
     while !scan.is_done() {
-        subscriptions.extend(scan.next(&shared.sns.catalog(), SLICE));
+        subscriptions.extend(scan.next(&shared.sns().catalog(), SLICE));
     }
     let topics = topics.iter().filter(|topic| is_wanted(&topic.key)).map(|topic| {
         json!(TopicEntry {
@@ -132,12 +129,12 @@ async fn import_slice(
 ) -> Result<ImportErrors, Error> {
     let (change, owned) = (Change::begin(shared, author).await, Arc::clone(shared));
     let planning = shared.broker.blocking("sns", move || {
-        let Shared { env, accounts, sns, .. } = &*owned;
-        Planner::new(env, Some(&owned), accounts, &sns.options).plan(&entries)
+        let Shared { env, accounts, .. } = &*owned;
+        Planner::new(env, Some(&owned), accounts, &owned.sns().options).plan(&entries)
     });
     let Plan { settings, unconfirmed, errors } = planning.await.ok_or(CommandError::NotLeader)?;
     change.write(settings).await?;
-    shared.sns.reconciler.catch_up(Changed::Settings).await?;
+    shared.sns().reconciler.catch_up(Changed::Settings).await?;
     let confirmations = unconfirmed.iter().map(|one| delivery::send_confirmation(shared, one));
     futures_util::future::try_join_all(Vec::from_iter(confirmations)).await?;
     Ok(errors)
@@ -185,7 +182,7 @@ impl<'p> Planner<'p> {
         accounts: &'p Accounts,
         options: &'p SnsOptions,
     ) -> Planner<'p> {
-        let sns = shared.map(|shared| &shared.sns);
+        let sns = shared.map(Shared::sns);
         Planner {
             env,
             shared,
@@ -201,7 +198,7 @@ impl<'p> Planner<'p> {
 
     /// Looks something up among the entries so far, and then among what exists.
     fn find<T>(&self, look: impl Fn(&Catalog) -> Option<T>) -> Option<T> {
-        look(&self.planned).or_else(|| look(&self.shared?.sns.catalog()))
+        look(&self.planned).or_else(|| look(&self.shared?.sns().catalog()))
     }
 
     fn find_topic(&self, key: &SettingKey) -> Option<Arc<Topic>> {
@@ -336,7 +333,9 @@ impl<'p> Planner<'p> {
                 Ok(id)
             }
             _ => Ok(match self.shared {
-                Some(shared) => shared.sns.catalog().new_subscription_id(self.env, topic, endpoint),
+                Some(shared) => {
+                    shared.sns().catalog().new_subscription_id(self.env, topic, endpoint)
+                }
                 None => self.planned.new_subscription_id(self.env, topic, endpoint),
             }),
         }
@@ -367,7 +366,7 @@ impl<'p> Planner<'p> {
         let filters_of = |one: &Subscription| usize::from(one.get(FILTER_POLICY).is_some());
         let filters = self.filters.entry(Topic::key(&new.key.vhost, new.topic()));
         let filters = filters.or_insert_with_key(|topic| {
-            self.shared.map_or(0, |shared| shared.sns.catalog().filter_count(topic))
+            self.shared.map_or(0, |shared| shared.sns().catalog().filter_count(topic))
         });
         let others = *filters - old.as_deref().map_or(0, filters_of);
         if filters_of(&new) > 0 {

@@ -28,12 +28,12 @@ use super::replay::is_running as is_replaying;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
 use super::{links, routing, service_client};
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::head::{Field, uuid, write_field};
-use crate::message::{Draft, Message, message_id};
-use crate::sqs::send;
-use crate::stats::{Discard, add};
+use crate::common::error::Error;
+use crate::common::head::{Field, uuid, write_field};
+use crate::common::message::{Draft, Message, message_id};
+use crate::common::queue::refusal;
+use crate::common::shared::Shared;
+use crate::common::stats::{Discard, add};
 
 /// How long a taken message waits for one of the node's outgoing requests to end.
 pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -80,7 +80,7 @@ pub(super) async fn send_confirmation(shared: &Shared, to: &Subscription) -> Res
     });
     let client = service_client(&shared.broker, &to.key.vhost).await?;
     let stored = client.enqueue(&outbox, draft.finish(), vec![EnqueueOptions::default()]).await?;
-    stored.into_iter().try_for_each(|result| result.map(drop).map_err(send::refusal))
+    stored.into_iter().try_for_each(|result| result.map(drop).map_err(refusal))
 }
 
 /// Makes the messages of a deleted subscription visible that wait for a retry, to give them up now.
@@ -99,7 +99,7 @@ pub(super) async fn end_retries(client: &Client, of: &Subscription) -> Result<()
 /// Delivers until no message is ready. If no `slots` are free, it ends after one round, so that other
 /// outboxes get their turn.
 pub(super) async fn run(shared: Arc<Shared>, key: SettingKey, slots: &Semaphore) {
-    shared.sns.wait_until_serving().await;
+    shared.wait_until_serving().await;
     if let Err(error) = empty_outbox(&shared, &key, slots).await {
         tracing::debug!(%key, %error, "SNS delivery task ended");
     }
@@ -112,7 +112,7 @@ async fn empty_outbox(
 ) -> Result<(), CommandError> {
     let is_crowded = || slots.available_permits() == 0;
     let client = service_client(&shared.broker, &key.vhost).await?;
-    let current = || shared.sns.catalog().of_outbox(key);
+    let current = || shared.sns().catalog().of_outbox(key);
     if current().is_none_or(|(_, subscription)| !subscription.protocol.is_local()) {
         wait_until_resumed(shared).await?;
     }
@@ -355,9 +355,9 @@ impl Courier {
             return end;
         }
         let places = if subscription.protocol.is_mail() {
-            &self.shared.sns.mails
+            &self.shared.sns().mails
         } else {
-            &self.shared.sns.requests
+            &self.shared.sns().requests
         };
         let mut rejection = Discard::Rejected;
         let result = if subscription.protocol == Protocol::Sqs {
@@ -387,7 +387,7 @@ impl Courier {
         };
         add(&self.shared.counts.sns_failed_attempts, 1);
         add(&self.topic.counts.failed_attempts, 1);
-        self.shared.sns.note_counted(&self.topic);
+        self.shared.sns().note_counted(&self.topic);
         subscription.status.lock().failed_attempts += 1;
         let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
             (Failure::Permanent(_), _) => rejection,
@@ -410,7 +410,7 @@ impl Courier {
     fn count_delivered(&self, notifications: u64) {
         add(&self.shared.counts.sns_delivered, notifications);
         add(&self.topic.counts.delivered, notifications);
-        self.shared.sns.note_counted(&self.topic);
+        self.shared.sns().note_counted(&self.topic);
         let mut status = self.subscription.status.lock();
         status.delivered += notifications;
         status.last_error = None;
@@ -465,7 +465,7 @@ impl Courier {
     fn addressing<'a>(&'a self, signer: Option<&'a Signer>, has_token: bool) -> Addressing<'a> {
         let has_token = has_token && self.subscription.state == State::Confirmed;
         Addressing {
-            sns: &self.shared.sns,
+            sns: self.shared.sns(),
             topic_arn: &self.topic.arn,
             subscription_id: self.subscription.id().to_owned(),
             signer,
@@ -477,7 +477,7 @@ impl Courier {
 
     /// Sends a notification, or the confirmation that is due, to another server.
     async fn send(&self, notification: &Notification<'_>) -> Result<(), Failure> {
-        let (sns, subscription) = (&self.shared.sns, &*self.subscription);
+        let (sns, subscription) = (self.shared.sns(), &*self.subscription);
         routing::check_endpoint(&self.shared, subscription).await?;
         let signer = sns.signing.signer(&self.shared).await?;
         let kind = match subscription.state {
@@ -498,7 +498,7 @@ impl Courier {
     }
 
     async fn transmit(&self, envelope: &Envelope<'_>) -> Result<(), Failure> {
-        let options = &self.shared.sns.options;
+        let options = &self.shared.sns().options;
         let Subscription { arn, endpoint, protocol, state, .. } = &*self.subscription;
         // Another node, or this one after a restart, may have the setting.
         let missing = |key: &str| Failure::Temporary(format!("{key} is not set on this node"));

@@ -7,7 +7,7 @@ use isthmus_model::{SettingKey, SettingKind, Table, Value};
 
 use super::subscription::Subscription;
 use super::topic::Topic;
-use crate::sqs::settings::POLICY;
+use crate::common::queue::settings::POLICY;
 
 /// A record's name is this, the subscription's name, a space and the virtual host.
 const PREFIX: &str = "sns ended subscription ";

@@ -21,11 +21,11 @@ use tokio::task::JoinHandle;
 
 use super::topic::Topic;
 use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::head::{Field, Head, write_field};
-use crate::sqs::send;
-use crate::stats::Discard;
+use crate::common::error::Error;
+use crate::common::head::{Field, Head, write_field};
+use crate::common::queue::refusal;
+use crate::common::shared::Shared;
+use crate::common::stats::Discard;
 
 /// Messages that are passed on together.
 const BATCH_MAX: usize = 200;
@@ -76,7 +76,7 @@ pub(super) async fn publish(
     each: Vec<EnqueueOptions>,
 ) -> Result<Vec<Result<Enqueued, Error>>, Error> {
     if topic.intake.open().is_none() {
-        shared.sns.reconciler.catch_up(Changed::Setting(topic.key.clone())).await?;
+        shared.sns().reconciler.catch_up(Changed::Setting(topic.key.clone())).await?;
     }
     let (client, mut passed) = topic.intake.open().ok_or(CommandError::NotLeader)?;
     let results = client.enqueue(&queue_name(topic), batch, each).await?;
@@ -85,7 +85,7 @@ pub(super) async fn publish(
     topic.intake.stored.fetch_max(last, Ordering::Relaxed);
     // They are safe already. The wait lets the publisher's next request find them in their queues.
     drop(tokio::time::timeout(TIMEOUT, passed.wait_for(|passed| *passed >= last)).await);
-    Ok(results.into_iter().map(|result| result.map_err(send::refusal)).collect())
+    Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
 }
 
 /// Opens the intake, whose queue exists, and starts its task.
@@ -110,7 +110,7 @@ pub(super) async fn start(
     Ok(tokio::spawn(async move {
         let Err(error) = pass_on(&shared, &topic, &client, consumer, &passed).await;
         tracing::debug!(topic = topic.arn, %error, "SNS FIFO task ended");
-        shared.sns.reconciler.restart(topic.key.clone());
+        shared.sns().reconciler.restart(topic.key.clone());
     }))
 }
 

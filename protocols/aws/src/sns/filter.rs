@@ -10,7 +10,7 @@ use isthmus_model::{
 };
 use serde_json::{Map, Value as Json};
 
-use crate::head::{Field, Head};
+use crate::common::head::{Field, Head};
 
 /// The argument of a binding with the `FilterPolicyScope`.
 pub(super) const SCOPE: &str = "x-sns-filter-scope";

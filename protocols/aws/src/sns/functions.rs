@@ -9,9 +9,9 @@ use isthmus_model::Action;
 use isthmus_notify::outbound::aws::FunctionArn;
 
 use super::invalid;
-use crate::call::may;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::call::may;
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 
 /// The function for the endpoint `arn` of a topic in `vhost`, if `access` allows it.
 ///
@@ -25,7 +25,7 @@ pub(super) async fn resolve<'a>(
     is_stored: bool,
 ) -> Result<FunctionArn<'a>, Error> {
     let function = FunctionArn::parse(arn).ok_or_else(|| invalid("Lambda endpoint ARN"))?;
-    let region = shared.sns.options.lambda.as_ref().map_or(function.region, |own| own.region());
+    let region = shared.sns().options.lambda.as_ref().map_or(function.region, |own| own.region());
     let is_own = *shared.accounts.of(vhost) == *function.account;
     let is_configured = shared.options.accounts.iter().any(|(id, _)| id == function.account);
     // The numbers that the broker makes up do not exist at AWS.

@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 use super::catalog::{Scan, Selection};
 use super::mobile;
 use super::subscription::{Subscription, queue_of};
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// Subscriptions that are read under one lock of the catalog, which every publish needs too.
 const SLICE: usize = 100;
@@ -24,7 +24,7 @@ pub(crate) fn report(shared: &Shared) -> SnsHealth {
     let (mut topics, mut dead_letter_queues) = (ByTopic::new(), BTreeSet::new());
     let mut scan = Scan::new(Selection::All);
     while !scan.is_done() {
-        let catalog = shared.sns.catalog();
+        let catalog = shared.sns().catalog();
         let slice = scan.next(&catalog, SLICE);
         MutexGuard::unlock_fair(catalog);
         for subscription in slice {

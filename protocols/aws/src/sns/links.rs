@@ -15,12 +15,12 @@ use super::notification::Addressing;
 use super::subscription::{State, Subscription};
 use super::topic::Arn;
 use super::{SERVICE, invalid, signing};
-use crate::answer::Answer;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::form;
-use crate::protocol::Protocol;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::error::{Code, Error};
+use crate::common::form;
+use crate::common::protocol::Protocol;
+use crate::common::shared::Shared;
+use crate::common::value::Fields;
 
 pub(super) fn token(subscription: &Subscription) -> String {
     let SettingKey { vhost, name, .. } = &subscription.key;
@@ -43,7 +43,7 @@ fn holder(shared: &Shared, fields: Fields<'_, '_>) -> Result<Arc<Subscription>, 
         let (secret, rest) = std::str::from_utf8(&token).ok()?.split_once(' ')?;
         let (name, vhost) = rest.split_once(' ')?;
         let key = SettingKey::of_vhost(SettingKind::Subscription, vhost, name);
-        let (_, found) = shared.sns.catalog().any_subscription(&key)?;
+        let (_, found) = shared.sns().catalog().any_subscription(&key)?;
         verify_slices_are_equal(secret.as_bytes(), found.secret.as_bytes()).ok()?;
         (!found.has_expired(shared.env.now_s())).then_some(found)
     };

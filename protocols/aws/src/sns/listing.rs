@@ -8,7 +8,7 @@ use isthmus_broker::Client;
 use isthmus_model::CommandError;
 
 use super::service_client;
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// A row of a list.
 pub(super) trait Item: Send + Sync + 'static {

@@ -26,8 +26,8 @@ use super::rows::{self, SubscriptionRow, TopicRow, may_see_subscriptions, visit}
 use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
 use super::topic::{DEFAULT_REGION, Topic};
 use super::{INVALID, archive, invalid, publish, routing};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 use crate::firehose;
 
 /// Subscriptions that a topic or a test shows.
@@ -57,7 +57,7 @@ impl ManagedTopic {
     }
 
     fn topic(&self) -> Result<Arc<Topic>, Error> {
-        self.operator.shared.sns.catalog().topic(&self.operator.caller.vhost, &self.name)
+        self.operator.shared.sns().catalog().topic(&self.operator.caller.vhost, &self.name)
     }
 }
 
@@ -100,7 +100,7 @@ impl TopicOperations for ManagedTopic {
             let created =
                 actor.subscribe(&self.name, protocol, &endpoint, &texts(attributes)).await?;
             // The catalog's copy has the delivery status.
-            let stored = actor.shared.sns.catalog().subscriptions.get(&created.key).cloned();
+            let stored = actor.shared.sns().catalog().subscriptions.get(&created.key).cloned();
             let row = SubscriptionRow::new(actor, stored.unwrap_or_else(|| Arc::new(created)));
             Ok(row.show(actor.shared))
         })
@@ -264,7 +264,7 @@ fn parameters(request: PublishToTopic) -> Result<Value, Error> {
 
 /// The ARN of a queue beside the topic, without its name.
 fn queue_arn_prefix(actor: &Actor<'_>, topic: &Topic) -> String {
-    crate::address::arn(topic.region(), &actor.account, "")
+    crate::common::address::arn(topic.region(), &actor.account, "")
 }
 
 /// Up to [`SHOWN_MAX`] subscriptions by their endpoints. Those that `matter` are left out last.
@@ -316,7 +316,7 @@ async fn get_subscription(
 ) -> Result<TopicSubscriptionDetails, Error> {
     may_see_subscriptions(actor, &topic.key.name).await?;
     let key = Subscription::key(&actor.vhost, &topic.key.name, id);
-    let found = actor.shared.sns.catalog().subscriptions.get(&key).cloned();
+    let found = actor.shared.sns().catalog().subscriptions.get(&key).cloned();
     let row = SubscriptionRow::new(actor, found.ok_or_else(no_subscription)?);
     let delivery = row.subscription.delivery(topic).map(|policy| policy.shown_for_subscription());
     Ok(TopicSubscriptionDetails {

@@ -11,8 +11,8 @@ use isthmus_aws_mapping::forward::{BODY, BODY_BASE64, Body};
 use isthmus_model::Annotations;
 use isthmus_notify::{Envelope, SignatureVersion};
 
-use crate::body_md5::md5_of;
-use crate::head::{parse_uuid, uuid};
+use crate::common::body_md5::md5_of;
+use crate::common::head::{parse_uuid, uuid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark<'m> {

@@ -11,7 +11,7 @@ use super::Sns;
 use super::catalog::after;
 use super::routing::local_queue;
 use super::topic::Topic;
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 /// Topics that are read under one lock of the catalog, which every publish needs too.
 const SLICE: usize = 100;
@@ -34,7 +34,7 @@ pub(super) type ChangedTopics = Mutex<BTreeSet<SettingKey>>;
 
 /// Where the subscription with this id delivers to.
 pub(crate) fn subscriber(shared: &Shared, vhost: &str, id: &str) -> Option<Subscriber> {
-    let one = shared.sns.catalog().of_id(vhost, id)?;
+    let one = shared.sns().catalog().of_id(vhost, id)?;
     let queue =
         local_queue(shared, &one).filter(|_| one.protocol == super::subscription::Protocol::Sqs);
     Some(Subscriber {

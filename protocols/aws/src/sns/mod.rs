@@ -54,10 +54,10 @@ use isthmus_model::{
 };
 use isthmus_notify::{Lambda, Mailer, WebHooks};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 
 use self::catalog::Catalog;
-pub use self::definitions::{ImportErrors, preview_definitions};
+pub use self::definitions::preview_definitions;
 pub(crate) use self::definitions::{export, import};
 pub use self::filter::compile_filter_policy;
 pub(crate) use self::metrics::subscriber;
@@ -65,9 +65,9 @@ pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::SERVICE;
 pub(crate) use self::reader::{EnvelopeForwarder, Reader, signer_for};
 pub(crate) use self::reconciler::{Changed, Reconciler};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::sqs::settings::KMS_KEY;
+use crate::common::error::{Code, Error};
+use crate::common::queue::settings::KMS_KEY;
+use crate::common::shared::Shared;
 
 /// Where the topics of all protocols meet.
 const EXCHANGE: &str = "amq.topic";
@@ -107,8 +107,6 @@ pub(crate) struct Sns {
     /// What links begin with. It never comes from a request: a subscriber could have the broker
     /// mail out links to any host.
     pub(crate) base_url: OnceLock<String>,
-    /// Whether the listeners are open. Links and the guard of web hooks need their addresses.
-    pub(crate) is_serving: watch::Sender<bool>,
     catalog: Mutex<Catalog>,
     changed_topics: metrics::ChangedTopics,
     /// Held from reading a setting until its new value is committed.
@@ -120,12 +118,17 @@ pub(crate) struct Sns {
     mobile: mobile::Mobile,
 }
 
+impl Shared {
+    fn sns(&self) -> &Sns {
+        self.state()
+    }
+}
+
 impl Sns {
     pub(crate) fn new(broker: &Broker, options: SnsOptions) -> Sns {
         Sns {
             options,
             base_url: OnceLock::new(),
-            is_serving: watch::Sender::new(false),
             catalog: Mutex::new(Catalog::new(broker.settings())),
             changed_topics: Mutex::default(),
             changing: Arc::default(),
@@ -156,11 +159,6 @@ impl Sns {
         self.reconciler.catch_up(changed).await
     }
 
-    async fn wait_until_serving(&self) {
-        // The sender is ours, so this cannot fail.
-        drop(self.is_serving.subscribe().wait_for(|is_serving| *is_serving).await);
-    }
-
     fn certificate_url(&self) -> &str {
         self.options.certificate_url.as_deref().unwrap_or_else(|| self.base_url())
     }
@@ -179,7 +177,7 @@ fn invalid(what: impl Display) -> Error {
 
 /// A random UUID.
 fn new_id(env: &Environment) -> String {
-    crate::head::uuid(&crate::message::message_id(env))
+    crate::common::head::uuid(&crate::common::message::message_id(env))
 }
 
 /// A session of SNS itself. Its users' permissions are checked before it acts for them.

@@ -15,12 +15,12 @@ use isthmus_notify::{Digest, Envelope, EnvelopeAttribute, Failure, SignatureVers
 use super::mark::{self, Mark};
 use super::subscription::Protocol;
 use super::{Sns, links};
-use crate::attributes::TRACE_HEADER;
-use crate::convert;
-use crate::endpoint::Shared;
-use crate::head::{Field, Head, id_of_place, id_of_stamp, uuid};
-use crate::message::{Message, message_id, sequence_number};
-use crate::sqs::settings::is_fifo;
+use crate::common::attributes::TRACE_HEADER;
+use crate::common::convert;
+use crate::common::head::{Field, Head, id_of_place, id_of_stamp, uuid};
+use crate::common::message::{Message, message_id, sequence_number};
+use crate::common::queue::settings::is_fifo;
+use crate::common::shared::Shared;
 
 pub(crate) struct Notification<'n> {
     pub(crate) id: [u8; 16],

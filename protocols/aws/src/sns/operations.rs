@@ -20,15 +20,15 @@ use super::replay::Progress;
 use super::subscription::{State, Subscription};
 use super::topic::{ACTIONS, Arn, Topic};
 use super::{invalid, links, mobile, publish, wording};
-use crate::address::is_account;
-use crate::answer::{Answer, XmlStyle};
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::policy;
-use crate::protocol::{self, Names};
-use crate::service::{Execute, Operation, Service};
-use crate::sqs::settings::{POLICY, is_fifo};
-use crate::value::Fields;
+use crate::common::address::is_account;
+use crate::common::answer::{Answer, XmlStyle};
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::policy;
+use crate::common::protocol::{self, Names};
+use crate::common::queue::settings::{POLICY, is_fifo};
+use crate::common::service::{Execute, Operation, Service};
+use crate::common::value::Fields;
 
 /// SNS's row in the table of services.
 pub(crate) static SERVICE: Service = Service {
@@ -171,7 +171,7 @@ async fn manage(
         "GetSubscriptionAttributes" => {
             actor.look_up(Need::Any, name, &[]).await?;
             let key = Subscription::key(&actor.vhost, name, id);
-            let (topic, subscription) = actor.shared.sns.catalog().subscription(&key)?;
+            let (topic, subscription) = actor.shared.sns().catalog().subscription(&key)?;
             let mut shown = subscription.shown(&topic);
             // Amazon returns the password here, and Terraform compares it with its own.
             if !(has_login(&subscription.endpoint) && actor.may_see_login(&subscription).await) {
@@ -271,7 +271,7 @@ async fn create_topic(
 async fn topic_attributes(actor: &Actor<'_>, name: &str) -> Result<Attributes, Error> {
     let topic = actor.topic(Need::Any, name).await?;
     let mut shown = topic.shown();
-    let counts = actor.shared.sns.catalog().counts(&topic.key);
+    let counts = actor.shared.sns().catalog().counts(&topic.key);
     for (kind, count) in ["Confirmed", "Pending", "Deleted"].into_iter().zip(counts) {
         shown.insert(format!("Subscriptions{kind}"), count.to_string());
     }
@@ -368,7 +368,7 @@ async fn list_topics(
 ) -> Result<(), Error> {
     actor.check_policies("*", None, &[]).await?;
     let next = |key| {
-        let catalog = actor.shared.sns.catalog();
+        let catalog = actor.shared.sns().catalog();
         after(&catalog.topics, key).next().map(|topic| (topic.key.clone(), Arc::clone(topic)))
     };
     let topics = page(actor, Topic::key(&actor.vhost, ""), fields, out, next).await?;
@@ -387,7 +387,7 @@ async fn list_subscriptions(
         None => actor.check_policies("*", None, &[]).await.map(|()| String::new())?,
     };
     let next = |key| {
-        let catalog = actor.shared.sns.catalog();
+        let catalog = actor.shared.sns().catalog();
         let found = after(&catalog.subscriptions, key).find(|s| s.state != State::Unsubscribed)?;
         found.key.name.starts_with(&prefix).then(|| (found.key.clone(), Arc::clone(found)))
     };

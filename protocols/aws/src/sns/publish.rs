@@ -15,16 +15,16 @@ use super::actor::{Actor, Need};
 use super::subscription::Protocol;
 use super::topic::{Arn, Topic};
 use super::{EXCHANGE, fifo, invalid, mobile};
-use crate::answer::Answer;
-use crate::attributes::{self, TRACE_HEADER};
-use crate::batch;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::head::{Field, uuid, write_field, write_variant};
-use crate::message::{Draft, Message, message_ids, sequence_number, visible};
-use crate::stats::add;
-use crate::throttle::retry_while_throttled;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::attributes::{self, TRACE_HEADER};
+use crate::common::batch;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::head::{Field, uuid, write_field, write_variant};
+use crate::common::message::{Draft, Message, message_ids, sequence_number, visible};
+use crate::common::stats::add;
+use crate::common::throttle::retry_while_throttled;
+use crate::common::value::Fields;
 
 /// A message that is published.
 struct Published<'v> {
@@ -178,7 +178,7 @@ async fn store<'v>(
     let digests = |version| {
         messages.iter().zip(&ids).map(|(one, id)| one.digest(topic, id, sent_ms, version)).collect()
     };
-    let mut signatures = shared.sns.signing.for_publish(shared, topic, digests).await.into_iter();
+    let mut signatures = shared.sns().signing.for_publish(shared, topic, digests).await.into_iter();
     for (one, id) in messages.iter_mut().zip(&ids) {
         one.message.trace_header =
             trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text));
@@ -211,7 +211,7 @@ async fn store<'v>(
         add(&topic.counts.published, 1);
         add(&topic.counts.published_bytes, message.bytes as u64);
     }
-    shared.sns.note_counted(topic);
+    shared.sns().note_counted(topic);
     Ok(receipts)
 }
 
@@ -257,7 +257,7 @@ pub(super) async fn for_operator(
 ) -> Result<AcceptedMessage, Error> {
     let topic = actor.topic(Need::Write, name).await?;
     let parameters: Json<'_> = serde_json::from_str(parameters).map_err(invalid)?;
-    let fields = Fields::of(&parameters, crate::protocol::Protocol::Json);
+    let fields = Fields::of(&parameters, crate::common::protocol::Protocol::Json);
     let message = Published::read_single(fields, &topic)?;
     let access = actor.access().await?;
     let client = actor.shared.broker.client(Arc::clone(&actor.vhost), access).await?;

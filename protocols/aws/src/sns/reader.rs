@@ -10,11 +10,11 @@ use isthmus_notify::{Failure, SignatureVersion, Signer};
 use super::mark::{Mark, mix, without_attributes};
 use super::notification::{Addressing, Notification};
 use super::subscription::Protocol;
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::head::uuid;
-use crate::message::{Message, message_id};
-use crate::sqs::settings::is_fifo;
+use crate::common::error::Error;
+use crate::common::head::uuid;
+use crate::common::message::{Message, message_id};
+use crate::common::queue::settings::is_fifo;
+use crate::common::shared::Shared;
 
 /// The signer for the envelopes among `runs`, which has signed them already.
 pub(crate) async fn signer_for(
@@ -32,7 +32,7 @@ pub(crate) async fn signer_for(
     if wrapped.is_empty() {
         return Ok(None);
     }
-    let Some(signer) = shared.sns.signing.for_queues(shared).await? else { return Ok(None) };
+    let Some(signer) = shared.sns().signing.for_queues(shared).await? else { return Ok(None) };
     let mut digests = Vec::new();
     for (run, to) in &wrapped {
         digests.extend(
@@ -90,7 +90,7 @@ impl Reader<'_> {
                 (arn, self.look_up(arn, queue).unwrap_or_else(unknown))
             }
         };
-        let (sns, signer) = (&self.shared.sns, self.signer);
+        let (sns, signer) = (self.shared.sns(), self.signer);
         Some(Addressing {
             sns,
             topic_arn,
@@ -103,8 +103,8 @@ impl Reader<'_> {
     }
 
     fn look_up(&self, topic_arn: &str, queue: &str) -> Option<(String, SignatureVersion)> {
-        let endpoint = crate::address::arn("", &self.shared.accounts.of(self.vhost), queue);
-        let catalog = self.shared.sns.catalog();
+        let endpoint = crate::common::address::arn("", &self.shared.accounts.of(self.vhost), queue);
+        let catalog = self.shared.sns().catalog();
         let topic = catalog.topic(self.vhost, topic_arn.rsplit(':').next()?).ok()?;
         let subscription = catalog.of_endpoint(&topic, Protocol::Sqs, &endpoint)?;
         Some((subscription.id().to_owned(), topic.signature_version()))
@@ -120,7 +120,7 @@ pub(crate) struct EnvelopeForwarder {
 impl Forwarder for EnvelopeForwarder {
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
-            let signer = self.shared.sns.signing.for_queues(&self.shared).await;
+            let signer = self.shared.sns().signing.for_queues(&self.shared).await;
             self.signer = signer.map_err(|error| error.message.into_owned())?;
             Ok(())
         })
@@ -139,8 +139,8 @@ impl Forwarder for EnvelopeForwarder {
 
 impl EnvelopeForwarder {
     pub(crate) async fn new(shared: Arc<Shared>) -> Result<EnvelopeForwarder, Error> {
-        shared.sns.wait_until_serving().await;
-        let signer = shared.sns.signing.for_queues(&shared).await?;
+        shared.wait_until_serving().await;
+        let signer = shared.sns().signing.for_queues(&shared).await?;
         Ok(EnvelopeForwarder { shared, signer })
     }
 

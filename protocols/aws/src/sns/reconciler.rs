@@ -32,9 +32,9 @@ use self::jobs::{Cause, Jobs, Work};
 use self::wiring::{Wirer, Wiring};
 use super::catalog::Selection;
 use super::service_client;
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::sqs::settings::is_fifo;
+use crate::common::error::Error;
+use crate::common::queue::settings::is_fifo;
+use crate::common::shared::Shared;
 
 /// How often failures are retried, and the outboxes of ended subscriptions are looked at.
 const TICK: Duration = Duration::from_secs(1);
@@ -92,7 +92,7 @@ impl LeaderService for Reconciler {
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         let shared = &self.0;
         let reconcile = async move {
-            let mut inbox = shared.sns.reconciler.inbox.lock().await;
+            let mut inbox = shared.sns().reconciler.inbox.lock().await;
             loop {
                 let Err(error) = serve(shared, &mut inbox).await;
                 tracing::debug!(%error, "SNS routing stopped");
@@ -109,7 +109,7 @@ impl LeaderService for Reconciler {
     fn stand_by(&mut self) -> BoxFuture<'_, ()> {
         let shared = &self.0;
         let refuse = async move {
-            let mut inbox = shared.sns.reconciler.inbox.lock().await;
+            let mut inbox = shared.sns().reconciler.inbox.lock().await;
             // A request that is dropped is answered with `NotLeader`.
             while inbox.recv().await.is_some() {}
         };
@@ -127,7 +127,7 @@ async fn keep_catalog_current(shared: &Arc<Shared>) {
         let version = Some(settings.borrow().version());
         if std::mem::replace(&mut parsed, version) != version {
             let owned = Arc::clone(shared);
-            shared.broker.blocking("sns", move || drop(owned.sns.catalog())).await;
+            shared.broker.blocking("sns", move || drop(owned.sns().catalog())).await;
         }
     }
 }
@@ -196,7 +196,7 @@ impl<'t> Term<'t> {
             let wirings = wiring::existing(&owned, &topology, &keys);
             let is_stray = |key: &&SettingKey| {
                 key.kind == SettingKind::Subscription
-                    && owned.sns.catalog().any_subscription(key).is_none()
+                    && owned.sns().catalog().any_subscription(key).is_none()
             };
             keys.extend(wirings.keys().filter(is_stray).cloned());
             (wirings, keys)
@@ -209,7 +209,7 @@ impl<'t> Term<'t> {
 
     /// Adds the jobs for what has changed up to `now`.
     fn follow(&mut self, now: Settings) {
-        let Shared { broker, sns, accounts, .. } = &**self.shared;
+        let (Shared { broker, accounts, .. }, sns) = (&**self.shared, self.shared.sns());
         let format = broker.format().in_use;
         if std::mem::replace(&mut self.format, format) != format {
             self.jobs.add(Cause::Rights, [Selection::All.into()]);
@@ -228,9 +228,9 @@ impl<'t> Term<'t> {
         if self.jobs.has(&Cause::Retry) {
             return;
         }
-        let mut keys = std::mem::take(&mut *self.shared.sns.reconciler.stopped.lock());
+        let mut keys = std::mem::take(&mut *self.shared.sns().reconciler.stopped.lock());
         keys.extend(self.failed.keys().cloned());
-        keys.extend(self.shared.sns.catalog().ended.keys().cloned());
+        keys.extend(self.shared.sns().catalog().ended.keys().cloned());
         self.jobs.add(Cause::Retry, keys.into_iter().map(Work::Key));
     }
 
@@ -259,7 +259,7 @@ impl<'t> Term<'t> {
 
     /// Wires one round of the jobs, and answers those who have waited for it.
     async fn reconcile(&mut self) -> Result<(), CommandError> {
-        let round = self.jobs.next_round(&self.shared.sns.catalog());
+        let round = self.jobs.next_round(&self.shared.sns().catalog());
         let mut work = Vec::with_capacity(round.len());
         for (key, is_in_doubt) in round {
             let mut wiring = self.wirings.remove(&key).unwrap_or_default();
@@ -323,7 +323,7 @@ impl<'t> Term<'t> {
         if !wiring.is_empty() {
             self.wirings.insert(key, wiring);
         } else if wiring.is_intact
-            && let Some((_, ended)) = self.shared.sns.catalog().ended.get(&key)
+            && let Some((_, ended)) = self.shared.sns().catalog().ended.get(&key)
         {
             // So that its record is removed.
             ended.status.lock().lacks_outbox = true;

@@ -14,8 +14,8 @@ use serde::Deserialize;
 use super::subscription::Subscription;
 use super::topic::Topic;
 use super::{attributes, invalid, new_id};
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::error::Error;
+use crate::common::shared::Shared;
 
 pub(super) const POLICY: &str = "ReplayPolicy";
 

@@ -11,12 +11,12 @@ use super::mark::{Mark, mix};
 use super::subscription::{FILTER_POLICY, Protocol, Subscription, queue_of};
 use super::topic::Topic;
 use super::{EXCHANGE, QUEUE_PREFIX, functions, invalid};
-use crate::access::Route;
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::access::Route;
+use crate::common::error::Error;
+use crate::common::head::parse_uuid;
+use crate::common::queue::Queue;
+use crate::common::shared::Shared;
 use crate::firehose;
-use crate::head::parse_uuid;
-use crate::sqs::queue::Queue;
 
 /// The argument of a binding with the id of its subscription.
 pub(super) const SUBSCRIPTION: &str = "x-sns-subscription";

@@ -15,8 +15,8 @@ use super::replay::Progress;
 use super::routing;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 
 pub(super) struct TopicRow {
     topic: Arc<Topic>,
@@ -27,7 +27,7 @@ pub(super) struct TopicRow {
 
 impl TopicRow {
     pub(super) async fn of(shared: &Shared, topic: &Arc<Topic>) -> TopicRow {
-        let [confirmed, pending, _] = shared.sns.catalog().counts(&topic.key);
+        let [confirmed, pending, _] = shared.sns().catalog().counts(&topic.key);
         let failing = failing(shared, Selection::Topic(topic.key.clone())).await.values().sum();
         TopicRow { topic: Arc::clone(topic), confirmed, pending, failing }
     }
@@ -205,7 +205,7 @@ pub(super) async fn visit(
 ) {
     let mut scan = Scan::new(selection);
     loop {
-        let slice = scan.next(&shared.sns.catalog(), SLICE);
+        let slice = scan.next(&shared.sns().catalog(), SLICE);
         each(slice);
         if scan.is_done() {
             return;
@@ -228,7 +228,7 @@ async fn failing(shared: &Shared, selection: Selection) -> HashMap<String, usize
 
 /// The topics that follow `last` in its virtual host, up to a slice.
 fn next_topics(shared: &Shared, last: SettingKey) -> Vec<TopicRow> {
-    let catalog = shared.sns.catalog();
+    let catalog = shared.sns().catalog();
     let row = |topic: &Arc<Topic>| {
         let [confirmed, pending, _] = catalog.counts(&topic.key);
         TopicRow { topic: Arc::clone(topic), confirmed, pending, failing: 0 }
@@ -268,7 +268,7 @@ pub(super) async fn add_subscriptions(
 ) -> Result<(), Error> {
     let selection = match topic {
         Some(name) => {
-            let key = actor.shared.sns.catalog().topic(&actor.vhost, name)?.key.clone();
+            let key = actor.shared.sns().catalog().topic(&actor.vhost, name)?.key.clone();
             may_see_subscriptions(actor, name).await?;
             Selection::Topic(key)
         }
@@ -283,7 +283,7 @@ pub(super) async fn add_subscriptions(
     }
     let (mut scan, mut checked, mut is_seen) = (Scan::new(selection), String::new(), true);
     while !scan.is_done() {
-        let slice = scan.next(&actor.shared.sns.catalog(), SLICE);
+        let slice = scan.next(&actor.shared.sns().catalog(), SLICE);
         for subscription in slice {
             // The subscriptions of a topic are neighbours.
             if let Some(access) = access.as_mut().filter(|_| checked != subscription.topic()) {

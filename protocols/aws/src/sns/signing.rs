@@ -11,8 +11,8 @@ use isthmus_notify::{Digest, SignatureVersion, Signer, SigningKey};
 use tokio::sync::Mutex;
 
 use super::topic::Topic;
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 
 /// The name of the setting, and the purpose in the key ring.
 const NAME: &str = "sns signing key";
@@ -49,7 +49,7 @@ impl Signing {
     /// The signer, if envelopes in queues are signed.
     pub(crate) async fn for_queues(&self, shared: &Shared) -> Result<Option<Arc<Signer>>, Error> {
         let by_flag = || shared.broker.settings().borrow().is_enabled(Behaviour::SignedEnvelopes);
-        match shared.sns.options.signs_for_queues.unwrap_or_else(by_flag) {
+        match shared.sns().options.signs_for_queues.unwrap_or_else(by_flag) {
             // Boxed, so that every request does not have room for it.
             true => Box::pin(self.signer(shared)).await.map(Some),
             false => Ok(None),
@@ -63,7 +63,7 @@ impl Signing {
         topic: &Topic,
         digests: impl FnOnce(SignatureVersion) -> Vec<Digest>,
     ) -> Vec<Option<Vec<u8>>> {
-        let is_shared = !topic.is_fifo() && shared.sns.catalog().envelope_count(&topic.key) > 1;
+        let is_shared = !topic.is_fifo() && shared.sns().catalog().envelope_count(&topic.key) > 1;
         if !is_shared {
             return Vec::new();
         }

@@ -13,8 +13,8 @@ use super::attributes::{self, Attributes, flag};
 use super::replay::{self, Period};
 use super::topic::Topic;
 use super::{QUEUE_PREFIX, invalid, new_id};
-use crate::address::Address;
-use crate::error::{Code, Error};
+use crate::common::address::Address;
+use crate::common::error::{Code, Error};
 
 pub(super) const FILTER_POLICY: &str = "FilterPolicy";
 pub(super) const FILTER_SCOPE: &str = "FilterPolicyScope";
@@ -169,7 +169,7 @@ pub(super) struct Subscription {
     pub(super) arn: String,
     pub(super) protocol: Protocol,
     pub(super) endpoint: String,
-    /// Whose permissions its deliveries need: the text of a [`Subscriber`](crate::access::Subscriber).
+    /// Whose permissions its deliveries need: the text of a [`Subscriber`](crate::common::access::Subscriber).
     pub(super) subscriber: String,
     pub(super) state: State,
     /// When it got that state, in seconds since 1970.

@@ -12,10 +12,10 @@ use super::attributes::{self, Attributes, flag};
 use super::fifo::Intake;
 use super::metrics::TopicCounts;
 use super::{archive, invalid, new_id};
-use crate::address::is_account;
-use crate::error::{Code, Error};
-use crate::head::parse_uuid;
-use crate::sqs::settings::{FIFO, KMS_KEY, POLICY, is_fifo};
+use crate::common::address::is_account;
+use crate::common::error::{Code, Error};
+use crate::common::head::parse_uuid;
+use crate::common::queue::settings::{FIFO, KMS_KEY, POLICY, is_fifo};
 
 /// One more than AMQP 0-9-1 can carry in a routing key; its consumers get such a key truncated.
 const NAME_BYTES_MAX: usize = 256;

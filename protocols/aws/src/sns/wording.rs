@@ -6,7 +6,7 @@
 use super::attributes::Attributes;
 use super::subscription::{Protocol, ROLE};
 use super::{INVALID, invalid};
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
 
 /// How SQS's error for a group id or a deduplication id ends.
 const ID_RULE: &str =

@@ -11,7 +11,7 @@ use blake2::Blake2sVarCore;
 use blake2::digest::core_api::{Buffer, UpdateCore, VariableOutputCore};
 use isthmus_model::{IdSalt, LeaseEpoch, QueueId, Sequence};
 
-use crate::keys::HandleKeys;
+use crate::common::keys::HandleKeys;
 
 /// The first byte of a handle, and its length before the seal: version, number of the key, queue,
 /// sequence, epoch and time. Nodes that do not know format 4 read only this layout.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use isthmus_iam::TagChange;
 
-use super::queue::{Naming, Queue};
-use crate::access::Target;
-use crate::address::{Address, url};
-use crate::call::{Account, Call, sees};
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::access::Target;
+use crate::common::address::{Address, url};
+use crate::common::call::{Account, Call, sees};
+use crate::common::error::{Code, Error};
+use crate::common::queue::{Naming, Queue};
+use crate::common::value::Fields;
 
 /// A queue that a request names.
 pub(crate) struct Named {

@@ -15,19 +15,19 @@ use isthmus_model::{
 };
 
 use super::lookup::Named;
-use super::queue::Queue;
-use super::queues::all_with_attributes;
-use super::settings::{Given, POLICY, RETENTION, is_fifo, is_name, requested_key};
 use super::tags;
-use crate::access::Target;
-use crate::address::Address;
-use crate::answer::Answer;
-use crate::call::{Account, Call, sees};
-use crate::encryption::Warning;
-use crate::error::{Code, Error};
-use crate::policy;
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::access::Target;
+use crate::common::address::Address;
+use crate::common::answer::Answer;
+use crate::common::call::{Account, Call, sees};
+use crate::common::encryption::Warning;
+use crate::common::error::{Code, Error};
+use crate::common::policy;
+use crate::common::protocol::Names;
+use crate::common::queue::Queue;
+use crate::common::queue::cache::all_with_attributes;
+use crate::common::queue::settings::{Given, POLICY, RETENTION, is_fifo, is_name, requested_key};
+use crate::common::value::Fields;
 
 /// Queues in a list at the most.
 const LIST_MAX: usize = 1_000;

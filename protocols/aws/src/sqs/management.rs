@@ -11,16 +11,16 @@ use isthmus_model::{
 };
 use serde_json::{Value, json};
 
-use super::settings::{
+use super::{manage, reroute, tags};
+use crate::common::address::{arn, url};
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::managed::{Managed, REGION, member, tags_to_remove, tags_to_set};
+use crate::common::protocol::{Names, Protocol, read_json};
+use crate::common::queue::settings::{
     BY_GROUP, POLICY, REDRIVE, REDRIVE_ALLOW, RETENTION, SQS_SSE, default_of, is_fifo, wrong,
 };
-use super::{manage, reroute, tags};
-use crate::address::{arn, url};
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::managed::{Managed, REGION, member, tags_to_remove, tags_to_set};
-use crate::protocol::{Names, Protocol, read_json};
-use crate::value::Fields;
+use crate::common::value::Fields;
 
 pub(crate) struct ManagedQueue(pub(crate) Managed);
 

@@ -1,34 +1,44 @@
 //! Amazon SQS. A queue is the same for all protocols; SQS adds only its attributes.
 //!
 //! - **Messages**: `send`, `receive` and `settle`, with the receipt `handle`.
-//! - **Queues**: `manage`, `tags` and `moves`. `lookup` finds a request's `queue` in the cache
-//!   `queues`. `settings` and `redrive` validate its attributes.
+//! - **Queues**: `manage`, `tags` and `moves`. `lookup` finds a request's queue.
 //! - **The management API** runs these operations through `management`, and shows an `overview`.
 
-pub(crate) mod first_receives;
+mod first_receives;
 mod handle;
 mod lookup;
 mod manage;
 pub(crate) mod management;
 pub(crate) mod moves;
-mod names;
 mod overview;
-pub(crate) mod queue;
-pub(crate) mod queues;
 mod receive;
-mod redrive;
-pub(crate) mod send;
-pub(crate) mod settings;
+mod send;
 mod settle;
 mod tags;
 
-use crate::address::Address;
-use crate::answer::{Answer, XmlStyle};
-use crate::call::Call;
-use crate::error::Error;
-use crate::protocol::Protocol;
-use crate::service::{Operation, Service, invalid_action};
-use crate::sns::Changed;
+use self::first_receives::FirstReceives;
+use self::moves::Moves;
+use crate::common::address::Address;
+use crate::common::answer::{Answer, XmlStyle};
+use crate::common::call::Call;
+use crate::common::error::Error;
+use crate::common::protocol::Protocol;
+use crate::common::service::{Operation, Service, invalid_action};
+use crate::common::shared::Shared;
+use crate::sns::{Changed, Sns};
+
+/// The state of SQS on this node.
+#[derive(Default)]
+pub(crate) struct Sqs {
+    first_receives: FirstReceives,
+    moves: Moves,
+}
+
+impl Shared {
+    fn sqs(&self) -> &Sqs {
+        self.state()
+    }
+}
 
 /// SQS's row in the table of services.
 pub(crate) static SERVICE: Service = Service {
@@ -90,6 +100,6 @@ async fn reroute(
     operation: impl Future<Output = Result<Answer, Error>>,
 ) -> Result<Answer, Error> {
     let answer = operation.await?;
-    call.connection.shared.sns.catch_up(Changed::Queues).await?;
+    call.connection.shared.state::<Sns>().catch_up(Changed::Queues).await?;
     Ok(answer)
 }

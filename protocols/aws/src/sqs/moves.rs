@@ -24,15 +24,15 @@ use tokio::time::Instant;
 
 use super::lookup::Named;
 use super::manage::sources;
-use super::queue::Queue;
-use super::queues::all_with_attributes;
-use crate::address::{Address, vhosts};
-use crate::answer::Answer;
-use crate::call::{Call, may};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::protocol::Names;
-use crate::value::Fields;
+use crate::common::address::{Address, vhosts};
+use crate::common::answer::Answer;
+use crate::common::call::{Call, may};
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::queue::Queue;
+use crate::common::queue::cache::all_with_attributes;
+use crate::common::shared::Shared;
+use crate::common::value::Fields;
 
 /// The attribute of a queue that has its tasks, the latest first.
 const TASKS: &str = "MoveTasks";
@@ -175,7 +175,7 @@ impl LeaderService for MoveTasks {
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         let MoveTasks { shared, running } = self;
         Box::pin(async move {
-            let mut inbox = shared.moves.inbox.lock().await;
+            let mut inbox = shared.sqs().moves.inbox.lock().await;
             resume(shared).await;
             loop {
                 tokio::select! {
@@ -194,8 +194,8 @@ impl LeaderService for MoveTasks {
         Box::pin(async {
             self.running.shutdown().await;
             // The next term resumes these from the queues' attributes, and must not run them twice.
-            let mut inbox = self.shared.moves.inbox.lock().await;
-            let mut active = self.shared.moves.active.lock();
+            let mut inbox = self.shared.sqs().moves.inbox.lock().await;
+            let mut active = self.shared.sqs().moves.active.lock();
             while inbox.try_recv().is_ok() {}
             active.clear();
         })
@@ -209,7 +209,7 @@ async fn resume(shared: &Shared) {
         for (entry, attributes) in queues {
             let tasks = Task::all(&attributes);
             if tasks.first().is_some_and(|task| task.status == RUNNING) {
-                shared.moves.begin(&vhost, &entry.def.name, entry.id, tasks);
+                shared.sqs().moves.begin(&vhost, &entry.def.name, entry.id, tasks);
             }
         }
     }
@@ -239,7 +239,7 @@ async fn execute(shared: Arc<Shared>, mut job: Job) {
         // The next leader goes on with it.
         tracing::debug!(queue = job.source, %error, "a message move task is interrupted");
     }
-    shared.moves.active.lock().remove(&job.queue);
+    shared.sqs().moves.active.lock().remove(&job.queue);
 }
 
 /// Writes down how far a task is.
@@ -416,7 +416,7 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
     let mut tasks = Task::all(queue.attributes());
     let is_running = tasks.first().is_some_and(|task| task.status == RUNNING);
     let task = Task {
-        id: crate::head::uuid(&call.env().random()),
+        id: crate::common::head::uuid(&call.env().random()),
         started_ms: i64::try_from(call.env().now_ms()).unwrap_or_default(),
         destination,
         rate,
@@ -447,7 +447,7 @@ async fn begin(
     tasks: &[Task],
 ) -> Result<bool, Error> {
     let shared = Arc::clone(&call.connection.shared);
-    if shared.moves.active.lock().contains_key(&queue.id) {
+    if shared.sqs().moves.active.lock().contains_key(&queue.id) {
         return Ok(false);
     }
     let (vhost, name, id) = (Arc::clone(vhost), queue.name.clone(), queue.id);
@@ -455,7 +455,7 @@ async fn begin(
     // Apart from the request: if its client goes away, what is written down must still begin.
     let beginning = tokio::spawn(async move {
         keep(&shared, &vhost, &name, &tasks).await?;
-        Ok::<bool, CommandError>(shared.moves.begin(&vhost, &name, id, tasks))
+        Ok::<bool, CommandError>(shared.sqs().moves.begin(&vhost, &name, id, tasks))
     });
     // It is cut off only when the process ends.
     Ok(beginning.await.unwrap_or(Err(CommandError::NotLeader))?)
@@ -501,7 +501,7 @@ pub(crate) async fn cancel(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
         return Err(Error::new(Code::ResourceNotFound, "Task does not exist."));
     };
     let moved = task.moved;
-    let running = call.connection.shared.moves.active.lock().get(&queue.id).cloned();
+    let running = call.connection.shared.sqs().moves.active.lock().get(&queue.id).cloned();
     match running {
         Some(is_cancelled) => is_cancelled.store(true, Ordering::Relaxed),
         None => {
@@ -523,7 +523,7 @@ pub(crate) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
         Error::value(&max.to_string(), "MaxResults", "Must be between 1 and 10, if provided.")
     })?;
     let Named { account, queue } = queue_of(call, &arn, "SourceArn").await?;
-    let is_cancelled = call.connection.shared.moves.is_cancelled(queue.id);
+    let is_cancelled = call.connection.shared.sqs().moves.is_cancelled(queue.id);
     let names = call.naming(&account);
     let source = names.arn(&queue.name);
     let tasks = Task::all(queue.attributes());

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use isthmus_api::sqs::{SqsMessageFields, SqsQueue};
 use isthmus_model::{Delivery, QueueDescription, attributes};
 
-use super::queue::{Naming, Queue};
-use super::settings::{CREATED, MODIFIED, RETENTION};
-use crate::address::url;
-use crate::endpoint::Shared;
-use crate::head::{Field, Head, id_of_place, uuid};
-use crate::managed::REGION;
-use crate::sns::{Notification, Reader};
+use crate::common::address::url;
+use crate::common::head::{Field, Head, id_of_place, uuid};
+use crate::common::managed::REGION;
+use crate::common::queue::settings::{CREATED, MODIFIED, RETENTION};
+use crate::common::queue::{Naming, Queue};
+use crate::common::shared::Shared;
+use crate::sns::{Notification, Reader, Sns};
 
 impl Shared {
     /// A queue's URL, ARN, attributes in effect, and tags. `host` is the name under which the operator
@@ -33,7 +33,8 @@ impl Shared {
             CREATED | MODIFIED => value != "0",
             name => name != "QueueArn" && !name.starts_with("Approximate"),
         });
-        let listener = self.sns.base_url.get().map_or("http://localhost", String::as_str);
+        let listener =
+            self.state::<Sns>().base_url.get().map_or("http://localhost", String::as_str);
         let base = self.options.url.clone().unwrap_or_else(|| reached_as(listener, host));
         SqsQueue {
             url: url(&base, &account, name),

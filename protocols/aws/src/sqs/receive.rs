@@ -14,22 +14,21 @@ use isthmus_model::{
     Taken, Value,
 };
 
-use super::first_receives::FirstReceives;
 use super::handle::{Handle, Sealer};
 use super::lookup::Named;
-use super::queue::{Naming, Queue};
-use crate::answer::Answer;
-use crate::attributes::{self, MESSAGE_ATTRIBUTES, TRACE_HEADER, md5_of_all, trim_numbers};
-use crate::body_md5::md5_of;
-use crate::call::{Account, Call};
-use crate::convert;
-use crate::error::{Code, Error};
-use crate::head::{Field, Head, id_of_place, uuid};
-use crate::message::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
-use crate::protocol::{Names, Protocol};
+use crate::common::answer::Answer;
+use crate::common::attributes::{self, MESSAGE_ATTRIBUTES, TRACE_HEADER, md5_of_all, trim_numbers};
+use crate::common::body_md5::md5_of;
+use crate::common::call::{Account, Call};
+use crate::common::convert;
+use crate::common::error::{Code, Error};
+use crate::common::head::{Field, Head, id_of_place, uuid};
+use crate::common::message::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
+use crate::common::protocol::{Names, Protocol};
+use crate::common::queue::{Naming, Queue};
+use crate::common::stats::add;
+use crate::common::value::Fields;
 use crate::sns::{Notification, Reader, signer_for};
-use crate::stats::add;
-use crate::value::Fields;
 
 /// The attribute that clients of the SQS JMS library want beside the name of a queue for answers.
 const REPLY_URL: &str = "JMS_SQSReplyToQueueURL";
@@ -172,7 +171,6 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
         encodings: shared.broker.encodings(),
         sealer: Sealer::new(&*shared.handles),
         taken: &taken,
-        first_receives: &shared.first_receives,
         now_ms: call.env().now_ms(),
     };
     writer.write_all(answer)
@@ -256,7 +254,6 @@ struct Writer<'w> {
     encodings: Encodings,
     sealer: Sealer,
     taken: &'w Taken,
-    first_receives: &'w FirstReceives,
     now_ms: u64,
 }
 
@@ -449,7 +446,9 @@ impl<'w> Writer<'w> {
                 "ApproximateFirstReceiveTimestamp" => {
                     let logged =
                         self.taken.first_taken.iter().find(|(of, _)| of.contains(&sequence));
-                    let transient = || self.first_receives.of(run.queue, sequence, self.now_ms);
+                    let shared = self.notifications.shared;
+                    let transient =
+                        || shared.sqs().first_receives.of(run.queue, sequence, self.now_ms);
                     let first_ms = logged.map_or_else(transient, |(_, at)| at.as_millis());
                     // Log time may lag behind the clock that stamped the message.
                     let sent_ms = own("SentTimestamp").and_then(|ms| ms.parse().ok());
@@ -492,7 +491,7 @@ impl<'w> Writer<'w> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::form;
+    use crate::common::form;
     use isthmus_aws_mapping::json::Value as Given;
 
     #[test]

@@ -8,18 +8,20 @@ use isthmus_broker::Client;
 use isthmus_model::{EnqueueOptions, Enqueued, PublishRefusal};
 
 use super::lookup::Named;
-use super::queue::Queue;
-use crate::answer::Answer;
-use crate::attributes;
-use crate::batch;
-use crate::body_md5::md5_of_each;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::head::{Field, write_field};
-use crate::message::{Draft, Message, Receipt, message_id, message_ids, sequence_number, visible};
-use crate::stats::add;
-use crate::throttle::retry_while_throttled;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::attributes;
+use crate::common::batch;
+use crate::common::body_md5::md5_of_each;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::head::{Field, write_field};
+use crate::common::message::{
+    Draft, Message, Receipt, message_id, message_ids, sequence_number, visible,
+};
+use crate::common::queue::{Queue, refusal};
+use crate::common::stats::add;
+use crate::common::throttle::retry_while_throttled;
+use crate::common::value::Fields;
 
 /// The largest batch, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -160,25 +162,6 @@ impl<'q> Outgoing<'q> {
             Ok(receipt)
         };
         Ok(self.receipts.into_iter().zip(results).map(told).collect())
-    }
-}
-
-pub(crate) fn refusal(why: PublishRefusal) -> Error {
-    match why {
-        PublishRefusal::Full => Error::new(
-            Code::RequestThrottled,
-            "The queue is full. Try again once it has been read.",
-        ),
-        PublishRefusal::TooLarge => Error::new(
-            Code::InvalidParameterValue,
-            "The message exceeds the queue's MaximumMessageSize.",
-        ),
-        PublishRefusal::Forbidden => {
-            Error::new(Code::AccessDenied, "Access to the queue is denied.")
-        }
-        PublishRefusal::Unroutable
-        | PublishRefusal::NoExchange
-        | PublishRefusal::InternalExchange => Error::no_queue(),
     }
 }
 

@@ -7,13 +7,13 @@ use isthmus_model::{LeaseAnswer, LeaseChange, LeaseEnd};
 
 use super::handle::{Handle, Opener};
 use super::lookup::Named;
-use super::queue::Queue;
-use crate::answer::Answer;
-use crate::batch;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::stats::add;
-use crate::value::Fields;
+use crate::common::answer::Answer;
+use crate::common::batch;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::queue::Queue;
+use crate::common::stats::add;
+use crate::common::value::Fields;
 
 /// The longest time from the receipt of a message until it is visible again, in seconds.
 const VISIBILITY_MAX_S: i64 = 43_200;

@@ -1,18 +1,16 @@
 //! Tags of queues. Each is an attribute of its own: whoever sets one leaves the others alone.
 
-use isthmus_iam::{TagChange, Tags};
+use isthmus_iam::TagChange;
 use isthmus_model::{Table, Value};
 
 use super::lookup::Named;
 use super::manage::set;
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::protocol::Names;
-use crate::value::Fields;
-
-/// What the name of a tag's attribute begins with.
-const PREFIX: &str = "Tag.";
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::queue::TAG_PREFIX;
+use crate::common::value::Fields;
 
 /// Tags of a queue at the most.
 const TAGS_MAX: usize = 50;
@@ -55,15 +53,7 @@ fn check_count(count: usize) -> Result<(), Error> {
 pub(crate) fn as_attributes(change: &TagChange) -> impl Iterator<Item = (String, Value)> {
     let set = change.set.iter().map(|(key, value)| (key, Value::String(value.clone())));
     let removed = change.removed.iter().map(|key| (key, Value::Null));
-    set.chain(removed).map(|(key, value)| (format!("{PREFIX}{key}"), value))
-}
-
-/// The tags among the attributes of a queue.
-pub(crate) fn among(attributes: &Table) -> Tags {
-    let tag = |(name, value): &(String, Value)| {
-        Some((name.strip_prefix(PREFIX)?.to_owned(), value.as_str()?.to_owned()))
-    };
-    attributes.0.iter().filter_map(tag).collect()
+    set.chain(removed).map(|(key, value)| (format!("{TAG_PREFIX}{key}"), value))
 }
 
 /// TagQueue

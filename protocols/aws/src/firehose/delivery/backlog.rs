@@ -10,7 +10,7 @@ use isthmus_model::stream::{Offset, StreamCommand, StreamOp, offset_of};
 use isthmus_model::{Command, CommandError, QueueId, SettingKey};
 
 use super::plan::Range;
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 use crate::firehose::access::find_source;
 use crate::firehose::definition::offset_name;
 

@@ -15,8 +15,9 @@ use tokio::time::Instant;
 use super::backlog::{Backlog, Cursors, ShardState, look, set_offsets};
 use super::memory::{self, Reservation};
 use super::plan::{self, Plan, Progress, Range};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
+use crate::common::stats::add;
 use crate::firehose::access::{no_source, owner_access};
 use crate::firehose::catalog::DeliveryStream;
 use crate::firehose::changes::Change;
@@ -25,7 +26,6 @@ use crate::firehose::status::DeliveryError;
 use crate::firehose::{not_found, schemas, service_client};
 use crate::kinesis::errors::refusal;
 use crate::kinesis::sequence::Position;
-use crate::stats::add;
 
 /// The longest sleep. Nothing wakes a worker for a reset offset, or a partition that was bound.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -73,7 +73,7 @@ struct Delivery {
 
 impl Worker {
     pub(super) fn new(shared: Arc<Shared>, stream: Arc<DeliveryStream>) -> Worker {
-        let progress = Progress::of(&shared.firehose.catalog.settings(), &stream.key);
+        let progress = Progress::of(&shared.firehose().catalog.settings(), &stream.key);
         let (plan, now) = (progress.and_then(|progress| progress.plan), Instant::now());
         let cursors = Cursors::default();
         Worker {
@@ -91,7 +91,7 @@ impl Worker {
 
     pub(super) async fn run(mut self) {
         // Until then, the guard does not know the broker's own addresses.
-        drop(self.shared.sns.is_serving.subscribe().wait_for(|is_serving| *is_serving).await);
+        self.shared.wait_until_serving().await;
         while self.refresh() {
             // Boxed, so that a worker that sleeps is small.
             let sleep = match Box::pin(self.step()).await {
@@ -114,7 +114,7 @@ impl Worker {
 
     /// Takes the current definition. Returns false if the delivery stream was deleted.
     fn refresh(&mut self) -> bool {
-        let Some(current) = self.shared.firehose.catalog.current(&self.stream) else {
+        let Some(current) = self.shared.firehose().catalog.current(&self.stream) else {
             return false;
         };
         if current.def.version != self.stream.def.version {
@@ -133,7 +133,7 @@ impl Worker {
     /// Makes a delivery if one is due. Returns how long to sleep.
     async fn step(&mut self) -> Result<Duration, Error> {
         let looked = self.look(&[]).await;
-        let settings = self.shared.firehose.catalog.settings();
+        let settings = self.shared.firehose().catalog.settings();
         let lacks_buffer = self.stream.def.source.is_none()
             && looked.as_ref().is_err_and(|error| error.code == Code::INVALID_ARGUMENT);
         if lacks_buffer || settings.get(&Progress::key(&self.stream.key)).is_none() {
@@ -209,7 +209,7 @@ impl Worker {
     fn time_until_due(&self, backlog: &Backlog) -> Duration {
         let Some(oldest_ms) = backlog.oldest_ms else { return SLEEP_MAX };
         let (buffering, memory) =
-            (self.stream.destination.buffering(), &self.shared.firehose.memory);
+            (self.stream.destination.buffering(), &self.shared.firehose().memory);
         if backlog.bytes >= buffering.bytes as u64
             || memory::needed(backlog.records, backlog.bytes) >= memory.bytes_max()
         {
@@ -247,7 +247,8 @@ impl Worker {
             }
             report.state == DeliveryState::Retrying
         };
-        let reserving = shared.firehose.memory.reserve(memory::needed(records, bytes), has_failed);
+        let reserving =
+            shared.firehose().memory.reserve(memory::needed(records, bytes), has_failed);
         let mut reservation = self.while_watching(&[], reserving).await;
         let has_room = |records, bytes| {
             !is_new || (bytes < bytes_max && reservation.covers(memory::needed(records, bytes)))
@@ -286,13 +287,13 @@ impl Worker {
         let earlier = pending.as_ref().and_then(|plan| plan.s3.as_deref());
         let earlier = earlier.and_then(|settings| Destination::from_stored(settings, None).ok());
         if let (Some(plan), Some(earlier)) = (&pending, earlier)
-            && shared.firehose.sinks.check(&earlier).is_ok()
+            && shared.firehose().sinks.check(&earlier).is_ok()
             && !self.gives_way(plan, &earlier)
         {
             return Ok((plan.clone(), earlier));
         }
         let destination = def.open_destination(&*shared.keys)?;
-        shared.firehose.sinks.check(&destination)?;
+        shared.firehose().sinks.check(&destination)?;
         let is_s3 = destination.kind() == "s3";
         // Other destinations recognise a repeat by the plan's id or by the offsets.
         if let Some(plan) = pending.filter(|plan| plan.s3.is_none() && !is_s3) {
@@ -376,7 +377,7 @@ impl Worker {
             report_failure(&shared, &stream, DeliveryState::Retrying, why);
             failed.notify_one();
         };
-        let mut sending = shared.firehose.sinks.deliver(&destination, job, &on_failure);
+        let mut sending = shared.firehose().sinks.deliver(&destination, job, &on_failure);
         loop {
             tokio::select! {
                 biased;
@@ -435,7 +436,7 @@ impl Worker {
 
     /// Keeps the delivery stream from being deleted, if it still exists.
     async fn lock(&self) -> Result<RwLockReadGuard<'_, ()>, Error> {
-        let (firehose, key) = (&self.shared.firehose, &self.stream.key);
+        let (firehose, key) = (self.shared.firehose(), &self.stream.key);
         let guard = firehose.changing.read().await;
         let missing = || not_found(&self.shared.accounts.of(&key.vhost), &key.name);
         firehose.catalog.current(&self.stream).map(|_| guard).ok_or_else(missing)

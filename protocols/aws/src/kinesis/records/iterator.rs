@@ -10,8 +10,8 @@ use isthmus_model::QueueId;
 use isthmus_model::stream::Offset;
 use isthmus_model::timeline::Timeline;
 
-use crate::error::{Code, Error};
-use crate::keys::HandleKeys;
+use crate::common::error::{Code, Error};
+use crate::common::keys::HandleKeys;
 use crate::kinesis::errors::invalid;
 
 /// Has no timeline, so that nodes of earlier releases accept it during an upgrade.

@@ -29,9 +29,9 @@ pub(crate) use self::put::{put_record, put_records};
 pub(crate) use self::subscribe::subscribe_to_shard;
 use super::errors::refusal;
 use super::lookup::Named;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::value::Fields;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::value::Fields;
 
 /// The largest body of a put: 10 MiB in base64, and what surrounds the records.
 pub(crate) const PUT_BODY_BYTES_MAX: usize = 15 << 20;

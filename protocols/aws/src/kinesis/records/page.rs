@@ -9,11 +9,11 @@ use isthmus_model::{EncodingId, Time};
 use super::KEY_CHARS_MAX;
 use super::numbers::Numbers;
 use super::shard::ShardReader;
-use crate::answer::Answer;
-use crate::budget::Reservation;
+use crate::common::answer::Answer;
+use crate::common::budget::Reservation;
+use crate::common::protocol::Names;
 use crate::kinesis::sequence::Series;
 use crate::kinesis::shards::write_children;
-use crate::protocol::Names;
 
 /// About what a record has in a response beside its data and its key.
 pub(super) const RECORD_OVERHEAD_BYTES: usize = 160;

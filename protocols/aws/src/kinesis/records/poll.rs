@@ -10,14 +10,14 @@ use super::iterator::ShardIterator;
 use super::shard::{Limits, ShardReader};
 use super::start::StartingPosition;
 use super::{RECORDS_PER_READ_MAX, check_permission, has_rate_limits, refuse_dry_run, throttled};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::stats::add;
+use crate::common::value::Fields;
 use crate::kinesis::arn::Address;
 use crate::kinesis::errors::invalid;
 use crate::kinesis::{lookup, validate};
-use crate::stats::add;
-use crate::value::Fields;
 
 /// The most data and keys in a response.
 const BYTES_MAX: usize = 10 << 20;

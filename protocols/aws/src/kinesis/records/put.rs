@@ -19,17 +19,17 @@ use tokio::time::Instant;
 use super::numbers::Numbers;
 use super::start::sequence_number;
 use super::{KEY_CHARS_MAX, check_permission, has_rate_limits, key_of, refuse_dry_run, throttled};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::stats::add;
+use crate::common::throttle::retry_while_throttled;
+use crate::common::value::{Blob, Fields};
 use crate::kinesis::errors::invalid;
 use crate::kinesis::lookup::{self, Named};
 use crate::kinesis::sequence::Series;
 use crate::kinesis::validate;
-use crate::protocol::Names;
-use crate::stats::add;
-use crate::throttle::retry_while_throttled;
-use crate::value::{Blob, Fields};
 
 const RECORDS_MAX: usize = 500;
 
@@ -232,7 +232,7 @@ impl<'p> Put<'p> {
         let mut admitted = Vec::with_capacity(routed.len());
         for of_shard in routed.chunk_by(|a, b| a.shard == b.shard) {
             let key = key_of(&self.named, of_shard[0].shard, of_shard[0].id);
-            shared.kinesis.records.activity.update(key, now, |shard| {
+            shared.kinesis().records.activity.update(key, now, |shard| {
                 for entry in of_shard {
                     match has_room && shard.rates.admit_record(self.entries[entry.at].size, now) {
                         true => admitted.push(*entry),
@@ -327,7 +327,7 @@ impl<'p> Put<'p> {
         add(&shared.counts.kinesis_put_records, records);
         add(&shared.counts.kinesis_put_bytes, bytes);
         let key = key_of(&self.named, placed.shard, placed.id);
-        shared.kinesis.records.activity.update(key, now, |shard| {
+        shared.kinesis().records.activity.update(key, now, |shard| {
             shard.totals.records_in += records;
             shard.totals.bytes_in += bytes;
             if !self.named.stream.attributes.auto_distribution {

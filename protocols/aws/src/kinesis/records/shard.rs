@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use super::activity::ShardActivity;
 use super::page::{Page, RECORD_OVERHEAD_BYTES, size_of_record};
 use super::{key_of, shard_name};
-use crate::budget::SMALL_BODY_BYTES_MAX;
-use crate::call::Call;
-use crate::error::Error;
+use crate::common::budget::SMALL_BODY_BYTES_MAX;
+use crate::common::call::Call;
+use crate::common::error::Error;
+use crate::common::stats::add;
 use crate::kinesis::errors::{no_shard, refusal};
 use crate::kinesis::lookup::Named;
-use crate::stats::add;
 
 /// Added to the estimated size of a page, so that a few records seldom exceed it.
 const ESTIMATE_SLACK_BYTES: usize = 16 << 10;
@@ -64,7 +64,7 @@ impl<'c> ShardReader<'c> {
     /// Calls `change` with the shard's statistics and rate limits.
     pub(super) fn activity<T>(&self, change: impl FnOnce(&mut ShardActivity) -> T) -> T {
         let key = key_of(&self.named, self.shard.number, self.shard.id);
-        self.call.connection.shared.kinesis.records.activity.update(key, Instant::now(), change)
+        self.call.connection.shared.kinesis().records.activity.update(key, Instant::now(), change)
     }
 
     /// What the shard holds now.

@@ -4,11 +4,11 @@ use isthmus_model::stream::{Offset, Start};
 use isthmus_model::timeline::StreamHistory;
 
 use super::shard::ShardReader;
-use crate::error::Error;
+use crate::common::error::Error;
+use crate::common::value::Fields;
 use crate::kinesis::errors::invalid;
 use crate::kinesis::sequence::Position;
 use crate::kinesis::validate;
-use crate::value::Fields;
 
 const TYPES: [&str; 5] =
     ["AT_SEQUENCE_NUMBER", "AFTER_SEQUENCE_NUMBER", "TRIM_HORIZON", "LATEST", "AT_TIMESTAMP"];

@@ -17,17 +17,17 @@ use super::rates::pause_after;
 use super::shard::{Limits, ShardReader};
 use super::start::StartingPosition;
 use super::{RECORDS_PER_READ_MAX, check_permission, has_rate_limits, refuse_dry_run};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::events::Events;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::events::Events;
+use crate::common::value::Fields;
 use crate::kinesis::arn::Address;
 use crate::kinesis::errors::{no_consumer, no_stream};
 use crate::kinesis::lookup::{self, Subject, consumer_at};
 use crate::kinesis::sequence::Position;
 use crate::kinesis::streams::Stream;
 use crate::kinesis::validate;
-use crate::value::Fields;
 
 const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
@@ -59,7 +59,7 @@ pub(crate) async fn subscribe_to_shard(
         Error::new(Code::RESOURCE_IN_USE, text)
     };
     let key = (subscription.reader.shard.id, Arc::clone(&subscription.consumer), registered_s);
-    let claim = shared.kinesis.records.claims.claim(key);
+    let claim = shared.kinesis().records.claims.claim(key);
     let mut claim = claim.ok_or_else(|| in_use("Another active subscription exists"))?;
     let events = call.events().await?;
     tokio::select! {
@@ -140,7 +140,7 @@ impl Subscription<'_> {
     /// Checks what a new request would be refused for, and returns the stream as it is now.
     async fn check(&self) -> Result<Arc<Stream>, Error> {
         let (ShardReader { call, named, shard }, address) = (&self.reader, self.address);
-        let (account, streams) = (&named.account, &call.connection.shared.kinesis.streams);
+        let (account, streams) = (&named.account, &call.connection.shared.kinesis().streams);
         let (actor, user) = call.current_caller().await?;
         check_permission(&*user, named, Action::Read, Resource::Queue(&shard.stream)).await?;
         let stream = match streams.cached(&account.vhost, address.stream) {

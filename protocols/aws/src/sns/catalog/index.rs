@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use isthmus_model::{SettingKey, SettingKind};
 
 use super::Catalog;
-use crate::access::Subscriber;
+use crate::common::access::Subscriber;
 use crate::sns::subscription::{Protocol, Subscription, queue_of};
 
 /// Random, so that clients cannot choose names that collide.

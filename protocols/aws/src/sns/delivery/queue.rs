@@ -9,15 +9,14 @@ use isthmus_model::{
 use isthmus_notify::Failure;
 
 use super::{Courier, Entry};
-use crate::error::Error;
-use crate::head::Field;
-use crate::message::{Draft, REMEMBERED_MS, message_ids};
+use crate::common::error::Error;
+use crate::common::head::Field;
+use crate::common::message::{Draft, REMEMBERED_MS, message_ids};
+use crate::common::queue::{Queue, refusal};
+use crate::common::throttle::retry_while_throttled;
 use crate::sns::notification::{Addressing, Notification};
 use crate::sns::subscription::{Protocol, queue_of};
 use crate::sns::{routing, service_client};
-use crate::sqs::queue::Queue;
-use crate::sqs::send;
-use crate::throttle::retry_while_throttled;
 
 impl Courier {
     /// Stores `entries` in the queue `arn`, in their order.
@@ -32,8 +31,8 @@ impl Courier {
         };
         let queue = shared.queues.get(&client, &vhost, name).await?;
         let signer = match subscription.protocol {
-            Protocol::Sqs => shared.sns.signing.for_queues(shared).await?,
-            _ => Some(shared.sns.signing.signer(shared).await?),
+            Protocol::Sqs => shared.sns().signing.for_queues(shared).await?,
+            _ => Some(shared.sns().signing.signer(shared).await?),
         };
         let to = (!subscription.is_raw()).then(|| self.addressing(signer.as_deref(), false));
         if entries.len() > 1 && queue.refuses_when_full() {
@@ -68,7 +67,7 @@ impl Courier {
             })
             .await;
             for result in stored.map_err(Error::from)? {
-                result.map_err(send::refusal)?;
+                result.map_err(refusal)?;
             }
         }
         Ok(())

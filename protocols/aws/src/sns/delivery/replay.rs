@@ -12,9 +12,9 @@ use isthmus_model::{
 use tokio::time::{Instant, sleep};
 
 use super::{Courier, Entry, ORDERED_MAX};
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::head::{Field, Head};
+use crate::common::error::Error;
+use crate::common::head::{Field, Head};
+use crate::common::shared::Shared;
 use crate::sns::filter::PolicyFilter;
 use crate::sns::replay::{Period, Progress, Status};
 use crate::sns::{Changed, service_client};
@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the replay `id` of a subscription until it is over.
 pub(in crate::sns) async fn run(shared: Arc<Shared>, key: SettingKey, id: String) {
-    shared.sns.wait_until_serving().await;
+    shared.wait_until_serving().await;
     loop {
         let replayed = async {
             let client = service_client(&shared.broker, &key.vhost).await?;
@@ -58,7 +58,7 @@ struct Replay<'r> {
 impl Replay<'_> {
     /// For the subscription as it is now; `None` if this replay was stopped or replaced.
     fn courier(&self) -> Option<Courier> {
-        let found = self.shared.sns.catalog().any_subscription(self.key);
+        let found = self.shared.sns().catalog().any_subscription(self.key);
         let (topic, subscription) = found.filter(|(_, found)| found.replay_id == self.id)?;
         Some(Courier {
             shared: Arc::clone(self.shared),
@@ -76,7 +76,7 @@ impl Replay<'_> {
         let stored = Progress::of(self.shared, &subscription).zip(subscription.replay());
         let Some((mut progress, period)) = stored else { return Ok(()) };
         // What the topic has accepted must be in the archive before its end is looked up.
-        self.shared.sns.reconciler.catch_up(Changed::Setting(topic.key.clone())).await?;
+        self.shared.sns().reconciler.catch_up(Changed::Setting(topic.key.clone())).await?;
         topic.intake.flush().await;
         let mut archive = None;
         if let Some(name) = topic.archive() {

@@ -6,9 +6,9 @@ use isthmus_notify::push::{Credentials, Login, Platform, Provider};
 use time::OffsetDateTime;
 
 use super::events::Event;
-use crate::address::is_account;
-use crate::error::{Code, Error};
-use crate::keys::AccessKeys;
+use crate::common::address::is_account;
+use crate::common::error::{Code, Error};
+use crate::common::keys::AccessKeys;
 use crate::sns::attributes::{self, Attributes};
 use crate::sns::topic::Arn;
 use crate::sns::{invalid, new_id};
@@ -107,7 +107,7 @@ pub(super) struct Application {
     pub(super) arn: String,
     /// Without the secrets.
     pub(super) attributes: Attributes,
-    /// Whose permissions its events need: the text of a [`Subscriber`](crate::access::Subscriber).
+    /// Whose permissions its events need: the text of a [`Subscriber`](crate::common::access::Subscriber).
     pub(super) owner: String,
     /// Changes with the credentials, but not when they are encrypted again.
     pub(super) revision: String,

@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 
 use super::grants::Reach;
 use super::{QUEUE_PREFIX, require_format_4};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::head::{Field, Head, write_field};
-use crate::message::{Draft, Message, message_id};
+use crate::common::error::{Code, Error};
+use crate::common::head::{Field, Head, write_field};
+use crate::common::message::{Draft, Message, message_id};
+use crate::common::shared::Shared;
+use crate::common::stats::add;
 use crate::sns::actor::Actor;
 use crate::sns::{apply, own_queue, service_client};
-use crate::stats::add;
 
 /// Each has a queue.
 const CHANNELS: [&str; 3] = ["sms", "push", "mail"];
@@ -76,7 +76,9 @@ async fn store(
         write_field(head, Field::Recipient, channel.as_bytes());
     });
     let stored = client.try_enqueue(&name, draft.finish(), vec![EnqueueOptions::default()]).await?;
-    stored.into_iter().try_for_each(|result| result.map(drop).map_err(crate::sqs::send::refusal))
+    stored
+        .into_iter()
+        .try_for_each(|result| result.map(drop).map_err(crate::common::queue::refusal))
 }
 
 pub(in crate::sns) async fn capture_mail(

@@ -10,8 +10,8 @@ use super::device::{Device, USER_DATA};
 use super::events::{self, Event};
 use super::grants::{Reach, Rights};
 use super::{Page, page, settings, with_prefix};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 use crate::sns::actor::Actor;
 use crate::sns::attributes::Attributes;
 use crate::sns::changes::Change;
@@ -39,7 +39,7 @@ fn no_endpoint() -> Error {
 /// Applications are named by their `path`, which is `PLATFORM/NAME`.
 impl Actor<'_> {
     pub(super) fn rights(&self) -> Rights<'_> {
-        Rights::of(&self.shared.sns.options.mobile, &**self.user, &self.vhost)
+        Rights::of(&self.shared.sns().options.mobile, &**self.user, &self.vhost)
     }
 
     pub(super) async fn begin_change(&self) -> Change<'_> {
@@ -70,8 +70,8 @@ impl Actor<'_> {
     }
 
     fn edited(&self, old: &Application, changes: &Attributes) -> Result<Application, Error> {
-        let Shared { env, keys, sns, .. } = &**self.shared;
-        old.with(env, Some(&**keys), sns.options.mobile.capture, changes)
+        let Shared { env, keys, .. } = &**self.shared;
+        old.with(env, Some(&**keys), self.shared.sns().options.mobile.capture, changes)
     }
 
     /// Whoever changes an event topic becomes the owner, and must be able to publish to them all.
@@ -104,7 +104,7 @@ impl Actor<'_> {
         }
         .map_err(invalid_attribute)?;
         let mut new = self.edited(&blank, attributes)?;
-        if !new.has_credentials() && !self.shared.sns.options.mobile.capture {
+        if !new.has_credentials() && !self.shared.sns().options.mobile.capture {
             return Err(invalid_attribute(format!("{CREDENTIAL} is required")));
         }
         if let Some(old) = existing {
@@ -176,7 +176,7 @@ impl Actor<'_> {
         let application = self.application(path).await?;
         let new = Device::new(&application, &new_id(&self.shared.env), attributes)?;
         let (existing, count) = {
-            let mut index = self.shared.sns.mobile.tokens.lock();
+            let mut index = self.shared.sns().mobile.tokens.lock();
             index.follow(settings(self.shared));
             (index.same_as(&new), index.count())
         };

@@ -18,12 +18,12 @@ use super::events::Event;
 use super::sms::{self, Consent};
 use super::subscriptions::relocated;
 use super::{settings, with_prefix};
-use crate::access::{Subscriber, SubscriberDefinition};
-use crate::address::Accounts;
-use crate::endpoint::{Options, Shared};
-use crate::error::{Code, Error};
-use crate::head::parse_uuid;
-use crate::keys::AccessKeys;
+use crate::common::access::{Subscriber, SubscriberDefinition};
+use crate::common::address::Accounts;
+use crate::common::error::{Code, Error};
+use crate::common::head::parse_uuid;
+use crate::common::keys::AccessKeys;
+use crate::common::shared::{Options, Shared};
 use crate::sns::attributes::Attributes;
 use crate::sns::changes::Change;
 use crate::sns::management::command_error;
@@ -123,8 +123,9 @@ pub(crate) async fn import(
     }
     let (change, owned) = (Change::begin(&shared, author).await, Arc::clone(&shared));
     let planning = shared.broker.blocking("sns", move || {
-        let Shared { env, accounts, sns, keys, .. } = &*owned;
-        Planner::new(env, settings(&owned), accounts, &sns.options, Some(&**keys)).plan(&sections)
+        let Shared { env, accounts, keys, .. } = &*owned;
+        Planner::new(env, settings(&owned), accounts, &owned.sns().options, Some(&**keys))
+            .plan(&sections)
     });
     let (planned, errors) = planning.await.ok_or(CommandError::NotLeader)?;
     match change.write(planned.into_iter().collect()).await {
@@ -144,7 +145,7 @@ pub fn preview_mobile_definitions(
 ) -> MobileErrors {
     let (env, accounts) =
         (Environment::system(), Accounts::new(options.default_vhost, options.accounts));
-    Planner::new(&env, Settings::default(), &accounts, sns, None).plan(sections).1
+    Planner::new(&env, Settings::default(), &accounts, None).plan(sections).1
 }
 
 /// The settings that change. The order of the keys puts applications before their endpoints.

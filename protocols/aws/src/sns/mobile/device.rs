@@ -7,8 +7,8 @@ use isthmus_model::{SettingKey, SettingKind, Table};
 use isthmus_notify::push::Platform;
 
 use super::application::{Application, ENABLED, enabled, invalid_attribute};
-use crate::body_md5::md5_of;
-use crate::error::Error;
+use crate::common::body_md5::md5_of;
+use crate::common::error::Error;
 use crate::sns::attributes::{self, Attributes};
 use crate::sns::invalid;
 

@@ -6,15 +6,15 @@ use isthmus_model::CommandError;
 use serde_json::json;
 
 use super::application::{Application, date, invalid_attribute};
-use crate::call::Call;
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::message::{Draft, Message, message_id};
+use crate::common::call::Call;
+use crate::common::error::Error;
+use crate::common::message::{Draft, Message, message_id};
+use crate::common::shared::Shared;
+use crate::common::stats::Discard;
+use crate::common::throttle::retry_while_throttled;
 use crate::sns::actor::{Actor, Need, stored_subscriber};
 use crate::sns::topic::Arn;
 use crate::sns::{EXCHANGE, service_client};
-use crate::stats::Discard;
-use crate::throttle::retry_while_throttled;
 
 #[derive(Clone, Copy)]
 pub(super) enum Event {

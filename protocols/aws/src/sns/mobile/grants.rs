@@ -8,7 +8,7 @@ use isthmus_notify::sms::PhoneNumber;
 use serde::Deserialize;
 
 use super::MobileOptions;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
 
 /// An entry of `aws.sns.grants`. Every name in it may end in `*`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -10,7 +10,7 @@ use isthmus_api::sns::CreatedArn;
 use super::outbox::queue_name;
 use super::rows::{self, show_endpoint};
 use super::sms::phone_number;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
 use crate::sns::actor::Actor;
 use crate::sns::listing::{listing, with_backlogs};
 use crate::sns::management::{Operator, pending, texts};
@@ -100,7 +100,7 @@ impl MobileOperations for Operator {
             Ok(SmsStatus {
                 attributes: actor.sms_attributes().await?,
                 waiting: waiting_sms(&actor).await?,
-                messages_per_minute: self.shared.sns.options.mobile.sms_per_minute,
+                messages_per_minute: self.shared.sns().options.mobile.sms_per_minute,
             })
         })
     }
@@ -134,7 +134,7 @@ impl MobileOperations for Operator {
     fn captured(&self, channel: Option<String>) -> Pending<'_, CapturedMessages> {
         pending(async move {
             let items = self.actor().captured(channel.as_deref()).await?;
-            Ok(CapturedMessages { items, capture: self.shared.sns.options.mobile.capture })
+            Ok(CapturedMessages { items, capture: self.shared.sns().options.mobile.capture })
         })
     }
 

@@ -51,8 +51,8 @@ pub(super) use self::subscriptions::{
     relocated, validate,
 };
 use super::invalid;
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::error::Error;
+use crate::common::shared::Shared;
 
 /// What the names of the outboxes of direct publishes, and of the capture queues, begin with.
 pub(super) const QUEUE_PREFIX: &str = "amq.sns.mobile.";

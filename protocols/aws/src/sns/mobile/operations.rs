@@ -6,14 +6,14 @@ use super::application::{PlatformArn, platform};
 use super::device::{TOKEN, USER_DATA};
 use super::grants::Reach;
 use super::sms::phone_number;
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::protocol::Names;
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::protocol::Names;
+use crate::common::value::Fields;
 use crate::sns::actor::Actor;
 use crate::sns::attributes::Attributes;
 use crate::sns::operations::{answer, attributes, write_attributes};
-use crate::value::Fields;
 
 /// Executes any of them but Publish.
 pub(in crate::sns) async fn operate(

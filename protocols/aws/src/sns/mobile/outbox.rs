@@ -18,12 +18,12 @@ use super::capture::is_capture_queue;
 use super::events::{self, Event, FailureReport};
 use super::sending::{Attempt, Miss};
 use super::{QUEUE_PREFIX, Recipient, settings};
-use crate::endpoint::Shared;
-use crate::head::{Field, uuid};
+use crate::common::head::{Field, uuid};
+use crate::common::shared::Shared;
+use crate::common::stats::{Discard, add};
 use crate::sns::delivery::{self, Entry, LOG_EVERY_S};
 use crate::sns::notification::Notification;
 use crate::sns::{apply, own_queue, service_client};
-use crate::stats::{Discard, add};
 
 /// How often tasks that have ended, and deleted applications, are looked for.
 const TICK: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ impl Outboxes {
 
 /// A session that can enqueue to an outbox. The queue exists then, and its task runs.
 pub(super) async fn open(shared: &Arc<Shared>, place: &Place) -> Result<Client, CommandError> {
-    let outboxes = &shared.sns.mobile.outboxes;
+    let outboxes = &shared.sns().mobile.outboxes;
     if let Some(client) = outboxes.client(place) {
         return Ok(client);
     }
@@ -101,8 +101,8 @@ impl LeaderService for DirectDeliveries {
 
     fn step_down(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.0.sns.mobile.outboxes.0.lock().clear();
-            self.0.sns.mobile.providers.retain(|_| false);
+            self.0.sns().mobile.outboxes.0.lock().clear();
+            self.0.sns().mobile.providers.retain(|_| false);
         })
     }
 }
@@ -127,7 +127,7 @@ async fn existing(shared: &Shared) -> Option<Vec<Place>> {
 
 /// Looks after the outboxes that are open, and those in `pending`. What fails stays there.
 async fn supervise(shared: &Arc<Shared>, pending: &mut Vec<Place>) {
-    let mobile = &shared.sns.mobile;
+    let mobile = &shared.sns().mobile;
     let mut places = std::mem::take(pending);
     places.extend(mobile.outboxes.0.lock().keys().cloned());
     // After the list of outboxes, so that it has the application of each that is not deleted.
@@ -147,7 +147,7 @@ async fn supervise(shared: &Arc<Shared>, pending: &mut Vec<Place>) {
         if let Err(error) = result {
             mobile.outboxes.0.lock().remove(&place);
             // Otherwise its virtual host was deleted.
-            let vhosts = crate::address::vhosts(&shared.broker).await;
+            let vhosts = crate::common::address::vhosts(&shared.broker).await;
             if vhosts.is_none_or(|all| all.contains(&place.0)) && !pending.contains(&place) {
                 tracing::debug!(queue = place.1, %error, "opening an SNS outbox failed");
                 pending.push(place);
@@ -157,7 +157,7 @@ async fn supervise(shared: &Arc<Shared>, pending: &mut Vec<Place>) {
 }
 
 async fn remove(shared: &Shared, place: &Place) -> Result<(), CommandError> {
-    shared.sns.mobile.outboxes.0.lock().remove(place);
+    shared.sns().mobile.outboxes.0.lock().remove(place);
     let (client, name) = (service_client(&shared.broker, &place.0).await?, &*place.1);
     let left = match client.describe_queue(name).await {
         Err(CommandError::NotFound(_)) => return Ok(()),
@@ -171,7 +171,7 @@ async fn remove(shared: &Shared, place: &Place) -> Result<(), CommandError> {
 }
 
 async fn run(shared: Arc<Shared>, place: Place) {
-    shared.sns.wait_until_serving().await;
+    shared.wait_until_serving().await;
     let queue = place.1.clone();
     let Err(error) = empty(shared, place).await;
     tracing::debug!(queue, %error, "SNS delivery task ended");

@@ -11,20 +11,20 @@ use super::application::{Application, PlatformArn};
 use super::device::Device;
 use super::sending::texts;
 use super::{Recipient, outbox, require_format_4, settings};
-use crate::answer::Answer;
-use crate::call::Call;
-use crate::error::{Code, Error};
-use crate::head::{Field, write_field, write_variant};
-use crate::message::{Draft, Message, message_id};
+use crate::common::answer::Answer;
+use crate::common::call::Call;
+use crate::common::error::{Code, Error};
+use crate::common::head::{Field, write_field, write_variant};
+use crate::common::message::{Draft, Message, message_id};
+use crate::common::queue::refusal;
+use crate::common::stats::add;
+use crate::common::throttle::retry_while_throttled;
+use crate::common::value::Fields;
 use crate::sns::actor::Actor;
 use crate::sns::invalid;
 use crate::sns::operations::answer;
 use crate::sns::publish::{no_default, parse_structure, read_message};
 use crate::sns::topic::MESSAGE_BYTES;
-use crate::sqs::send::refusal;
-use crate::stats::add;
-use crate::throttle::retry_while_throttled;
-use crate::value::Fields;
 
 /// Whether a request names a phone number or a platform endpoint.
 pub(in crate::sns) fn is_direct(fields: Fields<'_, '_>) -> Result<bool, Error> {
@@ -80,7 +80,7 @@ fn enabled_application(actor: &Actor<'_>, arn: &PlatformArn) -> Result<Applicati
 /// Checks an SMS, and counts it towards the rate limit. As at AWS, one to a number that has opted
 /// out is accepted, and not delivered.
 fn admit_sms(actor: &Actor<'_>, to: &PhoneNumber, message: &Message<'_>) -> Result<(), Error> {
-    let (sns, text) = (&actor.shared.sns, message.body.to_string());
+    let (sns, text) = (actor.shared.sns(), message.body.to_string());
     let options = &sns.options.mobile;
     let wrong = |why| invalid(format!("Message Reason: {why}"));
     let sms =
@@ -117,7 +117,7 @@ pub(in crate::sns) async fn publish(
     let ((actor, session), shared) =
         (Actor::of_call(call, account).await?, &call.connection.shared);
     actor.check_policies(&resource, None, &[]).await?;
-    let provider = shared.sns.options.mobile.check_provider(&to);
+    let provider = shared.sns().options.mobile.check_provider(&to);
     provider.map_err(|why| invalid(format!("{parameter} Reason: {why}")))?;
     actor.rights().may_send(to.reach())?;
     require_format_4(shared)?;

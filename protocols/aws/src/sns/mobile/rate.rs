@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 
 const WINDOW: Duration = Duration::from_secs(60);
 
@@ -53,7 +53,7 @@ pub(in crate::sns) struct Pace {
 impl Pace {
     /// Whether an SMS may be sent now.
     pub(super) fn admits(&self, shared: &Shared) -> bool {
-        let sns = &shared.sns;
+        let sns = shared.sns();
         let admits = self.has_slot.swap(false, Ordering::Relaxed)
             || sns.mobile.sms_rate.try_acquire(sns.options.mobile.sms_per_minute).is_ok();
         self.needs_slot.store(!admits, Ordering::Relaxed);
@@ -64,7 +64,7 @@ impl Pace {
     pub(in crate::sns) async fn wait(&self, shared: &Shared) -> bool {
         let waits = self.needs_slot.swap(false, Ordering::Relaxed);
         if waits {
-            shared.sns.mobile.sms_rate.acquire(shared.sns.options.mobile.sms_per_minute).await;
+            shared.sns().mobile.sms_rate.acquire(shared.sns().options.mobile.sms_per_minute).await;
             self.has_slot.store(true, Ordering::Relaxed);
         }
         waits

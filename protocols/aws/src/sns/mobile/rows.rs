@@ -14,8 +14,8 @@ use super::outbox::queue_name;
 use super::sending::credentials_problem;
 use super::sms::Consent;
 use super::{settings, with_prefix};
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::error::Error;
+use crate::common::shared::Shared;
 use crate::sns::actor::Actor;
 use crate::sns::listing::Item;
 

@@ -20,13 +20,13 @@ use super::device::{Device, TOKEN};
 use super::rate::Pace;
 use super::sms::{self, Consent};
 use super::{Recipient, settings};
-use crate::endpoint::Shared;
-use crate::head::{Head, uuid};
+use crate::common::head::{Head, uuid};
+use crate::common::shared::Shared;
+use crate::common::stats::{Discard, add};
 use crate::sns::changes::Change;
 use crate::sns::delivery::PLACE_TIMEOUT;
 use crate::sns::notification::Notification;
 use crate::sns::subscription::Protocol;
-use crate::stats::{Discard, add};
 
 /// Requests that are under way to one provider at a time. Each has its own, so a slow one holds up
 /// neither the others nor web hooks.
@@ -154,10 +154,10 @@ impl Providers {
 }
 
 fn failures_of(shared: &Shared, application: &Application) -> Failures {
-    if !application.has_credentials() && !shared.sns.options.mobile.capture {
+    if !application.has_credentials() && !shared.sns().options.mobile.capture {
         return Failures { credentials: Some(NO_CREDENTIALS.to_owned()), ..Failures::default() };
     }
-    let links = shared.sns.mobile.providers.links.lock();
+    let links = shared.sns().mobile.providers.links.lock();
     let link = links.get(&application.key).filter(|link| link.revision == application.revision);
     link.map(|link| link.failures.clone()).unwrap_or_default()
 }
@@ -169,7 +169,7 @@ pub(super) fn credentials_problem(shared: &Shared, application: &Application) ->
 
 /// The providers whose last request failed, for the health model.
 pub(in crate::sns) fn failing_providers(shared: &Shared) -> Vec<ProviderFailures> {
-    let sms = shared.sns.mobile.providers.sms_failures.lock().report("SMS");
+    let sms = shared.sns().mobile.providers.sms_failures.lock().report("SMS");
     let now = settings(shared);
     let applications = Application::all(&now).filter_map(|application| {
         let SettingKey { vhost, name, .. } = &application.key;
@@ -208,7 +208,7 @@ pub(super) struct Attempt<'a> {
 impl Attempt<'_> {
     pub(super) async fn send(&self, to: &Recipient) -> Result<(), Miss> {
         // Another node, or this one after a restart, may have the setting.
-        self.shared.sns.options.mobile.check_provider(to).map_err(Failure::Temporary)?;
+        self.shared.sns().options.mobile.check_provider(to).map_err(Failure::Temporary)?;
         let message = Notification::of(self.run, 0, self.shared);
         match to {
             Recipient::Phone(number) => self.send_sms(&message, number).await,
@@ -232,7 +232,7 @@ impl Attempt<'_> {
         if self.pace.is_some_and(|pace| !pace.admits(shared)) {
             return Err(Miss::Deferred);
         }
-        let (options, providers) = (&shared.sns.options.mobile, &shared.sns.mobile.providers);
+        let (options, providers) = (&shared.sns().options.mobile, &shared.sns().mobile.providers);
         let Some(provider) = options.sms.as_ref().filter(|_| !options.capture) else {
             return Ok(capture(shared, self.vhost, "sms", &id, sms.to_json()).await?);
         };
@@ -268,7 +268,7 @@ impl Attempt<'_> {
         let push = Push::new(to.platform, content, texts(&attributes)).map_err(Miss::invalid)?;
         let is_retry = self.run.delivery_count > 0;
         let lifetime = push.lifetime(message.sent_ms, shared.env.now_ms(), is_retry)?;
-        if shared.sns.options.mobile.capture {
+        if shared.sns().options.mobile.capture {
             let mut record = push.to_json(device.token(), lifetime);
             record["to"] = application.endpoint_arn(device.id()).into();
             return Ok(capture(shared, self.vhost, "push", &uuid(&message.id), record).await?);
@@ -283,7 +283,7 @@ impl Attempt<'_> {
         push: &Push,
         lifetime: Lifetime,
     ) -> Result<(), Miss> {
-        let (shared, providers) = (self.shared, &self.shared.sns.mobile.providers);
+        let (shared, providers) = (self.shared, &self.shared.sns().mobile.providers);
         let request = async {
             let sender = self.sender(application).map_err(Undelivered::Credentials)?;
             sender.send(push, device.token(), lifetime, shared.env.now_s()).await
@@ -308,7 +308,7 @@ impl Attempt<'_> {
     }
 
     fn sender(&self, application: &Application) -> Result<Arc<Sender>, String> {
-        let Shared { sns, keys, .. } = self.shared;
+        let (sns, keys) = (self.shared.sns(), &self.shared.keys);
         sns.mobile.providers.with_link(application, |link| {
             if let Some(sender) = &link.sender {
                 return Ok(Arc::clone(sender));

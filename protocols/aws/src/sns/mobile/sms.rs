@@ -6,8 +6,8 @@ use isthmus_notify::sms::{PhoneNumber, SENDER_ID, SMS_TYPE, check_attribute};
 
 use super::grants::Reach;
 use super::{Page, page, settings};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::common::error::{Code, Error};
+use crate::common::shared::Shared;
 use crate::sns::actor::Actor;
 use crate::sns::attributes::{self, Attributes};
 use crate::sns::changes::Change;

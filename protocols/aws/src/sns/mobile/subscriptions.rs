@@ -15,9 +15,9 @@ use super::grants::{Reach, Rights};
 use super::rate::Pace;
 use super::sending::{Attempt, Miss};
 use super::{MobileOptions, Recipient, require_format_4, settings};
-use crate::endpoint::Shared;
-use crate::error::{Code, Error};
-use crate::head::{Field, Head};
+use crate::common::error::{Code, Error};
+use crate::common::head::{Field, Head};
+use crate::common::shared::Shared;
 use crate::sns::actor::{Actor, stored_subscriber};
 use crate::sns::subscription::{Protocol, Subscription};
 use crate::sns::topic::Topic;
@@ -102,7 +102,7 @@ pub(in crate::sns) fn check_subscription(
 /// Whether the subscriber still has the grant for the endpoint.
 pub(in crate::sns) fn check_subscriber(shared: &Shared, of: &Subscription) -> Result<(), Error> {
     let user = stored_subscriber(&of.subscriber)?.acting_user(shared)?;
-    let rights = Rights::of(&shared.sns.options.mobile, &*user, &of.key.vhost);
+    let rights = Rights::of(&shared.sns().options.mobile, &*user, &of.key.vhost);
     rights.may_send(recipient(of.protocol, &of.endpoint)?.reach())
 }
 
@@ -119,7 +119,7 @@ fn publisher<'r>(run: &'r Delivery, topic: &str) -> Option<&'r str> {
 /// The subscriber needs the grant. So does the publisher, unless the subscriber's opens the topic:
 /// most users may publish to any topic.
 fn authorize(shared: &Shared, of: &Subscription, run: &Delivery) -> Result<Recipient, Error> {
-    let (options, vhost) = (&shared.sns.options.mobile, &of.key.vhost);
+    let (options, vhost) = (&shared.sns().options.mobile, &of.key.vhost);
     let to = recipient(of.protocol, &of.endpoint)?;
     let subscriber = stored_subscriber(&of.subscriber)?.acting_user(shared)?;
     let rights = Rights::of(options, &*subscriber, vhost);

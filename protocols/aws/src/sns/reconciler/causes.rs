@@ -6,7 +6,7 @@ use isthmus_broker::{QueueName, Settings};
 use isthmus_model::{SettingKey, SettingKind, Value};
 
 use super::jobs::{Cause, Jobs, Work};
-use crate::address::Accounts;
+use crate::common::address::Accounts;
 use crate::sns::catalog::{Catalog, Lookup, Selection, changed_keys};
 use crate::sns::topic::Topic;
 use crate::sns::{QUEUE_PREFIX, ended, routing};

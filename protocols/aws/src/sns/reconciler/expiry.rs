@@ -4,7 +4,7 @@
 use isthmus_model::{SettingKey, Table};
 
 use super::TICK;
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 use crate::sns::catalog::SLICE;
 use crate::sns::changes::Change;
 use crate::sns::ended;
@@ -24,7 +24,7 @@ pub(super) async fn run(shared: &Shared) {
 }
 
 fn due(shared: &Shared) -> Vec<(SettingKey, Option<Table>)> {
-    let catalog = shared.sns.catalog();
+    let catalog = shared.sns().catalog();
     let obsolete = catalog.ended.iter().filter(|(key, (_, one))| {
         one.status.lock().lacks_outbox || catalog.subscriptions.contains_key(key)
     });

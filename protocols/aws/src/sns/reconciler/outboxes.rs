@@ -9,7 +9,7 @@ use isthmus_notify::push::Provider;
 use tokio::sync::Semaphore;
 use tokio::task::{self, JoinSet};
 
-use crate::endpoint::Shared;
+use crate::common::shared::Shared;
 use crate::sns::subscription::Protocol;
 use crate::sns::{QUEUE_PREFIX, delivery, mobile};
 
@@ -61,7 +61,7 @@ impl Outboxes {
             return;
         }
         let id = outbox.1.strip_prefix(QUEUE_PREFIX).unwrap_or_default();
-        let Some(owner) = self.shared.sns.catalog().of_id(&outbox.0, id) else { return };
+        let Some(owner) = self.shared.sns().catalog().of_id(&outbox.0, id) else { return };
         let new = || Arc::new(Semaphore::new(ACTIVE_MAX));
         let kind = (owner.protocol, mobile::push_provider(&owner));
         let slots = Arc::clone(self.slots.entry(kind).or_insert_with(new));

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::jobs::{Cause, Jobs, ROUND};
 use super::{Changed, causes};
-use crate::address::{Accounts, arn};
+use crate::common::address::{Accounts, arn};
 use crate::sns::catalog::{Catalog, Selection};
 use crate::sns::subscription::{FILTER_POLICY, Protocol, State, Subscription};
 use crate::sns::topic::Topic;

@@ -10,16 +10,16 @@ use isthmus_model::{
 };
 
 use super::Task;
-use crate::endpoint::Shared;
-use crate::error::Error;
+use crate::common::error::Error;
+use crate::common::queue::settings::is_fifo;
+use crate::common::shared::Shared;
+use crate::common::stats::Discard;
 use crate::sns::routing::{self, Plan, SUBSCRIPTION};
 use crate::sns::subscription::Subscription;
 use crate::sns::topic::Topic;
 use crate::sns::{
     EXCHANGE, QUEUE_PREFIX, apply, archive, delivery, fifo, mobile, own_queue, replay,
 };
-use crate::sqs::settings::is_fifo;
-use crate::stats::Discard;
 
 /// What exists for a subscription or a FIFO topic.
 #[derive(Default)]
@@ -68,12 +68,12 @@ pub(super) fn existing(
     fifo_topics: &[SettingKey],
 ) -> BTreeMap<SettingKey, Wiring> {
     let intake = |key: &SettingKey| {
-        let name = fifo::queue_name(shared.sns.catalog().topics.get(key)?);
+        let name = fifo::queue_name(shared.sns().catalog().topics.get(key)?);
         Some(((Arc::clone(&key.vhost), name), key.clone()))
     };
     let intakes: BTreeMap<_, _> = fifo_topics.iter().filter_map(intake).collect();
     let archive = |key: &SettingKey| {
-        let name = shared.sns.catalog().topics.get(key)?.archive()?;
+        let name = shared.sns().catalog().topics.get(key)?.archive()?;
         Some(((Arc::clone(&key.vhost), name), key.clone()))
     };
     let archives: BTreeMap<_, _> = fifo_topics.iter().filter_map(archive).collect();
@@ -97,7 +97,7 @@ pub(super) fn existing(
             }
             let id = name.strip_prefix(QUEUE_PREFIX);
             let Some(id) = id.filter(|_| !name.starts_with(mobile::QUEUE_PREFIX)) else { continue };
-            let owner = shared.sns.catalog().of_id(vhost, id).map(|owner| owner.key.clone());
+            let owner = shared.sns().catalog().of_id(vhost, id).map(|owner| owner.key.clone());
             let owner = owner.or_else(|| intakes.get(&(Arc::clone(vhost), name.into())).cloned());
             // A queue without an owner gets a key that no setting has, and so is deleted.
             let key = owner.unwrap_or_else(|| Subscription::key(vhost, "", name));
@@ -122,7 +122,7 @@ pub(super) struct Wirer<'w> {
 
 impl Wirer<'_> {
     pub(super) async fn wire(&self, key: &SettingKey, wiring: &mut Wiring) -> Result<(), Error> {
-        let subscription = self.shared.sns.catalog().of_outbox(key);
+        let subscription = self.shared.sns().catalog().of_outbox(key);
         if let Some((topic, subscription)) = subscription {
             wiring
                 .replay
@@ -135,7 +135,7 @@ impl Wirer<'_> {
             })?;
             return self.start_replay(&subscription, wiring).await;
         }
-        let topic = self.shared.sns.catalog().topics.get(key).filter(|t| t.is_fifo()).cloned();
+        let topic = self.shared.sns().catalog().topics.get(key).filter(|t| t.is_fifo()).cloned();
         // Before the intake is opened, so that no message misses the archive.
         self.wire_archive(topic.as_deref(), wiring).await?;
         let Some(topic) = topic else { return self.remove(key, wiring).await };

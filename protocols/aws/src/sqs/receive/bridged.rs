@@ -4,15 +4,15 @@ use isthmus_aws_mapping::forward::SqsQueue;
 use isthmus_model::Taken;
 
 use super::{Shown, Wanted, Writer};
-use crate::address::url;
-use crate::answer::Answer;
-use crate::endpoint::Shared;
-use crate::error::Error;
-use crate::protocol::Protocol;
+use crate::common::address::url;
+use crate::common::answer::Answer;
+use crate::common::error::Error;
+use crate::common::protocol::Protocol;
+use crate::common::queue::{Naming, Queue};
+use crate::common::shared::Shared;
 use crate::sns::{Reader, signer_for};
 use crate::sqs::SERVICE;
 use crate::sqs::handle::Sealer;
-use crate::sqs::queue::{Naming, Queue};
 
 impl Shared {
     /// The response in JSON, with all attributes.
@@ -35,7 +35,6 @@ impl Shared {
             encodings: self.broker.encodings(),
             sealer: Sealer::new(&*self.handles),
             taken,
-            first_receives: &self.first_receives,
             now_ms: self.env.now_ms(),
         };
         let answer = Answer::new(Protocol::Json, SERVICE.xml, "ReceiveMessage", 0);
