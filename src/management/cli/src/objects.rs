@@ -1,10 +1,12 @@
 //! Connections and consumers.
 
 use clap::{Args, Subcommand};
+use isthmus_api::connections::{Connection, Consumer};
 use serde_json::{Map, Value};
 
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::table::table;
 
 #[derive(Debug, Args)]
 pub struct ConnectionsArgs {
@@ -32,7 +34,6 @@ pub struct ConsumersArgs {
     vhost: Option<String>,
 }
 
-/// Shows whether the broker is well.
 /// A time in its two largest units.
 pub(super) fn uptime(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
@@ -47,21 +48,19 @@ pub(super) fn uptime(seconds: u64) -> String {
 pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let list = broker.old_get("/api/connections")?;
-            broker.old_show(
-                &list,
-                &[
-                    ("name", "name"),
-                    ("user", "user"),
-                    ("vhost", "vhost"),
-                    ("protocol", "protocol"),
-                    ("tls", "ssl"),
-                    ("received", "recv_oct"),
-                    ("sent", "send_oct"),
-                    ("state", "state"),
-                    ("client", "user_provided_name"),
-                ],
-            );
+            let connections = broker.get::<Vec<Connection>>("/api/connections")?;
+            let text = table!(connections, |connection| {
+                "name" => connection.name,
+                "user" => connection.user,
+                "vhost" => connection.vhost,
+                "protocol" => connection.protocol,
+                "tls" => connection.ssl,
+                "received" => connection.recv_oct,
+                "sent" => connection.send_oct,
+                "state" => connection.state,
+                "client" => connection.user_provided_name,
+            });
+            broker.show(&connections, &text);
         }
         Some(ConnectionsCommand::Close { name }) => {
             broker.delete(&format!("/api/connections/{}", segment(name)))?;
@@ -72,19 +71,18 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
 }
 
 pub(super) fn consumers(broker: &Broker, args: &ConsumersArgs) -> Result<(), ManageError> {
-    let list = broker.old_get(&list_path("/api/consumers", args.vhost.as_deref()))?;
-    broker.old_show(
-        &list,
-        &[
-            ("vhost", "queue.vhost"),
-            ("queue", "queue.name"),
-            ("consumer", "consumer_tag"),
-            ("prefetch", "prefetch_count"),
-            ("acknowledges", "ack_required"),
-            ("connection", "channel_details.connection_name"),
-            ("selector", "selector"),
-        ],
-    );
+    let consumers =
+        broker.get::<Vec<Consumer>>(&list_path("/api/consumers", args.vhost.as_deref()))?;
+    let text = table!(consumers, |consumer| {
+        "vhost" => consumer.queue.vhost,
+        "queue" => consumer.queue.name,
+        "consumer" => consumer.consumer_tag,
+        "prefetch" => consumer.prefetch_count,
+        "acknowledges" => consumer.ack_required,
+        "connection" => consumer.channel_details.connection_name(),
+        "selector" => consumer.selector,
+    });
+    broker.show(&consumers, &text);
     Ok(())
 }
 

@@ -1,10 +1,10 @@
 //! `isthmus exchanges` and `isthmus bindings`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::exchanges::{Binding, CreateBinding, DeclareExchange, Exchange};
 
 use super::objects::{arguments, headers, list_path};
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
@@ -64,13 +64,13 @@ pub struct BindingsArgs {
 enum BindingsCommand {
     /// Bind a queue, or another exchange, to an exchange
     #[command(visible_alias = "add", alias = "declare")]
-    Create(Binding),
+    Create(BindingArgs),
     /// Delete a binding; its routing key and arguments must match
-    Delete(Binding),
+    Delete(BindingArgs),
 }
 
 #[derive(Debug, Args)]
-struct Binding {
+struct BindingArgs {
     /// The source exchange
     source: String,
     /// The destination queue, or exchange with --to-exchange
@@ -90,24 +90,29 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/exchanges/{vhost}/{}", segment(name));
     match &args.command {
-        None => broker.old_show(
-            &broker.old_get(&list_path("/api/exchanges", args.vhost.as_deref()))?,
-            &[
-                ("vhost", "vhost"),
-                ("name", "name"),
-                ("type", "type"),
-                ("durable", "durable"),
-                ("internal", "internal"),
-                ("policy", "policy"),
-                ("arguments", "arguments"),
-            ],
-        ),
-        Some(ExchangesCommand::Declare { name, kind, auto_delete, internal, argument }) => {
-            let body = json!({
-                "type": kind, "durable": true, "auto_delete": auto_delete, "internal": internal,
-                "arguments": arguments(argument)?,
+        None => {
+            let path = list_path("/api/exchanges", args.vhost.as_deref());
+            let exchanges = broker.get::<Vec<Exchange>>(&path)?;
+            let text = table!(exchanges, |exchange| {
+                "vhost" => exchange.vhost,
+                "name" => exchange.name,
+                "type" => exchange.kind,
+                "durable" => exchange.durable,
+                "internal" => exchange.internal,
+                "policy" => exchange.policy,
+                "arguments" => exchange.arguments,
             });
-            broker.old_put(&path(name), &body)?;
+            broker.show(&exchanges, &text);
+        }
+        Some(ExchangesCommand::Declare { name, kind, auto_delete, internal, argument }) => {
+            let body = DeclareExchange {
+                kind: kind.clone(),
+                durable: true,
+                auto_delete: *auto_delete,
+                internal: *internal,
+                arguments: arguments(argument)?,
+            };
+            broker.put(&path(name), &body)?;
             say(&format!("exchange {name} declared"));
         }
         Some(ExchangesCommand::Delete { name, if_unused }) => {
@@ -121,26 +126,28 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
 pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref().unwrap_or("/");
     match &args.command {
-        None => broker.old_show(
-            &broker.old_get(&list_path("/api/bindings", args.vhost.as_deref()))?,
-            &[
-                ("vhost", "vhost"),
-                ("source", "source"),
-                ("destination", "destination"),
-                ("type", "destination_type"),
-                ("routing key", "routing_key"),
-                ("arguments", "arguments"),
-            ],
-        ),
+        None => {
+            let path = list_path("/api/bindings", args.vhost.as_deref());
+            let bindings = broker.get::<Vec<Binding>>(&path)?;
+            let text = table!(bindings, |binding| {
+                "vhost" => binding.vhost,
+                "source" => binding.source,
+                "destination" => binding.destination,
+                "type" => binding.destination_type,
+                "routing key" => binding.routing_key,
+                "arguments" => binding.arguments,
+            });
+            broker.show(&bindings, &text);
+        }
         Some(BindingsCommand::Create(binding)) => {
             let arguments = headers(&binding.argument)?;
-            let body = json!({ "routing_key": binding.routing_key, "arguments": arguments });
-            broker.old_post(&binding.path(vhost), &body)?;
+            let body = CreateBinding { routing_key: binding.routing_key.clone(), arguments };
+            broker.post(&binding.path(vhost), &body)?;
             say(&format!("{} bound to {}", binding.destination, binding.source));
         }
         Some(BindingsCommand::Delete(binding)) => {
             let path = binding.path(vhost);
-            let key = binding.properties_key(&broker.old_get(&path)?)?;
+            let key = binding.properties_key(&broker.get::<Vec<Binding>>(&path)?)?;
             broker.delete(&format!("{path}/{}", segment(&key)))?;
             say(&format!("the binding of {} to {} deleted", binding.destination, binding.source));
         }
@@ -148,7 +155,7 @@ pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), Manag
     Ok(())
 }
 
-impl Binding {
+impl BindingArgs {
     fn path(&self, vhost: &str) -> String {
         let kind = if self.to_exchange { "e" } else { "q" };
         let [vhost, source, destination] = [vhost, &self.source, &self.destination].map(segment);
@@ -156,17 +163,14 @@ impl Binding {
     }
 
     /// The API's id of this binding among `existing`, which have the same source and destination.
-    fn properties_key(&self, existing: &Value) -> Result<String, ManageError> {
-        let arguments = Value::Object(headers(&self.argument)?);
-        let existing = existing.as_array().map_or(&[][..], Vec::as_slice);
-        let is_this = |one: &&Value| {
-            one["routing_key"] == self.routing_key.as_str() && one["arguments"] == arguments
-        };
-        let key = existing.iter().find(is_this).and_then(|one| one["properties_key"].as_str());
-        key.map(str::to_owned).ok_or_else(|| {
-            let Binding { source, destination, routing_key, .. } = self;
+    fn properties_key(&self, existing: &[Binding]) -> Result<String, ManageError> {
+        let arguments = headers(&self.argument)?;
+        let is_this =
+            |one: &&Binding| one.routing_key == self.routing_key && one.arguments == arguments;
+        existing.iter().find(is_this).map(|one| one.properties_key.clone()).ok_or_else(|| {
+            let BindingArgs { source, destination, routing_key, .. } = self;
             let others = existing.iter().take(5).map(|one| {
-                format!("; there is '{}' {}", cell(&one["routing_key"]), cell(&one["arguments"]))
+                format!("; there is '{}' {}", cell(&one.routing_key), cell(&one.arguments))
             });
             let others: String = others.map(|other| other.trim_end().to_owned()).collect();
             ManageError::Usage(format!(

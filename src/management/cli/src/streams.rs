@@ -3,15 +3,23 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use isthmus_api::connections::Consumer;
+use isthmus_api::field;
+use isthmus_api::messages::StreamMessagePage;
+use isthmus_api::queues::DeclareQueue;
+use isthmus_api::streams::{
+    CreateSuperStream, NamedPublisher, ResetOffset, ResetOffsetResponse, StoredOffset, Stream,
+    SuperStream,
+};
+use isthmus_api::units::{ByteSize, TimeSpan};
 use isthmus_model::stream::{MAX_AGE, SEGMENT_BYTES, Start, parse_age};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::messages::{self, BODIES_BYTES_MAX};
 use super::objects::{arguments, list_path};
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
-use isthmus_api::units::{ByteSize, TimeSpan};
+use crate::api_client::{Reply, segment};
 
 const SUPER_STREAMS: &str = "/api/stream/super-streams";
 
@@ -146,11 +154,11 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
     match args.command.as_ref().unwrap_or(&StreamsCommand::List { is_super: false }) {
         StreamsCommand::List { is_super: false } => list(broker, args.vhost.as_deref())?,
         StreamsCommand::List { is_super: true } => list_super(broker, args.vhost.as_deref())?,
-        StreamsCommand::Show { name } => show(broker, &vhost, broker.old_get(&path(name))?)?,
+        StreamsCommand::Show { name } => show(broker, &vhost, broker.get(&path(name))?)?,
         StreamsCommand::Create(create_args) => create(broker, &vhost, create_args)?,
         StreamsCommand::Delete { name, is_super: false } => {
             // A queue of this name must stay.
-            broker.old_get(&path(name))?;
+            broker.get::<Stream>(&path(name))?;
             broker.delete(&format!("/api/queues/{vhost}/{}", segment(name)))?;
             say(&format!("stream {name} deleted"));
         }
@@ -159,34 +167,40 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
             say(&format!("super stream {name} deleted"));
         }
         StreamsCommand::Browse { name, from, count } => browse(broker, &path(name), from, *count)?,
-        StreamsCommand::Offsets { name } => broker.old_show(
-            &broker.old_get(&format!("{}/offsets", path(name)))?,
-            &[
-                ("name", "name"),
-                ("next offset", "next_offset"),
-                ("lag", "lag"),
-                ("missed", "missed"),
-            ],
-        ),
-        StreamsCommand::ResetOffset { name, consumer, to } => {
-            let answer = broker.old_put(&part(name, "offsets", consumer), &json!({ "to": to }))?;
-            let (next, lag) = (&answer["next_offset"], &answer["lag"]);
-            say(&match &answer["previous_offset"] {
-                _ if broker.json => format!("{answer:#}"),
-                Value::Null => format!("offset {consumer} created at {next}; the lag is {lag}"),
-                before => {
-                    format!("offset {consumer} reset from {before} to {next}; the lag is {lag}")
-                }
+        StreamsCommand::Offsets { name } => {
+            let offsets = broker.get::<Vec<StoredOffset>>(&format!("{}/offsets", path(name)))?;
+            let text = table!(offsets, |offset| {
+                "name" => offset.name,
+                "next offset" => offset.next_offset,
+                "lag" => offset.lag,
+                "missed" => offset.missed,
             });
+            broker.show(&offsets, &text);
+        }
+        StreamsCommand::ResetOffset { name, consumer, to } => {
+            let request = ResetOffset { to: to.as_str().into() };
+            let reset = broker
+                .put_for::<ResetOffsetResponse>(&part(name, "offsets", consumer), &request)?;
+            let StoredOffset { next_offset, lag, .. } = reset.offset;
+            let change = match reset.previous_offset {
+                None => format!("created at {next_offset}"),
+                Some(previous) => format!("reset from {previous} to {next_offset}"),
+            };
+            broker.show(&reset, &format!("offset {consumer} {change}; the lag is {lag}"));
         }
         StreamsCommand::DeleteOffset { name, consumer } => {
             broker.delete(&part(name, "offsets", consumer))?;
             say(&format!("offset {consumer} deleted"));
         }
-        StreamsCommand::Publishers { name } => broker.old_show(
-            &broker.old_get(&format!("{}/publishers", path(name)))?,
-            &[("name", "name"), ("publishing id", "publishing_id")],
-        ),
+        StreamsCommand::Publishers { name } => {
+            let publishers =
+                broker.get::<Vec<NamedPublisher>>(&format!("{}/publishers", path(name)))?;
+            let text = table!(publishers, |publisher| {
+                "name" => publisher.name,
+                "publishing id" => publisher.publishing_id,
+            });
+            broker.show(&publishers, &text);
+        }
         StreamsCommand::ForgetPublisher { name, publisher } => {
             broker.delete(&part(name, "publishers", publisher))?;
             say(&format!("publisher {publisher} forgotten"));
@@ -195,103 +209,89 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
     Ok(())
 }
 
-fn rows_mut(list: &mut Value) -> impl Iterator<Item = &mut Value> {
-    list.as_array_mut().into_iter().flatten()
-}
-
-/// Adds the size and the retention of a stream in human units.
-fn add_texts(stream: &mut Value) {
-    let size = |field: &str| stream[field].as_u64().map(ByteSize::rounded);
-    let age = stream["max_age_seconds"].as_u64().map(|seconds| TimeSpan::secs(seconds).to_string());
-    let limits: Vec<String> = age.into_iter().chain(size("max_bytes")).collect();
-    stream["size"] = size("bytes").into();
-    stream["retention"] =
-        if limits.is_empty() { "unlimited".into() } else { limits.join(", ").into() };
+fn retention(stream: &Stream) -> String {
+    let age = stream.max_age_seconds.map(|seconds| TimeSpan::secs(seconds).to_string());
+    let limits = Vec::from_iter(age.into_iter().chain(stream.max_bytes.map(ByteSize::rounded)));
+    if limits.is_empty() { "unlimited".into() } else { limits.join(", ") }
 }
 
 fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let mut list = broker.old_get(&list_path("/api/streams", vhost))?;
-    rows_mut(&mut list).filter(|_| !broker.json).for_each(add_texts);
-    let columns = [
-        ("vhost", "vhost"),
-        ("name", "name"),
-        ("messages", "messages"),
-        ("size", "size"),
-        ("retention", "retention"),
-        ("consumers", "consumers"),
-        ("max lag", "max_lag"),
-        ("super stream", "super_stream"),
-    ];
-    broker.old_show(&list, &columns);
+    let streams = broker.get::<Vec<Stream>>(&list_path("/api/streams", vhost))?;
+    let text = table!(streams, |stream| {
+        "vhost" => stream.vhost,
+        "name" => stream.name,
+        "messages" => stream.messages,
+        "size" => ByteSize::rounded(stream.bytes),
+        "retention" => retention(stream),
+        "consumers" => stream.consumers,
+        "max lag" => stream.log.as_ref().and_then(|log| log.max_lag),
+        "super stream" => stream.super_stream,
+    });
+    broker.show(&streams, &text);
     Ok(())
 }
 
 fn list_super(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
-    let mut list = broker.old_get(&list_path(SUPER_STREAMS, vhost))?;
-    for row in rows_mut(&mut list).filter(|_| !broker.json) {
-        row["partitions"] =
-            rows_mut(&mut row["partitions"]).map(|one| one["name"].take()).collect();
-    }
-    broker.old_show(&list, &[("vhost", "vhost"), ("name", "name"), ("partitions", "partitions")]);
+    let streams = broker.get::<Vec<SuperStream>>(&list_path(SUPER_STREAMS, vhost))?;
+    let text = table!(streams, |stream| {
+        "vhost" => stream.vhost,
+        "name" => stream.name,
+        "partitions" => Vec::from_iter(stream.partitions.iter().map(|partition| &partition.name)),
+    });
+    broker.show(&streams, &text);
     Ok(())
 }
 
 /// A time in milliseconds since 1970, in the form that `--from` and `--to` accept.
-pub(super) fn time_text(ms: &Value) -> Value {
-    let text = |ms| {
-        let at = time::OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms);
-        let (hour, minute, second, ms) = at.to_hms_milli();
-        format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
-    };
-    ms.as_u64().map(text).into()
+pub(super) fn time_text(ms: u64) -> String {
+    let at = time::OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms);
+    let (hour, minute, second, ms) = at.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
 }
 
-fn show(broker: &Broker, vhost: &str, mut stream: Value) -> Result<(), ManageError> {
-    let name = segment(stream["name"].as_str().unwrap_or_default());
-    let consumers = broker.old_get(&format!("/api/consumers/{vhost}?queue={name}"))?;
+fn show(broker: &Broker, vhost: &str, mut stream: Reply<Stream>) -> Result<(), ManageError> {
+    let path = format!("/api/consumers/{vhost}?queue={}", segment(&stream.name));
+    let consumers = broker.get::<Vec<Consumer>>(&path)?;
     if broker.json {
-        stream["consumer_details"] = consumers;
-        say(&format!("{stream:#}"));
+        stream.json["consumer_details"] = consumers.json;
+        say(&format!("{:#}", stream.json));
         return Ok(());
     }
-    add_texts(&mut stream);
-    for field in ["first_timestamp", "last_timestamp"] {
-        stream[field] = time_text(&stream[field]);
-    }
-    for (label, field) in [
-        ("name", "name"),
-        ("virtual host", "vhost"),
-        ("super stream", "super_stream"),
-        ("closed shard", "closed"),
-        ("messages", "messages"),
-        ("size", "size"),
-        ("segments", "segments"),
-        ("first offset", "first_offset"),
-        ("next offset", "next_offset"),
-        ("oldest message", "first_timestamp"),
-        ("newest message", "last_timestamp"),
-        ("retention", "retention"),
-        ("policy", "policy"),
-        ("operator policy", "operator_policy"),
-        ("stored offsets", "stored_offsets"),
-        ("named publishers", "named_publishers"),
-        ("consumers", "consumers"),
+    let log = stream.log.as_ref();
+    for (label, value) in [
+        ("name", Some(stream.name.clone())),
+        ("virtual host", Some(stream.vhost.clone())),
+        ("super stream", stream.super_stream.clone()),
+        ("closed shard", log.filter(|log| log.closed).map(|log| log.closed.to_string())),
+        ("messages", Some(stream.messages.to_string())),
+        ("size", Some(ByteSize::rounded(stream.bytes))),
+        ("segments", log.map(|log| log.segments.to_string())),
+        ("first offset", log.map(|log| log.first_offset.to_string())),
+        ("next offset", log.map(|log| log.next_offset.to_string())),
+        ("oldest message", log.and_then(|log| log.first_timestamp).map(time_text)),
+        ("newest message", log.and_then(|log| log.last_timestamp).map(time_text)),
+        ("retention", Some(retention(&stream))),
+        ("policy", stream.policy.clone()),
+        ("operator policy", stream.operator_policy.clone()),
+        ("stored offsets", log.map(|log| log.stored_offsets.to_string())),
+        ("named publishers", log.map(|log| log.named_publishers.to_string())),
+        ("consumers", Some(stream.consumers.to_string())),
     ] {
-        if !stream[field].is_null() && stream[field] != false {
-            say(&format!("{label:<17} {}", cell(&stream[field])));
+        if let Some(value) = value {
+            say(&format!("{label:<17} {}", cell(&value)));
         }
     }
-    if !consumers[0].is_null() {
+    if !consumers.is_empty() {
         say("");
-        let columns = [
-            ("consumer", "consumer_tag"),
-            ("name", "consumer_name"),
-            ("connection", "channel_details.connection_name"),
-            ("active", "active"),
-            ("next offset", "next_offset"),
-            ("lag", "lag"),
-        ];
-        broker.old_show(&consumers, &columns);
+        let text = table!(consumers, |consumer| {
+            "consumer" => consumer.consumer_tag,
+            "name" => consumer.consumer_name,
+            "connection" => consumer.channel_details.connection_name(),
+            "active" => consumer.active,
+            "next offset" => consumer.next_offset,
+            "lag" => consumer.lag,
+        });
+        say(text.trim_end());
     }
     Ok(())
 }
@@ -310,34 +310,36 @@ fn create(broker: &Broker, vhost: &str, args: &CreateArgs) -> Result<(), ManageE
         (SEGMENT_BYTES, args.max_segment_size.map(|size| size.0.into())),
     ];
     all.extend(given.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
-    let (what, base, mut body) = match (args.partitions, &args.binding_keys[..]) {
-        (None, []) => ("stream", "/api/queues", json!({ "durable": true })),
-        (Some(count), _) => ("super stream", SUPER_STREAMS, json!({ "partitions": count })),
-        (None, keys) => ("super stream", SUPER_STREAMS, json!({ "binding-keys": keys })),
-    };
-    body["arguments"] = all.into();
-    broker.old_put(&format!("{base}/{vhost}/{}", segment(&args.name)), &body)?;
-    say(&format!("{what} {} created", args.name));
+    let path = |base: &str| format!("{base}/{vhost}/{}", segment(&args.name));
+    let partitions = args.partitions.map(Value::from);
+    let binding_keys = (!args.binding_keys.is_empty()).then(|| args.binding_keys.clone().into());
+    if partitions.is_none() && binding_keys.is_none() {
+        broker.put(&path("/api/queues"), &DeclareQueue::durable(all))?;
+        say(&format!("stream {} created", args.name));
+    } else {
+        let request = CreateSuperStream { partitions, binding_keys, arguments: all };
+        broker.put(&path(SUPER_STREAMS), &request)?;
+        say(&format!("super stream {} created", args.name));
+    }
     Ok(())
 }
 
 fn browse(broker: &Broker, stream: &str, from: &str, count: u32) -> Result<(), ManageError> {
     let (from, truncate) = (segment(from), BODIES_BYTES_MAX / count);
-    let page = broker
-        .old_get(&format!("{stream}/messages?from={from}&limit={count}&truncate={truncate}"))?;
-    let found = &page["messages"];
+    let path = format!("{stream}/messages?from={from}&limit={count}&truncate={truncate}");
+    let page = broker.get::<StreamMessagePage>(&path)?;
     if broker.json {
-        say(&format!("{found:#}"));
+        say(&format!("{:#}", page.json[field!(StreamMessagePage, messages)]));
         return Ok(());
     }
-    if found[0].is_null() {
+    if page.messages.is_empty() {
         say("there is no message at or after this position");
     }
-    for message in found.as_array().into_iter().flatten() {
-        let at = cell(&time_text(&message["appended_at"]));
-        say(&format!("offset {}, {at}, {}", message["offset"], messages::text(message)));
+    for entry in &page.messages {
+        let at = cell(&entry.appended_at.map(time_text));
+        say(&format!("offset {}, {at}, {}", entry.offset, messages::text(&entry.message.content)));
     }
-    if let Some(next) = page["next"].as_u64() {
+    if let Some(next) = page.next {
         say(&format!("continue with --from {next}"));
     }
     Ok(())

@@ -13,12 +13,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::left_out::{CORRECT, LeftOut, LeftOutCode};
-use crate::objects::binding::{self, BindingBody};
-use crate::objects::exchange::{self, ExchangeBody};
-use crate::objects::query;
 use crate::objects::queue::{self, QueueBody};
 use crate::objects::user::{self, UserBody};
-use crate::objects::{behaviour, parameter, permission, policy, vhost};
+use crate::objects::{behaviour, binding, exchange, parameter, permission, policy, query, vhost};
 use crate::ownership::RESERVED_ACTION;
 use crate::plan::{Change, Job, Plan, Stage};
 use crate::{AwsSections, Document, RESERVED_PREFIX, unsupported};
@@ -543,7 +540,7 @@ impl Checker {
 
     fn exchange(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let name = Checker::object_name("exchanges", entry)?;
-        let body: ExchangeBody = fields("exchanges", entry)?;
+        let body = fields("exchanges", entry)?;
         let def = exchange::definition(name.into(), body)
             .map_err(|error| LeftOut::refused("exchanges", entry, &error))?;
         Ok(Some(topology(entry, TopologyChange::DeclareExchange(def))))
@@ -572,7 +569,7 @@ impl Checker {
     fn binding(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let binding: BindingEntry<'_> = fields("bindings", entry)?;
         let BindingEntry { source, destination, destination_type } = binding;
-        let body: BindingBody = fields("bindings", entry)?;
+        let body = fields("bindings", entry)?;
         // Every queue is bound to the default exchange anyway.
         if source.is_empty() {
             return Ok(None);

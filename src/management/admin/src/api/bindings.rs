@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderName, StatusCode, header};
+use isthmus_api::exchanges::{Binding, CreateBinding};
 use isthmus_broker::Topology;
 use isthmus_contract::{Command, url_encoded};
-use isthmus_definitions::objects::binding::{self, BindingBody};
+use isthmus_definitions::objects::{binding, to_object};
 use isthmus_model::{BindingDef, Destination, Table, TopologyChange, json as convert};
-use serde_json::Value;
 
 use super::body::Body;
 use super::caller::Caller;
+use super::fields::match_field;
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, exchanges, vhosts};
 use crate::pace;
@@ -52,10 +53,8 @@ fn is_identified_by(binding: &BindingDef, asked: &str) -> bool {
             && properties_key_with(binding, &binding.routing_key) == asked)
 }
 
-pub(super) fn show(vhost: &str, binding: &BindingDef) -> Value {
-    let mut shown = binding::to_json(vhost, binding);
-    shown["properties_key"] = properties_key(binding).into();
-    shown
+pub(super) fn show(vhost: &str, binding: &BindingDef) -> Binding {
+    Listed { vhost, binding: Cow::Borrowed(binding) }.show()
 }
 
 /// A binding in a list. Only those that the default exchange implies are owned.
@@ -74,7 +73,7 @@ impl Listed<'_> {
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = Binding;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.binding.source)
@@ -87,19 +86,30 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        let text = match field {
-            "name" | "source" => &*self.binding.source,
-            "destination" => self.destination().0,
-            "destination_type" => self.destination().1,
-            "routing_key" => &*self.binding.routing_key,
-            "vhost" => self.vhost,
-            _ => return None,
-        };
+        if field == "name" {
+            return Some(Key::Text(self.name()));
+        }
+        let text = match_field!(field, Binding {
+            source => &*self.binding.source,
+            destination => self.destination().0,
+            destination_type => self.destination().1,
+            routing_key => &*self.binding.routing_key,
+            vhost => self.vhost,
+        })?;
         Some(Key::Text(text.into()))
     }
 
-    fn show(&self) -> Value {
-        show(self.vhost, &self.binding)
+    fn show(&self) -> Binding {
+        let (destination, destination_type) = self.destination();
+        Binding {
+            vhost: self.vhost.into(),
+            source: self.binding.source.to_string(),
+            destination: destination.into(),
+            destination_type: destination_type.into(),
+            routing_key: self.binding.routing_key.to_string(),
+            arguments: to_object(&self.binding.arguments),
+            properties_key: properties_key(&self.binding),
+        }
     }
 }
 
@@ -151,7 +161,7 @@ async fn listed(
     part: Part,
     vhosts: Vec<Arc<str>>,
     find: impl for<'t> Fn(&'t Topology, &str) -> Bindings<'t> + Send + 'static,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     let topology = api.view().await?.topology;
     spawn_blocking(move || {
         let mut rows = Vec::new();
@@ -159,7 +169,7 @@ async fn listed(
             let found = find(&topology, vhost).into_iter();
             rows.extend(found.map(|binding| Listed { vhost, binding }));
         }
-        part.old_of(&rows)
+        part.of(&rows)
     })
     .await?
 }
@@ -168,7 +178,7 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
     listed(&api, part, seen, of_vhost).await
 }
@@ -178,7 +188,7 @@ pub(super) async fn list_of_vhost(
     caller: Caller,
     Path(vhost): Path<String>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, part, vec![vhost.into()], of_vhost).await
 }
@@ -188,7 +198,7 @@ pub(super) async fn list_of_queue(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let queue = Destination::Queue(name.into());
     listed(&api, part, vec![vhost.into()], move |t, vhost| to(t, vhost, &queue)).await
@@ -199,7 +209,7 @@ pub(super) async fn list_from(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, part, vec![vhost.into()], move |t, vhost| {
         from(t, vhost, exchanges::name_in_path(&name))
@@ -212,7 +222,7 @@ pub(super) async fn list_to(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let exchange = Destination::Exchange(name.into());
     listed(&api, part, vec![vhost.into()], move |t, vhost| to(t, vhost, &exchange)).await
@@ -227,7 +237,7 @@ pub(super) async fn list_between(
     caller: Caller,
     Path((vhost, source, kind, name)): Path<(String, String, String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Binding>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let end = destination(&kind, &name)?;
     listed(&api, part, vec![vhost.into()], move |topology, vhost| {
@@ -242,8 +252,8 @@ pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, source, kind, name)): Path<(String, String, String, String)>,
-    body: Body<BindingBody>,
-) -> Result<Response, ApiError> {
+    body: Body<CreateBinding>,
+) -> Result<([(HeaderName, String); 1], StatusCode), ApiError> {
     let body = body.0?;
     let client = caller.client(&api, &vhost).await?;
     let binding = binding::definition(&source, &kind, &name, body).ok_or(ApiError::NotFound)?;
@@ -251,7 +261,7 @@ pub(super) async fn post(
     client.ask(|token| Command::Topology { token, change }).await?;
     // Relative to the request's path, whose last segment is the destination.
     let [name, key] = [&name, &properties_key(&binding)].map(|part| url_encoded(part));
-    Ok((StatusCode::CREATED, [(header::LOCATION, format!("{name}/{key}"))]).into_response())
+    Ok(([(header::LOCATION, format!("{name}/{key}"))], StatusCode::CREATED))
 }
 
 type OnePath = Path<(String, String, String, String, String)>;
@@ -272,7 +282,7 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     path: OnePath,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Binding>, ApiError> {
     caller.must_see(&api, &path.0.0).await?;
     let (vhost, binding) = find(&api, path).await?;
     Ok(Json(show(&vhost, &binding)))

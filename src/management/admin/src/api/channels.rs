@@ -1,36 +1,50 @@
 //! The channels of connections.
 
+use std::borrow::Cow;
+
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::response::Response;
+use isthmus_api::connections::Channel;
 use isthmus_broker::ConnectionStatus;
 use isthmus_contract::ChannelDescription;
 use isthmus_model::SessionId;
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::connections::{details, find, name, visible};
-use super::pages::Part;
+use super::pages::{Part, Row};
+use super::signature::List;
 use super::{Api, ApiError, ApiState};
 
+impl Row for Channel {
+    type Shown = Channel;
+
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.name)
+    }
+
+    fn show(&self) -> Channel {
+        self.clone()
+    }
+}
+
 /// A channel, as RabbitMQ shows it.
-fn show(node: &str, connection: &ConnectionStatus, channel: &ChannelDescription) -> Value {
-    json!({
-        "name": channel_name(connection, channel.number),
-        "number": channel.number,
-        "node": node,
-        "vhost": connection.vhost.as_deref(),
-        "user": connection.user.as_deref(),
-        "state": "running",
-        "connection_details": details(connection),
-        "consumer_count": channel.consumers.len(),
-        "confirm": channel.confirms,
-        "transactional": channel.transacts,
-        "prefetch_count": channel.prefetch,
-        "global_prefetch_count": channel.shared_prefetch,
-        "messages_unacknowledged": channel.unacked,
-        "messages_unconfirmed": channel.unconfirmed,
-    })
+fn show(node: &str, connection: &ConnectionStatus, channel: &ChannelDescription) -> Channel {
+    Channel {
+        name: channel_name(connection, channel.number),
+        number: channel.number,
+        node: node.into(),
+        vhost: connection.vhost.as_deref().map(Into::into),
+        user: connection.user.as_deref().map(Into::into),
+        state: "running",
+        connection_details: details(connection),
+        consumer_count: channel.consumers.len(),
+        confirm: channel.confirms,
+        transactional: channel.transacts,
+        prefetch_count: channel.prefetch,
+        global_prefetch_count: channel.shared_prefetch,
+        messages_unacknowledged: channel.unacked,
+        messages_unconfirmed: channel.unconfirmed,
+    }
 }
 
 pub(super) fn channel_name(connection: &ConnectionStatus, number: u16) -> String {
@@ -38,7 +52,10 @@ pub(super) fn channel_name(connection: &ConnectionStatus, number: u16) -> String
 }
 
 /// The channels of some connections.
-async fn channels_of(api: &Api, connections: &[ConnectionStatus]) -> Result<Vec<Value>, ApiError> {
+async fn channels_of(
+    api: &Api,
+    connections: &[ConnectionStatus],
+) -> Result<Vec<Channel>, ApiError> {
     let ids: Vec<SessionId> = connections.iter().map(|connection| connection.id).collect();
     let described = api.broker()?.describe(&ids).await;
     let mut described = described.iter().peekable();
@@ -57,8 +74,8 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
-    part.old_of(&channels_of(&api, &visible(&api, &caller)?).await?)
+) -> Result<List<Channel>, ApiError> {
+    part.of(&channels_of(&api, &visible(&api, &caller)?).await?)
 }
 
 pub(super) async fn list_of_vhost(
@@ -66,11 +83,11 @@ pub(super) async fn list_of_vhost(
     caller: Caller,
     Path(vhost): Path<String>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Channel>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let mut connections = visible(&api, &caller)?;
     connections.retain(|connection| connection.vhost.as_deref() == Some(&*vhost));
-    part.old_of(&channels_of(&api, &connections).await?)
+    part.of(&channels_of(&api, &connections).await?)
 }
 
 pub(super) async fn list_of_connection(
@@ -78,16 +95,16 @@ pub(super) async fn list_of_connection(
     caller: Caller,
     Path(wanted): Path<String>,
     part: Part,
-) -> Result<Response, ApiError> {
-    part.old_of(&channels_of(&api, &[find(&api, &caller, &wanted)?]).await?)
+) -> Result<List<Channel>, ApiError> {
+    part.of(&channels_of(&api, &[find(&api, &caller, &wanted)?]).await?)
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(wanted): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Channel>, ApiError> {
     let connection = wanted.rsplit_once(" (").ok_or(ApiError::NotFound)?.0;
     let channels = channels_of(&api, &[find(&api, &caller, connection)?]).await?;
-    channels.into_iter().find(|c| c["name"] == *wanted).map(Json).ok_or(ApiError::NotFound)
+    channels.into_iter().find(|c| c.name == wanted).map(Json).ok_or(ApiError::NotFound)
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use isthmus_api::connections::{ConnectionGroup, ConnectionGroups};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::connections::with_roster;
@@ -54,17 +54,17 @@ struct Group {
     protocols: Vec<&'static str>,
 }
 
-/// Answers with what `look` makes of the connections that `caller` may see.
-async fn answer(
+/// Responds with what `look` makes of the connections that `caller` may see.
+async fn respond<T: Send + 'static>(
     api: &Arc<Api>,
     caller: Caller,
     by: By,
-    look: impl FnOnce(Vec<&Member>) -> Value + Send + 'static,
-) -> Result<Json<Value>, ApiError> {
+    look: impl FnOnce(Vec<&Member>) -> T + Send + 'static,
+) -> Result<Json<T>, ApiError> {
     with_roster(api, caller, by == By::Application, look).await.map(Json)
 }
 
-fn largest(by: By, members: &[&Member]) -> Value {
+fn largest(by: By, members: &[&Member]) -> ConnectionGroups {
     let mut groups: HashMap<&str, Group> = HashMap::new();
     for member in pace::each(members) {
         let group = groups.entry(by.group(member)).or_default();
@@ -85,18 +85,18 @@ fn largest(by: By, members: &[&Member]) -> Value {
     }
     groups.sort_unstable_by(order);
     let shown = pace::each(groups).map(|(name, Group { connections, protocols })| {
-        json!({ "name": name, "connections": connections, "protocols": protocols })
+        ConnectionGroup { name: name.into(), connections, protocols }
     });
-    json!({ "connections": members.len(), "groups": count, "largest": shown.collect::<Value>() })
+    ConnectionGroups { connections: members.len(), groups: count, largest: shown.collect() }
 }
 
 pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     Path(by): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ConnectionGroups>, ApiError> {
     let by = By::read(&by)?;
-    answer(&api, caller, by, move |members| largest(by, &members)).await
+    respond(&api, caller, by, move |members| largest(by, &members)).await
 }
 
 /// Which group is meant.
@@ -111,11 +111,11 @@ pub(super) async fn connections(
     caller: Caller,
     Path(by): Path<String>,
     Query(Named { name }): Query<Named>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<String>>, ApiError> {
     let by = By::read(&by)?;
-    answer(&api, caller, by, move |members| {
+    respond(&api, caller, by, move |members| {
         let of_group = pace::each(members).filter(|member| by.group(member) == name);
-        of_group.map(|member| &*member.name).collect()
+        of_group.map(|member| member.name.to_string()).collect()
     })
     .await
 }

@@ -7,49 +7,38 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use isthmus_broker::{Broker, ConnectionStatus};
-use isthmus_model::{SessionId, json as convert, unix_ms};
+use isthmus_api::connections::{Connection, ConnectionRef};
+use isthmus_api::field;
+use isthmus_api::stats::RateDetails;
+use isthmus_broker::{Broker, ConnectionStatus, TlsPeer};
+use isthmus_contract::Description;
+use isthmus_definitions::objects::to_object;
+use isthmus_model::{SessionId, unix_ms};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::columns::Columns;
+use super::fields::match_field;
 use super::pages::{Completed, Key, Part, Row, write_json};
+use super::signature::List;
 use super::view::spawn_blocking;
-use super::{Api, ApiError, ApiState, stats, streams};
+use super::{Api, ApiError, ApiState, streams};
 pub(super) use crate::mirror::connection_name as name;
 use crate::mirror::{Member, host_name, is_internal};
 use crate::pace;
 use crate::traffic::family;
 
-/// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
-const OWN_FIELDS: [&str; 20] = [
-    "name",
-    "node",
-    "type",
-    "user",
-    "vhost",
-    "protocol",
-    "peer_host",
-    "peer_port",
-    "host",
-    "port",
-    "connected_at",
-    "recv_oct",
-    "send_oct",
-    "recv_oct_details",
-    "send_oct_details",
-    "state",
-    "ssl",
-    "ssl_protocol",
-    "ssl_cipher",
-    "peer_cert_subject",
+/// The fields that a [`Member`] has.
+const ROSTER_FIELDS: [&str; 7] = [
+    field!(Connection, name),
+    field!(Connection, client),
+    field!(Connection, user),
+    field!(Connection, vhost),
+    field!(Connection, protocol),
+    field!(Connection, peer_host),
+    field!(Connection, connected_at),
 ];
-
-/// Those that a [`Member`] has.
-const ROSTER_FIELDS: [&str; 7] =
-    ["name", "client", "user", "vhost", "protocol", "peer_host", "connected_at"];
 
 /// What the rows of one list share.
 struct Shared {
@@ -75,7 +64,7 @@ struct Listed {
 impl Listed {
     /// The client ID or connection name, or else the connection's own name.
     fn client(&self) -> Cow<'_, str> {
-        let described = self.connection.description.as_ref().and_then(|d| d.client_name.as_deref());
+        let described = self.description().and_then(|d| d.client_name.as_deref());
         let given = described.or(self.application.as_deref()).filter(|name| !name.is_empty());
         given.map_or_else(|| self.name(), Cow::Borrowed)
     }
@@ -92,47 +81,70 @@ impl Listed {
         self.shared.api.mirror.byte_rates(id, [received_bytes, sent_bytes])
     }
 
-    /// The value of a field; `None` if the connection does not have it.
-    fn field(&self, field: &str) -> Option<Value> {
-        let connection = &self.connection;
-        let (tls, said) = (connection.peer.tls.as_deref(), connection.description.as_deref());
-        let address = connection.peer.address;
-        Some(match field {
-            "name" => name(connection).into(),
-            "client" => self.client().into(),
-            "node" => self.shared.node.as_str().into(),
-            "type" => if is_internal(address) { "direct" } else { "network" }.into(),
-            // Empty while the client logs in: RabbitMQ's clients expect a text.
-            "user" => connection.user.as_deref().unwrap_or_default().into(),
-            "vhost" => connection.vhost.as_deref().unwrap_or_default().into(),
-            "protocol" => connection.protocol.into(),
-            "peer_host" => host_name(address).into(),
-            "peer_port" => address.port().into(),
-            "host" => self.server()?.ip().to_string().into(),
-            "port" => self.server()?.port().into(),
-            "connected_at" => unix_ms(connection.since).into(),
-            "recv_oct" => connection.received_bytes.into(),
-            "send_oct" => connection.sent_bytes.into(),
-            "recv_oct_details" => stats::rate(self.rates()[0]),
-            "send_oct_details" => stats::rate(self.rates()[1]),
-            "state" => if connection.vhost.is_some() { "running" } else { "opening" }.into(),
-            "ssl" => tls.is_some().into(),
-            "ssl_protocol" => tls.map(|tls| tls.version.as_str()).into(),
-            "ssl_cipher" => tls.map(|tls| tls.cipher.as_str()).into(),
-            "peer_cert_subject" => {
-                tls.and_then(|tls| Some(tls.certificate.as_ref()?.subject.as_str())).into()
-            }
-            "client_properties" => {
-                said.map_or_else(|| json!({}), |said| convert::object(&said.client_properties))
-            }
-            "channels" => said.map_or(0, |said| said.channels.len()).into(),
-            "timeout" => said?.heartbeat_s.into(),
-            "auth_mechanism" => said?.auth_mechanism.as_deref().into(),
-            "user_provided_name" => said?.client_name.as_deref()?.into(),
-            "frame_max" => said?.frame_bytes_max?.into(),
-            "channel_max" => said?.channels_max?.into(),
-            _ => return None,
-        })
+    fn tls(&self) -> Option<&TlsPeer> {
+        self.connection.peer.tls.as_deref()
+    }
+
+    fn description(&self) -> Option<&Description> {
+        self.connection.description.as_deref()
+    }
+}
+
+/// Computes one field; `None` if the connection does not have it.
+type Getter = fn(&Listed) -> Option<Value>;
+
+/// Defines each field once, for the whole response and for lists of a few columns.
+macro_rules! fields {
+    (|$row:ident| always { $($name:ident: $value:expr,)+ }
+        optional { $($optional:ident: $option:expr,)+ }
+    ) => {
+        fn response($row: &Listed) -> Connection {
+            Connection { $($name: $value,)+ $($optional: $option,)+ }
+        }
+
+        const GETTERS: &[(&str, Getter)] = &[
+            $((stringify!($name), |$row| Some(json!($value))),)+
+            $((stringify!($optional), |$row| $option.map(|value| json!(value))),)+
+        ];
+    };
+}
+
+fields! {
+    |row| always {
+        name: name(&row.connection),
+        client: row.client().into_owned(),
+        node: row.shared.node.clone(),
+        r#type: if is_internal(row.connection.peer.address) { "direct" } else { "network" }
+            .to_owned(),
+        // Empty while the client logs in: RabbitMQ's clients expect a string.
+        user: row.connection.user.as_deref().unwrap_or_default().to_owned(),
+        vhost: row.connection.vhost.as_deref().unwrap_or_default().to_owned(),
+        protocol: row.connection.protocol.to_owned(),
+        state: if row.connection.vhost.is_some() { "running" } else { "opening" }.to_owned(),
+        peer_host: host_name(row.connection.peer.address),
+        peer_port: row.connection.peer.address.port(),
+        connected_at: unix_ms(row.connection.since),
+        recv_oct: row.connection.received_bytes,
+        recv_oct_details: RateDetails::new(row.rates()[0]),
+        send_oct: row.connection.sent_bytes,
+        send_oct_details: RateDetails::new(row.rates()[1]),
+        ssl: row.tls().is_some(),
+        ssl_protocol: row.tls().map(|tls| tls.version.clone()),
+        ssl_cipher: row.tls().map(|tls| tls.cipher.clone()),
+        peer_cert_subject:
+            row.tls().and_then(|tls| Some(tls.certificate.as_ref()?.subject.clone())),
+        client_properties:
+            row.description().map(|d| to_object(&d.client_properties)).unwrap_or_default(),
+        channels: row.description().map_or(0, |d| d.channels.len()),
+    }
+    optional {
+        host: row.server().map(|server| server.ip().to_string()),
+        port: row.server().map(|server| server.port()),
+        timeout: row.description().map(|d| d.heartbeat_s),
+        auth_mechanism: row.description().map(|d| d.auth_mechanism.clone()),
+        user_provided_name: row.description().and_then(|d| d.client_name.clone()),
+        frame_max: row.description().and_then(|d| d.frame_bytes_max),
+        channel_max: row.description().and_then(|d| d.channels_max),
     }
 }
 
@@ -142,7 +154,7 @@ fn text(text: Option<&str>) -> Key<'_> {
 
 /// Rows are chosen among these; those that are shown become [`Listed`].
 impl Row for &Member {
-    type Shown = Value;
+    type Shown = ();
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.name)
@@ -153,25 +165,22 @@ impl Row for &Member {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        Some(match field {
-            "name" => text(Some(&self.name)),
-            "client" => text(Some(self.client())),
-            "user" => text(self.user.as_deref()),
-            "vhost" => text(self.vhost.as_deref()),
-            "protocol" => text(Some(self.protocol)),
-            "peer_host" => text(Some(&self.host)),
-            "connected_at" => Key::Number(unix_ms(self.since) as f64),
-            _ => return None,
+        match_field!(field, Connection {
+            name => text(Some(&self.name)),
+            client => text(Some(self.client())),
+            user => text(self.user.as_deref()),
+            vhost => text(self.vhost.as_deref()),
+            protocol => text(Some(self.protocol)),
+            peer_host => text(Some(&self.host)),
+            connected_at => Key::Number(unix_ms(self.since) as f64),
         })
     }
 
-    fn show(&self) -> Value {
-        json!({ "name": &*self.name })
-    }
+    fn show(&self) {}
 }
 
 impl Row for Listed {
-    type Shown = Value;
+    type Shown = Connection;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Owned(name(&self.connection))
@@ -183,38 +192,36 @@ impl Row for Listed {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        Some(match field {
-            "name" => Key::Text(self.name()),
-            "client" => Key::Text(self.client()),
-            "user" => text(self.connection.user.as_deref()),
-            "vhost" => text(self.connection.vhost.as_deref()),
-            "protocol" => text(Some(self.connection.protocol)),
-            "peer_host" => Key::Text(host_name(self.connection.peer.address).into()),
-            "connected_at" => Key::Number(unix_ms(self.connection.since) as f64),
-            "recv_oct" => Key::Number(self.connection.received_bytes as f64),
-            "send_oct" => Key::Number(self.connection.sent_bytes as f64),
-            "recv_oct_details.rate" => Key::Number(self.rates()[0]),
-            "send_oct_details.rate" => Key::Number(self.rates()[1]),
-            "channels" => Key::Number(self.connection.description.as_ref()?.channels.len() as f64),
-            _ => return None,
+        match_field!(field, Connection {
+            name => Key::Text(self.name()),
+            client => Key::Text(self.client()),
+            user => text(self.connection.user.as_deref()),
+            vhost => text(self.connection.vhost.as_deref()),
+            protocol => text(Some(self.connection.protocol)),
+            peer_host => Key::Text(host_name(self.connection.peer.address).into()),
+            connected_at => Key::Number(unix_ms(self.connection.since) as f64),
+            recv_oct => Key::Number(self.connection.received_bytes as f64),
+            send_oct => Key::Number(self.connection.sent_bytes as f64),
+            recv_oct_details.rate => Key::Number(self.rates()[0]),
+            send_oct_details.rate => Key::Number(self.rates()[1]),
+            channels => Key::Number(self.description()?.channels.len() as f64),
         })
     }
 
-    fn show(&self) -> Value {
-        let names = OWN_FIELDS.iter().chain(Self::FIELDS);
-        names.filter_map(|name| Some((*name, self.field(name)?))).collect()
+    fn show(&self) -> Connection {
+        response(self)
     }
 
     /// Writes field by field: tools ask for a few columns of all connections.
     fn writer(columns: &Columns) -> impl Fn(&Listed, &mut Vec<u8>) {
-        let names = OWN_FIELDS.iter().chain(Self::FIELDS);
-        let shown = names.filter_map(|name| Some((*name, columns.within(name)?)));
-        let shown: Vec<_> =
-            shown.map(|(name, within)| (name, format!("\"{name}\":"), within)).collect();
+        let shown = Vec::from_iter(GETTERS.iter().filter_map(|(name, get)| {
+            let name = name.trim_start_matches("r#");
+            Some((get, format!("\"{name}\":"), columns.within(name)?))
+        }));
         move |row, out| {
             out.push(b'{');
-            for (name, label, within) in &shown {
-                if let Some(value) = row.field(name) {
+            for (get, label, within) in &shown {
+                if let Some(value) = get(row) {
                     out.extend_from_slice(label.as_bytes());
                     write_json(out, &within.of(value));
                     out.push(b',');
@@ -228,14 +235,14 @@ impl Row for Listed {
 
 impl Completed for Listed {
     const FIELDS: &'static [&'static str] = &[
-        "client",
-        "client_properties",
-        "channels",
-        "timeout",
-        "auth_mechanism",
-        "user_provided_name",
-        "frame_max",
-        "channel_max",
+        field!(Connection, client),
+        field!(Connection, client_properties),
+        field!(Connection, channels),
+        field!(Connection, timeout),
+        field!(Connection, auth_mechanism),
+        field!(Connection, user_provided_name),
+        field!(Connection, frame_max),
+        field!(Connection, channel_max),
     ];
 
     fn is_complete(&self) -> bool {
@@ -349,13 +356,14 @@ async fn listed(
     part: Part,
     of: Of,
     filters: Filters,
-) -> Result<Response, ApiError> {
+) -> Result<List<Connection>, ApiError> {
     let (shared, broker) = (Shared::new(api), api.broker()?.clone());
     let row = move |member: &Member| {
         let (connection, application) = (broker.connection(member.id)?, member.application.clone());
         Some(Listed { connection, application, shared: Arc::clone(&shared) })
     };
-    let with_applications = !filters.name.is_empty() || part.looks_at(&["client"]);
+    let with_applications =
+        !filters.name.is_empty() || part.looks_at(&[field!(Connection, client)]);
     let is_wanted =
         move |member: &&Member| of.has(member) && speaks(member.protocol, &filters.protocol);
     let is_in_roster = |field| ROSTER_FIELDS.contains(&field);
@@ -363,7 +371,7 @@ async fn listed(
         let rows = with_roster(api, caller, with_applications, move |members| {
             pace::each(members).filter(is_wanted).filter_map(row).collect::<Vec<_>>()
         });
-        return part.old_of_completed(api, rows.await?).await;
+        return part.of_completed(api, rows.await?).await;
     }
     // Only the connections that are shown are read.
     let chosen = with_roster(api, caller, with_applications, move |mut members| {
@@ -375,7 +383,7 @@ async fn listed(
         Ok::<_, ApiError>((part, chosen, rows, are_complete))
     });
     let (part, chosen, rows, are_complete) = chosen.await??;
-    part.old_answer_completed(api, chosen, rows, are_complete).await
+    part.answer_completed(api, chosen, rows, are_complete).await
 }
 
 pub(super) async fn list(
@@ -383,7 +391,7 @@ pub(super) async fn list(
     caller: Caller,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Connection>, ApiError> {
     listed(&api, caller, part, Of::All, filters).await
 }
 
@@ -393,7 +401,7 @@ pub(super) async fn list_of_vhost(
     Path(vhost): Path<String>,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Connection>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, caller, part, Of::Vhost(vhost), filters).await
 }
@@ -404,7 +412,7 @@ pub(super) async fn list_of_user(
     Path(user): Path<String>,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Connection>, ApiError> {
     listed(&api, caller, part, Of::User(user), filters).await
 }
 
@@ -414,7 +422,7 @@ pub(super) async fn list_of_streams(
     vhost: Option<Path<String>>,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Connection>, ApiError> {
     let filters = Filters { protocol: streams::protocol::PROTOCOL.to_owned(), ..filters };
     match vhost {
         Some(vhost) => list_of_vhost(State(api), caller, vhost, Query(filters), part).await,
@@ -439,7 +447,7 @@ pub(super) async fn get_of_streams(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, wanted)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Connection>, ApiError> {
     find_of_streams(&api, &caller, &vhost, &wanted)?;
     get(State(api), caller, Path(wanted)).await
 }
@@ -467,7 +475,7 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(wanted): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Connection>, ApiError> {
     let connection = find(&api, &caller, &wanted)?;
     let mut rows = [Listed { connection, application: None, shared: Shared::new(&api) }];
     Listed::complete(&api, &mut rows).await?;
@@ -514,11 +522,11 @@ pub(super) fn close_all_of(broker: &Broker, user: &str) {
 }
 
 /// A connection as other objects refer to it.
-pub(super) fn details(connection: &ConnectionStatus) -> Value {
+pub(super) fn details(connection: &ConnectionStatus) -> ConnectionRef {
     let address = connection.peer.address;
-    json!({
-        "name": name(connection),
-        "peer_host": host_name(address),
-        "peer_port": address.port(),
-    })
+    ConnectionRef {
+        name: name(connection),
+        peer_host: host_name(address),
+        peer_port: address.port(),
+    }
 }

@@ -5,15 +5,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query, State};
-use axum::response::Response;
+use isthmus_api::connections::{ChannelRef, Consumer, ConsumerActivity, ConsumerChannel, QueueRef};
+use isthmus_api::field;
 use isthmus_broker::{ConnectionStatus, ConsumerStatus, Leader, Topology};
 use isthmus_contract::{AttachMode, Description};
 use isthmus_model::{ConsumerId, Destination, JMS_SUBSCRIPTION_PREFIX, SessionId, binding};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::Caller;
+use super::fields::match_field;
 use super::pages::{Completed, Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, channels, connections, vhosts};
 use crate::mirror::host_name;
@@ -27,11 +29,11 @@ const SLICE: usize = 1_000;
 struct Listed {
     consumer: ConsumerStatus,
     /// The channel and the connection that it belongs to; `None` until they are asked for.
-    channel: Option<Value>,
+    channel: Option<Box<ConsumerChannel>>,
 }
 
 impl Row for Listed {
-    type Shown = Value;
+    type Shown = Consumer;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.consumer.tag)
@@ -45,29 +47,44 @@ impl Row for Listed {
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
         let consumer = &self.consumer;
-        Some(match field {
-            "consumer_tag" => Key::Text(self.name()),
-            "queue.name" => Key::Text(Cow::Borrowed(&consumer.queue)),
-            "queue.vhost" => Key::Text(Cow::Borrowed(&consumer.vhost)),
-            "selector" => Key::Text(consumer.selector.as_deref().unwrap_or_default().into()),
-            "messages_unacknowledged" => Key::Number(consumer.unacked.into()),
-            "prefetch_count" => Key::Number(consumer.prefetch.unwrap_or_default().into()),
-            "lag" => Key::Number(consumer.reader.as_ref().map_or(0, |reader| reader.lag) as f64),
-            _ => return None,
+        match_field!(field, Consumer {
+            consumer_tag => Key::Text(self.name()),
+            queue.name => Key::Text(Cow::Borrowed(&consumer.queue)),
+            queue.vhost => Key::Text(Cow::Borrowed(&consumer.vhost)),
+            selector => Key::Text(consumer.selector.as_deref().unwrap_or_default().into()),
+            messages_unacknowledged => Key::Number(consumer.unacked.into()),
+            prefetch_count => Key::Number(consumer.prefetch.unwrap_or_default().into()),
+            lag => Key::Number(consumer.reader.as_ref().map_or(0, |reader| reader.lag) as f64),
         })
     }
 
-    fn show(&self) -> Value {
-        let mut shown = show_one(&self.consumer);
-        if let Some(channel) = &self.channel {
-            shown["channel_details"] = channel.clone();
+    fn show(&self) -> Consumer {
+        let consumer = &self.consumer;
+        let reader = consumer.reader.as_ref();
+        let priority =
+            (consumer.priority != 0).then(|| ("x-priority".to_owned(), consumer.priority.into()));
+        Consumer {
+            consumer_tag: consumer.tag.to_string(),
+            queue: QueueRef { name: consumer.queue.to_string(), vhost: consumer.vhost.to_string() },
+            channel_details: self.channel.as_deref().cloned().unwrap_or_default(),
+            ack_required: consumer.mode == AttachMode::Consume,
+            exclusive: consumer.is_exclusive,
+            prefetch_count: consumer.prefetch.unwrap_or_default(),
+            messages_unacknowledged: consumer.unacked,
+            active: consumer.is_active,
+            activity_status: ConsumerActivity::new(consumer.is_single, consumer.is_active),
+            arguments: priority.into_iter().collect(),
+            consumer_timeout: 0,
+            selector: consumer.selector.as_deref().map(Into::into),
+            next_offset: reader.map(|reader| reader.next),
+            lag: reader.map(|reader| reader.lag),
+            consumer_name: reader.and_then(|reader| reader.name.as_deref()).map(Into::into),
         }
-        shown
     }
 }
 
 impl Completed for Listed {
-    const FIELDS: &'static [&'static str] = &["channel_details"];
+    const FIELDS: &'static [&'static str] = &[field!(Consumer, channel_details)];
 
     /// Asks the connections of the consumers.
     async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
@@ -81,13 +98,11 @@ impl Completed for Listed {
         for Listed { consumer, channel } in rows {
             let description = described.get(&consumer.session);
             let number = description.and_then(|d| channel_of(d, consumer.id)).unwrap_or_default();
-            let mut details = broker
-                .connection(consumer.session)
-                .map_or_else(|| json!({}), |one| channel_details(&node, &one, number));
-            if let Some(name) = description.and_then(|d| d.client_name.as_deref()) {
-                details["user_provided_name"] = name.into();
-            }
-            *channel = Some(details);
+            let connection = broker.connection(consumer.session);
+            *channel = Some(Box::new(ConsumerChannel {
+                channel: connection.map(|connection| channel_details(&node, &connection, number)),
+                user_provided_name: description.and_then(|d| d.client_name.clone()),
+            }));
             // Only the session knows which of its subscriptions is a single active consumer.
             let mut subscriptions = description.into_iter().flat_map(|d| &d.stream_subscriptions);
             if let Some(own) = subscriptions.find(|own| own.consumer == Some(consumer.id)) {
@@ -126,7 +141,7 @@ fn rows(topology: &Topology, consumers: Vec<ConsumerStatus>) -> Vec<Listed> {
 pub(super) async fn show(
     api: &Api,
     consumers: Vec<ConsumerStatus>,
-) -> Result<Vec<Value>, ApiError> {
+) -> Result<Vec<Consumer>, ApiError> {
     let mut rows = rows(&api.view().await?.topology, consumers);
     Listed::complete(api, &mut rows).await?;
     Ok(rows.iter().map(Row::show).collect())
@@ -137,60 +152,18 @@ fn channel_of(description: &Description, consumer: ConsumerId) -> Option<u16> {
     channels.find(|channel| channel.consumers.contains(&consumer)).map(|channel| channel.number)
 }
 
-fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> Value {
+fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> ChannelRef {
     let address = connection.peer.address;
-    json!({
-        "name": channels::channel_name(connection, number),
-        "number": number,
-        "node": node,
-        "user": connection.user.as_deref(),
-        "connection_name": connections::name(connection),
-        "protocol": connection.protocol,
-        "peer_host": host_name(address),
-        "peer_port": address.port(),
-    })
-}
-
-fn show_one(consumer: &ConsumerStatus) -> Value {
-    let activity = match (consumer.is_single || !consumer.is_active, consumer.is_active) {
-        (false, _) => "up",
-        (true, true) => "single_active",
-        (true, false) => "waiting",
-    };
-    let arguments = match consumer.priority {
-        0 => json!({}),
-        priority => json!({ "x-priority": priority }),
-    };
-    let mut shown = json!({
-        "consumer_tag": &*consumer.tag,
-        "queue": { "name": &*consumer.queue, "vhost": &*consumer.vhost },
-        "ack_required": consumer.mode == AttachMode::Consume,
-        "exclusive": consumer.is_exclusive,
-        "prefetch_count": consumer.prefetch.unwrap_or_default(),
-        "messages_unacknowledged": consumer.unacked,
-        "active": consumer.is_active,
-        "activity_status": activity,
-        "arguments": arguments,
-        // None: a consumer may hold a message for as long as it likes.
-        "consumer_timeout": 0,
-    });
-    // Absent rather than null, on which `rabbitmqadmin list consumers` fails.
-    if let Some(selector) = &consumer.selector {
-        shown["selector"] = (**selector).into();
+    ChannelRef {
+        name: channels::channel_name(connection, number),
+        number,
+        node: node.into(),
+        user: connection.user.as_deref().map(Into::into),
+        connection_name: connections::name(connection),
+        protocol: connection.protocol.into(),
+        peer_host: host_name(address),
+        peer_port: address.port(),
     }
-    if let Some(reader) = &consumer.reader {
-        shown["next_offset"] = reader.next.into();
-        shown["lag"] = reader.lag.into();
-        if let Some(name) = &reader.name {
-            shown["consumer_name"] = (**name).into();
-        }
-    }
-    shown
-}
-
-/// The connection that a queue belongs to.
-pub(super) fn connection_details(api: &Api, owner: SessionId) -> Result<Value, ApiError> {
-    Ok(api.broker()?.connection(owner).as_ref().map_or_else(|| json!({}), connections::details))
 }
 
 /// The filters of a list of consumers.
@@ -240,7 +213,7 @@ async fn listed(
     part: Part,
     vhosts: Vec<Arc<str>>,
     Filters { queue, connection }: Filters,
-) -> Result<Response, ApiError> {
+) -> Result<List<Consumer>, ApiError> {
     let connection = connection.map(|name| connections::find(api, caller, &name)).transpose()?;
     let session = connection.map(|connection| connection.id);
     let only_vhost = vhosts.first().filter(|_| vhosts.len() == 1).cloned();
@@ -263,7 +236,7 @@ async fn listed(
         });
         rows(&topology, consumers)
     });
-    part.old_of_completed(api, rows.await?).await
+    part.of_completed(api, rows.await?).await
 }
 
 pub(super) async fn list(
@@ -271,7 +244,7 @@ pub(super) async fn list(
     caller: Caller,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Consumer>, ApiError> {
     let mut seen = vhosts::seen_by(&caller, &api).await?;
     seen.sort_unstable();
     listed(&api, &caller, part, seen, filters).await
@@ -283,7 +256,7 @@ pub(super) async fn list_of_vhost(
     Path(vhost): Path<String>,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Consumer>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, &caller, part, vec![vhost.into()], filters).await
 }

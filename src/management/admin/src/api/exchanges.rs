@@ -6,23 +6,28 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::exchanges::{DeclareExchange, Exchange, ExchangeStats};
+use isthmus_api::field;
 use isthmus_broker::ExchangeCounters;
 use isthmus_contract::Command;
-use isthmus_definitions::objects::exchange::{self, ExchangeBody};
+use isthmus_definitions::objects::{exchange, to_object};
 use isthmus_model::{ExchangeDef, TopologyChange};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::body::Body;
 use super::caller::Caller;
+use super::fields::match_field;
 use super::pages::{Completed, Key, Part, Row, field_of};
+use super::signature::List;
 use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState, vhosts};
 use crate::mirror::{History, Ranges};
 
 /// Exchanges whose counters are read in one turn of the broker's core.
 const SLICE: usize = 1_000;
+
+const MESSAGE_STATS: &str = field!(Exchange, message_stats);
 
 /// An exchange in a list.
 #[derive(Clone)]
@@ -37,23 +42,20 @@ struct Listed {
 
 impl Listed {
     /// As in RabbitMQ, there is no `message_stats` before anything was counted.
-    fn add_stats(&self, shown: &mut Value, ranges: &Ranges) {
-        if let Some((counters, history)) = &self.counted
-            && counters.published_in > 0
-        {
-            shown["message_stats"] = json!({
-                "publish_in": counters.published_in,
-                "publish_in_details": history.details(0, ranges),
-                "publish_out": counters.published_out,
-                "publish_out_details": history.details(1, ranges),
-                "drop_unroutable": counters.unroutable,
-            });
-        }
+    fn stats(&self, ranges: &Ranges) -> Option<ExchangeStats> {
+        let (counters, history) = self.counted.as_ref()?;
+        (counters.published_in > 0).then(|| ExchangeStats {
+            publish_in: counters.published_in,
+            publish_in_details: history.details(0, ranges),
+            publish_out: counters.published_out,
+            publish_out_details: history.details(1, ranges),
+            drop_unroutable: counters.unroutable,
+        })
     }
 }
 
 impl Row for Listed {
-    type Shown = Value;
+    type Shown = Exchange;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.def.name)
@@ -61,26 +63,36 @@ impl Row for Listed {
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
         match field {
-            "name" => Some(Key::Text(self.name())),
-            "vhost" => Some(Key::Text(Cow::Borrowed(&self.vhost))),
             "built_in" => {
                 let name = &self.def.name;
                 Some(Key::Other((name.is_empty() || name.starts_with("amq.")).into()))
             }
             "type" => Some(Key::Text(exchange::type_name(&self.def).into())),
-            "internal" => Some(Key::Other(self.def.internal.into())),
-            _ => field.starts_with("message_stats").then(|| {
-                let mut stats = json!({});
-                self.add_stats(&mut stats, &Ranges::default());
-                field_of(&stats, field)
+            _ if field.starts_with(MESSAGE_STATS) => {
+                Some(field_of(&json!({ MESSAGE_STATS: self.stats(&Ranges::default()) }), field))
+            }
+            _ => match_field!(field, Exchange {
+                name => Key::Text(self.name()),
+                vhost => Key::Text(Cow::Borrowed(&self.vhost)),
+                internal => Key::Other(self.def.internal.into()),
             }),
         }
     }
 
-    fn show(&self) -> Value {
-        let mut shown = show(&self.view, &self.vhost, &self.def);
-        self.add_stats(&mut shown, &self.ranges);
-        shown
+    fn show(&self) -> Exchange {
+        let Listed { view, vhost, def, ranges, .. } = self;
+        let (policy, _) = view.policies.of_exchange(vhost, &def.name).names();
+        Exchange {
+            name: def.name.to_string(),
+            vhost: vhost.to_string(),
+            kind: exchange::type_name(def).into(),
+            durable: def.durable,
+            auto_delete: def.auto_delete,
+            internal: def.internal,
+            arguments: to_object(&def.arguments),
+            policy: policy.as_deref().map(Into::into),
+            message_stats: self.stats(ranges),
+        }
     }
 }
 
@@ -89,14 +101,8 @@ pub(super) fn name_in_path(name: &str) -> &str {
     if name == "amq.default" { "" } else { name }
 }
 
-fn show(view: &View, vhost: &str, def: &ExchangeDef) -> Value {
-    let mut shown = exchange::to_json(vhost, def);
-    shown["policy"] = view.policies.of_exchange(vhost, &def.name).names().0.as_deref().into();
-    shown
-}
-
 impl Completed for Listed {
-    const FIELDS: &'static [&'static str] = &["message_stats"];
+    const FIELDS: &'static [&'static str] = &[MESSAGE_STATS];
 
     /// Reads what came in to the exchanges and went out.
     async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
@@ -122,7 +128,7 @@ async fn listed(
     part: Part,
     ranges: Ranges,
     sees: impl Fn(&str) -> bool + Send + 'static,
-) -> Result<Response, ApiError> {
+) -> Result<List<Exchange>, ApiError> {
     ranges.check().map_err(ApiError::Invalid)?;
     let view = Arc::new(api.view().await?);
     let rows = spawn_blocking(move || {
@@ -140,7 +146,7 @@ async fn listed(
         rows
     })
     .await?;
-    part.old_of_completed(api, rows).await
+    part.of_completed(api, rows).await
 }
 
 pub(super) async fn list(
@@ -148,7 +154,7 @@ pub(super) async fn list(
     caller: Caller,
     part: Part,
     Query(ranges): Query<Ranges>,
-) -> Result<Response, ApiError> {
+) -> Result<List<Exchange>, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
     listed(&api, part, ranges, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
 }
@@ -159,7 +165,7 @@ pub(super) async fn list_of_vhost(
     Path(vhost): Path<String>,
     part: Part,
     Query(ranges): Query<Ranges>,
-) -> Result<Response, ApiError> {
+) -> Result<List<Exchange>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, part, ranges, move |seen| seen == vhost).await
 }
@@ -169,7 +175,7 @@ pub(super) async fn get(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(ranges): Query<Ranges>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Exchange>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     ranges.check().map_err(ApiError::Invalid)?;
     let view = Arc::new(api.view().await?);
@@ -185,7 +191,7 @@ pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-    body: Body<ExchangeBody>,
+    body: Body<DeclareExchange>,
 ) -> Result<StatusCode, ApiError> {
     let body = body.0?;
     let client = caller.client(&api, &vhost).await?;

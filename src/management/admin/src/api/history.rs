@@ -1,11 +1,13 @@
 //! Statistics over time: of the broker, of protocols, and of single objects.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use isthmus_api::stats::{ProtocolStats, RateDetails, StatsHistory};
 use isthmus_broker::Leader;
 use isthmus_model::{SettingKey, SettingKind};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
 
 use super::caller::Caller;
 use super::exchanges::name_in_path;
@@ -16,7 +18,7 @@ use crate::mirror::{
 };
 use crate::traffic::PROTOCOLS;
 
-type Answer = Result<Json<Value>, ApiError>;
+type Response = Result<Json<StatsHistory>, ApiError>;
 
 /// Which points are requested.
 #[derive(Debug, Deserialize)]
@@ -33,53 +35,56 @@ impl Wanted {
     }
 
     /// The points as columns, which are much smaller than objects.
-    fn answer<const N: usize>(&self, names: &[&str], points: &[Point<N>], step_ms: u64) -> Answer {
+    fn respond<const N: usize>(
+        &self,
+        names: &[&str],
+        points: &[Point<N>],
+        step_ms: u64,
+    ) -> Response {
         let all = names.join(",");
-        let mut series = Map::new();
+        let mut series = BTreeMap::new();
         for name in self.series.as_deref().unwrap_or(&all).split(',') {
             let place = names.iter().position(|known| *known == name).ok_or_else(|| {
                 ApiError::Invalid(format!("unknown series '{name}'; use one of {all}"))
             })?;
             let values = points.iter().map(|point| point.values[place]);
-            series.insert(name.to_owned(), values.collect::<Vec<u64>>().into());
+            series.insert(name.to_owned(), values.collect());
         }
-        Ok(Json(json!({
-            "interval_s": step_ms / 1_000,
-            "timestamps": points.iter().map(|point| point.at_ms).collect::<Vec<_>>(),
-            "series": series,
-        })))
+        Ok(Json(StatsHistory {
+            interval_s: step_ms / 1_000,
+            timestamps: points.iter().map(|point| point.at_ms).collect(),
+            series,
+        }))
     }
 
-    fn of_track<const N: usize>(&self, names: &[&str], track: &Track<N>) -> Answer {
+    fn of_track<const N: usize>(&self, names: &[&str], track: &Track<N>) -> Response {
         let (points, is_by_minute) = track.since(self.start_ms());
         let points: Vec<Point<N>> = points.copied().collect();
-        self.answer(names, &points, if is_by_minute { 60_000 } else { 1_000 })
+        self.respond(names, &points, if is_by_minute { 60_000 } else { 1_000 })
     }
 }
 
-pub(super) async fn of_totals(State(api): ApiState, Query(wanted): Query<Wanted>) -> Answer {
+pub(super) async fn of_totals(State(api): ApiState, Query(wanted): Query<Wanted>) -> Response {
     api.mirror.totals(|track| wanted.of_track(&TOTAL_SERIES, track))
 }
 
 /// Each protocol's connections, messages and rates.
-pub(super) async fn traffic(State(api): ApiState) -> Answer {
+pub(super) async fn traffic(State(api): ApiState) -> Result<Json<Vec<ProtocolStats>>, ApiError> {
     let all = api.mirror.traffic(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     Ok(Json(api.mirror.traffic_track(|track| {
-        let each = all.iter().enumerate().map(|(place, one)| {
-            json!({
-                "protocol": one.protocol,
-                "connections": one.connections,
-                "received": one.received,
-                "received_details": { "rate": track.rate(2 * place, true) },
-                "delivered": one.delivered,
-                "delivered_details": { "rate": track.rate(2 * place + 1, true) },
-            })
+        let each = all.iter().enumerate().map(|(place, one)| ProtocolStats {
+            protocol: one.protocol,
+            connections: one.connections,
+            received: one.received,
+            received_details: RateDetails::new(track.rate(2 * place, true)),
+            delivered: one.delivered,
+            delivered_details: RateDetails::new(track.rate(2 * place + 1, true)),
         });
         each.collect()
     })))
 }
 
-pub(super) async fn of_traffic(State(api): ApiState, Query(wanted): Query<Wanted>) -> Answer {
+pub(super) async fn of_traffic(State(api): ApiState, Query(wanted): Query<Wanted>) -> Response {
     let names = PROTOCOLS.map(|name| [format!("{name}_received"), format!("{name}_delivered")]);
     let names: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
     api.mirror.traffic_track(|track| wanted.of_track(&names, track))
@@ -90,12 +95,12 @@ pub(super) async fn of_queue(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(wanted): Query<Wanted>,
-) -> Answer {
+) -> Response {
     caller.must_see(&api, &vhost).await?;
     let find = move |leader: &Leader<'_>| leader.dispatcher().queue_status(&vhost, &name);
     let (queue, _) = api.inspect(find).await?.ok_or(ApiError::NotFound)?;
     let known = api.mirror.queue(api.broker()?, queue.id).await.ok_or(ApiError::Unavailable)?;
-    wanted.answer(&QUEUE_SERIES, &known.points(now_ms(), wanted.start_ms()), STEP_MS)
+    wanted.respond(&QUEUE_SERIES, &known.points(now_ms(), wanted.start_ms()), STEP_MS)
 }
 
 pub(super) async fn of_exchange(
@@ -103,12 +108,12 @@ pub(super) async fn of_exchange(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(wanted): Query<Wanted>,
-) -> Answer {
+) -> Response {
     caller.must_see(&api, &vhost).await?;
     let name = name_in_path(&name);
     api.view().await?.topology.exchange(&vhost, name).map_err(|_| ApiError::NotFound)?;
     let history = api.mirror.routing().await.exchanges.get(&(vhost.into(), name.into()));
-    wanted.answer(&EXCHANGE_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+    wanted.respond(&EXCHANGE_SERIES, &history.points(wanted.start_ms()), STEP_MS)
 }
 
 pub(super) async fn of_topic(
@@ -116,12 +121,12 @@ pub(super) async fn of_topic(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(wanted): Query<Wanted>,
-) -> Answer {
+) -> Response {
     caller.must_see(&api, &vhost).await?;
     let key = SettingKey::of_vhost(SettingKind::Topic, &vhost, &name);
     api.settings().await?.get(&key).ok_or(ApiError::NotFound)?;
     let history = api.mirror.routing().await.topics.get(&(key.vhost, key.name));
-    wanted.answer(&TOPIC_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+    wanted.respond(&TOPIC_SERIES, &history.points(wanted.start_ms()), STEP_MS)
 }
 
 pub(super) async fn of_data_stream(
@@ -129,13 +134,13 @@ pub(super) async fn of_data_stream(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(wanted): Query<Wanted>,
-) -> Answer {
+) -> Response {
     caller.must_see(&api, &vhost).await?;
     let exists =
         api.view().await?.topology.exchange(&vhost, &name).is_ok_and(|e| e.is_super_stream());
     exists.then_some(()).ok_or(ApiError::NotFound)?;
     let history = api.mirror.routing().await.streams.data_streams.get(&(vhost.into(), name.into()));
-    wanted.answer(&DATA_STREAM_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+    wanted.respond(&DATA_STREAM_SERIES, &history.points(wanted.start_ms()), STEP_MS)
 }
 
 pub(super) async fn of_delivery_stream(
@@ -143,12 +148,12 @@ pub(super) async fn of_delivery_stream(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(wanted): Query<Wanted>,
-) -> Answer {
+) -> Response {
     caller.must_see(&api, &vhost).await?;
     let key = SettingKey::of_vhost(SettingKind::DeliveryStream, &vhost, &name);
     api.settings().await?.get(&key).ok_or(ApiError::NotFound)?;
     let history = api.mirror.routing().await.streams.delivery_streams.get(&(key.vhost, key.name));
-    wanted.answer(&DELIVERY_STREAM_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+    wanted.respond(&DELIVERY_STREAM_SERIES, &history.points(wanted.start_ms()), STEP_MS)
 }
 
 pub(super) async fn of_bridge(
@@ -156,9 +161,9 @@ pub(super) async fn of_bridge(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(wanted): Query<Wanted>,
-) -> Answer {
+) -> Response {
     caller.must_see(&api, &vhost).await?;
     api.bridges()?.list(Some(&vhost), Some(&name)).await.pop().ok_or(ApiError::NotFound)?;
     let history = api.mirror.routing().await.bridge_histories.get(&(vhost.into(), name.into()));
-    wanted.answer(&BRIDGE_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+    wanted.respond(&BRIDGE_SERIES, &history.points(wanted.start_ms()), STEP_MS)
 }

@@ -30,6 +30,7 @@ mod error;
 mod exchanges;
 mod federation;
 mod fetch;
+mod fields;
 mod findings;
 mod fixed;
 mod flow;

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use isthmus_broker::{Effective, QueueEntry, Topology, Unrestricted};
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Destination, ExchangeKind, IdMap, QueueDef, QueueId, Table, attributes};
-use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::view::{View, spawn_blocking};
@@ -139,12 +138,11 @@ impl Index {
             || view.policies.dead_letter_to(vhost, &entry.def.name)
     }
 
-    /// Adds the queues whose dead letters go to `id`: the first by name, and their number.
-    pub(super) fn add_sources(&self, id: QueueId, shown: &mut Value) {
+    /// The queues whose dead letters go to `id`: the first by name, and their number.
+    pub(super) fn sources(&self, id: QueueId) -> (Vec<String>, usize) {
         let sources = self.sources.get(&id);
         let first = sources.into_iter().flatten().take(SOURCES_MAX);
-        shown["dead_letter_sources"] = first.map(|name| &**name).collect();
-        shown["dead_letter_source_count"] = sources.map_or(0, BTreeSet::len).into();
+        (first.map(ToString::to_string).collect(), sources.map_or(0, BTreeSet::len))
     }
 }
 
@@ -162,18 +160,14 @@ fn route(
     Some((options.dead_letter_exchange?, options.dead_letter_routing_key))
 }
 
-/// Adds whether a queue with the attributes `set` is a FIFO queue, and where its dead letters go.
-pub(super) fn add_own(
-    shown: &mut Value,
+/// The dead-letter exchange or, if that is the default exchange, the dead-letter queue.
+pub(super) fn dead_letter_destination(
     def: &QueueDef,
     policies: &Effective,
     set: Option<&Table>,
-) {
-    let (exchange, queue) = match route(def, policies, set) {
-        Some((exchange, key)) if exchange.is_empty() => (None, key),
-        other => (other.map(|(exchange, _)| exchange), None),
-    };
-    shown["fifo"] = is_fifo(set).into();
-    shown["dead_letter_exchange"] = exchange.as_deref().into();
-    shown["dead_letter_queue"] = queue.as_deref().into();
+) -> (Option<String>, Option<String>) {
+    match route(def, policies, set) {
+        Some((exchange, key)) if exchange.is_empty() => (None, key.as_deref().map(Into::into)),
+        other => (other.map(|(exchange, _)| exchange.to_string()), None),
+    }
 }

@@ -3,28 +3,26 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use axum::body::Bytes;
-use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::Response;
 use axum::{Extension, Json};
+use isthmus_api::field;
+use isthmus_api::queues::{DeclareQueue, DeliveryLimit, Queue, QueueDetails, QueueOwner};
 use isthmus_broker::{Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
-use isthmus_definitions::objects::lenient::object;
 use isthmus_definitions::objects::queue::{self, QueueBody};
-use isthmus_model::{
-    Lifetime, QueueDef, QueueId, Table, Time, TopologyChange, Value as ModelValue, json as convert,
-};
+use isthmus_definitions::objects::to_object;
+use isthmus_model::{Lifetime, QueueId, Table, Time, TopologyChange, Value as ModelValue};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
 
+use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
 use super::queue_index::{self, Index};
+use super::signature::List;
 use super::view::{View, spawn_blocking};
-use super::{Api, ApiError, ApiState, body, consumers, stats, streams, vhosts};
+use super::{Api, ApiError, ApiState, connections, consumers, stats, streams, vhosts};
 use crate::mirror::{Known, Placed, QUEUE_SERIES, QueueFlags, Ranges, Wanted, now_ms, queue_point};
 use crate::{internal, pace};
 
@@ -33,6 +31,17 @@ const EXACT_MAX: usize = 500;
 
 /// A queue counts as idle after this time without a change.
 const IDLE_AFTER_MS: u64 = 5_000;
+
+// The sort and filter keys that have a fast path.
+const NAME: &str = field!(Queue, name);
+const VHOST: &str = field!(Queue, vhost);
+const INTERNAL: &str = field!(Queue, internal);
+const FIFO: &str = field!(Queue, fifo);
+const DEAD_LETTER_TARGET: &str = field!(Queue, dead_letter_target);
+const CONSUMERS: &str = field!(Queue, consumers);
+const MESSAGE_BYTES_READY: &str = field!(Queue, message_bytes_ready);
+/// Only a filter, not a field.
+const STREAM: &str = "stream";
 
 /// What the rows of one list share.
 struct Shared {
@@ -51,8 +60,6 @@ struct Listed<'a> {
     entry: &'a QueueEntry,
     /// `None` if it was not used since the leader took over.
     known: Option<&'a Arc<Known>>,
-    /// Of a stream that is shown.
-    segments: Option<u64>,
 }
 
 /// What is kept of a queue that is shown, once the list is gone.
@@ -67,23 +74,65 @@ impl Listed<'_> {
         self.known.map_or(0.0, |known| known.rate(series, self.shared.at_ms))
     }
 
+    fn attributes(&self) -> Option<&Table> {
+        self.shared.index.attributes(self.entry.id)
+    }
+
     fn stats(&self) -> QueueStats {
         self.known.map(|known| known.stats).unwrap_or_default()
     }
 
-    fn show_with(&self, ranges: &Ranges, stats: &QueueStats) -> Value {
-        let Shared { index, at_ms, .. } = self.shared;
-        let mut shown =
-            self.shared.show(self.vhost, self.entry, index.attributes(self.entry.id), stats);
-        if let Some(segments) = self.segments {
-            shown["segments"] = segments.into();
-        }
+    /// The queue with the attributes `set`.
+    fn show_with(&self, set: Option<&Table>, ranges: &Ranges, stats: &QueueStats) -> Queue {
+        let Shared { view, index, node, members: [members, online], at_ms } = self.shared;
+        let (vhost, def) = (self.vhost, &self.entry.def);
+        let kind = def.arguments.get("x-queue-type").and_then(ModelValue::as_str);
+        let is_stream = def.is_stream();
+        let policies = view.policies.of_queue(vhost, def);
+        let (policy, operator_policy) = policies.names();
+        let (dead_letter_exchange, dead_letter_queue) =
+            queue_index::dead_letter_destination(def, &policies, set);
+        let delivery_limit = match policies.options_with(def, set).delivery_limit {
+            Some(limit) => Some(DeliveryLimit::Count(limit)),
+            None => (kind == Some("quorum")).then_some(DeliveryLimit::Unlimited),
+        };
+        let changed_ms = stats.changed_at.as_millis();
+        let is_idle =
+            stats.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS;
         let values = queue_point(*at_ms, stats).values;
         let unused = Known::default();
         let known = self.known.map_or(&unused, |known| &**known);
-        let details = |series| known.details(series, self.shared.at_ms, ranges);
-        stats::add(&mut shown, &QUEUE_SERIES, &values, details);
-        shown
+        let details = |series| known.details(series, *at_ms, ranges);
+        Queue {
+            name: def.name.to_string(),
+            vhost: vhost.to_string(),
+            kind: kind.unwrap_or("classic").into(),
+            durable: def.lifetime == Lifetime::Durable,
+            exclusive: matches!(def.lifetime, Lifetime::Exclusive(_)),
+            auto_delete: def.auto_delete,
+            fifo: queue_index::is_fifo(set),
+            arguments: to_object(&def.arguments),
+            state: "running".into(),
+            node: node.clone(),
+            internal: internal::purpose(def).map(Into::into),
+            policy: policy.as_deref().map(Into::into),
+            operator_policy: operator_policy.as_deref().map(Into::into),
+            effective_policy_definition: view.definition(vhost, &policies),
+            delivery_limit,
+            dead_letter_exchange,
+            dead_letter_queue,
+            dead_letter_target: index.is_target(view, vhost, self.entry),
+            consumers: stats.consumers,
+            lengths: stats::lengths(&values, details),
+            message_bytes_ready: stats.ready_bytes,
+            message_stats: stats::message_stats(&values, details),
+            idle_since: is_idle.then(|| stats::time_text(changed_ms)),
+            leader: is_stream.then(|| node.clone()),
+            members: is_stream.then(|| members.clone()),
+            online: is_stream.then(|| online.clone()),
+            readers: is_stream.then(|| [(node.clone(), stats.consumers)].into()),
+            segments: None,
+        }
     }
 
     fn keep(&self) -> Chosen {
@@ -95,12 +144,12 @@ impl Listed<'_> {
 impl Chosen {
     fn listed<'a>(&'a self, shared: &'a Shared) -> Listed<'a> {
         let (vhost, entry) = (&self.vhost, &self.entry);
-        Listed { shared, vhost, entry, known: self.known.as_ref(), segments: None }
+        Listed { shared, vhost, entry, known: self.known.as_ref() }
     }
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = Queue;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.entry.def.name)
@@ -108,19 +157,17 @@ impl Row for Listed<'_> {
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
         Some(match field {
-            "name" => Key::Text(self.name()),
-            "vhost" => Key::Text(Cow::Borrowed(self.vhost)),
-            "internal" => Key::Text(internal::purpose(&self.entry.def).unwrap_or_default().into()),
-            "stream" => Key::Other(self.entry.def.is_stream().into()),
-            "fifo" => {
-                Key::Other(queue_index::is_fifo(self.shared.index.attributes(self.entry.id)).into())
-            }
-            "dead_letter_target" => {
+            NAME => Key::Text(self.name()),
+            VHOST => Key::Text(Cow::Borrowed(self.vhost)),
+            INTERNAL => Key::Text(internal::purpose(&self.entry.def).unwrap_or_default().into()),
+            STREAM => Key::Other(self.entry.def.is_stream().into()),
+            FIFO => Key::Other(queue_index::is_fifo(self.attributes()).into()),
+            DEAD_LETTER_TARGET => {
                 let Shared { view, index, .. } = self.shared;
                 Key::Other(index.is_target(view, self.vhost, self.entry).into())
             }
-            "consumers" => Key::Number(self.stats().consumers.into()),
-            "message_bytes_ready" => Key::Number(self.stats().ready_bytes as f64),
+            CONSUMERS => Key::Number(self.stats().consumers.into()),
+            MESSAGE_BYTES_READY => Key::Number(self.stats().ready_bytes as f64),
             _ => return None,
         })
     }
@@ -139,31 +186,17 @@ impl Row for Listed<'_> {
         }
     }
 
-    fn show(&self) -> Value {
-        self.show_with(&Ranges::default(), &self.stats())
+    fn show(&self) -> Queue {
+        self.show_with(self.attributes(), &Ranges::default(), &self.stats())
     }
 }
 
 /// Which of [`QUEUE_SERIES`] a field shows, and whether it is its rate.
 fn series_of(field: &str) -> Option<(usize, bool)> {
-    let name = field.strip_prefix("message_stats.").unwrap_or(field);
+    let nested = field.strip_prefix(field!(Queue, message_stats));
+    let name = nested.and_then(|rest| rest.strip_prefix('.')).unwrap_or(field);
     let (name, is_rate) = name.strip_suffix("_details.rate").map_or((name, false), |of| (of, true));
     Some((QUEUE_SERIES.iter().position(|series| *series == name)?, is_rate))
-}
-
-fn declared(vhost: &str, def: &QueueDef) -> Value {
-    let kind = def.arguments.get("x-queue-type").and_then(ModelValue::as_str);
-    json!({
-        "name": &*def.name,
-        "vhost": vhost,
-        "type": kind.unwrap_or("classic"),
-        "durable": def.lifetime == Lifetime::Durable,
-        "exclusive": matches!(def.lifetime, Lifetime::Exclusive(_)),
-        "auto_delete": def.auto_delete,
-        "arguments": convert::object(&def.arguments),
-        "state": "running",
-        "internal": internal::purpose(def),
-    })
 }
 
 impl Shared {
@@ -173,44 +206,6 @@ impl Shared {
         let members = [api.node_names(), api.running_node_names()];
         Ok(Shared { view, index, node: api.node_name(), members, at_ms: now_ms() })
     }
-
-    /// A queue with the attributes `set`, its policies, and those statistics that have no rates.
-    fn show(
-        &self,
-        vhost: &str,
-        entry: &QueueEntry,
-        set: Option<&Table>,
-        stats: &QueueStats,
-    ) -> Value {
-        let Shared { view, index, node, members: [members, online], .. } = self;
-        let policies = view.policies.of_queue(vhost, &entry.def);
-        let (policy, operator_policy) = policies.names();
-        let mut shown = declared(vhost, &entry.def);
-        shown["node"] = node.as_str().into();
-        shown["policy"] = policy.as_deref().into();
-        shown["operator_policy"] = operator_policy.as_deref().into();
-        shown["effective_policy_definition"] = view.definition(vhost, &policies);
-        shown["message_bytes_ready"] = stats.ready_bytes.into();
-        shown["consumers"] = stats.consumers.into();
-        shown["dead_letter_target"] = index.is_target(view, vhost, entry).into();
-        queue_index::add_own(&mut shown, &entry.def, &policies, set);
-        match policies.options_with(&entry.def, set).delivery_limit {
-            Some(limit) => shown["delivery_limit"] = limit.into(),
-            None if shown["type"] == "quorum" => shown["delivery_limit"] = "unlimited".into(),
-            None => {}
-        }
-        if entry.def.is_stream() {
-            shown["leader"] = node.as_str().into();
-            shown["members"] = json!(members);
-            shown["online"] = json!(online);
-            shown["readers"] = json!({ node: stats.consumers });
-        }
-        let changed_ms = stats.changed_at.as_millis();
-        if stats.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS {
-            shown["idle_since"] = stats::time_text(changed_ms).into();
-        }
-        shown
-    }
 }
 
 /// The requested part of the queues in the virtual hosts for which `sees` is true.
@@ -219,15 +214,15 @@ async fn listed(
     part: Part,
     ranges: Ranges,
     sees: impl Fn(&str) -> bool + Send + 'static,
-) -> Result<Response, ApiError> {
+) -> Result<List<Queue>, ApiError> {
     ranges.check().map_err(ApiError::Invalid)?;
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     // Taken last, so that every queue that was there before the request is in it.
     let shared = Shared::new(api).await?;
     let (part, shared, places, rows) = spawn_blocking(move || {
         queues.sort(&shared.view.topology);
-        let hidden = QueueFlags::INTERNAL.when(part.excludes("internal"))
-            | QueueFlags::STREAM.when(part.excludes("stream"));
+        let hidden = QueueFlags::INTERNAL.when(part.excludes(INTERNAL))
+            | QueueFlags::STREAM.when(part.excludes(STREAM));
         let wanted = Wanted { hidden, ..wanted(&part).unwrap_or(Wanted::ALL) };
         let (found, left_out) = queues.select(sees, wanted, shared.at_ms);
         let rows = found.map(|(Placed { vhost, entry }, known)| Listed {
@@ -235,7 +230,6 @@ async fn listed(
             vhost,
             entry,
             known,
-            segments: None,
         });
         let rows: Vec<Listed<'_>> = rows.collect();
         let chosen = part.choose_among(&rows, left_out)?;
@@ -254,13 +248,12 @@ async fn listed(
         let mut exact = exact.into_iter().peekable();
         let shown = rows.iter().map(|row| {
             let segments = streams.get(&row.entry.id).map(|read| read.status.description.segments);
-            let row = Listed { segments, ..row.listed(&shared) };
-            match exact.next_if(|(id, _)| *id == row.entry.id) {
-                Some((_, stats)) => row.show_with(&ranges, &stats),
-                None => row.show_with(&ranges, &row.stats()),
-            }
+            let row = row.listed(&shared);
+            let stats = exact.next_if(|(id, _)| *id == row.entry.id);
+            let stats = stats.map_or_else(|| row.stats(), |(_, stats)| stats);
+            Queue { segments, ..row.show_with(row.attributes(), &ranges, &stats) }
         });
-        part.old_answer(&places, shown)
+        part.answer_shown(&places, shown)
     })
     .await
 }
@@ -270,17 +263,17 @@ async fn listed(
 fn wanted(part: &Part) -> Option<Wanted> {
     let (others, from_end) = part.reach()?;
     // Within a virtual host, queues are in the order of these two.
-    let sorted_by = part.sorted_by().filter(|field| !["name", "vhost"].contains(field));
+    let sorted_by = part.sorted_by().filter(|field| ![NAME, VHOST].contains(field));
     let mut flags = QueueFlags::NONE;
     for field in sorted_by.into_iter().chain(part.filtered_by()) {
         flags = flags
             | match (field, series_of(field)) {
                 (_, Some((_, true))) => QueueFlags::RATES,
                 (_, Some((series, false))) => QueueFlags::series(series),
-                ("internal", None) => QueueFlags::INTERNAL,
-                ("stream", None) => QueueFlags::STREAM,
-                ("consumers", None) => QueueFlags::CONSUMERS,
-                ("message_bytes_ready", None) => QueueFlags::MESSAGES,
+                (INTERNAL, None) => QueueFlags::INTERNAL,
+                (STREAM, None) => QueueFlags::STREAM,
+                (CONSUMERS, None) => QueueFlags::CONSUMERS,
+                (MESSAGE_BYTES_READY, None) => QueueFlags::MESSAGES,
                 (_, None) => return None,
             };
     }
@@ -298,7 +291,7 @@ pub(super) async fn list(
     caller: Caller,
     part: Part,
     Query(ranges): Query<Ranges>,
-) -> Result<Response, ApiError> {
+) -> Result<List<Queue>, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
     listed(&api, part, ranges, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
 }
@@ -309,7 +302,7 @@ pub(super) async fn list_of_vhost(
     Path(vhost): Path<String>,
     part: Part,
     Query(ranges): Query<Ranges>,
-) -> Result<Response, ApiError> {
+) -> Result<List<Queue>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, part, ranges, move |seen| seen == vhost).await
 }
@@ -327,10 +320,10 @@ pub(super) async fn get(
     Path((vhost, name)): Path<(String, String)>,
     Query(ranges): Query<Ranges>,
     headers: HeaderMap,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<QueueDetails>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     ranges.check().map_err(ApiError::Invalid)?;
-    let shared = Shared::new(&api).await?;
+    let mut shared = Shared::new(&api).await?;
     let (asked_vhost, asked) = (vhost.clone(), name.clone());
     let found = api.inspect(move |leader| {
         let dispatcher = leader.dispatcher();
@@ -341,61 +334,51 @@ pub(super) async fn get(
         Some((status.id, status.def, backlog, dispatcher.consumers_of(status.id), next, stream))
     });
     let (id, def, backlog, consumers, next, stream) = found.await?.ok_or(ApiError::NotFound)?;
-    let stats = backlog.stats;
     // Whoever may see the virtual host may see this. An exclusive queue has no description.
     let client = api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?;
     let description = client.describe_queue(&name).await.ok();
     let set = description.as_ref().map(|description| &*description.attributes);
-    let mut shown = shared.show(&vhost, &QueueEntry { id, def: Arc::clone(&def) }, set, &stats);
-    shared.index.add_sources(id, &mut shown);
-    if let Some(description) = description {
-        shown["messages_delayed"] = description.delayed.into();
-        shown["attributes"] = convert::object(&description.attributes);
-        if let Ok(sqs) = api.sqs()
-            && !def.is_stream()
-        {
-            shown["sqs"] =
-                json!(sqs.describe_queue(&vhost, &name, description, host_of(&headers).as_deref()));
-        }
-    }
-    if let Some(stream) = stream {
-        shown["segments"] = stream.description.segments.into();
-    } else {
-        let age_s = backlog.oldest_age.as_millis() as f64 / 1000.0;
-        shown["oldest_message_age_seconds"] = age_s.into();
-        shown["backlog_per_consumer"] = backlog.per_consumer().into();
-        shown["pollers"] = backlog.pollers.into();
-    }
-    let values = queue_point(0, &stats).values;
     let known = api.mirror.queue(api.broker()?, id).await.ok_or(ApiError::Unavailable)?;
-    let at_ms = now_ms();
-    stats::add(&mut shown, &QUEUE_SERIES, &values, |series| known.details(series, at_ms, &ranges));
-    if let Some(next) = next {
-        let record = &next.batch.records[next.record as usize];
-        let encoding = api.broker()?.encodings().get(next.batch.encoding);
-        let timestamp = encoding.and_then(|e| e.property(next.batch.head(record), "timestamp"));
-        shown["head_message_timestamp"] = timestamp.and_then(|s| s.parse::<u64>().ok()).into();
-        shown["head_message_received_at"] = next.enqueued_at.as_millis().into();
-    }
-    if let Lifetime::Exclusive(owner) = def.lifetime {
-        shown["owner_pid_details"] = consumers::connection_details(&api, owner)?;
-    }
-    let consumers = consumers::show(&api, consumers).await?;
-    shown["exclusive_consumer_tag"] = match consumers.first() {
-        Some(consumer) if consumer["exclusive"] == true => consumer["consumer_tag"].clone(),
-        _ => Value::Null,
+    // Samples must include the reading that was just taken.
+    shared.at_ms = now_ms();
+    let entry = QueueEntry { id, def: Arc::clone(&def) };
+    let row = Chosen { vhost: vhost.as_str().into(), entry, known: Some(known) };
+    let segments = stream.map(|stream| stream.description.segments);
+    let queue = Queue { segments, ..row.listed(&shared).show_with(set, &ranges, &backlog.stats) };
+    let backlog = segments.is_none().then_some(&backlog);
+    let (dead_letter_sources, dead_letter_source_count) = shared.index.sources(id);
+    let sqs = api.sqs().ok().filter(|_| !def.is_stream());
+    let broker = api.broker()?;
+    let head_message_timestamp = next.as_ref().map(|next| {
+        let head = next.batch.head(&next.batch.records[next.record as usize]);
+        broker.encodings().get(next.batch.encoding)?.property(head, "timestamp")?.parse().ok()
+    });
+    let owner_pid_details = match def.lifetime {
+        Lifetime::Exclusive(owner) => Some(QueueOwner {
+            connection: broker.connection(owner).as_ref().map(connections::details),
+        }),
+        _ => None,
     };
-    shown["consumer_details"] = consumers.into();
-    Ok(Json(shown))
-}
-
-/// What SQS adds to RabbitMQ's body.
-#[derive(Debug, Deserialize)]
-struct SqsBody {
-    #[serde(default, deserialize_with = "object")]
-    attributes: Map<String, Value>,
-    #[serde(default, deserialize_with = "object")]
-    tags: Map<String, Value>,
+    let consumer_details = consumers::show(&api, consumers).await?;
+    let exclusive = consumer_details.first().filter(|consumer| consumer.exclusive);
+    Ok(Json(QueueDetails {
+        queue,
+        dead_letter_sources,
+        dead_letter_source_count,
+        messages_delayed: description.as_ref().map(|description| description.delayed),
+        attributes: set.map(to_object),
+        sqs: sqs.zip(description).map(|(sqs, description)| {
+            sqs.describe_queue(&vhost, &name, description, host_of(&headers).as_deref())
+        }),
+        oldest_message_age_seconds: backlog.map(|b| b.oldest_age.as_millis() as f64 / 1000.0),
+        backlog_per_consumer: backlog.map(|b| b.per_consumer()),
+        pollers: backlog.map(|b| b.pollers),
+        head_message_timestamp,
+        head_message_received_at: next.map(|next| next.enqueued_at.as_millis()),
+        owner_pid_details,
+        exclusive_consumer_tag: exclusive.map(|consumer| consumer.consumer_tag.clone()),
+        consumer_details,
+    }))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -412,12 +395,10 @@ pub(super) async fn put(
     Extension(peer): Extension<Peer>,
     Path((vhost, name)): Path<(String, String)>,
     Query(condition): Query<PutCondition>,
-    bytes: Result<Bytes, BytesRejection>,
+    body: Body<DeclareQueue>,
 ) -> Result<StatusCode, ApiError> {
-    // Read twice: with a flattened struct, errors would not name their field.
-    let bytes = bytes?;
-    let (queue, SqsBody { attributes, tags }): (QueueBody, _) =
-        (body::read(&bytes)?, body::read(&bytes)?);
+    let DeclareQueue { durable, auto_delete, arguments, attributes, tags } = body.0?;
+    let queue = QueueBody { durable, auto_delete, arguments };
     let caller = caller.for_aws(&api, peer, &vhost).await?;
     let name: Arc<str> = name.into();
     let def = queue::definition(Arc::clone(&name), &vhost, queue)?;

@@ -1,37 +1,49 @@
 //! Statistics in RabbitMQ's form: amounts with `…_details`, and counts in `message_stats`.
 
-use serde_json::{Map, Value, json};
+use isthmus_api::stats::{MessageStats, QueueLengths, RateDetails};
 use time::{Duration, OffsetDateTime};
 
-use crate::mirror::is_count;
-
-/// Adds statistics to an object. `details` are those of a figure by its place: `{"rate": …}` at least.
-/// As in RabbitMQ, there is no `message_stats` before anything was counted.
-pub(super) fn add(
-    object: &mut Value,
-    names: &[&str],
-    values: &[u64],
-    details: impl Fn(usize) -> Value,
-) {
-    let mut stats = Map::new();
-    for (place, (name, value)) in names.iter().zip(values).enumerate() {
-        let detailed = format!("{name}_details");
-        if is_count(name) {
-            stats.insert((*name).to_owned(), (*value).into());
-            stats.insert(detailed, details(place));
-        } else {
-            object[*name] = (*value).into();
-            object[detailed] = details(place);
-        }
-    }
-    if names.iter().zip(values).any(|(name, value)| is_count(name) && *value > 0) {
-        object["message_stats"] = Value::Object(stats);
+/// `values` and `details` are indexed like [`crate::mirror::QUEUE_SERIES`].
+pub(super) fn lengths(values: &[u64], details: impl Fn(usize) -> RateDetails) -> QueueLengths {
+    QueueLengths {
+        messages: values[0],
+        messages_details: details(0),
+        messages_ready: values[1],
+        messages_ready_details: details(1),
+        messages_unacknowledged: values[2],
+        messages_unacknowledged_details: details(2),
     }
 }
 
-/// A rate alone.
-pub(super) fn rate(rate: f64) -> Value {
-    json!({ "rate": rate })
+/// The counters that follow the [`lengths`]. As in RabbitMQ, there are none until one is above 0.
+pub(super) fn message_stats(
+    values: &[u64],
+    details: impl Fn(usize) -> RateDetails,
+) -> Option<MessageStats> {
+    values[3..].iter().any(|count| *count > 0).then(|| MessageStats {
+        publish: values[3],
+        publish_details: Some(details(3)),
+        deliver_get: values[4],
+        deliver_get_details: Some(details(4)),
+        deliver: Some(values[5]),
+        deliver_details: Some(details(5)),
+        deliver_no_ack: Some(values[6]),
+        deliver_no_ack_details: Some(details(6)),
+        get: Some(values[7]),
+        get_details: Some(details(7)),
+        get_no_ack: Some(values[8]),
+        get_no_ack_details: Some(details(8)),
+        redeliver: values[9],
+        redeliver_details: Some(details(9)),
+        ack: values[10],
+        ack_details: Some(details(10)),
+        dead_letter: Some(values[11]),
+        dead_letter_details: Some(details(11)),
+        expire: Some(values[12]),
+        expire_details: Some(details(12)),
+        drop: Some(values[13]),
+        drop_details: Some(details(13)),
+    })
 }
 
 /// A time in milliseconds since 1970 as RFC 3339 writes it.
@@ -44,7 +56,10 @@ pub(super) fn time_text(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::mirror::{QUEUE_SERIES, is_count};
 
     #[test]
     fn times_are_written_as_rfc_3339_has_them() {
@@ -62,12 +77,24 @@ mod tests {
 
     #[test]
     fn message_stats_begin_with_the_first_message() {
-        let names = ["messages", "publish"];
-        let mut object = json!({});
-        add(&mut object, &names, &[0, 0], |_| rate(0.0));
-        assert_eq!(object, json!({ "messages": 0, "messages_details": { "rate": 0.0 } }));
-        add(&mut object, &names, &[1, 5], |place| rate(place as f64));
-        let stats = json!({ "publish": 5, "publish_details": { "rate": 1.0 } });
-        assert_eq!(object["message_stats"], stats);
+        let mut values = [0; QUEUE_SERIES.len()];
+        values[..3].fill(1);
+        assert!(message_stats(&values, |_| RateDetails::default()).is_none());
+        values[3] = 5;
+        let stats = message_stats(&values, |_| RateDetails::default());
+        assert_eq!(stats.map(|stats| stats.publish), Some(5));
+    }
+
+    #[test]
+    fn each_field_has_the_series_of_its_name() {
+        let values = Vec::from_iter(0..QUEUE_SERIES.len() as u64);
+        let details = |series| RateDetails::new(series as f64);
+        let amounts = json!(lengths(&values, details));
+        let counts = json!(message_stats(&values, details));
+        for (series, name) in QUEUE_SERIES.into_iter().enumerate() {
+            let stats = if is_count(name) { &counts } else { &amounts };
+            assert_eq!(stats[name], series, "{name}");
+            assert_eq!(stats[format!("{name}_details")], json!({ "rate": series as f64 }));
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! What exists in the broker at one moment.
 
+use isthmus_api::common::Object;
 use isthmus_broker::{Effective, Policies, Settings, Topology};
 use isthmus_model::{SettingKey, SettingKind, Value as ModelValue, json as convert};
-use serde_json::{Map, Value};
 
 use super::{Api, ApiError};
 
@@ -37,10 +37,10 @@ pub(super) async fn spawn_blocking<T: Send + 'static>(
 
 impl View {
     /// What the policies of an object say together. Of two numbers the smaller holds.
-    pub(super) fn definition(&self, vhost: &str, policies: &Effective) -> Value {
+    pub(super) fn definition(&self, vhost: &str, policies: &Effective) -> Object {
         let (policy, operator) = policies.names();
         let named = [(SettingKind::Policy, policy), (SettingKind::OperatorPolicy, operator)];
-        let mut joined = Map::new();
+        let mut joined = Object::new();
         for (kind, name) in named {
             let Some(name) = name else { continue };
             let table = self.settings.get(&SettingKey::of_vhost(kind, vhost, &name));
@@ -57,6 +57,6 @@ impl View {
                 }
             }
         }
-        Value::Object(joined)
+        joined
     }
 }

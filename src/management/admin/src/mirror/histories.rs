@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use serde_json::Value;
+use isthmus_api::stats::RateDetails;
 
 use super::recent::{Recent, Room};
 use super::track::{Point, Ranges};
@@ -26,7 +26,7 @@ impl<const N: usize> History<N> {
     }
 
     /// RabbitMQ's details of a count.
-    pub(crate) fn details(&self, series: usize, ranges: &Ranges) -> Value {
+    pub(crate) fn details(&self, series: usize, ranges: &Ranges) -> RateDetails {
         self.recent.details(&self.now, (series, true), ranges)
     }
 

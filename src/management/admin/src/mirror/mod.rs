@@ -25,6 +25,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use isthmus_api::aws::{StreamSource, TopicSource};
+use isthmus_api::field;
+use isthmus_api::stats::{MessageStats, QueueLengths};
 use isthmus_broker::{Broker, Leader, QueueCounters, QueueStats};
 use isthmus_model::{QueueId, SessionId, unix_ms};
 
@@ -59,20 +61,20 @@ const SWEPT_EVERY: u32 = 15;
 
 /// The statistics of a queue, by RabbitMQ's names: amounts first, then counts.
 pub(crate) const QUEUE_SERIES: [&str; 14] = [
-    "messages",
-    "messages_ready",
-    "messages_unacknowledged",
-    "publish",
-    "deliver_get",
-    "deliver",
-    "deliver_no_ack",
-    "get",
-    "get_no_ack",
-    "redeliver",
-    "ack",
-    "dead_letter",
-    "expire",
-    "drop",
+    field!(QueueLengths, messages),
+    field!(QueueLengths, messages_ready),
+    field!(QueueLengths, messages_unacknowledged),
+    field!(MessageStats, publish),
+    field!(MessageStats, deliver_get),
+    field!(MessageStats, deliver),
+    field!(MessageStats, deliver_no_ack),
+    field!(MessageStats, get),
+    field!(MessageStats, get_no_ack),
+    field!(MessageStats, redeliver),
+    field!(MessageStats, ack),
+    field!(MessageStats, dead_letter),
+    field!(MessageStats, expire),
+    field!(MessageStats, drop),
 ];
 
 /// The totals of the broker: those of a queue, and more.

@@ -4,9 +4,9 @@ use std::ops::BitOr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use isthmus_api::stats::RateDetails;
 use isthmus_broker::{Broker, QueueStats, Topology, Watch};
 use isthmus_model::{IdMap, IdSet, QueueId};
-use serde_json::Value;
 
 use super::order::{Order, Placed, QueueFlags, QueueSummary, Wanted};
 use super::recent::{Recent, Room};
@@ -37,7 +37,7 @@ impl Known {
     }
 
     /// The same with the requested samples, as RabbitMQ shows it.
-    pub(crate) fn details(&self, series: usize, at_ms: u64, ranges: &Ranges) -> Value {
+    pub(crate) fn details(&self, series: usize, at_ms: u64, ranges: &Ranges) -> RateDetails {
         let now = queue_point(at_ms, &self.stats);
         self.recent.details(&now, (series, is_count(QUEUE_SERIES[series])), ranges)
     }

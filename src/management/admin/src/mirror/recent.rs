@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use serde_json::Value;
+use isthmus_api::stats::RateDetails;
 
 use super::track::{Point, RATE_MS, Ranges};
 
@@ -124,7 +124,7 @@ impl<const N: usize> Recent<N> {
         now: &Point<N>,
         (series, is_count): (usize, bool),
         ranges: &Ranges,
-    ) -> Value {
+    ) -> RateDetails {
         let oldest = self.since_ms.max(now.at_ms.saturating_sub(KEPT_MS + STEP_MS));
         let value_at = |at_ms| {
             let point = self.around(at_ms).map_or(now, |(before, _)| before);

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use isthmus_api::stats::{RateDetails, RateSample};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 /// Seconds that are kept one by one.
 const SECONDS: usize = 600;
@@ -104,8 +104,8 @@ impl Ranges {
         rate: f64,
         latest_ms: u64,
         value_at: impl Fn(u64) -> Option<u64>,
-    ) -> Value {
-        let mut details = json!({ "rate": rate });
+    ) -> RateDetails {
+        let mut details = RateDetails::new(rate);
         let Some(range) = self.of(is_count) else { return details };
         let step = range.step_s.saturating_mul(1000);
         let times = (0..=range.age_s / range.step_s)
@@ -115,11 +115,11 @@ impl Ranges {
         if let [(newest, newest_at), .., (oldest, oldest_at)] = samples[..] {
             let sum: f64 = samples.iter().map(|(value, _)| *value as f64).sum();
             let ms = (newest_at - oldest_at) as f64;
-            details["avg_rate"] = json!((newest as f64 - oldest as f64) * 1000.0 / ms);
-            details["avg"] = json!(sum / samples.len() as f64);
+            details.avg_rate = Some((newest as f64 - oldest as f64) * 1000.0 / ms);
+            details.avg = Some(sum / samples.len() as f64);
         }
-        let sample = |(value, at)| json!({ "sample": value, "timestamp": at });
-        details["samples"] = samples.into_iter().map(sample).collect();
+        let sample = |(sample, timestamp)| RateSample { sample, timestamp };
+        details.samples = Some(samples.into_iter().map(sample).collect());
         details
     }
 
@@ -184,7 +184,7 @@ impl<const N: usize> Track<N> {
     }
 
     /// RabbitMQ's details of a value.
-    pub(crate) fn details(&self, series: usize, is_count: bool, ranges: &Ranges) -> Value {
+    pub(crate) fn details(&self, series: usize, is_count: bool, ranges: &Ranges) -> RateDetails {
         let value_at = |at_ms| {
             let latest_until = |points: &VecDeque<Point<N>>| {
                 let behind = points.partition_point(|point| point.at_ms <= at_ms);
@@ -199,6 +199,8 @@ impl<const N: usize> Track<N> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     const START_MS: u64 = 1_700_000_000_000;
@@ -231,19 +233,19 @@ mod tests {
         let ranges =
             Ranges { msg_rates_age: Some(60), msg_rates_incr: Some(20), ..Ranges::default() };
         let details = track.details(0, true, &ranges);
-        let samples = details["samples"].as_array().expect("samples");
+        let samples = details.samples.expect("samples");
         assert_eq!(samples.len(), 4);
-        let expected = json!({ "sample": 800, "timestamp": START_MS + 80_000 });
+        let expected = RateSample { sample: 800, timestamp: START_MS + 80_000 };
         assert_eq!(samples[0], expected);
-        assert_eq!((&details["avg_rate"], &details["avg"]), (&json!(10.0), &json!(500.0)));
-        assert_eq!(track.details(1, false, &ranges), json!({ "rate": 0.0 }));
+        assert_eq!((details.avg_rate, details.avg), (Some(10.0), Some(500.0)));
+        assert_eq!(json!(track.details(1, false, &ranges)), json!({ "rate": 0.0 }));
         let ranges = Ranges {
             msg_rates_age: Some(u64::MAX),
             msg_rates_incr: Some(1 << 61),
             ..Ranges::default()
         };
         assert!(ranges.check().is_ok());
-        assert_eq!(track.details(0, true, &ranges)["samples"], json!([]));
+        assert_eq!(track.details(0, true, &ranges).samples, Some(Vec::new()));
     }
 
     #[test]

@@ -1,19 +1,8 @@
 //! Bindings.
 
+use isthmus_api::exchanges::CreateBinding;
 use isthmus_model::{BindingDef, Destination, json as convert};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
-
-use super::lenient::object;
-
-/// A binding, without its virtual host, source and destination.
-#[derive(Debug, Default, Deserialize)]
-pub struct BindingBody {
-    #[serde(default)]
-    routing_key: String,
-    #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
-}
+use serde_json::{Value, json};
 
 /// The destination of a binding. `kind` is as in a document, or as in the API's paths (`q`, `e`).
 pub fn destination(kind: &str, name: &str) -> Option<Destination> {
@@ -25,7 +14,7 @@ pub fn destination(kind: &str, name: &str) -> Option<Destination> {
 }
 
 /// The binding that `body` describes; `None` if `kind` is no kind of [`destination`].
-pub fn definition(source: &str, kind: &str, name: &str, body: BindingBody) -> Option<BindingDef> {
+pub fn definition(source: &str, kind: &str, name: &str, body: CreateBinding) -> Option<BindingDef> {
     Some(BindingDef {
         source: source.into(),
         destination: destination(kind, name)?,

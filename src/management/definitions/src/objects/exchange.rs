@@ -2,45 +2,24 @@
 
 use std::sync::Arc;
 
+use isthmus_api::exchanges::DeclareExchange;
 use isthmus_contract::declare;
 use isthmus_model::federation::{MAX_HOPS, UPSTREAM_TYPE};
 use isthmus_model::{CommandError, ExchangeDef, ExchangeKind, json as convert};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
-
-use super::lenient::{flag, object, yes};
-
-/// An exchange, without its name and virtual host.
-#[derive(Debug, Deserialize)]
-pub struct ExchangeBody {
-    #[serde(rename = "type", default = "direct")]
-    kind: String,
-    #[serde(default = "yes", deserialize_with = "flag")]
-    durable: bool,
-    #[serde(default, deserialize_with = "flag")]
-    auto_delete: bool,
-    #[serde(default, deserialize_with = "flag")]
-    internal: bool,
-    #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
-}
-
-fn direct() -> String {
-    "direct".to_owned()
-}
+use serde_json::{Value, json};
 
 /// The exchange that `body` describes.
 ///
 /// # Errors
 /// If the name is empty, or the type is unknown.
-pub fn definition(name: Arc<str>, body: ExchangeBody) -> Result<ExchangeDef, CommandError> {
+pub fn definition(name: Arc<str>, body: DeclareExchange) -> Result<ExchangeDef, CommandError> {
     if name.is_empty() {
         let text = "operation not permitted on the default exchange";
         return Err(CommandError::Refused(text.to_owned()));
     }
     let arguments = convert::table(body.arguments);
     let (kind, delayed) = declare::exchange_kind(&body.kind, &arguments)?;
-    let ExchangeBody { durable, auto_delete, internal, .. } = body;
+    let DeclareExchange { durable, auto_delete, internal, .. } = body;
     Ok(ExchangeDef { name, kind, delayed, durable, auto_delete, internal, arguments })
 }
 

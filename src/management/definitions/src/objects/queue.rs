@@ -12,12 +12,15 @@ use super::lenient::{flag, object, yes};
 /// A queue, without its name and virtual host.
 #[derive(Debug, Deserialize)]
 pub struct QueueBody {
+    /// It survives a restart.
     #[serde(default = "yes", deserialize_with = "flag")]
-    durable: bool,
+    pub durable: bool,
+    /// It is deleted when its last consumer leaves.
     #[serde(default, deserialize_with = "flag")]
-    auto_delete: bool,
+    pub auto_delete: bool,
+    /// Optional arguments, such as x-max-length.
     #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
+    pub arguments: Map<String, Value>,
 }
 
 /// The queue that `body` describes.

@@ -11,14 +11,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::stats::MessageStats;
+use isthmus_api::streams::{Stream, StreamLog};
 use isthmus_broker::{Leader, QueueEntry, QueueStats, StreamStatus};
-use isthmus_model::{CommandError, json as convert};
-use serde_json::{Value, json};
+use isthmus_definitions::objects::to_object;
+use isthmus_model::CommandError;
 
 use self::reading::Reading;
 use super::caller::Caller;
+use super::fields::match_field;
 use super::pages::{Completed, Key, Part, Row};
+use super::signature::List;
 use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState};
 use crate::internal;
@@ -48,27 +52,28 @@ impl Listed {
 }
 
 impl Row for Listed {
-    type Shown = Value;
+    type Shown = Stream;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.entry.def.name)
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        Some(match field {
-            "name" => Key::Text(self.name()),
-            "vhost" => Key::Text(Cow::Borrowed(&self.vhost)),
-            "messages" => Key::Number(self.stats().ready as f64),
-            "bytes" => Key::Number(self.stats().ready_bytes as f64),
-            "consumers" => Key::Number(self.stats().consumers.into()),
-            "publish_rate" => Key::Number(self.rate("publish")),
-            "deliver_rate" => Key::Number(self.rate("deliver_get")),
-            "max_lag" => Key::Number(self.reading.as_ref()?.max_lag().unwrap_or(0) as f64),
-            _ => return None,
+        if field == field!(StreamLog, max_lag) {
+            return Some(Key::Number(self.reading.as_ref()?.max_lag().unwrap_or(0) as f64));
+        }
+        match_field!(field, Stream {
+            name => Key::Text(self.name()),
+            vhost => Key::Text(Cow::Borrowed(&self.vhost)),
+            messages => Key::Number(self.stats().ready as f64),
+            bytes => Key::Number(self.stats().ready_bytes as f64),
+            consumers => Key::Number(self.stats().consumers.into()),
+            publish_rate => Key::Number(self.rate(field!(MessageStats, publish))),
+            deliver_rate => Key::Number(self.rate(field!(MessageStats, deliver_get))),
         })
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> Stream {
         let (def, stats) = (&self.entry.def, self.stats());
         let policies = self.view.policies.of_queue(&self.vhost, def);
         let (policy, operator_policy) = policies.names();
@@ -76,57 +81,60 @@ impl Row for Listed {
         let held = self.reading.as_ref().map(|reading| reading.status.description);
         let options = held.map_or_else(|| policies.stream_options(def, None), |held| held.options);
         let super_stream = super_streams::of_partition(&self.view.topology, &self.vhost, &def.name);
-        let mut shown = json!({
-            "name": &*def.name,
-            "vhost": &*self.vhost,
-            "super_stream": super_stream,
-            "internal": internal::purpose(def),
-            "arguments": convert::object(&def.arguments),
-            "policy": policy.as_deref(),
-            "operator_policy": operator_policy.as_deref(),
-            "max_age_seconds": options.age_ms_max.map(|ms| ms / 1000),
-            "max_bytes": options.bytes_max,
-            "max_segment_bytes": options.segment_bytes_max,
-            "messages": stats.ready,
-            "bytes": stats.ready_bytes,
-            "consumers": stats.consumers,
-            "publish_rate": self.rate("publish"),
-            "deliver_rate": self.rate("deliver_get"),
-        });
-        if let Some(reading) = &self.reading {
-            let (status, held) = (&reading.status, &reading.status.description);
-            shown["first_offset"] = held.first.into();
-            shown["next_offset"] = held.next.into();
-            shown["first_timestamp"] = held.times_ms.map(|(first, _)| first).into();
-            shown["last_timestamp"] = held.times_ms.map(|(_, last)| last).into();
-            shown["closed"] = held.end.is_some().into();
-            shown["segments"] = held.segments.into();
-            shown["max_lag"] = reading.max_lag().into();
-            shown["publishers"] = status.publishers.into();
-            shown["named_publishers"] = status.publisher_ids.size().into();
-            shown["stored_offsets"] = status.offsets.size().into();
-            shown["trimmed"] = status.trimmed.into();
-            shown["missed"] = status.missed.into();
+        Stream {
+            name: def.name.to_string(),
+            vhost: self.vhost.to_string(),
+            super_stream,
+            internal: internal::purpose(def).map(Into::into),
+            arguments: to_object(&def.arguments),
+            policy: policy.as_deref().map(Into::into),
+            operator_policy: operator_policy.as_deref().map(Into::into),
+            max_age_seconds: options.age_ms_max.map(|ms| ms / 1000),
+            max_bytes: options.bytes_max,
+            max_segment_bytes: options.segment_bytes_max,
+            messages: stats.ready,
+            bytes: stats.ready_bytes,
+            consumers: stats.consumers,
+            publish_rate: self.rate(field!(MessageStats, publish)),
+            deliver_rate: self.rate(field!(MessageStats, deliver_get)),
+            log: self.reading.as_deref().map(log),
         }
-        shown
+    }
+}
+
+fn log(reading: &Reading) -> StreamLog {
+    let (status, held) = (&reading.status, &reading.status.description);
+    StreamLog {
+        first_offset: held.first,
+        next_offset: held.next,
+        first_timestamp: held.times_ms.map(|(first, _)| first),
+        last_timestamp: held.times_ms.map(|(_, last)| last),
+        closed: held.end.is_some(),
+        segments: held.segments,
+        max_lag: reading.max_lag(),
+        publishers: status.publishers,
+        named_publishers: status.publisher_ids.size(),
+        stored_offsets: status.offsets.size(),
+        trimmed: status.trimmed,
+        missed: status.missed,
     }
 }
 
 impl Completed for Listed {
     const FIELDS: &'static [&'static str] = &[
-        "first_offset",
-        "next_offset",
-        "first_timestamp",
-        "last_timestamp",
-        "closed",
-        "max_age_seconds",
-        "segments",
-        "max_lag",
-        "publishers",
-        "named_publishers",
-        "stored_offsets",
-        "trimmed",
-        "missed",
+        field!(StreamLog, first_offset),
+        field!(StreamLog, next_offset),
+        field!(StreamLog, first_timestamp),
+        field!(StreamLog, last_timestamp),
+        field!(StreamLog, closed),
+        field!(Stream, max_age_seconds),
+        field!(StreamLog, segments),
+        field!(StreamLog, max_lag),
+        field!(StreamLog, publishers),
+        field!(StreamLog, named_publishers),
+        field!(StreamLog, stored_offsets),
+        field!(StreamLog, trimmed),
+        field!(StreamLog, missed),
     ];
 
     async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
@@ -144,7 +152,7 @@ pub(super) async fn list(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Stream>, ApiError> {
     let seen = caller.vhosts(&api, vhost).await?;
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let view = Arc::new(api.view().await?);
@@ -162,14 +170,14 @@ pub(super) async fn list(
         });
         rows.collect::<Vec<_>>()
     });
-    part.old_of_completed(&api, rows.await?).await
+    part.of_completed(&api, rows.await?).await
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Stream>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let view = Arc::new(api.view().await?);
     let entry = view.topology.queue(&vhost, &name).ok().filter(|entry| entry.def.is_stream());

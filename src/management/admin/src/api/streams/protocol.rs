@@ -4,17 +4,19 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
-use axum::response::Response;
+use isthmus_api::connections::{ConsumerActivity, QueueRef};
+use isthmus_api::streams::{StreamConnectionRef, StreamPublisher, StreamSubscription};
 use isthmus_broker::ConnectionStatus;
 use isthmus_contract::{Description, StreamPublisherDescription, StreamSubscriptionDescription};
+use isthmus_definitions::objects::to_object;
+use isthmus_model::IdSet;
 use isthmus_model::stream::StreamDescription;
-use isthmus_model::{IdSet, json as convert};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::reading::{self, lag};
 use crate::api::caller::Caller;
 use crate::api::pages::{Part, Row};
+use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, connections};
 use crate::pace;
@@ -76,14 +78,16 @@ impl Connection {
         self.status.vhost.as_deref().unwrap_or_default()
     }
 
-    /// Adds what publishers and consumers have in common.
-    fn complete(&self, mut shown: Value, node: &str, stream: &str) -> Value {
-        let mut details = connections::details(&self.status);
-        details["node"] = node.into();
-        details["user"] = self.status.user.as_deref().into();
-        shown["connection_details"] = details;
-        shown["queue"] = json!({ "name": stream, "vhost": self.vhost() });
-        shown
+    fn details(&self, node: &str) -> StreamConnectionRef {
+        StreamConnectionRef {
+            connection: connections::details(&self.status),
+            node: node.into(),
+            user: self.status.user.as_deref().map(Into::into),
+        }
+    }
+
+    fn queue(&self, stream: &str) -> QueueRef {
+        QueueRef { name: stream.into(), vhost: self.vhost().into() }
     }
 }
 
@@ -94,23 +98,23 @@ struct Publisher<'c> {
 }
 
 impl Row for Publisher<'_> {
-    type Shown = Value;
+    type Shown = StreamPublisher;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.own.reference)
     }
 
-    fn show(&self) -> Value {
-        let StreamPublisherDescription { id, stream, reference, published, confirmed, errored } =
-            self.own;
-        let shown = json!({
-            "publisher_id": id,
-            "reference": reference,
-            "published": published,
-            "confirmed": confirmed,
-            "errored": errored,
-        });
-        self.connection.complete(shown, self.node, stream)
+    fn show(&self) -> StreamPublisher {
+        let own = self.own;
+        StreamPublisher {
+            publisher_id: own.id,
+            reference: own.reference.to_string(),
+            queue: self.connection.queue(&own.stream),
+            connection_details: self.connection.details(self.node),
+            published: own.published,
+            confirmed: own.confirmed,
+            errored: own.errored,
+        }
     }
 }
 
@@ -122,33 +126,31 @@ struct Consumer<'c> {
 }
 
 impl Row for Consumer<'_> {
-    type Shown = Value;
+    type Shown = StreamSubscription;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.own.stream)
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> StreamSubscription {
         let own = self.own;
-        let properties = convert::object(&own.properties);
-        let activity = match (properties["single-active-consumer"] == "true", own.is_active) {
-            (_, false) => "waiting",
-            (true, true) => "single_active",
-            (false, true) => "up",
-        };
+        let properties = to_object(&own.properties);
+        let is_single =
+            properties.get("single-active-consumer").is_some_and(|value| value == "true");
         // As in RabbitMQ, both are 0 before the first message.
         let lag = self.stream.zip(own.offset).map(|(stream, offset)| lag(stream, offset + 1));
-        let shown = json!({
-            "subscription_id": own.id,
-            "active": own.is_active,
-            "activity_status": activity,
-            "credits": own.credits,
-            "consumed": own.consumed,
-            "offset": own.offset.unwrap_or(0),
-            "offset_lag": lag.unwrap_or(0),
-            "properties": properties,
-        });
-        self.connection.complete(shown, self.node, &own.stream)
+        StreamSubscription {
+            subscription_id: own.id,
+            queue: self.connection.queue(&own.stream),
+            connection_details: self.connection.details(self.node),
+            active: own.is_active,
+            activity_status: ConsumerActivity::new(is_single, own.is_active),
+            credits: own.credits,
+            consumed: own.consumed,
+            offset: own.offset.unwrap_or(0),
+            offset_lag: lag.unwrap_or(0),
+            properties,
+        }
     }
 }
 
@@ -157,7 +159,7 @@ pub(in crate::api) async fn publishers(
     caller: Caller,
     Path(scope): Path<Scope>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<StreamPublisher>, ApiError> {
     let (connections, node) = (scope.connections(&api, caller).await?, api.node_name());
     spawn_blocking(move || {
         let mut rows = Vec::new();
@@ -167,7 +169,7 @@ pub(in crate::api) async fn publishers(
                 all.filter(|own| scope.stream.as_deref().is_none_or(|s| *s == *own.stream));
             rows.extend(wanted.map(|own| Publisher { node: &node, connection, own }));
         }
-        part.old_of(&rows)
+        part.of(&rows)
     })
     .await?
 }
@@ -177,7 +179,7 @@ pub(in crate::api) async fn consumers(
     caller: Caller,
     Path(scope): Path<Scope>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<StreamSubscription>, ApiError> {
     let (connections, node) = (scope.connections(&api, caller).await?, api.node_name());
     let topology = api.view().await?.topology;
     let id_of = move |connection: &Connection, own: &StreamSubscriptionDescription| {
@@ -197,7 +199,7 @@ pub(in crate::api) async fn consumers(
             let stream = reading.map(|reading| &reading.status.description);
             Consumer { node: &node, connection, own, stream }
         });
-        part.old_of(&rows.collect::<Vec<_>>())
+        part.of(&rows.collect::<Vec<_>>())
     })
     .await?
 }

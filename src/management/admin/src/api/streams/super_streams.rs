@@ -7,19 +7,19 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::common::Object;
+use isthmus_api::streams::{CreateSuperStream, SuperStream, SuperStreamPartition};
 use isthmus_broker::Topology;
 use isthmus_contract::declare;
-use isthmus_definitions::objects::lenient::object;
 use isthmus_model::shards::{NewSuperStream, OPEN_SHARDS_MAX as PARTITIONS_MAX};
 use isthmus_model::stream::{PARTITION_ORDER, Partition, StreamOp};
 use isthmus_model::{CommandError, Destination, Lifetime, Table, json as convert};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::pages::{Part, Row};
+use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState};
 use crate::pace;
@@ -39,13 +39,13 @@ pub(in crate::api) fn of_partition(
     ordered.find(|b| exists(topology, vhost, &b.source)).map(|b| b.source.to_string())
 }
 
-struct SuperStream<'t> {
+struct Listed<'t> {
     topology: &'t Topology,
     vhost: &'t str,
     name: &'t str,
 }
 
-impl SuperStream<'_> {
+impl Listed<'_> {
     /// Its streams and their binding keys, in order. Streams that were bound without a partition
     /// order only get copies, and do not belong to it.
     fn partitions(&self) -> Vec<(i64, &Arc<str>, &str)> {
@@ -62,19 +62,22 @@ impl SuperStream<'_> {
     }
 }
 
-impl Row for SuperStream<'_> {
-    type Shown = Value;
+impl Row for Listed<'_> {
+    type Shown = SuperStream;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.name)
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> SuperStream {
         let partitions = self.partitions().into_iter();
-        let partitions: Value = partitions
-            .map(|(_, name, key)| json!({ "name": &**name, "binding_key": key }))
+        let partitions = partitions
+            .map(|(_, name, key)| SuperStreamPartition {
+                name: name.to_string(),
+                binding_key: key.into(),
+            })
             .collect();
-        json!({ "name": self.name, "vhost": self.vhost, "partitions": partitions })
+        SuperStream { name: self.name.into(), vhost: self.vhost.into(), partitions }
     }
 }
 
@@ -83,7 +86,7 @@ pub(in crate::api) async fn list(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<SuperStream>, ApiError> {
     let mut vhosts = caller.vhosts(&api, vhost).await?;
     let topology = api.view().await?.topology;
     spawn_blocking(move || {
@@ -92,13 +95,9 @@ pub(in crate::api) async fn list(
         for vhost in &vhosts {
             let exchanges = pace::each(topology.exchanges(vhost).unwrap_or_default());
             let found = exchanges.filter(|exchange| exchange.is_super_stream());
-            rows.extend(found.map(|one| SuperStream {
-                topology: &topology,
-                vhost,
-                name: &one.name,
-            }));
+            rows.extend(found.map(|one| Listed { topology: &topology, vhost, name: &one.name }));
         }
-        part.old_of(&rows)
+        part.of(&rows)
     })
     .await?
 }
@@ -107,80 +106,66 @@ pub(in crate::api) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<SuperStream>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let topology = api.view().await?.topology;
     if !exists(&topology, &vhost, &name) {
         return Err(super::missing("super stream", &vhost, &name));
     }
-    spawn_blocking(move || {
-        Json(SuperStream { topology: &topology, vhost: &vhost, name: &name }.show())
-    })
-    .await
-}
-
-/// RabbitMQ's body. Its own console sends numbers as text.
-#[derive(Debug, Deserialize)]
-pub(in crate::api) struct Declaration {
-    partitions: Option<Value>,
-    #[serde(rename = "binding-keys")]
-    binding_keys: Option<Value>,
-    #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
+    spawn_blocking(move || Json(Listed { topology: &topology, vhost: &vhost, name: &name }.show()))
+        .await
 }
 
 fn number(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-impl Declaration {
-    fn keys(&self) -> Result<Vec<String>, String> {
-        let keys: Vec<&str> = match (&self.partitions, &self.binding_keys) {
-            (Some(count), None) => {
-                let count = number(count).filter(|n| (1..=PARTITIONS_MAX as u64).contains(n));
-                let count = count.ok_or(format!("partitions must be 1 to {PARTITIONS_MAX}"))?;
-                return Ok((0..count).map(|number| number.to_string()).collect());
-            }
-            (None, Some(Value::String(keys))) => keys.split(',').map(str::trim).collect(),
-            (None, Some(Value::Array(keys))) => {
-                keys.iter().map(|key| key.as_str().unwrap_or_default()).collect()
-            }
-            (None, Some(_)) => Vec::new(),
-            _ => return Err("specify either partitions or binding-keys".to_owned()),
-        };
-        let distinct: HashSet<&str> = keys.iter().copied().filter(|key| !key.is_empty()).collect();
-        if distinct.len() < keys.len() || !(1..=PARTITIONS_MAX).contains(&keys.len()) {
-            return Err(format!(
-                "binding-keys must be 1 to {PARTITIONS_MAX} different keys, none of them empty"
-            ));
+fn binding_keys(request: &CreateSuperStream) -> Result<Vec<String>, String> {
+    let keys: Vec<&str> = match (&request.partitions, &request.binding_keys) {
+        (Some(count), None) => {
+            let count = number(count).filter(|n| (1..=PARTITIONS_MAX as u64).contains(n));
+            let count = count.ok_or(format!("partitions must be 1 to {PARTITIONS_MAX}"))?;
+            return Ok((0..count).map(|number| number.to_string()).collect());
         }
-        Ok(keys.into_iter().map(str::to_owned).collect())
+        (None, Some(Value::String(keys))) => keys.split(',').map(str::trim).collect(),
+        (None, Some(Value::Array(keys))) => {
+            keys.iter().map(|key| key.as_str().unwrap_or_default()).collect()
+        }
+        (None, Some(_)) => Vec::new(),
+        _ => return Err("specify either partitions or binding-keys".to_owned()),
+    };
+    let distinct: HashSet<&str> = keys.iter().copied().filter(|key| !key.is_empty()).collect();
+    if distinct.len() < keys.len() || !(1..=PARTITIONS_MAX).contains(&keys.len()) {
+        return Err(format!(
+            "binding-keys must be 1 to {PARTITIONS_MAX} different keys, none of them empty"
+        ));
     }
+    Ok(keys.into_iter().map(str::to_owned).collect())
+}
 
-    /// The arguments of each stream. RabbitMQ takes their names without `x-`.
-    fn arguments(self) -> Table {
-        let mut arguments = Map::new();
-        for (name, value) in self.arguments {
-            let name = format!("x-{}", name.strip_prefix("x-").unwrap_or(&name));
-            let is_number = name.ends_with("-bytes") || name.ends_with("-size");
-            let number = number(&value).filter(|_| is_number);
-            arguments.insert(name, number.map_or(value, Value::from));
-        }
-        arguments.insert("x-queue-type".to_owned(), "stream".into());
-        convert::table(arguments)
+/// The arguments of each stream. RabbitMQ takes their names without `x-`.
+fn partition_arguments(given: Object) -> Table {
+    let mut arguments = Object::new();
+    for (name, value) in given {
+        let name = format!("x-{}", name.strip_prefix("x-").unwrap_or(&name));
+        let is_number = name.ends_with("-bytes") || name.ends_with("-size");
+        let number = number(&value).filter(|_| is_number);
+        arguments.insert(name, number.map_or(value, Value::from));
     }
+    arguments.insert("x-queue-type".to_owned(), "stream".into());
+    convert::table(arguments)
 }
 
 pub(in crate::api) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-    body: Body<Declaration>,
+    body: Body<CreateSuperStream>,
 ) -> Result<StatusCode, ApiError> {
-    let declaration = body.0?;
-    let keys = declaration.keys().map_err(ApiError::Invalid)?;
+    let request = body.0?;
+    let keys = binding_keys(&request).map_err(ApiError::Invalid)?;
     let client = caller.client(&api, &vhost).await?;
-    let arguments = declaration.arguments();
+    let arguments = partition_arguments(request.arguments);
     let def = declare::queue(name.as_str().into(), Lifetime::Durable, false, arguments, &vhost)?;
     let partition =
         |key: String| Partition { stream: format!("{name}-{key}").into(), routing_key: key.into() };

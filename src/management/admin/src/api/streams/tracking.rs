@@ -5,20 +5,23 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use isthmus_api::streams::{
+    NamedPublisher, ResetOffset, ResetOffsetResponse, StoredOffset, StreamTracking,
+};
 use isthmus_broker::Client;
 use isthmus_model::CommandError;
 use isthmus_model::stream::{Offset, Start, StreamDescription, StreamOp, offset_of};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::reading::lag;
 use super::{browse, status};
 use crate::api::activity::Action;
 use crate::api::body::Body;
 use crate::api::caller::Caller;
+use crate::api::fields::match_field;
 use crate::api::pages::{Key, Part, Row};
+use crate::api::signature::{Encoded, List};
 use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState, request};
 use crate::pace;
@@ -27,57 +30,56 @@ use crate::pace;
 const OFFSET: &str = "stream_offset";
 const PUBLISHER: &str = "stream_publisher";
 
-struct StoredOffset<'s> {
+struct OffsetRow<'s> {
     stream: &'s StreamDescription,
     name: &'s str,
     next: Offset,
 }
 
-impl StoredOffset<'_> {
+impl OffsetRow<'_> {
     /// Messages that retention has removed before they were read under this name.
     fn missed(&self) -> u64 {
         self.stream.first.saturating_sub(self.next)
     }
 }
 
-impl Row for StoredOffset<'_> {
-    type Shown = Value;
+impl Row for OffsetRow<'_> {
+    type Shown = StoredOffset;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.name)
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        Some(match field {
-            "name" => Key::Text(self.name()),
-            "next_offset" => Key::Number(self.next as f64),
-            "lag" => Key::Number(lag(self.stream, self.next) as f64),
-            "missed" => Key::Number(self.missed() as f64),
-            _ => return None,
+        match_field!(field, StoredOffset {
+            name => Key::Text(self.name()),
+            next_offset => Key::Number(self.next as f64),
+            lag => Key::Number(lag(self.stream, self.next) as f64),
+            missed => Key::Number(self.missed() as f64),
         })
     }
 
-    fn show(&self) -> Value {
-        json!({
-            "name": self.name,
-            "next_offset": self.next,
-            "lag": lag(self.stream, self.next),
-            "missed": self.missed(),
-        })
+    fn show(&self) -> StoredOffset {
+        StoredOffset {
+            name: self.name.into(),
+            next_offset: self.next,
+            lag: lag(self.stream, self.next),
+            missed: self.missed(),
+        }
     }
 }
 
-struct NamedPublisher<'s>(&'s str, u64);
+struct PublisherRow<'s>(&'s str, u64);
 
-impl Row for NamedPublisher<'_> {
-    type Shown = Value;
+impl Row for PublisherRow<'_> {
+    type Shown = NamedPublisher;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.0)
     }
 
-    fn show(&self) -> Value {
-        json!({ "name": self.0, "publishing_id": self.1 })
+    fn show(&self) -> NamedPublisher {
+        NamedPublisher { name: self.0.into(), publishing_id: self.1 }
     }
 }
 
@@ -86,13 +88,13 @@ pub(in crate::api) async fn list_offsets(
     caller: Caller,
     Path((vhost, stream)): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<StoredOffset>, ApiError> {
     let status = status(&api, &caller, &vhost, &stream).await?;
     spawn_blocking(move || {
         let stream = &status.description;
         let rows = pace::each(&status.offsets);
-        let rows = rows.map(|(name, next)| StoredOffset { stream, name, next: *next });
-        part.old_of(&rows.collect::<Vec<_>>())
+        let rows = rows.map(|(name, next)| OffsetRow { stream, name, next: *next });
+        part.of(&rows.collect::<Vec<_>>())
     })
     .await?
 }
@@ -102,11 +104,11 @@ pub(in crate::api) async fn list_publishers(
     caller: Caller,
     Path((vhost, stream)): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<NamedPublisher>, ApiError> {
     let status = status(&api, &caller, &vhost, &stream).await?;
     spawn_blocking(move || {
-        let rows = pace::each(&status.publisher_ids).map(|(name, id)| NamedPublisher(name, *id));
-        part.old_of(&rows.collect::<Vec<_>>())
+        let rows = pace::each(&status.publisher_ids).map(|(name, id)| PublisherRow(name, *id));
+        part.of(&rows.collect::<Vec<_>>())
     })
     .await?
 }
@@ -116,26 +118,17 @@ pub(in crate::api) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, stream)): Path<(String, String)>,
-) -> Result<Response, ApiError> {
+) -> Result<Encoded<StreamTracking>, ApiError> {
     let status = status(&api, &caller, &vhost, &stream).await?;
     spawn_blocking(move || {
-        let offsets: Map<_, _> = pace::each(&status.offsets)
-            .filter_map(|(name, next)| Some((name.to_string(), next.checked_sub(1)?.into())))
+        let offsets = pace::each(&status.offsets)
+            .filter_map(|(name, next)| Some((name.to_string(), next.checked_sub(1)?)))
             .collect();
-        let writers: Map<_, _> = pace::each(&status.publisher_ids)
-            .map(|(name, id)| (name.to_string(), (*id).into()))
-            .collect();
-        let text = json!({ "offsets": offsets, "writers": writers }).to_string();
-        ([(header::CONTENT_TYPE, "application/json")], text).into_response()
+        let writers =
+            pace::each(&status.publisher_ids).map(|(name, id)| (name.to_string(), *id)).collect();
+        Encoded::new(Json(StreamTracking { offsets, writers }))
     })
     .await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(in crate::api) struct Reset {
-    /// An offset, or one of [`Start::FORMS`].
-    to: Value,
 }
 
 /// The offset at which a consumer would begin.
@@ -161,8 +154,8 @@ pub(in crate::api) async fn reset_offset(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, stream, name)): Path<(String, String, String)>,
-    body: Body<Reset>,
-) -> Result<Json<Value>, ApiError> {
+    body: Body<ResetOffset>,
+) -> Result<Json<ResetOffsetResponse>, ApiError> {
     let start = match body.0?.to {
         Value::String(text) => browse::position("to", &text)?,
         other => browse::position("to", &other.to_string())?,
@@ -176,9 +169,8 @@ pub(in crate::api) async fn reset_offset(
         client.ask_stream(&stream, StreamOp::ResetOffset(name.as_str().into(), Some(next))).await?;
         let action = if previous.is_some() { Action::Changed } else { Action::Created };
         api.audit(action, OFFSET, &vhost, &format!("{stream}: {name} (offset {next})"));
-        let mut shown = StoredOffset { stream: &status.description, name: &name, next }.show();
-        shown["previous_offset"] = previous.into();
-        Ok(Json(shown))
+        let offset = OffsetRow { stream: &status.description, name: &name, next }.show();
+        Ok(Json(ResetOffsetResponse { offset, previous_offset: previous }))
     });
     resetting.await.unwrap_or(Err(ApiError::Unavailable))
 }
