@@ -6,8 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use isthmus_admin::{Api, ApiError};
-use isthmus_definitions::{Document, LeftOut, preview};
-use serde_json::json;
+use isthmus_definitions::{Document, LeftOut, paused_kind, preview};
 
 use crate::config::Config;
 use crate::data_dir::has_started;
@@ -139,7 +138,7 @@ pub(crate) fn left_out(
 ) -> Result<Vec<LeftOut>, isthmus_definitions::Error> {
     let check_aws = |sections: &_| aws::preview(config, sections);
     let mut left_out = preview(document, &config.amqp.default_vhost, &check_aws)?;
-    left_out.retain(|one| isthmus_cli::paused_kind(&json!(one)).is_none());
+    left_out.retain(|one| paused_kind(one).is_none());
     Ok(left_out)
 }
 

@@ -1,4 +1,4 @@
-//! IAM policies of users, and roles: as settings, and as the JSON of the management API.
+//! IAM policies of users, and roles: their settings, and the validation of requests.
 //!
 //! Settings hold each policy as compact text.
 
@@ -7,7 +7,7 @@ use std::sync::Arc;
 pub use isthmus_iam::{Identity, Role};
 use isthmus_iam::{Kind, Policy, Tags, check_unique_names, is_name};
 use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, Table, Value};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use crate::key_ring::now_ms;
 use crate::user::{entry, text};
@@ -18,8 +18,10 @@ pub const DELETED_SUFFIX: &str = " (deleted)";
 
 const POLICIES: &str = "policies";
 const TAGS: &str = "tags";
-const TRUST: &str = "trust_policy";
-const DURATION: &str = "max_session_duration";
+/// The field with the trust policy of a role.
+pub const TRUST: &str = "trust_policy";
+/// The field with the maximum session duration of a role.
+pub const DURATION: &str = "max_session_duration";
 const CREATED: &str = "created_at";
 
 /// Policies of one user or role. All of them are evaluated for each request.
@@ -43,7 +45,13 @@ fn policies(table: &Table) -> Vec<Policy> {
     texts(table, POLICIES).map(|(_, text)| Policy::stored(text, Kind::Identity)).collect()
 }
 
-fn tags(table: &Table) -> Tags {
+/// The policy documents of a user or role, by name.
+pub fn policy_documents(table: &Table) -> serde_json::Map<String, Json> {
+    texts(table, POLICIES).map(|(name, text)| (name.to_owned(), parsed(text))).collect()
+}
+
+/// The tags of a user or role.
+pub fn tags(table: &Table) -> Tags {
     texts(table, TAGS).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
@@ -175,24 +183,6 @@ pub fn table(key: &SettingKey, given: &Json, directory: &Directory) -> Result<Ta
         ]);
     }
     Ok(Table(table))
-}
-
-/// A setting as JSON that [`table`] reads again.
-pub fn shown(key: &SettingKey, table: &Table) -> Json {
-    let policies: Json = texts(table, POLICIES).map(|(name, text)| (name, parsed(text))).collect();
-    let (name, field) = (&*key.name, |name| text(table, name).ok());
-    let mut shown = match key.kind {
-        SettingKind::Role => json!({
-            "name": name, "vhost": &*key.vhost, POLICIES: policies, "user": field("user"),
-            TRUST: field(TRUST).map(parsed), DURATION: table.get(DURATION).and_then(Value::as_i64),
-        }),
-        _ => json!({ "name": name, "vhost": field("vhost"), POLICIES: policies }),
-    };
-    // Earlier releases refuse to import the field.
-    if table.get(TAGS).is_some() {
-        shown[TAGS] = json!(tags(table));
-    }
-    shown
 }
 
 /// Checks that the setting of a user or role can be stored before data format 4.

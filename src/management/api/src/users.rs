@@ -1,1 +1,247 @@
+//! Users, with their permissions, limits and access keys, and the key ring.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::{Value, json};
+
+use crate::common::Object;
+use crate::lenient::{flag, object};
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct User {
+    pub name: String,
+    /// Empty for a user without a password.
+    pub password_hash: String,
+    pub hashing_algorithm: String,
+    pub tags: Vec<String>,
+    /// The user may log in only from the broker's machine.
+    pub loopback_only: bool,
+    pub limits: Limits,
+    /// With `with_vhosts=true`: the virtual hosts in which the user has permissions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vhosts: Option<Vec<String>>,
+}
+
+/// RabbitMQ's fields, and `loopback_only`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({ "password": "correct horse", "tags": "monitoring" }))]
+pub struct PutUser {
+    /// Used only in definitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "password"))]
+    pub password: Option<String>,
+    /// Instead of `password`; empty for a user without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password_hash: Option<String>,
+    /// Of `password_hash`, such as `rabbit_password_hashing_sha256`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hashing_algorithm: Option<String>,
+    /// management, policymaker, monitoring, administrator or sql-worker. If absent, the user keeps
+    /// its tags.
+    #[serde(default, deserialize_with = "tags", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<TagList>")]
+    pub tags: Option<Vec<String>>,
+    /// The user may log in only from the broker's machine. Unchanged if absent, because RabbitMQ
+    /// does not export it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loopback_only: Option<bool>,
+    #[serde(default, deserialize_with = "object", skip_serializing_if = "Object::is_empty")]
+    pub limits: Object,
+}
+
+/// A list, or one string separated by commas.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum TagList {
+    List(Vec<String>),
+    Text(String),
+}
+
+fn tags<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    let tags = match Value::deserialize(deserializer)? {
+        Value::Null => Vec::new(),
+        Value::String(text) => text.split(',').map(str::to_owned).collect(),
+        list => Vec::<String>::deserialize(list).map_err(de::Error::custom)?,
+    };
+    let tags = tags.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty());
+    Ok(Some(tags.map(str::to_owned).collect()))
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({ "tags": ["monitoring"] }))]
+pub struct SetUserTags {
+    /// All tags of the user.
+    pub tags: Vec<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(example = json!({ "users": ["retired"] }))]
+pub struct DeleteUsers {
+    pub users: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct HashedPassword {
+    /// The value for `password_hash`.
+    pub ok: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Permission {
+    pub user: String,
+    pub vhost: String,
+    pub configure: String,
+    pub write: String,
+    pub read: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({ "configure": "^orders", "write": ".*", "read": "^orders" }))]
+pub struct SetPermission {
+    /// A regular expression for the queues and exchanges that the user may declare and delete.
+    pub configure: String,
+    /// A regular expression for the names that the user may publish or bind to.
+    pub write: String,
+    /// A regular expression for the names that the user may consume or bind from.
+    pub read: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct TopicPermission {
+    pub user: String,
+    pub vhost: String,
+    pub exchange: String,
+    pub write: String,
+    pub read: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(example = json!({ "exchange": "amq.topic", "write": "^plant\\.", "read": ".*" }))]
+pub struct SetTopicPermission {
+    /// The topic exchange.
+    pub exchange: String,
+    /// A regular expression for the routing keys that the user may publish with.
+    pub write: String,
+    /// A regular expression for the routing keys that the user may bind with.
+    pub read: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(example = json!({ "write": "^plant\\.", "read": ".*" }))]
+pub struct SetTopicPatterns {
+    /// A regular expression for the routing keys that the user may publish with.
+    pub write: String,
+    /// A regular expression for the routing keys that the user may bind with.
+    pub read: String,
+}
+
+/// Whether a user may do something, and by which rule.
+#[derive(Serialize, JsonSchema)]
+pub struct PermissionCheck {
+    pub allowed: bool,
+    pub reason: String,
+    pub rule: PermissionRule,
+    /// configure, write or read.
+    pub permission: &'static str,
+    pub pattern: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PermissionRule {
+    None,
+    Permission,
+    TopicPermission,
+}
+
+/// Limits by name, such as `max-connections`.
+pub type Limits = Object;
+
+#[derive(Serialize, JsonSchema)]
+pub struct UserLimits {
+    pub user: String,
+    pub value: Limits,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(example = json!({ "value": 100 }))]
+pub struct SetLimit {
+    /// Negative for no limit.
+    pub value: i64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AccessKey {
+    pub id: String,
+    pub user: String,
+    pub active: bool,
+    /// Whether the broker accepts it now.
+    pub usable: bool,
+    /// In milliseconds since 1970; null for the default key.
+    pub created_at: Option<i64>,
+    pub last_used_at: Option<i64>,
+    /// Set for the default key, which works only from the broker's machine.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub loopback_only: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({ "user": "billing" }))]
+pub struct CreateAccessKey {
+    /// The owner; by default the caller.
+    pub user: Option<String>,
+    /// With `secret`: import an existing key.
+    pub id: Option<String>,
+    #[schemars(extend("format" = "password"))]
+    pub secret: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CreatedAccessKey {
+    pub id: String,
+    /// It is never shown again.
+    pub secret: String,
+    pub user: String,
+    pub created_at: Option<i64>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({ "active": false }))]
+pub struct UpdateAccessKey {
+    /// Whether the key is accepted.
+    #[serde(deserialize_with = "flag")]
+    pub active: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct KeyRingStatus {
+    pub state: KeyRingState,
+    /// Why the key ring cannot be used.
+    pub reason: Option<String>,
+    pub keys: Vec<KeyRingKey>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyRingState {
+    Missing,
+    Locked,
+    Open,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct KeyRingKey {
+    pub number: u8,
+    /// In milliseconds since 1970.
+    pub created_at: i64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({}))]
+pub struct RotateKeyRing {
+    /// Replace a key ring that cannot be decrypted; this revokes all access keys.
+    #[serde(default, deserialize_with = "flag")]
+    pub discard: bool,
+}

@@ -1,1 +1,61 @@
+//! Virtual hosts.
 
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::users::{Limits, TagList};
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Vhost {
+    #[serde(flatten)]
+    pub definition: VhostDefinition,
+    pub messages: u64,
+    pub messages_ready: u64,
+    /// Without the messages of streams.
+    #[serde(default)]
+    pub messages_ready_in_queues: u64,
+    pub messages_unacknowledged: u64,
+    /// `running`, for each node.
+    #[serde(default)]
+    pub cluster_state: BTreeMap<String, String>,
+    /// Always false.
+    pub tracing: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct VhostDefinition {
+    pub name: String,
+    pub description: String,
+    pub tags: Vec<String>,
+    pub default_queue_type: String,
+    pub protected_from_deletion: bool,
+    pub metadata: VhostMetadata,
+}
+
+/// Repeats some properties, as RabbitMQ does.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct VhostMetadata {
+    pub description: String,
+    pub tags: Vec<String>,
+    pub default_queue_type: String,
+}
+
+/// A property that is absent or null is unchanged.
+#[derive(Serialize, JsonSchema)]
+#[schemars(example = json!({ "description": "Staging", "default_queue_type": "quorum" }))]
+pub struct PutVhost {
+    pub description: Option<String>,
+    pub tags: Option<TagList>,
+    /// The type of queues that are declared without one: classic or quorum.
+    pub default_queue_type: Option<String>,
+    pub protected_from_deletion: Option<bool>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct VhostLimits {
+    pub vhost: String,
+    pub value: Limits,
+}

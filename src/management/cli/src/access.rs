@@ -4,9 +4,11 @@ use std::io;
 use std::path::Path;
 
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::json;
+use isthmus_api::policies::{Policy, PutPolicy};
+use isthmus_api::users::{Permission, SetPermission};
 
 use super::objects::{arguments, list_path};
+use super::table::table;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
@@ -112,21 +114,20 @@ pub(super) fn permission(vhost: &str, user: &str) -> String {
 pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let list = broker.old_get("/api/permissions")?;
-            broker.old_show(
-                &list,
-                &[
-                    ("user", "user"),
-                    ("vhost", "vhost"),
-                    ("configure", "configure"),
-                    ("write", "write"),
-                    ("read", "read"),
-                ],
-            );
+            let list = broker.get::<Vec<Permission>>("/api/permissions")?;
+            let text = table!(list, |permission| {
+                "user" => permission.user,
+                "vhost" => permission.vhost,
+                "configure" => permission.configure,
+                "write" => permission.write,
+                "read" => permission.read,
+            });
+            broker.show(&list, &text);
         }
         Some(PermissionsCommand::Set { user, vhost, configure, write, read }) => {
-            let body = json!({ "configure": configure, "write": write, "read": read });
-            broker.old_put(&permission(vhost, user), &body)?;
+            let [configure, write, read] = [configure, write, read].map(String::clone);
+            let body = SetPermission { configure, write, read };
+            broker.put(&permission(vhost, user), &body)?;
             say(&format!("permissions of {user} in {vhost} set"));
         }
         Some(PermissionsCommand::Clear { user, vhost }) => {
@@ -142,18 +143,17 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
     let path = |name: &str| format!("/api/policies/{vhost}/{}", segment(name));
     match &args.command {
         None => {
-            let list = broker.old_get(&list_path("/api/policies", args.vhost.as_deref()))?;
-            broker.old_show(
-                &list,
-                &[
-                    ("vhost", "vhost"),
-                    ("name", "name"),
-                    ("pattern", "pattern"),
-                    ("applies to", "apply-to"),
-                    ("priority", "priority"),
-                    ("definition", "definition"),
-                ],
-            );
+            let list =
+                broker.get::<Vec<Policy>>(&list_path("/api/policies", args.vhost.as_deref()))?;
+            let text = table!(list, |policy| {
+                "vhost" => policy.vhost,
+                "name" => policy.name,
+                "pattern" => policy.pattern,
+                "applies to" => policy.apply_to,
+                "priority" => policy.priority,
+                "definition" => policy.definition,
+            });
+            broker.show(&list, &text);
         }
         Some(PoliciesCommand::Set { name, pattern, definition, apply_to, priority }) => {
             let apply_to = match apply_to {
@@ -165,13 +165,13 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
                 AppliesTo::Exchanges => "exchanges",
                 AppliesTo::Topics => "topics",
             };
-            let body = json!({
-                "pattern": pattern,
-                "definition": arguments(definition)?,
-                "apply-to": apply_to,
-                "priority": priority,
-            });
-            broker.old_put(&path(name), &body)?;
+            let body = PutPolicy {
+                pattern: pattern.clone(),
+                definition: arguments(definition)?,
+                apply_to: Some(apply_to.to_owned()),
+                priority: i64::from(*priority),
+            };
+            broker.put(&path(name), &body)?;
             say(&format!("policy {name} set"));
         }
         Some(PoliciesCommand::Delete { name }) => {

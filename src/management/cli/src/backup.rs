@@ -4,11 +4,13 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
+use isthmus_api::backup::{BackupSummary, CreateBackup, RestoreResumed};
+use isthmus_api::common::Object;
 use serde_json::json;
 
-use super::{Broker, ManageError, Target, password, say};
+use super::{Broker, ManageError, Target, password};
 use crate::Host;
-use crate::api_client::password_from_input;
+use crate::api_client::{Reply, password_from_input};
 
 #[derive(Debug, Args)]
 pub struct BackupArgs {
@@ -28,30 +30,24 @@ pub(super) fn back_up(args: &BackupArgs, host: &dyn Host) -> Result<(), ManageEr
     let password = piped.map_or_else(|| password(target), Ok)?;
     let broker = Broker::with_password(target, host, &password)?;
     let dir = dir.to_string_lossy();
-    let answer =
-        broker.api.ask("backup", "POST", "/api/backup", Some(&json!({ "directory": dir })))?;
-    if broker.json {
-        say(&format!("{answer:#}"));
-    } else {
-        let [index, files, bytes] = ["index", "page_files", "bytes"].map(|field| &answer[field]);
-        say(&format!(
-            "backup in {dir}: up to log entry {index}, {files} page files, {bytes} bytes"
-        ));
-        if let Some(key) = answer["master_key"].as_str() {
-            say(&format!("the backup is encrypted: a restore needs master key {key}"));
-        }
+    let (path, body) = ("/api/backup", json!(CreateBackup { directory: PathBuf::from(&*dir) }));
+    let backup = Reply::decode(path, broker.api.ask("backup", "POST", path, Some(&body))?)?;
+    let BackupSummary { index, page_files, bytes, master_key, .. } = &backup.body;
+    let mut text =
+        format!("backup in {dir}: up to log entry {index}, {page_files} page files, {bytes} bytes");
+    if let Some(key) = master_key {
+        text += &format!("\nthe backup is encrypted: a restore needs master key {key}");
     }
+    broker.show(&backup, &text);
     Ok(())
 }
 
 pub(super) fn resume(broker: &Broker) -> Result<(), ManageError> {
-    let answer = broker.old_post("/api/restore/resume", &json!({}))?;
-    if broker.json {
-        say(&format!("{answer:#}"));
-    } else if answer["resumed"] == true {
-        say("resumed bridges and outgoing deliveries");
-    } else {
-        say("nothing is paused by a restore");
-    }
+    let response = broker.post_for::<RestoreResumed>("/api/restore/resume", &Object::new())?;
+    let text = match response.resumed {
+        true => "resumed bridges and outgoing deliveries",
+        false => "nothing is paused by a restore",
+    };
+    broker.show(&response, text);
     Ok(())
 }

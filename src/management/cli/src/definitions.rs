@@ -5,14 +5,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use isthmus_api::definitions::BYTES_MAX;
-use isthmus_definitions::objects::parameter::{BRIDGE_COMPONENT, UPSTREAM_COMPONENT};
-use serde_json::Value;
+use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut};
+use isthmus_api::field;
+use isthmus_api::policies::Parameter;
+use isthmus_definitions::paused_kind;
+use serde::de::IgnoredAny;
 
 use super::access::failed;
 use super::objects::list_path;
 use super::table::cell;
 use super::{Broker, ManageError, Target, say};
+use crate::api_client::Reply;
 
 #[derive(Debug, Args)]
 pub struct DefinitionsArgs {
@@ -46,7 +49,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
     let path = list_path("/api/definitions", args.vhost.as_deref());
     match &args.command {
         DefinitionsCommand::Export { file } => {
-            let text = format!("{:#}\n", broker.old_get(&path)?);
+            let text = format!("{:#}\n", broker.get::<IgnoredAny>(&path)?.json);
             match file {
                 // It contains password hashes.
                 Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,
@@ -55,12 +58,13 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         }
         DefinitionsCommand::Import { file, strict } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
-            let answer = broker.api.send("import", "POST", &path, Some(content))?;
-            let listed = answer["left_out"].as_array().into_iter().flatten();
+            let response = broker.api.send("import", "POST", &path, Some(content))?;
+            let response = Reply::<Option<ImportReport>>::decode(&path, response)?;
+            let listed = response.iter().flat_map(|report| &report.left_out);
             let (paused, left_out): (Vec<_>, Vec<_>) =
                 listed.partition(|one| paused_kind(one).is_some());
             if broker.json {
-                say(&format!("{answer:#}"));
+                say(&format!("{:#}", response.json));
             } else {
                 report(&paused, &left_out);
                 say(&match left_out.len() {
@@ -95,23 +99,20 @@ pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Prints a line for each entry of an import's `left_out`.
-pub(super) fn report(paused: &[&Value], left_out: &[&Value]) {
+pub(super) fn report(paused: &[&LeftOut], left_out: &[&LeftOut]) {
     for one in paused {
-        let [vhost, name] = ["vhost", "name"].map(|part| cell(&one["object"][part]));
-        let (kind, action) = (paused_kind(one).unwrap_or_default(), cell(&one["action"]));
+        let [vhost, name] = [field!(Parameter, vhost), field!(Parameter, name)]
+            .map(|part| cell(&one.object.get(part)));
+        let (kind, action) = (paused_kind(one).unwrap_or_default(), cell(&one.action));
         say(&format!("{kind} '{name}' in virtual host '{vhost}' is imported and paused; {action}"));
     }
     for one in left_out {
         // If only a field is left out, the rest of the object is imported.
-        let field = match &one["field"] {
-            Value::Null => String::new(),
-            field => format!("{} of ", cell(field)),
-        };
-        let names = one["object"].as_object().into_iter().flatten();
-        let names = names.map(|(name, value)| format!(" {name} '{}'", cell(value)));
+        let field =
+            one.field.as_ref().map(|field| format!("{} of ", cell(field))).unwrap_or_default();
+        let names = one.object.iter().map(|(name, value)| format!(" {name} '{}'", cell(value)));
         let object = names.collect::<Vec<_>>().join(",");
-        let [section, reason, action] =
-            ["section", "reason", "action"].map(|part| cell(&one[part]));
+        let [section, reason, action] = [&one.section, &one.reason, &one.action].map(cell);
         say(&format!("left out: {field}{section}{object}: {reason}; {action}"));
     }
 }
@@ -120,14 +121,4 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     options.open(path)?.write_all(text.as_bytes())
-}
-
-/// The API lists a bridge or an upstream that it has imported and paused with what it has left out.
-pub fn paused_kind(entry: &Value) -> Option<&'static str> {
-    let kind = match entry["object"]["component"].as_str()? {
-        BRIDGE_COMPONENT => "bridge",
-        UPSTREAM_COMPONENT => "upstream",
-        _ => return None,
-    };
-    (entry["code"] == "unsupported" && entry["field"] == "value").then_some(kind)
 }

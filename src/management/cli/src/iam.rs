@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::iam::{IamRole, IamUser, PutIamRole, PutIamUser};
+use serde_json::Value;
 
+use super::table::table;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
@@ -115,14 +117,6 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn set_tags(broker: &Broker, owner: &str, tags: &Tags) -> Result<(), ManageError> {
-    let mut whole = broker.old_get(owner)?;
-    whole["tags"] = tags.pairs.iter().cloned().collect();
-    broker.old_put(owner, &whole)?;
-    say("tags set");
-    Ok(())
-}
-
 /// A policy as text, so that the broker's errors name lines of the file.
 fn read(file: &Path) -> Result<Value, ManageError> {
     std::fs::read_to_string(file).map(Value::String).map_err(|error| ManageError::File {
@@ -131,19 +125,9 @@ fn read(file: &Path) -> Result<Value, ManageError> {
     })
 }
 
-fn list(broker: &Broker, path: &str, columns: &[(&str, &str)]) -> Result<(), ManageError> {
-    let mut list = broker.old_get(path)?;
-    for row in list.as_array_mut().into_iter().flatten().filter(|_| !broker.json) {
-        let names = row["policies"].as_object().map(|all| all.keys().cloned().collect());
-        row["policies"] = names.unwrap_or_default();
-    }
-    broker.old_show(&list, columns);
-    Ok(())
-}
-
 fn put_policy(broker: &Broker, owner: &str, document: &Document) -> Result<(), ManageError> {
     let Document { policy, file } = document;
-    broker.old_put(&format!("{owner}/policies/{}", segment(policy)), &read(file)?)?;
+    broker.put(&format!("{owner}/policies/{}", segment(policy)), &read(file)?)?;
     say(&format!("policy {policy} set"));
     Ok(())
 }
@@ -159,11 +143,26 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
     const ROLES: &str = "/api/iam/roles";
     let of_user = |name: &str| format!("{USERS}/{}", segment(name));
     let of_role = |role: &Role| format!("{ROLES}/{}/{}", segment(&role.vhost), segment(&role.name));
-    let columns =
-        [("name", "name"), ("vhost", "vhost"), ("policies", "policies"), ("acts as", "user")];
     match &args.command {
-        IamCommand::Users => list(broker, USERS, &columns[..3])?,
-        IamCommand::Roles => list(broker, ROLES, &columns)?,
+        IamCommand::Users => {
+            let list = broker.get::<Vec<IamUser>>(USERS)?;
+            let text = table!(list, |user| {
+                "name" => user.name,
+                "vhost" => user.vhost,
+                "policies" => user.policies.keys().collect::<Vec<_>>(),
+            });
+            broker.show(&list, &text);
+        }
+        IamCommand::Roles => {
+            let list = broker.get::<Vec<IamRole>>(ROLES)?;
+            let text = table!(list, |role| {
+                "name" => role.name,
+                "vhost" => role.vhost,
+                "policies" => role.policies.keys().collect::<Vec<_>>(),
+                "acts as" => role.user,
+            });
+            broker.show(&list, &text);
+        }
         IamCommand::PutUserPolicy { name, document } => {
             put_policy(broker, &of_user(name), document)?
         }
@@ -176,8 +175,21 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
         IamCommand::DeleteRolePolicy { role, policy } => {
             delete_policy(broker, &of_role(role), policy)?
         }
-        IamCommand::SetUserTags { name, tags } => set_tags(broker, &of_user(name), tags)?,
-        IamCommand::SetRoleTags { role, tags } => set_tags(broker, &of_role(role), tags)?,
+        IamCommand::SetUserTags { name, tags } => {
+            let IamUser { policies, vhost, .. } = broker.get(&of_user(name))?.body;
+            let tags = tags.pairs.iter().cloned().collect();
+            let body = PutIamUser { policies, vhost, tags };
+            broker.put(&of_user(name), &body)?;
+            say("tags set");
+        }
+        IamCommand::SetRoleTags { role, tags } => {
+            let IamRole { trust_policy, policies, user, max_session_duration, .. } =
+                broker.get(&of_role(role))?.body;
+            let tags = tags.pairs.iter().cloned().collect();
+            let body = PutIamRole { trust_policy, policies, user, max_session_duration, tags };
+            broker.put(&of_role(role), &body)?;
+            say("tags set");
+        }
         IamCommand::ClearUser { name } => {
             broker.delete(&of_user(name))?;
             say(&format!("{name} has no policies; the broker's permissions apply"));
@@ -187,15 +199,18 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
             say(&format!("role {} deleted", role.name));
         }
         IamCommand::PutRole { role, file, acts_as, max_session_duration } => {
-            let all = broker.old_get(ROLES)?;
-            let mut all = all.as_array().into_iter().flatten();
-            let before = all.find(|each| each["name"] == role.name && each["vhost"] == role.vhost);
-            let body = json!({
-                "trust_policy": read(file)?, "policies": before.map(|role| &role["policies"]),
-                "user": acts_as, "max_session_duration": max_session_duration,
-                "tags": before.map(|role| &role["tags"]),
-            });
-            broker.old_put(&of_role(role), &body)?;
+            let mut all = broker.get::<Vec<IamRole>>(ROLES)?.body.into_iter();
+            let before = all.find(|each| each.name == role.name && each.vhost == role.vhost);
+            let (policies, tags) =
+                before.map(|role| (role.policies, role.tags)).unwrap_or_default();
+            let body = PutIamRole {
+                trust_policy: read(file)?,
+                policies,
+                user: acts_as.clone(),
+                max_session_duration: Some(i64::from(*max_session_duration)),
+                tags,
+            };
+            broker.put(&of_role(role), &body)?;
             say(&format!("role {} set", role.name));
         }
     }

@@ -4,10 +4,13 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::users::{
+    AccessKey, CreateAccessKey, CreatedAccessKey, KeyRingStatus, RotateKeyRing, UpdateAccessKey,
+};
+use serde_json::Value;
 
 use super::objects::uptime;
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{password_from_file, segment};
 
@@ -69,56 +72,50 @@ enum KeysCommand {
 }
 
 /// How long ago a time in milliseconds since 1970 was.
-pub(super) fn ago(at: &Value) -> Value {
-    let Some(at) = at.as_u64() else { return Value::Null };
+pub(super) fn time_ago(at_ms: impl TryInto<u64>) -> Option<String> {
+    let at_ms: u64 = at_ms.try_into().ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    format!("{} ago", uptime(now.saturating_sub(at / 1000))).into()
+    Some(format!("{} ago", uptime(now.saturating_sub(at_ms / 1000))))
 }
 
-/// A list with times as people say them, unless it is printed as JSON.
-fn with_ages(broker: &Broker, mut list: Value) -> Value {
-    let rows = list.as_array_mut().map_or(&mut [][..], Vec::as_mut_slice);
-    for row in rows.iter_mut().filter(|_| !broker.json) {
-        for field in ["created_at", "last_used_at"] {
-            row[field] = ago(&row[field]);
-        }
-    }
-    list
+/// The same for a JSON number.
+pub(super) fn ago(at: &Value) -> Value {
+    at.as_u64().and_then(time_ago).into()
 }
 
 pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), ManageError> {
     let path = |id: &str| format!("/api/access-keys/{}", segment(id));
     match &args.command {
         None => {
-            let list = with_ages(broker, broker.old_get("/api/access-keys")?);
-            let columns = [
-                ("user", "user"),
-                ("id", "id"),
-                ("active", "active"),
-                ("usable", "usable"),
-                ("created", "created_at"),
-                ("last used", "last_used_at"),
-            ];
-            broker.old_show(&list, &columns);
+            let list = broker.get::<Vec<AccessKey>>("/api/access-keys")?;
+            let text = table!(list, |key| {
+                "user" => key.user,
+                "id" => key.id,
+                "active" => key.active,
+                "usable" => key.usable,
+                "created" => key.created_at.and_then(time_ago),
+                "last used" => key.last_used_at.and_then(time_ago),
+            });
+            broker.show(&list, &text);
         }
         Some(AccessKeysCommand::Add { owner, id, secret_file }) => {
             let secret = secret_file.as_ref().map(password_from_file).transpose()?;
-            let body = json!({ "user": owner, "id": id, "secret": secret });
-            let made = broker.old_post("/api/access-keys", &body)?;
+            let body = CreateAccessKey { user: owner.clone(), id: id.clone(), secret };
+            let key = broker.post_for::<CreatedAccessKey>("/api/access-keys", &body)?;
             if broker.json {
-                say(&format!("{made:#}"));
+                say(&format!("{:#}", key.json));
             } else {
                 // As AWS' tools read them from the environment.
-                say(&format!("AWS_ACCESS_KEY_ID={}", cell(&made["id"])));
-                say(&format!("AWS_SECRET_ACCESS_KEY={}", cell(&made["secret"])));
+                say(&format!("AWS_ACCESS_KEY_ID={}", cell(&key.id)));
+                say(&format!("AWS_SECRET_ACCESS_KEY={}", cell(&key.secret)));
             }
         }
         Some(AccessKeysCommand::Disable { id }) => {
-            broker.old_put(&path(id), &json!({ "active": false }))?;
+            broker.put(&path(id), &UpdateAccessKey { active: false })?;
             say(&format!("access key {id} disabled"));
         }
         Some(AccessKeysCommand::Enable { id }) => {
-            broker.old_put(&path(id), &json!({ "active": true }))?;
+            broker.put(&path(id), &UpdateAccessKey { active: true })?;
             say(&format!("access key {id} enabled"));
         }
         Some(AccessKeysCommand::Revoke { id }) => {
@@ -132,20 +129,17 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
 pub(super) fn keys(broker: &Broker, args: &KeysArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let ring = broker.old_get("/api/keys")?;
-            if broker.json {
-                say(&format!("{ring:#}"));
-                return Ok(());
-            }
-            say(&format!("the key ring is {}", cell(&ring["state"])));
-            if let Some(reason) = ring["reason"].as_str() {
-                say(reason);
-            }
-            let list = with_ages(broker, ring["keys"].clone());
-            broker.old_show(&list, &[("key", "number"), ("created", "created_at")]);
+            let ring = broker.get::<KeyRingStatus>("/api/keys")?;
+            let mut lines = vec![format!("the key ring is {}", cell(&ring.state))];
+            lines.extend(ring.reason.clone());
+            lines.push(table!(ring.keys, |key| {
+                "key" => key.number,
+                "created" => time_ago(key.created_at),
+            }));
+            broker.show(&ring, &lines.join("\n"));
         }
         Some(KeysCommand::Rotate { discard }) => {
-            broker.old_post("/api/keys/rotate", &json!({ "discard": discard }))?;
+            broker.post("/api/keys/rotate", &RotateKeyRing { discard: *discard })?;
             say("key ring rotated");
         }
     }

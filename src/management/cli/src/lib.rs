@@ -47,7 +47,6 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 pub use self::address::Address;
-pub use self::definitions::paused_kind;
 pub use self::migrate::setting_keys;
 use crate::api_client::{
     ApiClient, ApiError, PASSWORD_VARIABLE, Reply, password_from_file, password_from_terminal,

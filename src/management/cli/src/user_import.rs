@@ -4,8 +4,11 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use isthmus_api::definitions::ImportReport;
+use isthmus_api::field;
+use isthmus_api::users::{Permission, PutUser, User};
 use isthmus_auth::{FilePassword, PasswordFile};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::table::cell;
 use super::{Broker, ManageError, say};
@@ -43,35 +46,36 @@ pub(super) fn import(broker: &Broker, args: &ImportArgs) -> Result<(), ManageErr
         let path = format!("/api/vhosts/{}", segment(vhost));
         broker.api.ask("virtual host of --full-access", "GET", &path, None)?;
     }
-    let existing = broker.old_get("/api/users")?;
-    let tags: HashMap<&str, &Value> = (existing.as_array().into_iter().flatten())
-        .filter_map(|user| Some((user["name"].as_str()?, &user["tags"])))
-        .collect();
+    let existing = broker.get::<Vec<User>>("/api/users")?.body;
+    let tags: HashMap<_, _> = existing.into_iter().map(|user| (user.name, user.tags)).collect();
     let (mut users, mut permissions, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
     for (name, password) in in_file {
-        let tags = tags.get(&*name);
+        let tags = tags.get(&name);
         if tags.is_some() && !args.overwrite {
             skipped.push(name);
             continue;
         }
         if let (Some(vhost), None) = (&args.full_access, tags) {
-            permissions.push(json!({
-                "user": name, "vhost": vhost, "configure": ".*", "write": ".*", "read": ".*",
-            }));
+            let [configure, write, read] = [".*"; 3].map(str::to_owned);
+            let (user, vhost) = (name.clone(), vhost.clone());
+            permissions.push(Permission { user, vhost, configure, write, read });
         }
-        let (field, value) = match password {
-            FilePassword::Hash(hash) => ("password_hash", hash.text()),
-            FilePassword::Plain(password) => ("password", password),
-        };
-        users.push(json!({ "name": name, "tags": tags, field: value }));
+        let mut user = PutUser { name: Some(name), tags: tags.cloned(), ..PutUser::default() };
+        match password {
+            FilePassword::Hash(hash) => user.password_hash = Some(hash.text()),
+            FilePassword::Plain(password) => user.password = Some(password),
+        }
+        users.push(user);
     }
     let imported = users.len();
     let definitions = json!({ "users": users, "permissions": permissions });
-    let answer = broker.old_post("/api/definitions", &definitions)?;
-    let left_out = answer["left_out"].as_array().into_iter().flatten();
-    let refusals: Vec<String> = left_out
-        .filter(|one| one["section"] == "users")
-        .map(|one| format!("user '{}': {}", cell(&one["object"]["name"]), cell(&one["reason"])))
+    let response = broker.post_for::<Option<ImportReport>>("/api/definitions", &definitions)?;
+    let name = field!(PutUser, name);
+    let refusals: Vec<String> = response
+        .iter()
+        .flat_map(|report| &report.left_out)
+        .filter(|one| &*one.section == "users")
+        .map(|one| format!("user '{}': {}", cell(&one.object.get(name)), cell(&one.reason)))
         .collect();
     if !refusals.is_empty() {
         let summary = format!("the broker refused {} of {imported} users", refusals.len());

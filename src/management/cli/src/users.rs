@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::users::{PutUser, SetPermission, SetUserTags, User};
 
 use super::access::{failed, permission};
+use super::table::table;
 use super::user_import::{ImportArgs, import};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{ApiError, password_from_file, password_from_terminal, segment};
@@ -95,10 +96,13 @@ struct Confirmation {
 pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> {
     match &args.command {
         None => {
-            let list = broker.old_get("/api/users")?;
-            let columns =
-                [("name", "name"), ("tags", "tags"), ("this machine only", "loopback_only")];
-            broker.old_show(&list, &columns);
+            let list = broker.get::<Vec<User>>("/api/users")?;
+            let text = table!(list, |user| {
+                "name" => user.name,
+                "tags" => user.tags,
+                "this machine only" => user.loopback_only,
+            });
+            broker.show(&list, &text);
         }
         Some(UsersCommand::Add(args)) => add(broker, args)?,
         Some(UsersCommand::SetPassword { name, new_password_file }) => {
@@ -108,16 +112,17 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
                 return Err(ManageError::Usage("the new password is empty".to_owned()));
             }
             // Earlier releases remove tags that are omitted. They may have changed during the prompt.
-            let body = json!({ "password": password, "tags": existing(broker, name)?["tags"] });
-            broker.old_put(&path(name), &body)?;
+            let tags = Some(existing(broker, name)?.tags);
+            let body = PutUser { password: Some(password), tags, ..PutUser::default() };
+            broker.put(&path(name), &body)?;
             say(&format!("password of {name} changed"));
         }
         Some(UsersCommand::SetTags { name, tags, confirmation }) => {
             let (user, tags) = (existing(broker, name)?, split(tags));
-            if !tags.contains(&ADMINISTRATOR) {
+            if !is_administrator(&tags) {
                 confirmation.before_removing(broker, [&user])?;
             }
-            broker.old_put(&format!("{}/tags", path(name)), &json!({ "tags": tags }))?;
+            broker.put(&format!("{}/tags", path(name)), &SetUserTags { tags })?;
             say(&format!("tags of {name} set"));
         }
         Some(UsersCommand::Import(args)) => import(broker, args)?,
@@ -139,28 +144,27 @@ fn add(broker: &Broker, args: &AddArgs) -> Result<(), ManageError> {
     if names.is_empty() {
         return Err(ManageError::Usage("specify at least one user".to_owned()));
     }
-    let mut body = if args.certificate {
-        json!({ "password_hash": "" })
+    let mut body = PutUser::default();
+    if args.certificate {
+        body.password_hash = Some(String::new());
     } else {
         let file = args.new_password_file.as_ref();
-        json!({ "password": new_password(file, ", or use --certificate")? })
-    };
+        body.password = Some(new_password(file, ", or use --certificate")?);
+    }
     let before = names.iter().map(|name| find(broker, name)).collect::<Result<Vec<_>, _>>()?;
     let tags = args.tags.as_deref().map(split);
-    if args.certificate || tags.as_ref().is_some_and(|tags| !tags.contains(&ADMINISTRATOR)) {
+    if args.certificate || tags.as_ref().is_some_and(|tags| !is_administrator(tags)) {
         args.confirmation.before_removing(broker, before.iter().flatten())?;
     }
     let query = if args.adopt { "?adopt=true" } else { "" };
     for (name, before) in names.iter().zip(&before) {
-        body["tags"] = match (&tags, before) {
-            (Some(tags), _) => json!(tags),
-            (None, Some(before)) => before["tags"].clone(),
-            (None, None) => json!([]),
-        };
-        broker.old_put(&format!("{}{query}", path(name)), &body)?;
+        let tags = tags.as_ref().or(before.as_ref().map(|user| &user.tags));
+        body.tags = Some(tags.cloned().unwrap_or_default());
+        broker.put(&format!("{}{query}", path(name)), &body)?;
         if let Some(vhost) = &args.full_access {
-            let all = json!({ "configure": ".*", "write": ".*", "read": ".*" });
-            broker.old_put(&permission(vhost, name), &all)?;
+            let all =
+                SetPermission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
+            broker.put(&permission(vhost, name), &all)?;
         }
     }
     say(&match (&names[..], before.iter().flatten().count()) {
@@ -178,22 +182,22 @@ impl Confirmation {
     fn before_removing<'u>(
         &self,
         broker: &Broker,
-        users: impl IntoIterator<Item = &'u Value>,
+        users: impl IntoIterator<Item = &'u User>,
     ) -> Result<(), ManageError> {
-        let removed: Vec<&Value> = users
+        let removed: Vec<&String> = users
             .into_iter()
-            .filter(|user| is_administrator(user))
-            .map(|user| &user["name"])
+            .filter(|user| is_administrator(&user.tags))
+            .map(|user| &user.name)
             .collect();
         if removed.is_empty() {
             return Ok(());
         }
-        let remains = |user: &Value| {
-            is_administrator(user)
-                && user["password_hash"] != ""
-                && !removed.contains(&&user["name"])
+        let remains = |user: &User| {
+            is_administrator(&user.tags)
+                && !user.password_hash.is_empty()
+                && !removed.contains(&&user.name)
         };
-        if broker.old_get("/api/users")?.as_array().into_iter().flatten().any(remains) {
+        if broker.get::<Vec<User>>("/api/users")?.iter().any(remains) {
             return Ok(());
         }
         let mut stderr = io::stderr();
@@ -216,26 +220,26 @@ impl Confirmation {
     }
 }
 
-fn is_administrator(user: &Value) -> bool {
-    user["tags"].as_array().is_some_and(|tags| tags.iter().any(|tag| tag == ADMINISTRATOR))
+fn is_administrator(tags: &[String]) -> bool {
+    tags.iter().any(|tag| tag == ADMINISTRATOR)
 }
 
-fn split(tags: &str) -> Vec<&str> {
-    tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect()
+fn split(tags: &str) -> Vec<String> {
+    tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect()
 }
 
 fn path(name: &str) -> String {
     format!("/api/users/{}", segment(name))
 }
 
-fn find(broker: &Broker, name: &str) -> Result<Option<Value>, ManageError> {
-    match broker.old_get(&path(name)) {
+fn find(broker: &Broker, name: &str) -> Result<Option<User>, ManageError> {
+    match broker.get(&path(name)) {
         Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => Ok(None),
-        found => found.map(Some),
+        found => Ok(Some(found?.body)),
     }
 }
 
-fn existing(broker: &Broker, name: &str) -> Result<Value, ManageError> {
+fn existing(broker: &Broker, name: &str) -> Result<User, ManageError> {
     find(broker, name)?.ok_or_else(|| {
         ManageError::Usage(format!("there is no user '{name}'; create it with `isthmus users add`"))
     })

@@ -1,9 +1,12 @@
 //! `isthmus vhosts` and `isthmus cluster-name`.
 
 use clap::{Args, Subcommand};
+use isthmus_api::common::Object;
+use isthmus_api::users::TagList;
+use isthmus_api::vhosts::{PutVhost, Vhost};
 use serde_json::json;
 
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
@@ -60,24 +63,27 @@ pub struct ClusterNameArgs {
 pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError> {
     let path = |name: &str| format!("/api/vhosts/{}", segment(name));
     match &args.command {
-        None => broker.old_show(
-            &broker.old_get("/api/vhosts")?,
-            &[
-                ("name", "name"),
-                ("ready", "messages_ready"),
-                ("unacked", "messages_unacknowledged"),
-                ("default queue type", "default_queue_type"),
-                ("protected", "protected_from_deletion"),
-                ("tags", "tags"),
-                ("description", "description"),
-            ],
-        ),
-        Some(VhostsCommand::Create { name, description, tags, default_queue_type }) => {
-            // Null leaves a property as it is.
-            let body = json!({
-                "description": description, "tags": tags, "default_queue_type": default_queue_type,
+        None => {
+            let list = broker.get::<Vec<Vhost>>("/api/vhosts")?;
+            let text = table!(list, |vhost| {
+                "name" => vhost.definition.name,
+                "ready" => vhost.messages_ready,
+                "unacked" => vhost.messages_unacknowledged,
+                "default queue type" => vhost.definition.default_queue_type,
+                "protected" => vhost.definition.protected_from_deletion,
+                "tags" => vhost.definition.tags,
+                "description" => vhost.definition.description,
             });
-            broker.old_put(&path(name), &body)?;
+            broker.show(&list, &text);
+        }
+        Some(VhostsCommand::Create { name, description, tags, default_queue_type }) => {
+            let body = PutVhost {
+                description: description.clone(),
+                tags: tags.clone().map(TagList::Text),
+                default_queue_type: default_queue_type.clone(),
+                protected_from_deletion: None,
+            };
+            broker.put(&path(name), &body)?;
             say(&format!("virtual host {name} declared"));
         }
         Some(VhostsCommand::Delete { name }) => {
@@ -85,7 +91,7 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
             say(&format!("virtual host {name} deleted"));
         }
         Some(VhostsCommand::Protect { name }) => {
-            broker.old_post(&format!("{}/deletion/protection", path(name)), &json!({}))?;
+            broker.post(&format!("{}/deletion/protection", path(name)), &Object::new())?;
             say(&format!("virtual host {name} protected from deletion"));
         }
         Some(VhostsCommand::Unprotect { name }) => {
@@ -98,7 +104,7 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
 
 pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<(), ManageError> {
     if let Some(name) = &args.name {
-        broker.old_put("/api/cluster-name", &json!({ "name": name }))?;
+        broker.put("/api/cluster-name", &json!({ "name": name }))?;
     }
     let answer = broker.old_get("/api/cluster-name")?;
     say(&if broker.json { format!("{answer:#}") } else { cell(&answer["name"]) });

@@ -11,7 +11,7 @@ use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange, Value};
 
 use crate::plan::{Change, Job, Stage};
-use crate::{Definitions, Error, LeftOut, LeftOutCode};
+use crate::{Definitions, Error, LeftOut, LeftOutCode, left_out};
 
 /// Changes in one input of the broker. They share a turn, during which everybody else waits, and a sync
 /// of the log.
@@ -78,7 +78,7 @@ async fn apply_batch(target: &Definitions, batch: Vec<Job>) -> Result<Vec<LeftOu
         match crate::aws::check(target, &job.change).await {
             Ok(()) => accepted.push(job),
             Err(CommandError::NotLeader) => return Err(Error::Unavailable),
-            Err(error) => left_out.push(LeftOut::refused(job.section, &job.entry, &error)),
+            Err(error) => left_out.push(left_out::refused(job.section, &job.entry, &error)),
         }
     }
     let mut batch = accepted.into_iter().peekable();
@@ -170,7 +170,7 @@ async fn refused(
     if let Change::Policy(key, mut table) = change {
         while let Some(setting) = remove_refused(&mut table, &error) {
             let field = format!("definition.{setting}");
-            left_out.push(LeftOut::refused(section, &entry, &error).field(field));
+            left_out.push(left_out::refused(section, &entry, &error).field(field));
             let op = set(&key, &table);
             match target.operator().await?.ask(|token| Command::Manage { token, op }).await {
                 Ok(_) => return Ok(left_out),
@@ -180,7 +180,7 @@ async fn refused(
         }
     }
     // Nothing of it is imported then.
-    Ok(vec![LeftOut::refused(section, &entry, &error)])
+    Ok(vec![left_out::refused(section, &entry, &error)])
 }
 
 /// Removes the setting that `error` names from the definition of a policy, unless it is the only one.

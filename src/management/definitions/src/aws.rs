@@ -8,6 +8,7 @@ use isthmus_model::{CommandError, Table, TopologyChange};
 use serde_json::Value;
 
 use crate::definitions::blocking;
+use crate::left_out::refused;
 use crate::plan::Change;
 use crate::{Definitions, Document, Error, LeftOut};
 
@@ -100,7 +101,7 @@ pub(crate) async fn import(
 pub(crate) fn left_out(sections: &AwsSections, errors: &AwsErrors) -> Vec<LeftOut> {
     let mut all = Vec::new();
     for ((name, entries), errors) in SECTIONS.into_iter().zip(sections).zip(errors) {
-        all.extend(errors.iter().map(|(at, error)| LeftOut::refused(name, &entries[*at], error)));
+        all.extend(errors.iter().map(|(at, error)| refused(name, &entries[*at], error)));
     }
     all
 }

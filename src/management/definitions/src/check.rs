@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::mem;
 use std::sync::Arc;
 
+use isthmus_api::users::PutUser;
 use isthmus_auth::{Directory, Hashing, Limits, Permission, TopicPermission, iam};
 use isthmus_contract::ManageOp;
 use isthmus_model::{
@@ -12,13 +13,12 @@ use isthmus_model::{
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::left_out::{CORRECT, LeftOut, LeftOutCode};
+use crate::left_out::{CORRECT, refused};
 use crate::objects::queue::{self, QueueBody};
-use crate::objects::user::{self, UserBody};
-use crate::objects::{behaviour, binding, exchange, parameter, permission, policy, query, vhost};
+use crate::objects::{behaviour, binding, exchange, parameter, permission, policy, query, user, vhost};
 use crate::ownership::RESERVED_ACTION;
 use crate::plan::{Change, Job, Plan, Stage};
-use crate::{AwsSections, Document, RESERVED_PREFIX, unsupported};
+use crate::{AwsSections, Document, LeftOut, LeftOutCode, RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
 const OF_BROKER: [&str; 8] = [
@@ -239,7 +239,7 @@ impl Checker {
             return Ok(());
         }
         let error = CommandError::NotFound(format!("vhost '{vhost}' not found"));
-        Err(LeftOut::refused(section, entry, &error))
+        Err(refused(section, entry, &error))
     }
 
     fn vhost(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
@@ -285,12 +285,12 @@ impl Checker {
                 RESERVED_ACTION,
             ));
         }
-        let mut body: UserBody = fields("users", entry)?;
+        let mut body: PutUser = fields("users", entry)?;
         body.password = body.password.filter(|password| !password.is_empty());
         let limits = mem::take(&mut body.limits);
         let before = self.existing.directory.user(name).cloned();
         // Without a usable hash the user still gets permissions, tags and limits.
-        let unusable = body.stored_hash().err();
+        let unusable = user::stored_hash(&body).err();
         if unusable.is_some() {
             body.password_hash = None;
         }
@@ -345,7 +345,7 @@ impl Checker {
         }
         // Whoever gets this name later must not find permissions that nobody gave them.
         let error = CommandError::NotFound(format!("there is no user '{user}'"));
-        Err(LeftOut::refused(section, entry, &error))
+        Err(refused(section, entry, &error))
     }
 
     /// A setting of users or virtual hosts, if it is valid.
@@ -372,8 +372,7 @@ impl Checker {
             LeftOut::new(section, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
         if !self.existing.has_format_4 {
-            iam::check_before_format_4(&table)
-                .map_err(|error| LeftOut::refused(section, entry, &error))?;
+            iam::check_before_format_4(&table).map_err(|error| refused(section, entry, &error))?;
         }
         if let Some(user) = user::owner(&key, &table) {
             self.must_exist(section, entry, user)?;
@@ -452,7 +451,7 @@ impl Checker {
     fn behaviour(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         const SECTION: &str = "behaviours";
         let (key, value) = behaviour::setting(name(SECTION, entry)?, entry)
-            .map_err(|why| LeftOut::refused(SECTION, entry, &CommandError::Invalid(why)))?;
+            .map_err(|why| refused(SECTION, entry, &CommandError::Invalid(why)))?;
         Ok(Some(Change::Manage(ManageOp::Set { key, value: value.map(Arc::new) })))
     }
 
@@ -533,7 +532,7 @@ impl Checker {
         if name.is_empty() || name.starts_with(RESERVED_PREFIX) {
             let reason = "only the broker creates objects with this name";
             let error = CommandError::Refused(reason.to_owned());
-            return Err(LeftOut::refused(section, entry, &error));
+            return Err(refused(section, entry, &error));
         }
         Ok(name)
     }
@@ -542,7 +541,7 @@ impl Checker {
         let name = Checker::object_name("exchanges", entry)?;
         let body = fields("exchanges", entry)?;
         let def = exchange::definition(name.into(), body)
-            .map_err(|error| LeftOut::refused("exchanges", entry, &error))?;
+            .map_err(|error| refused("exchanges", entry, &error))?;
         Ok(Some(topology(entry, TopologyChange::DeclareExchange(def))))
     }
 
@@ -551,13 +550,13 @@ impl Checker {
         let body: QueueBody = fields("queues", entry)?;
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
         let def = queue::definition(name.into(), vhost, body)
-            .map_err(|error| LeftOut::refused("queues", entry, &error))?;
+            .map_err(|error| refused("queues", entry, &error))?;
         iam::check_queue_policy(&entry["attributes"]["Policy"]).map_err(|error| {
             LeftOut::new("queues", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
         if !self.existing.has_format_4 {
             iam::check_queue_policy_before_format_4(&entry["attributes"]["Policy"])
-                .map_err(|error| LeftOut::refused("queues", entry, &error))?;
+                .map_err(|error| refused("queues", entry, &error))?;
         }
         let change = match entry["attributes"].as_object().cloned().map(convert::table) {
             Some(attributes) => TopologyChange::DeclareQueueWith { def, attributes },

@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
+use isthmus_api::users::PutUser;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::Error;
-use crate::objects::user::UserBody;
+use crate::objects::user::is_usable_administrator;
 
 /// Parameters that are objects. `rabbitmqctl export_definitions` writes them as lists of pairs, like
 /// `[["max-queues", 50]]`.
@@ -66,8 +67,8 @@ impl Document {
     /// The first administrator who will be able to log in once the document is imported.
     pub fn administrator(&self) -> Option<String> {
         let entries = self.section("users").iter();
-        let mut users = entries.filter_map(|entry| UserBody::deserialize(entry).ok());
-        users.find(UserBody::is_usable_administrator)?.name
+        let mut users = entries.filter_map(|entry| PutUser::deserialize(entry).ok());
+        users.find(is_usable_administrator)?.name
     }
 }
 

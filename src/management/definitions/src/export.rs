@@ -7,7 +7,7 @@ use isthmus_broker::{Settings, Topology};
 use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
 use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table, json};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::definitions::blocking;
 use crate::objects::{
@@ -44,13 +44,12 @@ impl Definitions {
         Box::pin(async move {
             let (topology, settings) = self.snapshot().await?;
             let mut document = self.export_topology(topology, vec![vhost.into()]).await?;
-            for (section, mut objects) in [
-                ("parameters", parameter::all(&settings)),
-                ("policies", policy::all(&settings, SettingKind::Policy)),
-            ] {
-                objects.retain(|object| object["vhost"] == *vhost);
-                document.set(section, objects);
-            }
+            let (mut parameters, mut policies) =
+                (parameter::all(&settings), policy::all(&settings));
+            parameters.retain(|parameter| parameter.vhost == vhost);
+            policies.retain(|policy| policy.vhost == vhost);
+            document.set("parameters", json!(parameters));
+            document.set("policies", json!(policies));
             aws::export(self, Some(vhost.to_owned()), &mut document).await?;
             Ok(document)
         })
@@ -93,14 +92,14 @@ impl Definitions {
 
 fn add_settings(document: &mut Document, settings: &Settings, vhosts: &[Arc<str>]) {
     let properties = |name: &str| settings.get(&vhost::key(name)).map(|table| &**table);
-    let vhosts = vhosts.iter().map(|name| Value::Object(vhost::to_json(name, properties(name))));
+    let vhosts = vhosts.iter().map(|name| json!(vhost::show(name, properties(name))));
     document.set("vhosts", vhosts.collect::<Value>());
-    document.set("users", user::all(settings));
-    document.set("permissions", permission::all(settings, |_| true));
-    document.set("topic_permissions", permission::all_topics(settings, |_| true));
-    document.set("parameters", parameter::all(settings));
-    document.set("global_parameters", parameter::all_global(settings));
-    document.set("policies", policy::all(settings, SettingKind::Policy));
+    document.set("users", json!(user::all(settings)));
+    document.set("permissions", json!(permission::all(settings)));
+    document.set("topic_permissions", json!(permission::all_topics(settings)));
+    document.set("parameters", json!(parameter::all(settings)));
+    document.set("global_parameters", json!(parameter::all_global(settings)));
+    document.set("policies", json!(policy::all(settings)));
     for (section, objects) in [
         ("iam_users", iam::all(settings, SettingKind::IdentityPolicy)),
         ("iam_roles", iam::all(settings, SettingKind::Role)),

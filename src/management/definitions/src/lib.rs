@@ -54,10 +54,11 @@ pub use aws::{AwsDefinitions, AwsErrors, AwsSections};
 pub use definitions::Definitions;
 pub use document::Document;
 pub use error::Error;
-pub use left_out::{LeftOut, LeftOutCode};
+pub use isthmus_api::definitions::{LeftOut, LeftOutCode};
 pub use ownership::acts_as;
 pub use plan::Plan;
 pub use preview::preview;
+pub use unsupported::paused_kind;
 
 /// The prefix of names that only the broker gives.
 const RESERVED_PREFIX: &str = "amq.";

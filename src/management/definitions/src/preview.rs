@@ -9,6 +9,7 @@ use isthmus_model::CommandError;
 
 use crate::apply::remove_refused;
 use crate::check::{Existing, check};
+use crate::left_out::refused;
 use crate::plan::{Change, Job, Plan};
 use crate::{AwsErrors, AwsSections, Document, Error, LeftOut, aws};
 
@@ -51,10 +52,10 @@ fn refused_policy(Job { section, entry, change }: Job) -> Vec<LeftOut> {
     {
         let error = CommandError::Invalid(error.to_string());
         let Some(setting) = remove_refused(&mut table, &error) else {
-            return vec![LeftOut::refused(section, &entry, &error)];
+            return vec![refused(section, &entry, &error)];
         };
         let field = format!("definition.{setting}");
-        left_out.push(LeftOut::refused(section, &entry, &error).field(field));
+        left_out.push(refused(section, &entry, &error).field(field));
     }
     left_out
 }

@@ -1,14 +1,16 @@
 //! What RabbitMQ's definitions contain and Isthmus does not have.
 
+use isthmus_api::field;
+use isthmus_api::policies::Parameter;
 use serde_json::Value;
 
-use crate::objects::parameter::{CLUSTER_NAME, UPSTREAM_COMPONENT};
+use crate::objects::parameter::{BRIDGE_COMPONENT, CLUSTER_NAME, UPSTREAM_COMPONENT, VALUE};
 use crate::{LeftOut, LeftOutCode};
 
 /// Something that is imported and has no effect here.
 fn without_effect(section: &str, entry: &Value, reason: &str, action: &str) -> LeftOut {
     let left_out = LeftOut::new(section, entry, LeftOutCode::Unsupported, reason, action);
-    left_out.field(if section == "vhosts" { "tracing" } else { "value" })
+    left_out.field(if section == "vhosts" { "tracing" } else { VALUE })
 }
 
 /// What a virtual host asks for in vain, if it does.
@@ -22,7 +24,7 @@ pub(crate) fn tracing(entry: &Value) -> Option<LeftOut> {
 /// Why a parameter of a plugin has no effect yet. The parameter itself is kept.
 pub(crate) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
     let (reason, action) = match component {
-        "shovel" => (
+        BRIDGE_COMPONENT => (
             "the shovel is imported as a bridge, and paused",
             "resume it when no other broker runs it: isthmus bridges resume NAME",
         ),
@@ -33,6 +35,18 @@ pub(crate) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
         _ => return None,
     };
     Some(without_effect("parameters", entry, reason, action))
+}
+
+/// "bridge" or "upstream", if the entry reports one that was imported and paused. The report's codes
+/// are public, and have none for this.
+pub fn paused_kind(entry: &LeftOut) -> Option<&'static str> {
+    let kind = match entry.object.get(field!(Parameter, component))?.as_str()? {
+        BRIDGE_COMPONENT => "bridge",
+        UPSTREAM_COMPONENT => "upstream",
+        _ => return None,
+    };
+    (entry.code == LeftOutCode::Unsupported && entry.field.as_deref() == Some(VALUE))
+        .then_some(kind)
 }
 
 /// Whether a global parameter only describes the exported cluster: its id, or the default name,

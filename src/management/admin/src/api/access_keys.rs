@@ -6,18 +6,18 @@ use std::borrow::Cow;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::users::{AccessKey, CreateAccessKey, CreatedAccessKey, UpdateAccessKey};
 use isthmus_auth::{AccessKeys, DEFAULT_ACCESS_KEY, GUEST, StoredAccessKey};
-use isthmus_definitions::objects::lenient::flag;
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::keys::{refused, repair};
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, set_with};
 use crate::pace;
@@ -30,22 +30,6 @@ const ID_BYTES_MAX: usize = 128;
 
 /// The longest secret. Those of AWS have 40 characters.
 const SECRET_BYTES_MAX: usize = 256;
-
-/// A key to be created.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct NewKey {
-    /// Its user; by default the caller.
-    user: Option<String>,
-    /// Together with `secret`: a key that programs have already.
-    id: Option<String>,
-    secret: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Changed {
-    #[serde(deserialize_with = "flag")]
-    active: bool,
-}
 
 fn setting(id: &str) -> SettingKey {
     SettingKey::global(SettingKind::AccessKey, id)
@@ -93,37 +77,39 @@ impl<'k> KeyRow<'k> {
 }
 
 impl Row for KeyRow<'_> {
-    type Shown = Value;
+    type Shown = AccessKey;
 
     fn name(&self) -> Cow<'_, str> {
         format!("{}\n{}", self.id, self.user()).into()
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const ID: &str = field!(AccessKey, id);
+        const USER: &str = field!(AccessKey, user);
+        const ACTIVE: &str = field!(AccessKey, active);
+        const CREATED_AT: &str = field!(AccessKey, created_at);
+        const LAST_USED_AT: &str = field!(AccessKey, last_used_at);
         let time = |ms: Option<i64>| Key::Number(ms.unwrap_or_default() as f64);
         Some(match field {
-            "id" => Key::Text(self.id.into()),
-            "user" => Key::Text(self.user().into()),
-            "active" => Key::Other(self.is_active().into()),
-            "created_at" => time(self.created_ms()),
-            "last_used_at" => time(self.last_used_ms()),
+            ID => Key::Text(self.id.into()),
+            USER => Key::Text(self.user().into()),
+            ACTIVE => Key::Other(self.is_active().into()),
+            CREATED_AT => time(self.created_ms()),
+            LAST_USED_AT => time(self.last_used_ms()),
             _ => return None,
         })
     }
 
-    fn show(&self) -> Value {
-        let mut shown = json!({
-            "id": self.id,
-            "user": self.user(),
-            "active": self.is_active(),
-            "usable": self.keys.find(self.id).is_some(),
-            "created_at": self.created_ms(),
-            "last_used_at": self.last_used_ms(),
-        });
-        if self.stored.is_none() {
-            shown["loopback_only"] = true.into();
+    fn show(&self) -> AccessKey {
+        AccessKey {
+            id: self.id.to_owned(),
+            user: self.user().to_owned(),
+            active: self.is_active(),
+            usable: self.keys.find(self.id).is_some(),
+            created_at: self.created_ms(),
+            last_used_at: self.last_used_ms(),
+            loopback_only: self.stored.is_none(),
         }
-        shown
     }
 }
 
@@ -138,7 +124,7 @@ pub(super) async fn list(
     caller: Caller,
     Query(query): Query<ListQuery>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<AccessKey>, ApiError> {
     spawn_blocking(move || {
         let (directory, keys) = (api.directory.load_full(), &api.access_keys);
         let is_listed = |user: &str| {
@@ -155,13 +141,13 @@ pub(super) async fn list(
                 (a.user(), a.id).cmp(&(b.user(), b.id))
             });
         }
-        part.old_of(&rows)
+        part.of(&rows)
     })
     .await?
 }
 
 /// The key `id`, if `caller` may see it.
-async fn find(api: &Api, caller: &Caller, id: String) -> Result<Value, ApiError> {
+async fn find(api: &Api, caller: &Caller, id: String) -> Result<AccessKey, ApiError> {
     let (directory, keys) = (api.directory.load_full(), api.access_keys.clone());
     let caller = caller.clone();
     let found = spawn_blocking(move || {
@@ -179,7 +165,7 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<AccessKey>, ApiError> {
     find(&api, &caller, id).await.map(Json)
 }
 
@@ -217,9 +203,9 @@ fn chosen(
 pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
-    body: Body<NewKey>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
-    let NewKey { user, id, secret } = body.0?;
+    body: Body<CreateAccessKey>,
+) -> Result<(StatusCode, Json<CreatedAccessKey>), ApiError> {
+    let CreateAccessKey { user, id, secret } = body.0?;
     let user = user.unwrap_or_else(|| caller.user.name().to_string());
     if !owns(&caller, &user) {
         let why = "only administrators create access keys for others, and only the broker's own \
@@ -249,10 +235,9 @@ pub(super) async fn post(
     }
     repair(&api).await?;
     let table = api.access_keys.made(&id, &user, &secret).map_err(refused)?;
-    let created = table.get("created").and_then(ModelValue::as_i64);
+    let created_at = table.get("created").and_then(ModelValue::as_i64);
     set_with(&mut api.operator().await?, setting(&id), Some(table)).await?;
-    let made = json!({ "id": id, "secret": secret, "user": user, "created_at": created });
-    Ok((StatusCode::CREATED, Json(made)))
+    Ok((StatusCode::CREATED, Json(CreatedAccessKey { id, secret, user, created_at })))
 }
 
 /// Whose key the stored `table` is, if `caller` may change it.
@@ -266,9 +251,9 @@ pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path(id): Path<String>,
-    body: Body<Changed>,
+    body: Body<UpdateAccessKey>,
 ) -> Result<StatusCode, ApiError> {
-    let Changed { active } = body.0?;
+    let UpdateAccessKey { active } = body.0?;
     let is_revoked = |table: &Table| table.get("secret").is_none();
     let change = |stored: Option<&Table>| {
         if stored.is_none() && id == DEFAULT_ACCESS_KEY && owns(&caller, GUEST) {

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use isthmus_api::backup::{BackupSummary, CreateBackup, RestoreResumed};
 use isthmus_broker::storage::RealStorage;
 use isthmus_broker::{Backup, BackupError, Broker, RestorePause};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
@@ -19,19 +18,14 @@ use super::{ApiError, ApiState};
 /// The suffix of a backup's directory until it is complete and synced.
 const PARTIAL: &str = ".partial";
 
-#[derive(Debug, Deserialize)]
-pub(super) struct BackupBody {
-    directory: PathBuf,
-}
-
 /// Makes a backup and describes it.
 pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
-    body: Body<BackupBody>,
-) -> Result<Json<Value>, ApiError> {
+    body: Body<CreateBackup>,
+) -> Result<Json<BackupSummary>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let BackupBody { directory } = body.0.map_err(|error| {
+    let CreateBackup { directory } = body.0.map_err(|error| {
         let form = r#"{"directory": "/absolute/path"}"#;
         ApiError::Invalid(format!("the body must be {form}: {error}"))
     })?;
@@ -41,25 +35,23 @@ pub(super) async fn post(
     // A task of its own, so that it continues if the client disconnects. The log tells how it
     // ended.
     let backup = tokio::spawn(async move { target.fill(&broker).await }).await;
-    let backup = backup.map_err(|_| ApiError::Unavailable)??;
-    Ok(Json(json!({
-        "directory": directory,
-        "index": backup.index,
-        "page_files": backup.page_files,
-        "bytes": backup.bytes,
-        "master_key": backup.master_key,
-    })))
+    let Backup { index, page_files, bytes, master_key } =
+        backup.map_err(|_| ApiError::Unavailable)??;
+    Ok(Json(BackupSummary { directory, index, page_files, bytes, master_key }))
 }
 
 /// Ends the pause after a restore.
-pub(super) async fn resume(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+pub(super) async fn resume(
+    State(api): ApiState,
+    caller: Caller,
+) -> Result<Json<RestoreResumed>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let pause = api.inspect(|leader| RestorePause::of(leader.ledger().settings())).await?;
     if let Some(pause) = pause {
         pause.end(&api.operator().await?).await?;
         api.findings.reset().await;
     }
-    Ok(Json(json!({ "resumed": pause.is_some() })))
+    Ok(Json(RestoreResumed { resumed: pause.is_some() }))
 }
 
 /// Where a backup is written: under a temporary name until it is complete.

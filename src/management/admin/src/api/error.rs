@@ -6,10 +6,11 @@ use axum::Json;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use isthmus_api::common::ErrorResponse;
 use isthmus_definitions::Error as DefinitionsError;
 use isthmus_model::CommandError;
 use isthmus_queries::Error as QueryError;
-use serde_json::json;
+use serde::Serialize;
 
 /// Why a request is refused.
 #[derive(Debug, thiserror::Error)]
@@ -87,6 +88,15 @@ impl From<BytesRejection> for ApiError {
     }
 }
 
+/// An error with its position in an SQL statement.
+#[derive(Serialize)]
+struct SqlErrorResponse {
+    #[serde(flatten)]
+    body: ErrorResponse,
+    line: Option<u64>,
+    column: Option<u64>,
+}
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let reason = self.to_string();
@@ -116,11 +126,14 @@ impl IntoResponse for ApiError {
                 (StatusCode::BAD_REQUEST, "bad_request")
             }
         };
-        let mut body = json!({ "error": error, "reason": reason });
-        if let ApiError::Query(QueryError::Sql(problem)) = &self {
-            (body["line"], body["column"]) = (problem.line.into(), problem.column.into());
-        }
-        let mut response = (status, Json(body)).into_response();
+        let body = ErrorResponse { error: error.to_owned(), reason };
+        let mut response = match &self {
+            ApiError::Query(QueryError::Sql(problem)) => {
+                let body = SqlErrorResponse { body, line: problem.line, column: problem.column };
+                (status, Json(body)).into_response()
+            }
+            _ => (status, Json(body)).into_response(),
+        };
         if status == StatusCode::UNAUTHORIZED {
             // Checks made for RabbitMQ log in to this realm only.
             let challenge = HeaderValue::from_static("Basic realm=\"RabbitMQ Management\"");

@@ -1,22 +1,27 @@
-//! IAM policies of users, and roles. The same handlers serve both: a path with a virtual host names
-//! a role.
+//! IAM policies of users, and roles. A path with a virtual host names a role.
 
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::iam::{IamPolicy, IamRole, IamUser, PutIamRole, PutIamUser};
 use isthmus_auth::{FormError, iam};
 use isthmus_broker::FORMAT_4;
+use isthmus_definitions::objects::iam::{show_role, show_user, to_json};
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
-use super::pages::Part;
+use super::pages::{Key, Part};
 use super::setting_rows::{self, Entry, Listing};
+use super::signature::List;
+use super::with_schema::WithSchema;
 use super::{Api, ApiError, ApiState, vhosts};
+
+const POLICIES: &str = field!(IamUser, policies);
 
 /// What a path names: a user or a role, or one of their policies.
 #[derive(Deserialize)]
@@ -47,8 +52,8 @@ impl Listing for Principals {
         self.0
     }
 
-    fn show(&self, entry: Entry<'_>) -> Value {
-        iam::shown(entry.key, entry.table)
+    fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
+        (field == field!(IamUser, name)).then(|| Key::Text(self.text(entry)))
     }
 }
 
@@ -56,28 +61,40 @@ pub(super) async fn users(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<IamUser>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    setting_rows::list(&api, part, Box::new(Principals(SettingKind::IdentityPolicy))).await
+    let show = |entry: Entry<'_>| show_user(entry.key, entry.table);
+    setting_rows::list(&api, part, Principals(SettingKind::IdentityPolicy), show).await
 }
 
 pub(super) async fn roles(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<IamRole>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    setting_rows::list(&api, part, Box::new(Principals(SettingKind::Role))).await
+    let show = |entry: Entry<'_>| show_role(entry.key, entry.table);
+    setting_rows::list(&api, part, Principals(SettingKind::Role), show).await
 }
 
-pub(super) async fn get(
+pub(super) async fn get_user(
     State(api): ApiState,
     caller: Caller,
     Path(named): Path<Named>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<IamUser>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let (settings, key) = (api.settings().await?, named.key());
-    Ok(Json(iam::shown(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
+    Ok(Json(show_user(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
+}
+
+pub(super) async fn get_role(
+    State(api): ApiState,
+    caller: Caller,
+    Path(named): Path<Named>,
+) -> Result<Json<IamRole>, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let (settings, key) = (api.settings().await?, named.key());
+    Ok(Json(show_role(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
 }
 
 fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError> {
@@ -92,28 +109,55 @@ fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError
     }
 }
 
-pub(super) async fn put(
+pub(super) async fn put_user(
     State(api): ApiState,
     caller: Caller,
     Path(named): Path<Named>,
-    body: Bytes,
+    WithSchema(body, _): WithSchema<Bytes, PutIamUser>,
+) -> Result<StatusCode, ApiError> {
+    put(&api, &caller, &named, &body).await
+}
+
+pub(super) async fn put_role(
+    State(api): ApiState,
+    caller: Caller,
+    Path(named): Path<Named>,
+    WithSchema(body, _): WithSchema<Bytes, PutIamRole>,
+) -> Result<StatusCode, ApiError> {
+    put(&api, &caller, &named, &body).await
+}
+
+pub(super) async fn put_policy(
+    State(api): ApiState,
+    caller: Caller,
+    Path(named): Path<Named>,
+    WithSchema(body, _): WithSchema<Bytes, IamPolicy>,
+) -> Result<StatusCode, ApiError> {
+    put(&api, &caller, &named, &body).await
+}
+
+async fn put(
+    api: &Api,
+    caller: &Caller,
+    named: &Named,
+    body: &[u8],
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let (key, given) = (named.key(), valid(iam::read_body(&body))?);
-    if let Some(vhost) = named.vhost.as_deref().or(given["vhost"].as_str())
-        && !vhosts::names(&api).await?.iter().any(|known| **known == *vhost)
+    let (key, given) = (named.key(), valid(iam::read_body(body))?);
+    if let Some(vhost) = named.vhost.as_deref().or(given[field!(PutIamUser, vhost)].as_str())
+        && !vhosts::names(api).await?.iter().any(|known| **known == *vhost)
     {
         return Err(ApiError::Invalid(format!("there is no virtual host '{vhost}'")));
     }
     let change = |stored: Option<&Table>| {
-        let Some(policy) = &named.policy else { return checked(&api, &key, &given).map(Some) };
+        let Some(policy) = &named.policy else { return checked(api, &key, &given).map(Some) };
         let mut whole = match stored {
-            Some(table) => iam::shown(&key, table),
+            Some(table) => to_json(&key, table),
             None if key.kind == SettingKind::Role => return Err(ApiError::NotFound),
             None => json!({}),
         };
-        whole["policies"][policy] = given;
-        checked(&api, &key, &whole).map(Some)
+        whole[POLICIES][policy] = given;
+        checked(api, &key, &whole).map(Some)
     };
     let was_set = api.change(named.key(), change).await?;
     Ok(if was_set { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
@@ -127,10 +171,10 @@ pub(super) async fn delete(
     caller.must_be(Tag::Administrator)?;
     let key = named.key();
     let change = |stored: Option<&Table>| {
-        let mut whole = iam::shown(&key, stored.ok_or(ApiError::NotFound)?);
+        let mut whole = to_json(&key, stored.ok_or(ApiError::NotFound)?);
         let Some(policy) = &named.policy else { return Ok(None) };
         // The setting stays when its last policy goes: removing an Allow must not widen anything.
-        let removed = whole["policies"].as_object_mut().and_then(|all| all.remove(policy));
+        let removed = whole[POLICIES].as_object_mut().and_then(|all| all.remove(policy));
         removed.ok_or(ApiError::NotFound)?;
         checked(&api, &key, &whole).map(Some)
     };

@@ -6,12 +6,10 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use isthmus_api::users::{KeyRingKey, KeyRingState, KeyRingStatus, RotateKeyRing};
 use isthmus_auth::{KeyRing, RingError, RingState};
 use isthmus_broker::Client;
-use isthmus_definitions::objects::lenient::flag;
 use isthmus_model::SettingKind;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
@@ -81,34 +79,29 @@ impl Api {
     }
 }
 
-pub(super) async fn get(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+pub(super) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+) -> Result<Json<KeyRingStatus>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let (state, keys) = match api.key_ring().state() {
-        RingState::Missing => ("missing", Vec::new()),
-        RingState::Locked => ("locked", Vec::new()),
-        RingState::Open(keys) => ("open", keys),
+        RingState::Missing => (KeyRingState::Missing, Vec::new()),
+        RingState::Locked => (KeyRingState::Locked, Vec::new()),
+        RingState::Open(keys) => (KeyRingState::Open, keys),
     };
-    let key = |(number, created): (u8, i64)| json!({ "number": number, "created_at": created });
-    let problem = api.key_ring().repaired().err().map(|error| error.to_string());
-    let keys: Vec<Value> = keys.into_iter().map(key).collect();
-    Ok(Json(json!({ "state": state, "reason": problem, "keys": keys })))
-}
-
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct Rotation {
-    /// Whether a ring is given up that cannot be decrypted, with all access keys.
-    #[serde(default, deserialize_with = "flag")]
-    discard: bool,
+    let keys = keys.into_iter().map(|(number, created_at)| KeyRingKey { number, created_at });
+    let reason = api.key_ring().repaired().err().map(|error| error.to_string());
+    Ok(Json(KeyRingStatus { state, reason, keys: keys.collect() }))
 }
 
 /// Gives the ring a new key. What the one before has encrypted can still be read; what is older cannot.
 pub(super) async fn rotate(
     State(api): ApiState,
     caller: Caller,
-    body: Body<Rotation>,
+    body: Body<RotateKeyRing>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let Rotation { discard } = body.0?;
+    let RotateKeyRing { discard } = body.0?;
     // In a task of its own, so that it completes even if the client disconnects.
     let rotating = request::spawn(async move {
         let _guard = api.changing.lock().await;

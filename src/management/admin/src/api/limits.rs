@@ -3,18 +3,14 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue, json as convert};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use isthmus_api::users::{SetLimit, UserLimits};
+use isthmus_api::vhosts::VhostLimits;
+use isthmus_definitions::objects::to_object;
+use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState};
-
-#[derive(Debug, Deserialize)]
-pub(super) struct LimitBody {
-    value: i64,
-}
 
 fn user_key(name: &str) -> SettingKey {
     SettingKey::global(SettingKind::UserLimit, name)
@@ -24,19 +20,24 @@ fn vhost_key(name: &str) -> SettingKey {
     SettingKey::of_vhost(SettingKind::VhostLimit, name, "")
 }
 
+fn show_user(key: &SettingKey, table: &Table) -> UserLimits {
+    UserLimits { user: key.name.to_string(), value: to_object(table) }
+}
+
+fn show_vhost(key: &SettingKey, table: &Table) -> VhostLimits {
+    VhostLimits { vhost: key.vhost.to_string(), value: to_object(table) }
+}
+
 /// The limits of all users or all virtual hosts that have any, or of the one called `name`.
-async fn of_kind(
+async fn of_kind<T>(
     api: &Api,
     caller: &Caller,
     kind: SettingKind,
     name: Option<&str>,
-) -> Result<Json<Value>, ApiError> {
+    show: fn(&SettingKey, &Table) -> T,
+) -> Result<Json<Vec<T>>, ApiError> {
     caller.must_be(Tag::Monitoring)?;
     let settings = api.settings().await?;
-    let show = |key: &SettingKey, table: &Table| match kind {
-        SettingKind::UserLimit => json!({ "user": &*key.name, "value": convert::object(table) }),
-        _ => json!({ "vhost": &*key.vhost, "value": convert::object(table) }),
-    };
     Ok(Json(match name {
         None => settings.of_kind(kind).map(|(key, table)| show(key, table)).collect(),
         Some(name) => {
@@ -71,23 +72,23 @@ async fn set(
 pub(super) async fn list_users(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
-    of_kind(&api, &caller, SettingKind::UserLimit, None).await
+) -> Result<Json<Vec<UserLimits>>, ApiError> {
+    of_kind(&api, &caller, SettingKind::UserLimit, None, show_user).await
 }
 
 pub(super) async fn list_user(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    of_kind(&api, &caller, SettingKind::UserLimit, Some(&name)).await
+) -> Result<Json<Vec<UserLimits>>, ApiError> {
+    of_kind(&api, &caller, SettingKind::UserLimit, Some(&name), show_user).await
 }
 
 pub(super) async fn put_user(
     State(api): ApiState,
     caller: Caller,
     Path((name, limit)): Path<(String, String)>,
-    body: Body<LimitBody>,
+    body: Body<SetLimit>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let body = body.0?;
@@ -109,23 +110,23 @@ pub(super) async fn delete_user(
 pub(super) async fn list_vhosts(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
-    of_kind(&api, &caller, SettingKind::VhostLimit, None).await
+) -> Result<Json<Vec<VhostLimits>>, ApiError> {
+    of_kind(&api, &caller, SettingKind::VhostLimit, None, show_vhost).await
 }
 
 pub(super) async fn list_vhost(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    of_kind(&api, &caller, SettingKind::VhostLimit, Some(&name)).await
+) -> Result<Json<Vec<VhostLimits>>, ApiError> {
+    of_kind(&api, &caller, SettingKind::VhostLimit, Some(&name), show_vhost).await
 }
 
 pub(super) async fn put_vhost(
     State(api): ApiState,
     caller: Caller,
     Path((name, limit)): Path<(String, String)>,
-    body: Body<LimitBody>,
+    body: Body<SetLimit>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let body = body.0?;

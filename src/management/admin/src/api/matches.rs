@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use isthmus_broker::policy::{Effective, NamedPolicy, Policy};
+use isthmus_api::policies::{Policy, PolicyMatch, PolicyMatches, PolicyPreview};
+use isthmus_broker::policy::{Effective, NamedPolicy};
 use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::policies::{self, Kind};
+use super::signature::Either;
 use super::view::{View, spawn_blocking};
 use super::{Api, ApiError, ApiState};
 
@@ -23,7 +24,7 @@ const TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A policy that is not there yet.
 #[derive(Debug, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct PreviewQuery {
     pattern: Option<String>,
     #[serde(rename = "apply-to")]
     apply_to: Option<String>,
@@ -39,22 +40,24 @@ pub(super) async fn get(
     caller: Caller,
     kind: Kind,
     Path((vhost, name)): Path<(String, String)>,
-    Query(asked): Query<Asked>,
-) -> Result<Json<Value>, ApiError> {
-    match &asked.pattern {
+    Query(query): Query<PreviewQuery>,
+) -> Result<Either<Json<Policy>, Json<PolicyPreview>>, ApiError> {
+    match &query.pattern {
         Some(pattern) if name == "matches" => {
             caller.must_see(&api, &vhost).await?;
-            let table = table(pattern, &asked);
-            preview(&api, kind.0, vhost, asked.name.unwrap_or_default(), table).await
+            let table = table(pattern, &query);
+            preview(&api, kind.0, vhost, query.name.unwrap_or_default(), table)
+                .await
+                .map(Either::Right)
         }
-        _ => policies::get(State(api), caller, kind, Path((vhost, name))).await,
+        _ => policies::get(State(api), caller, kind, Path((vhost, name))).await.map(Either::Left),
     }
 }
 
 /// The policy as a setting. What it would set does not matter.
-fn table(pattern: &str, asked: &Asked) -> Table {
+fn table(pattern: &str, query: &PreviewQuery) -> Table {
     let text = |text: &str| ModelValue::String(text.to_owned());
-    let setting = match asked.apply_to.as_deref() {
+    let setting = match query.apply_to.as_deref() {
         Some("topics") => {
             let target = ModelValue::Map(Table(vec![("queue".to_owned(), text("any"))]));
             ("forward-to".to_owned(), ModelValue::List(vec![target]))
@@ -65,8 +68,8 @@ fn table(pattern: &str, asked: &Asked) -> Table {
     let definition = Table(vec![setting]);
     Table(vec![
         ("pattern".to_owned(), text(pattern)),
-        ("apply-to".to_owned(), text(asked.apply_to.as_deref().unwrap_or("all"))),
-        ("priority".to_owned(), ModelValue::Int(asked.priority.unwrap_or(0))),
+        ("apply-to".to_owned(), text(query.apply_to.as_deref().unwrap_or("all"))),
+        ("priority".to_owned(), ModelValue::Int(query.priority.unwrap_or(0))),
         ("definition".to_owned(), ModelValue::Map(definition)),
     ])
 }
@@ -77,8 +80,9 @@ async fn preview(
     vhost: String,
     name: String,
     table: Table,
-) -> Result<Json<Value>, ApiError> {
-    Policy::parse(kind, &table).map_err(|error| ApiError::Invalid(error.to_string()))?;
+) -> Result<Json<PolicyPreview>, ApiError> {
+    isthmus_broker::Policy::parse(kind, &table)
+        .map_err(|error| ApiError::Invalid(error.to_string()))?;
     let turn = Arc::clone(&api.matching).lock_owned().await;
     let view = api.view().await?;
     let compared = move || {
@@ -96,7 +100,7 @@ fn compare(
     key: &SettingKey,
     table: &Arc<Table>,
     until: Instant,
-) -> Result<Value, ApiError> {
+) -> Result<PolicyPreview, ApiError> {
     let View { topology, policies: now, .. } = view;
     let (mut alone, mut then) = (now.emptied(), now.clone());
     alone.set(key, Some(table));
@@ -119,7 +123,7 @@ fn compare(
         let [now, then] = [now, &then].map(|all| of(all.of_exchange(&key.vhost, &exchange.name)));
         Some(matched(&exchange.name, key, now, then))
     });
-    let found = json!({ "queues": listed(queues), "exchanges": listed(exchanges) });
+    let found = PolicyPreview { queues: listed(queues), exchanges: listed(exchanges) };
     if is_late() {
         let why = "pattern: matching it against all names takes too long. Patterns without \
              look-around and back-references are faster";
@@ -135,30 +139,31 @@ fn matched(
     key: &SettingKey,
     now: Option<Arc<NamedPolicy>>,
     then: Option<Arc<NamedPolicy>>,
-) -> (bool, Value) {
+) -> (bool, PolicyMatch) {
     let applies = then.as_ref().is_some_and(|then| then.name == key.name);
     let other = if applies { now.filter(|now| now.name != key.name) } else { then };
     let other = other.map(|other| other.name.to_string());
     let (replaces, overridden_by) = if applies { (other, None) } else { (None, other) };
-    let shown = json!({ "name": name, "replaces": replaces, "overridden_by": overridden_by });
-    (applies, shown)
+    (applies, PolicyMatch { name: name.to_owned(), replaces, overridden_by })
 }
 
 /// The first names, and how many there are in all.
-fn listed(all: impl Iterator<Item = (bool, Value)>) -> Value {
-    let (mut total, mut applied, mut items) = (0, 0, Vec::new());
-    for (applies, shown) in all {
-        total += 1;
-        applied += u64::from(applies);
-        if items.len() < LISTED_MAX {
-            items.push(shown);
+fn listed(all: impl Iterator<Item = (bool, PolicyMatch)>) -> PolicyMatches {
+    let mut matches = PolicyMatches::default();
+    for (applies, item) in all {
+        matches.matching += 1;
+        matches.applies_to += u64::from(applies);
+        if matches.items.len() < LISTED_MAX {
+            matches.items.push(item);
         }
     }
-    json!({ "matching": total, "applies_to": applied, "items": items })
+    matches
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::super::tests::World;
     use super::*;
 
@@ -171,8 +176,8 @@ mod tests {
         let policy = |pattern: &str, priority: i64| json!({ "pattern": pattern, "priority": priority, "definition": { "max-length": 5 } });
         assert_eq!(world.put("policies/%2F/low", &policy("^orders$", 1)).await, 201);
         assert_eq!(world.put("policies/%2F/high", &policy("eu$", 9)).await, 201);
-        let asked = "policies/%2F/matches?pattern=%5Eorders&priority=5&apply-to=queues";
-        let found = world.get(asked).await.json;
+        let query = "policies/%2F/matches?pattern=%5Eorders&priority=5&apply-to=queues";
+        let found = world.get(query).await.json;
         assert_eq!(
             (&found["queues"]["matching"], &found["queues"]["applies_to"]),
             (&json!(2), &json!(1))
@@ -186,8 +191,8 @@ mod tests {
         );
         assert_eq!(found["exchanges"]["matching"], 0);
         let key = SettingKey::of_vhost(SettingKind::Policy, "/", "new");
-        let asked = Asked { pattern: None, apply_to: None, priority: None, name: None };
-        let (view, table) = (world.api.view().await.expect("it leads"), table("a", &asked));
+        let query = PreviewQuery { pattern: None, apply_to: None, priority: None, name: None };
+        let (view, table) = (world.api.view().await.expect("it leads"), table("a", &query));
         let late = compare(&view, &key, &Arc::new(table), Instant::now());
         assert!(matches!(late, Err(ApiError::Invalid(_))), "a part is no answer");
         assert_eq!(world.get("policies/%2F/matches?pattern=(").await.status, 400);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use isthmus_api::users::{PermissionCheck, PermissionRule};
 use isthmus_auth::{Question, Rule, Verdict};
 use isthmus_model::{Action, Resource};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::{ApiError, ApiState};
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct CheckQuery {
     vhost: String,
     what: String,
     /// The queue or exchange; for `publish` the default exchange if it is missing.
@@ -25,7 +25,7 @@ pub(super) struct Asked {
     client: Option<String>,
 }
 
-impl Asked {
+impl CheckQuery {
     /// The permission that is needed, and for what.
     fn question(&self) -> Result<Question<'_>, ApiError> {
         let (queue, exchange) = (Resource::Queue(&self.name), Resource::Exchange(&self.name));
@@ -51,19 +51,19 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(user): Path<String>,
-    Query(asked): Query<Asked>,
-) -> Result<Json<Value>, ApiError> {
+    Query(query): Query<CheckQuery>,
+) -> Result<Json<PermissionCheck>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let directory = api.directory.load_full();
     if directory.user(&user).is_none() {
         return Err(ApiError::NotFound);
     }
-    let question = asked.question()?;
-    let (user, vhost): (Arc<str>, Arc<str>) = (user.into(), (&*asked.vhost).into());
+    let question = query.question()?;
+    let (user, vhost): (Arc<str>, Arc<str>) = (user.into(), (&*query.vhost).into());
     Ok(Json(show(&question, &user, &vhost, directory.may(&user, &vhost, &question))))
 }
 
-fn show(question: &Question<'_>, user: &str, vhost: &str, verdict: Verdict) -> Value {
+fn show(question: &Question<'_>, user: &str, vhost: &str, verdict: Verdict) -> PermissionCheck {
     let (action, resource) = (question.action.name(), question.resource);
     let (kind, name) = (resource.kind(), resource.name());
     let is_allowed = verdict.is_allowed;
@@ -71,12 +71,12 @@ fn show(question: &Question<'_>, user: &str, vhost: &str, verdict: Verdict) -> V
     let (rule, pattern, reason) = match verdict.rule {
         Rule::NoPermissions => {
             let reason = format!("{user} has no permissions in the virtual host {vhost}");
-            ("none", None, reason)
+            (PermissionRule::None, None, reason)
         }
         Rule::Permission(pattern) => {
             let reason =
                 format!("the {action} permission '{pattern}' {matches} the {kind} '{name}'");
-            ("permission", Some(pattern), reason)
+            (PermissionRule::Permission, Some(pattern), reason)
         }
         Rule::Topic(pattern) => {
             let key = question.key.unwrap_or_default();
@@ -84,14 +84,8 @@ fn show(question: &Question<'_>, user: &str, vhost: &str, verdict: Verdict) -> V
                 "the topic permission '{pattern}' to {action} in the exchange '{name}' {matches} the \
                  routing key '{key}'"
             );
-            ("topic_permission", Some(pattern), reason)
+            (PermissionRule::TopicPermission, Some(pattern), reason)
         }
     };
-    json!({
-        "allowed": is_allowed,
-        "reason": reason,
-        "rule": rule,
-        "permission": action,
-        "pattern": pattern,
-    })
+    PermissionCheck { allowed: is_allowed, reason, rule, permission: action, pattern }
 }

@@ -85,6 +85,7 @@ mod transactions;
 mod users;
 mod vhosts;
 mod view;
+mod with_schema;
 
 use std::sync::{Arc, OnceLock};
 

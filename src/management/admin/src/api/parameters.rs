@@ -4,18 +4,21 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use isthmus_api::common::Object;
+use isthmus_api::policies::{GlobalParameter, Parameter, SetParameter};
 use isthmus_definitions::objects::parameter::{
     BRIDGE_COMPONENT, CLUSTER_NAME, VALUE, all, all_global, check_component, check_global,
     is_federation, table,
 };
 use isthmus_definitions::objects::query;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::body::Body;
 use super::bridges::{self, BridgeAction};
 use super::caller::{Caller, Tag};
 use super::federation::upstreams;
+use super::with_schema::WithSchema;
 use super::{Api, ApiError, ApiState};
 
 /// Components whose parameters are settings of their own here, and where these are set.
@@ -26,58 +29,59 @@ const SET_ELSEWHERE: [(&str, &str); 4] = [
     ("vhost-limits", "/api/vhost-limits"),
 ];
 
-/// The parameters that `caller` may see and whose fields are as in `wanted`.
+/// The parameters that `caller` may see and that `is_wanted` accepts.
 async fn seen(
     api: &Api,
     caller: &Caller,
-    wanted: &[(&str, &str)],
-) -> Result<Json<Value>, ApiError> {
+    is_wanted: &(dyn Fn(&Parameter) -> bool + Sync),
+) -> Result<Json<Vec<Parameter>>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
     let mut seen = Vec::new();
     for parameter in all(&api.settings().await?) {
-        let vhost = parameter["vhost"].as_str().unwrap_or_default();
-        let is_wanted = wanted.iter().all(|(field, value)| parameter[*field] == **value);
-        if is_wanted && caller.sees(vhost).await {
+        if is_wanted(&parameter) && caller.sees(&parameter.vhost).await {
             seen.push(parameter);
         }
     }
-    Ok(Json(Value::Array(seen)))
+    Ok(Json(seen))
 }
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    seen(&api, &caller, &[]).await
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+) -> Result<Json<Vec<Parameter>>, ApiError> {
+    seen(&api, &caller, &|_| true).await
 }
 
 pub(super) async fn list_of_component(
     State(api): ApiState,
     caller: Caller,
     Path(component): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    seen(&api, &caller, &[("component", &component)]).await
+) -> Result<Json<Vec<Parameter>>, ApiError> {
+    seen(&api, &caller, &|one| one.component == component).await
 }
 
 pub(super) async fn list_of_vhost(
     State(api): ApiState,
     caller: Caller,
     Path((component, vhost)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<Parameter>>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    seen(&api, &caller, &[("component", &component), ("vhost", &vhost)]).await
+    seen(&api, &caller, &|one| one.component == component && one.vhost == vhost).await
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((component, vhost, name)): Path<(String, String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Parameter>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let wanted = [("component", &*component), ("vhost", &*vhost), ("name", &*name)];
-    let Json(mut found) = seen(&api, &caller, &wanted).await?;
-    let first = found.get_mut(0).map(Value::take);
-    first.map(Json).ok_or(ApiError::NotFound)
+    let is_wanted =
+        |one: &Parameter| one.component == component && one.vhost == vhost && one.name == name;
+    let Json(found) = seen(&api, &caller, &is_wanted).await?;
+    found.into_iter().next().map(Json).ok_or(ApiError::NotFound)
 }
 
-fn given(body: Body<Map<String, Value>>) -> Result<Value, ApiError> {
+fn given(body: Body<Object>) -> Result<Value, ApiError> {
     body.0?.remove(VALUE).ok_or_else(|| ApiError::Invalid(format!("'{VALUE}' is missing")))
 }
 
@@ -112,7 +116,7 @@ pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path(path): Path<(String, String, String)>,
-    body: Body<Map<String, Value>>,
+    WithSchema(body, _): WithSchema<Body<Object>, SetParameter>,
 ) -> Result<StatusCode, ApiError> {
     let key = settable(&api, &caller, &path).await?;
     if path.0 == BRIDGE_COMPONENT {
@@ -144,19 +148,19 @@ pub(super) async fn delete(
 pub(super) async fn list_global(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<GlobalParameter>>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
-    Ok(Json(Value::Array(all_global(&api.settings().await?))))
+    Ok(Json(all_global(&api.settings().await?)))
 }
 
 pub(super) async fn get_global(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<GlobalParameter>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
     let found =
-        all_global(&api.settings().await?).into_iter().find(|parameter| parameter["name"] == *name);
+        all_global(&api.settings().await?).into_iter().find(|parameter| parameter.name == name);
     found.map(Json).ok_or(ApiError::NotFound)
 }
 
@@ -164,7 +168,7 @@ pub(super) async fn put_global(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
-    body: Body<Map<String, Value>>,
+    WithSchema(body, _): WithSchema<Body<Object>, SetParameter>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let value = given(body)?;

@@ -5,32 +5,20 @@ use std::borrow::Cow;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use isthmus_auth::{Permission, TopicPermission};
+use isthmus_api::field;
+use isthmus_api::users::{
+    Permission, SetPermission, SetTopicPatterns, SetTopicPermission, TopicPermission,
+};
 use isthmus_definitions::objects::permission::{show, show_topic, with_topic, without_topic};
 use isthmus_model::{SettingKey, SettingKind, Table};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part};
 use super::setting_rows::{self, Entry, Listing};
+use super::signature::List;
 use super::{Api, ApiError, ApiState};
-
-#[derive(Debug, Deserialize)]
-pub(super) struct PermissionBody {
-    configure: String,
-    write: String,
-    read: String,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct TopicBody {
-    exchange: String,
-    write: String,
-    read: String,
-}
 
 /// The user or the virtual host that a path names, if any.
 #[derive(Debug, Deserialize)]
@@ -72,33 +60,30 @@ impl Listing for Permissions {
     }
 
     fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
+        const USER: &str = field!(Permission, user);
+        const VHOST: &str = field!(Permission, vhost);
+        const EXCHANGE: &str = field!(TopicPermission, exchange);
         Some(Key::Text(Cow::Borrowed(match field {
-            "user" => &*entry.key.name,
-            "vhost" => &*entry.key.vhost,
-            "exchange" => self.exchange(entry)?,
+            USER => &*entry.key.name,
+            VHOST => &*entry.key.vhost,
+            EXCHANGE => self.exchange(entry)?,
             _ => return None,
         })))
     }
-
-    fn show(&self, Entry { key, table, index, .. }: Entry<'_>) -> Value {
-        match self.0 {
-            SettingKind::TopicPermission => show_topic(key, &table.0[index]).unwrap_or_default(),
-            _ => show(key, table),
-        }
-    }
 }
 
-async fn list_of(
+async fn list_of<T: Serialize + 'static>(
     api: &Api,
     caller: &Caller,
     part: Part,
     listing: Permissions,
-) -> Result<Response, ApiError> {
+    row: fn(Entry<'_>) -> T,
+) -> Result<List<T>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     if let Some(vhost) = &listing.1.vhost {
         caller.must_see(api, vhost).await?;
     }
-    setting_rows::list(api, part, Box::new(listing)).await
+    setting_rows::list(api, part, listing, row).await
 }
 
 pub(super) async fn list(
@@ -106,15 +91,16 @@ pub(super) async fn list(
     caller: Caller,
     Path(scope): Path<Scope>,
     part: Part,
-) -> Result<Response, ApiError> {
-    list_of(&api, &caller, part, Permissions(SettingKind::Permission, scope)).await
+) -> Result<List<Permission>, ApiError> {
+    let row = |entry: Entry<'_>| show(entry.key, entry.table);
+    list_of(&api, &caller, part, Permissions(SettingKind::Permission, scope), row).await
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Permission>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
     let settings = api.settings().await?;
@@ -125,12 +111,12 @@ pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
-    body: Body<PermissionBody>,
+    body: Body<SetPermission>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let body = body.0?;
     let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
-    let table = Permission::table(&body.configure, &body.write, &body.read);
+    let table = isthmus_auth::Permission::table(&body.configure, &body.write, &body.read);
     let had = api.change(key, |_| must_exist(&api, &user).map(|()| Some(table))).await?;
     Ok(if had { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
@@ -158,38 +144,39 @@ pub(super) async fn list_topics(
     caller: Caller,
     Path(scope): Path<Scope>,
     part: Part,
-) -> Result<Response, ApiError> {
-    list_of(&api, &caller, part, Permissions(SettingKind::TopicPermission, scope)).await
+) -> Result<List<TopicPermission>, ApiError> {
+    let row = |entry: Entry<'_>| show_topic(entry.key, &entry.table.0[entry.index]);
+    list_of(&api, &caller, part, Permissions(SettingKind::TopicPermission, scope), row).await
 }
 
 /// The topic permissions of `user` in `vhost`.
-async fn topics_of(api: &Api, vhost: &str, user: &str) -> Result<Vec<Value>, ApiError> {
+async fn topics_of(api: &Api, vhost: &str, user: &str) -> Result<Vec<TopicPermission>, ApiError> {
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, vhost, user);
     let settings = api.settings().await?;
     let entries = settings.get(&key).map_or(&[][..], |table| &table.0[..]);
-    Ok(entries.iter().filter_map(|entry| show_topic(&key, entry)).collect())
+    Ok(entries.iter().map(|entry| show_topic(&key, entry)).collect())
 }
 
 pub(super) async fn get_topics(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<TopicPermission>>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let found = topics_of(&api, &vhost, &user).await?;
-    if found.is_empty() { Err(ApiError::NotFound) } else { Ok(Json(json!(found))) }
+    if found.is_empty() { Err(ApiError::NotFound) } else { Ok(Json(found)) }
 }
 
 pub(super) async fn put_topics(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, user)): Path<(String, String)>,
-    body: Body<TopicBody>,
+    body: Body<SetTopicPermission>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let body = body.0?;
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, &vhost, &user);
-    let entry = TopicPermission::entry(&body.exchange, &body.write, &body.read);
+    let entry = isthmus_auth::TopicPermission::entry(&body.exchange, &body.write, &body.read);
     api.change(key, |before| must_exist(&api, &user).map(|()| with_topic(before, entry))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -199,29 +186,23 @@ pub(super) async fn get_topic(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<TopicPermission>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let found = topics_of(&api, &vhost, &user).await?;
-    let found = found.into_iter().find(|permission| permission["exchange"] == *exchange);
+    let found = found.into_iter().find(|permission| permission.exchange == exchange);
     found.map(Json).ok_or(ApiError::NotFound)
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct TopicPatternsBody {
-    write: String,
-    read: String,
 }
 
 pub(super) async fn put_topic(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
-    body: Body<TopicPatternsBody>,
+    body: Body<SetTopicPatterns>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let TopicPatternsBody { write, read } = body.0?;
+    let SetTopicPatterns { write, read } = body.0?;
     let key = SettingKey::of_vhost(SettingKind::TopicPermission, &vhost, &user);
-    let entry = TopicPermission::entry(&exchange, &write, &read);
+    let entry = isthmus_auth::TopicPermission::entry(&exchange, &write, &read);
     api.change(key, |before| must_exist(&api, &user).map(|()| with_topic(before, entry))).await?;
     Ok(StatusCode::NO_CONTENT)
 }

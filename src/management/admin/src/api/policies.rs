@@ -9,15 +9,18 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::response::Response;
+use isthmus_api::common::Object;
+use isthmus_api::field;
+use isthmus_api::policies::{Policy, PutPolicy};
 use isthmus_definitions::objects::policy;
 use isthmus_model::{SettingKey, SettingKind, Table};
-use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
+use super::with_schema::WithSchema;
 use super::{Api, ApiError, ApiState, vhosts};
 use crate::pace;
 
@@ -42,7 +45,7 @@ impl Listed<'_> {
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = Policy;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.name)
@@ -53,16 +56,19 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const NAME: &str = field!(Policy, name);
+        const VHOST: &str = field!(Policy, vhost);
+        const PATTERN: &str = field!(Policy, pattern);
         match field {
-            "name" => Some(Key::Text(self.name())),
-            "vhost" => Some(Key::Text(Cow::Borrowed(&self.0.vhost))),
-            "pattern" => Some(Key::Text(self.pattern().into())),
+            NAME => Some(Key::Text(self.name())),
+            VHOST => Some(Key::Text(Cow::Borrowed(&self.0.vhost))),
+            PATTERN => Some(Key::Text(self.pattern().into())),
             _ => None,
         }
     }
 
-    fn show(&self) -> Value {
-        policy::to_json(self.0, self.1)
+    fn show(&self) -> Policy {
+        policy::show(self.0, self.1)
     }
 }
 
@@ -72,12 +78,12 @@ async fn listed(
     kind: SettingKind,
     vhosts: HashSet<Arc<str>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Policy>, ApiError> {
     let settings = api.settings().await?;
     spawn_blocking(move || {
         let seen =
             pace::each(settings.of_kind(kind)).filter(|(key, _)| vhosts.contains(&key.vhost));
-        part.old_of(&seen.map(|(key, table)| Listed(key, table)).collect::<Vec<_>>())
+        part.of(&seen.map(|(key, table)| Listed(key, table)).collect::<Vec<_>>())
     })
     .await?
 }
@@ -87,7 +93,7 @@ pub(super) async fn list(
     caller: Caller,
     Kind(kind): Kind,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Policy>, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
     listed(&api, kind, seen.into_iter().collect(), part).await
 }
@@ -98,7 +104,7 @@ pub(super) async fn list_of_vhost(
     Kind(kind): Kind,
     Path(vhost): Path<String>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Policy>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     listed(&api, kind, HashSet::from([vhost.into()]), part).await
 }
@@ -108,10 +114,10 @@ pub(super) async fn get(
     caller: Caller,
     Kind(kind): Kind,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Policy>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let (settings, key) = (api.settings().await?, SettingKey::of_vhost(kind, &vhost, &name));
-    settings.get(&key).map(|table| Json(policy::to_json(&key, table))).ok_or(ApiError::NotFound)
+    settings.get(&key).map(|table| Json(policy::show(&key, table))).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn put(
@@ -119,7 +125,7 @@ pub(super) async fn put(
     caller: Caller,
     Kind(kind): Kind,
     Path((vhost, name)): Path<(String, String)>,
-    body: Body<Map<String, Value>>,
+    WithSchema(body, _): WithSchema<Body<Object>, PutPolicy>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
     let table = policy::table(body.0?);

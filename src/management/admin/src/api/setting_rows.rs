@@ -3,12 +3,13 @@
 
 use std::borrow::Cow;
 
-use axum::response::Response;
 use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table};
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError};
 use crate::pace;
@@ -38,20 +39,14 @@ pub(super) trait Listing: Send + 'static {
         Cow::Borrowed(&entry.key.name)
     }
 
-    /// A field to sort or filter by, if it is cheaper than [`Listing::show`].
-    fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
-        match field {
-            "name" => Some(Key::Text(Cow::Borrowed(&entry.key.name))),
-            _ => None,
-        }
-    }
-
-    /// The whole row.
-    fn show(&self, entry: Entry<'_>) -> Value;
+    /// A field to sort or filter by, if it is cheaper than building the row.
+    fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>>;
 }
 
+type ToJson = dyn Fn(Entry<'_>) -> Value + Send;
+
 /// Not generic, so that sorting and paging are compiled once for all listings.
-struct SettingRow<'s>(&'s dyn Listing, Entry<'s>);
+struct SettingRow<'s>(&'s dyn Listing, Entry<'s>, &'s ToJson);
 
 impl Row for SettingRow<'_> {
     type Shown = Value;
@@ -65,24 +60,36 @@ impl Row for SettingRow<'_> {
     }
 
     fn show(&self) -> Value {
-        self.0.show(self.1)
+        (self.2)(self.1)
     }
 }
 
-/// The requested part of a listing.
-pub(super) async fn list(
+/// The requested part of a listing, whose rows `show` builds.
+pub(super) async fn list<T: Serialize>(
+    api: &Api,
+    part: Part,
+    listing: impl Listing,
+    show: impl Fn(Entry<'_>) -> T + Send + 'static,
+) -> Result<List<T>, ApiError> {
+    let to_json = Box::new(move |entry: Entry<'_>| json!(show(entry)));
+    list_json(api, part, Box::new(listing), to_json).await.map(List::new)
+}
+
+async fn list_json(
     api: &Api,
     part: Part,
     listing: Box<dyn Listing>,
-) -> Result<Response, ApiError> {
+    to_json: Box<ToJson>,
+) -> Result<List<Value>, ApiError> {
     let settings = api.settings().await?;
     spawn_blocking(move || {
-        let (listing, settings) = (&*listing, &settings);
+        let (listing, to_json, settings) = (&*listing, &*to_json, &settings);
         let rows = pace::each(settings.of_kind(listing.kind())).flat_map(|(key, table)| {
-            let row = move |index| SettingRow(listing, Entry { settings, key, table, index });
+            let row =
+                move |index| SettingRow(listing, Entry { settings, key, table, index }, to_json);
             (0..listing.rows(key, table)).map(row)
         });
-        part.old_of(&Vec::from_iter(rows))
+        part.of(&Vec::from_iter(rows))
     })
     .await?
 }

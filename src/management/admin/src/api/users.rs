@@ -7,27 +7,24 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
-use isthmus_auth::Directory;
-use isthmus_broker::Settings;
-use isthmus_definitions::objects::user::{self, UserBody};
+use isthmus_api::field;
+use isthmus_api::users::{DeleteUsers, HashedPassword, PutUser, SetUserTags, User};
+use isthmus_definitions::objects::user;
 use isthmus_model::{SettingKey, SettingKind, Table, Value as Stored, json as convert};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part};
 use super::setting_rows::{self, Entry, Listing};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, access_keys, connections, request, set_with, vhosts};
 use crate::pace;
 
 #[derive(Default)]
 struct Users {
-    /// For the field `vhosts`: the permissions, and all virtual hosts.
-    access: Option<(Arc<Directory>, Vec<Arc<str>>)>,
-    left_out: HashSet<Arc<str>>,
+    excluded: HashSet<Arc<str>>,
 }
 
 impl Listing for Users {
@@ -36,33 +33,25 @@ impl Listing for Users {
     }
 
     fn rows(&self, key: &SettingKey, _: &Table) -> usize {
-        usize::from(!self.left_out.contains(&key.name))
+        usize::from(!self.excluded.contains(&key.name))
     }
 
     fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
-        let text = match (field, entry.table.get(field)) {
-            ("name", _) => &*entry.key.name,
-            ("tags", Some(Stored::List(tags))) => {
+        const NAME: &str = field!(User, name);
+        const TAGS: &str = field!(User, tags);
+        let text = match (field, entry.table.get("tags")) {
+            (NAME, _) => &*entry.key.name,
+            (TAGS, Some(Stored::List(tags))) => {
                 tags.first().and_then(Stored::as_str).unwrap_or_default()
             }
             _ => return None,
         };
         Some(Key::Text(Cow::Borrowed(text)))
     }
-
-    fn show(&self, Entry { settings, key, table, .. }: Entry<'_>) -> Value {
-        let mut shown = show(settings, &key.name, table);
-        if let Some((directory, vhosts)) = &self.access {
-            let own = pace::each(vhosts).filter(|v| directory.permission(&key.name, v).is_some());
-            shown["vhosts"] = own.map(|vhost| &**vhost).collect();
-        }
-        shown
-    }
 }
 
-fn show(settings: &Settings, name: &str, table: &Table) -> Value {
-    let limits = settings.get(&SettingKey::global(SettingKind::UserLimit, name));
-    user::to_json(name, table, limits.map(|limits| &**limits))
+fn show(entry: Entry<'_>) -> User {
+    user::show(entry.settings, &entry.key.name, entry.table)
 }
 
 #[derive(Debug, Deserialize)]
@@ -77,24 +66,30 @@ pub(super) async fn list(
     caller: Caller,
     Query(query): Query<ListQuery>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<User>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let mut users = Users::default();
-    if query.with_vhosts {
-        users.access = Some((api.directory.load_full(), vhosts::names(&api).await?));
-    }
-    setting_rows::list(&api, part, Box::new(users)).await
+    let directory = api.directory.load_full();
+    let vhosts = if query.with_vhosts { Some(vhosts::names(&api).await?) } else { None };
+    let with_vhosts = move |entry: Entry<'_>| {
+        let vhosts = vhosts.as_ref().map(|all| {
+            let own =
+                pace::each(all).filter(|v| directory.permission(&entry.key.name, v).is_some());
+            own.map(ToString::to_string).collect()
+        });
+        User { vhosts, ..show(entry) }
+    };
+    setting_rows::list(&api, part, Users::default(), with_vhosts).await
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<User>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let settings = api.settings().await?;
     let table = settings.get(&SettingKey::global(SettingKind::User, &name));
-    Ok(Json(show(&settings, &name, table.ok_or(ApiError::NotFound)?)))
+    Ok(Json(user::show(&settings, &name, table.ok_or(ApiError::NotFound)?)))
 }
 
 #[derive(Debug, Deserialize)]
@@ -112,7 +107,7 @@ pub(super) async fn put(
     caller: Caller,
     Path(name): Path<String>,
     Query(query): Query<PutQuery>,
-    body: Body<UserBody>,
+    body: Body<PutUser>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let mut body = body.0?;
@@ -149,17 +144,12 @@ pub(super) async fn put(
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 
-#[derive(Debug, Deserialize)]
-pub(super) struct TagsBody {
-    tags: Vec<String>,
-}
-
 /// Replaces the tags. [`put`] would also replace the password.
 pub(super) async fn put_tags(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
-    body: Body<TagsBody>,
+    body: Body<SetUserTags>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let given = body.0?.tags;
@@ -175,16 +165,11 @@ pub(super) async fn put_tags(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Debug, Deserialize)]
-pub(super) struct Names {
-    users: Vec<String>,
-}
-
 /// Deletes several users. Unknown names are skipped, as in RabbitMQ.
 pub(super) async fn bulk_delete(
     State(api): ApiState,
     caller: Caller,
-    body: Body<Names>,
+    body: Body<DeleteUsers>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let names = body.0?.users;
@@ -206,15 +191,15 @@ pub(super) async fn list_without_permissions(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<User>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let settings = api.settings().await?;
-    let left_out = spawn_blocking(move || {
+    let excluded = spawn_blocking(move || {
         let permissions = pace::each(settings.of_kind(SettingKind::Permission));
         permissions.map(|(key, _)| Arc::clone(&key.name)).collect::<HashSet<_>>()
     });
-    let users = Users { access: None, left_out: left_out.await? };
-    setting_rows::list(&api, part, Box::new(users)).await
+    let users = Users { excluded: excluded.await? };
+    setting_rows::list(&api, part, users, show).await
 }
 
 /// The hash of a password, for `password_hash`.
@@ -222,13 +207,13 @@ pub(super) async fn hash_password(
     State(api): ApiState,
     caller: Caller,
     Path(password): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<HashedPassword>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let hashing = api.hashing.clone();
     let hashed = tokio::task::spawn_blocking(move || hashing.hash(password.as_bytes())).await;
     let hash = hashed.map_err(|_| ApiError::Unavailable)?;
     let hash = hash.map_err(|error| ApiError::Invalid(error.to_string()))?;
-    Ok(Json(json!({ "ok": hash.text() })))
+    Ok(Json(HashedPassword { ok: hash.text() }))
 }
 
 pub(super) async fn delete(

@@ -1,21 +1,23 @@
 //! Virtual hosts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::common::Object;
+use isthmus_api::vhosts::{PutVhost, Vhost};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::vhost;
 use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, VHOST_PROTECTED};
-use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::pages::Part;
+use super::signature::List;
 use super::view::{View, spawn_blocking};
+use super::with_schema::WithSchema;
 use super::{Api, ApiError, ApiState};
 use crate::mirror::{QueueFlags, Wanted, now_ms};
 
@@ -23,10 +25,10 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<Vhost>, ApiError> {
     let seen = seen_by(&caller, &api).await?;
     let rows = statuses(&api, seen).await?;
-    spawn_blocking(move || part.old_of(&rows)).await?
+    spawn_blocking(move || part.of_shown(&rows)).await?
 }
 
 /// The names of all virtual hosts, sorted.
@@ -49,29 +51,28 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vhost>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     statuses(&api, vec![vhost.into()]).await?.pop().map(Json).ok_or(ApiError::NotFound)
 }
 
-async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiError> {
+async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Vhost>, ApiError> {
     let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let View { topology, settings, .. } = api.view().await?;
     // The leader serves a virtual host for every node.
-    let running = api.node_names().into_iter().map(|node| (node, Value::from("running")));
-    let cluster_state = Value::Object(running.collect());
+    let running = api.node_names().into_iter().map(|node| (node, "running".to_owned()));
+    let cluster_state = BTreeMap::from_iter(running);
     let status = move |name: &Arc<str>, [ready, unacked, in_streams]: [u64; 3]| {
         let properties = settings.get(&vhost::key(name));
-        let mut shown = vhost::to_json(name, properties.map(|table| &**table));
-        shown.extend([
-            ("messages".to_owned(), (ready + unacked).into()),
-            ("messages_ready".to_owned(), ready.into()),
-            ("messages_ready_in_queues".to_owned(), (ready - in_streams).into()),
-            ("messages_unacknowledged".to_owned(), unacked.into()),
-            ("cluster_state".to_owned(), cluster_state.clone()),
-            ("tracing".to_owned(), false.into()),
-        ]);
-        Value::Object(shown)
+        Vhost {
+            definition: vhost::show(name, properties.map(|table| &**table)),
+            messages: ready + unacked,
+            messages_ready: ready,
+            messages_ready_in_queues: ready - in_streams,
+            messages_unacknowledged: unacked,
+            cluster_state: cluster_state.clone(),
+            tracing: false,
+        }
     };
     spawn_blocking(move || {
         known.sort(&topology);
@@ -95,7 +96,7 @@ pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-    body: Body<Option<Map<String, Value>>>,
+    WithSchema(body, _): WithSchema<Body<Option<Object>>, PutVhost>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let body = body.0?.unwrap_or_default();
@@ -126,7 +127,7 @@ fn or_later(vhost: &str, described: Result<(), ApiError>) -> Result<(), ApiError
 }
 
 /// Sets the properties of a virtual host that `given` has.
-async fn describe(api: &Api, vhost: &str, given: &Map<String, Value>) -> Result<(), ApiError> {
+async fn describe(api: &Api, vhost: &str, given: &Object) -> Result<(), ApiError> {
     let key = vhost::key(vhost);
     let asked = key.clone();
     let before = api.inspect(move |shard| shard.ledger().settings().get(&asked).cloned()).await?;
@@ -145,7 +146,7 @@ async fn set_protection(
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(api, vhost).await?;
-    let given = Map::from_iter([(VHOST_PROTECTED.to_owned(), is_protected.into())]);
+    let given = Object::from_iter([(VHOST_PROTECTED.to_owned(), is_protected.into())]);
     describe(api, vhost, &given).await?;
     Ok(StatusCode::NO_CONTENT)
 }

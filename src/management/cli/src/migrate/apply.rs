@@ -1,8 +1,13 @@
 //! `isthmus migrate apply`.
 
 use clap::Args;
+use isthmus_api::definitions::{ImportReport, LeftOutCode};
+use isthmus_api::field;
+use isthmus_api::users::User;
+use isthmus_definitions::paused_kind;
 use isthmus_migrate::Plan;
 use isthmus_model::Behaviour;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::existing::{self, Kept, Reason};
@@ -10,8 +15,8 @@ use super::setting_keys;
 use super::source::SourceArgs;
 use super::{aws, folder, report};
 use crate::Host;
+use crate::api_client::Reply;
 use crate::definitions;
-use crate::definitions::paused_kind;
 use crate::table::{cell, printable};
 use crate::{Broker, GUEST, ManageError, Target, say};
 
@@ -47,14 +52,15 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     }
     let whoami = broker.old_get("/api/whoami")?;
     let operator = whoami["name"].as_str().unwrap_or(target.user());
-    let before = broker.old_get(PATH)?;
+    let before = broker.get::<IgnoredAny>(PATH)?.json;
     aws::check_accounts(&broker, &plan, &before)?;
     let selection = existing::select(&plan.definitions, &before, operator, args.overwrite);
     let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
-    let after = broker.old_get(PATH)?;
+    let after = broker.get::<IgnoredAny>(PATH)?.json;
     let created = existing::created(&before, &after);
-    let listed = response["left_out"].as_array().into_iter().flatten();
-    let listed = listed.filter(|one| one["code"] != "reserved");
+    let response = Reply::<Option<ImportReport>>::decode(PATH, response)?;
+    let listed = response.iter().flat_map(|report| &report.left_out);
+    let listed = listed.filter(|one| one.code != LeftOutCode::Reserved);
     let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
     let (settings, open_items) = (setting_keys(&plan.settings), report::open_items(&plan));
     let extra_guest = has_extra_guest(&plan, &after);
@@ -120,8 +126,9 @@ fn has_open_forwarding(exported: &Value) -> bool {
 
 /// `auth.guest` applies only to a broker's first start.
 fn has_extra_guest(plan: &Plan, exported: &Value) -> bool {
-    let has_guest =
-        |users: &Value| users.as_array().into_iter().flatten().any(|user| user["name"] == GUEST);
+    let has_guest = |users: &Value| {
+        users.as_array().into_iter().flatten().any(|user| user[field!(User, name)] == GUEST)
+    };
     plan.settings.get("auth").and_then(|auth| auth.get("guest")?.as_bool()) == Some(false)
         && has_guest(&exported["users"])
         && !plan.definitions.get("users").is_some_and(has_guest)

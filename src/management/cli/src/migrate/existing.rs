@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use isthmus_api::field;
+use isthmus_api::iam::IamUser;
+use isthmus_api::users::{Permission, TopicPermission, User};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -89,16 +92,17 @@ pub(super) fn created<'e>(before: &Value, after: &'e Value) -> BTreeMap<&'e str,
 /// Whether importing `object` could take something from `operator`.
 fn restricts(section: &str, object: &Value, operator: &str, exists: bool) -> bool {
     match section {
-        "users" | "iam_users" => object["name"] == operator,
-        "topic_permissions" => object["user"] == operator,
-        "permissions" => exists && object["user"] == operator,
+        "users" => object[field!(User, name)] == operator,
+        "iam_users" => object[field!(IamUser, name)] == operator,
+        "topic_permissions" => object[field!(TopicPermission, user)] == operator,
+        "permissions" => exists && object[field!(Permission, user)] == operator,
         _ => false,
     }
 }
 
 fn has_same_access(old: &Value, planned: &Value) -> bool {
     let tags = |user: &Value| {
-        let mut tags: Vec<String> = match &user["tags"] {
+        let mut tags: Vec<String> = match &user[field!(User, tags)] {
             Value::Array(tags) => tags.iter().filter_map(Value::as_str).map(Into::into).collect(),
             tags => tags.as_str().unwrap_or("").split(',').map(|tag| tag.trim().into()).collect(),
         };
@@ -106,7 +110,8 @@ fn has_same_access(old: &Value, planned: &Value) -> bool {
         tags.sort();
         tags
     };
-    tags(old) == tags(planned) && (planned["loopback_only"] != true || old["loopback_only"] == true)
+    let is_local = |user: &Value| user[field!(User, loopback_only)] == true;
+    tags(old) == tags(planned) && (!is_local(planned) || is_local(old))
 }
 
 /// The fields that name an object.

@@ -1,8 +1,9 @@
 //! Parameters of virtual hosts, and global parameters.
 
+use isthmus_api::policies::{GlobalParameter, Parameter};
 use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::Error;
 
@@ -84,18 +85,22 @@ pub fn check_component(component: &str) -> Result<(), Error> {
 }
 
 /// All parameters of virtual hosts. As in RabbitMQ, operator policies and limits are among them.
-pub fn all(settings: &Settings) -> Vec<Value> {
+pub fn all(settings: &Settings) -> Vec<Parameter> {
+    let show = |component: &str, vhost: &str, name: &str, value| Parameter {
+        component: component.to_owned(),
+        vhost: vhost.to_owned(),
+        name: name.to_owned(),
+        value,
+    };
     let of = |kind, component: &'static str| {
         settings.of_kind(kind).map(move |(key, table)| {
             let name = if key.name.is_empty() { "limits" } else { &*key.name };
-            let value = convert::object(table);
-            json!({ "component": component, "vhost": &*key.vhost, "name": name, "value": value })
+            show(component, &key.vhost, name, convert::object(table))
         })
     };
     let kept = settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
         let (component, name) = key.component_and_name()?;
-        let (vhost, value) = (&*key.vhost, value_of(table));
-        Some(json!({ "component": component, "vhost": vhost, "name": name, "value": value }))
+        Some(show(component, &key.vhost, name, value_of(table)))
     });
     let settings = of(SettingKind::OperatorPolicy, "operator_policy")
         .chain(of(SettingKind::VhostLimit, "vhost-limits"));
@@ -103,7 +108,9 @@ pub fn all(settings: &Settings) -> Vec<Value> {
 }
 
 /// All global parameters.
-pub fn all_global(settings: &Settings) -> Vec<Value> {
+pub fn all_global(settings: &Settings) -> Vec<GlobalParameter> {
     let global = settings.of_kind(SettingKind::GlobalParameter);
-    global.map(|(key, table)| json!({ "name": &*key.name, "value": value_of(table) })).collect()
+    global
+        .map(|(key, table)| GlobalParameter { name: key.name.to_string(), value: value_of(table) })
+        .collect()
 }

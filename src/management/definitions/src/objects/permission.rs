@@ -1,38 +1,39 @@
 //! Permissions and topic permissions.
 
+use isthmus_api::users::{Permission, TopicPermission};
 use isthmus_broker::Settings;
-use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue, json as convert};
-use serde_json::Value;
+use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 
-/// All permissions for whose key `wanted` is true.
-pub fn all(settings: &Settings, wanted: impl Fn(&SettingKey) -> bool) -> Vec<Value> {
-    let wanted = settings.of_kind(SettingKind::Permission).filter(|(key, _)| wanted(key));
-    wanted.map(|(key, table)| show(key, table)).collect()
+use super::text;
+
+pub(crate) fn all(settings: &Settings) -> Vec<Permission> {
+    settings.of_kind(SettingKind::Permission).map(|(key, table)| show(key, table)).collect()
 }
 
 /// One permission.
-pub fn show(key: &SettingKey, table: &Table) -> Value {
-    let mut shown = convert::object(table);
-    shown["user"] = (*key.name).into();
-    shown["vhost"] = (*key.vhost).into();
-    shown
+pub fn show(key: &SettingKey, table: &Table) -> Permission {
+    let [configure, write, read] =
+        ["configure", "write", "read"].map(|field| text(table, field).unwrap_or_default());
+    Permission { user: key.name.to_string(), vhost: key.vhost.to_string(), configure, write, read }
 }
 
-/// All topic permissions for whose key `wanted` is true, one for each exchange.
-pub fn all_topics(settings: &Settings, wanted: impl Fn(&SettingKey) -> bool) -> Vec<Value> {
-    let wanted = settings.of_kind(SettingKind::TopicPermission).filter(|(key, _)| wanted(key));
-    wanted
-        .flat_map(|(key, table)| table.0.iter().filter_map(|entry| show_topic(key, entry)))
-        .collect()
+/// All topic permissions, one for each exchange.
+pub(crate) fn all_topics(settings: &Settings) -> Vec<TopicPermission> {
+    let all = settings.of_kind(SettingKind::TopicPermission);
+    all.flat_map(|(key, table)| table.0.iter().map(|entry| show_topic(key, entry))).collect()
 }
 
 /// The topic permission for one exchange, which is an entry of the setting `key`.
-pub fn show_topic(key: &SettingKey, (exchange, patterns): &(String, ModelValue)) -> Option<Value> {
-    let mut shown = Some(convert::json(patterns)).filter(Value::is_object)?;
-    shown["user"] = (*key.name).into();
-    shown["vhost"] = (*key.vhost).into();
-    shown["exchange"] = exchange.as_str().into();
-    Some(shown)
+pub fn show_topic(
+    key: &SettingKey,
+    (exchange, patterns): &(String, ModelValue),
+) -> TopicPermission {
+    let [write, read] = ["write", "read"].map(|field| match patterns {
+        ModelValue::Map(patterns) => text(patterns, field).unwrap_or_default(),
+        _ => String::new(),
+    });
+    let (user, vhost) = (key.name.to_string(), key.vhost.to_string());
+    TopicPermission { user, vhost, exchange: exchange.clone(), write, read }
 }
 
 /// Topic permissions with one exchange's entry added or replaced.

@@ -1,12 +1,13 @@
 //! Virtual hosts and their properties: description, tags, default queue type, and protection from
 //! deletion.
 
+use isthmus_api::vhosts::{VhostDefinition, VhostMetadata};
 use isthmus_model::{
     SettingKey, SettingKind, Table, VHOST_PROTECTED, VHOST_QUEUE_TYPE, Value as ModelValue,
-    json as convert,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
+use super::{is_set, text, texts};
 use crate::Error;
 
 /// The longest name of a virtual host, in bytes: the length of a short string in AMQP.
@@ -107,28 +108,29 @@ fn tags(value: &Value) -> Option<Vec<ModelValue>> {
 }
 
 /// The properties as RabbitMQ shows them, and exports them.
-pub fn to_json(vhost: &str, table: Option<&Table>) -> Map<String, Value> {
-    let get = |name: &str| table.and_then(|table| table.get(name)).map(convert::json);
-    let description = get(DESCRIPTION).unwrap_or_else(|| default_description(vhost).into());
-    let tags = get(TAGS).unwrap_or_else(|| json!([]));
-    let queue_type = get(VHOST_QUEUE_TYPE).unwrap_or_else(|| CLASSIC.into());
-    let metadata = json!({
-        DESCRIPTION: description,
-        TAGS: tags,
-        VHOST_QUEUE_TYPE: queue_type,
-    });
-    Map::from_iter([
-        ("name".to_owned(), vhost.into()),
-        (DESCRIPTION.to_owned(), description),
-        (TAGS.to_owned(), tags),
-        (VHOST_QUEUE_TYPE.to_owned(), queue_type),
-        (VHOST_PROTECTED.to_owned(), get(VHOST_PROTECTED).unwrap_or(Value::Bool(false))),
-        (METADATA.to_owned(), metadata),
-    ])
+pub fn show(vhost: &str, table: Option<&Table>) -> VhostDefinition {
+    let defaults = Table::default();
+    let table = table.unwrap_or(&defaults);
+    let metadata = VhostMetadata {
+        description: text(table, DESCRIPTION).unwrap_or_else(|| default_description(vhost).into()),
+        tags: texts(table, TAGS),
+        default_queue_type: text(table, VHOST_QUEUE_TYPE).unwrap_or_else(|| CLASSIC.into()),
+    };
+    let VhostMetadata { description, tags, default_queue_type } = metadata.clone();
+    VhostDefinition {
+        name: vhost.to_owned(),
+        description,
+        tags,
+        default_queue_type,
+        protected_from_deletion: is_set(table, VHOST_PROTECTED),
+        metadata,
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn object(value: Value) -> Map<String, Value> {
@@ -149,10 +151,10 @@ mod tests {
             "protected_from_deletion": "true",
         });
         let table = merge(None, given).expect("properties");
-        let shown = to_json("v", Some(&table));
+        let shown = json!(show("v", Some(&table)));
         assert_eq!(shown["tags"], json!(["a", "b"]));
         assert_eq!(shown["metadata"]["default_queue_type"], "quorum");
-        assert_eq!(merge(None, shown.into()), Some(table.clone()));
+        assert_eq!(merge(None, shown), Some(table.clone()));
         let in_metadata = json!({ "metadata": { "description": "of the shop" } });
         let description = merge(None, in_metadata).expect("a description");
         assert_eq!(description.get("description"), table.get("description"));
@@ -162,14 +164,14 @@ mod tests {
     fn other_properties_stay() {
         let before = merge(None, json!({ "description": "x", "tags": ["a"] }));
         let after = merge(before.as_ref(), json!({ "tags": [] })).expect("a description");
-        assert_eq!(to_json("v", Some(&after))["description"], "x");
+        assert_eq!(show("v", Some(&after)).description, "x");
         assert_eq!(merge(Some(&after), json!({ "description": "" })), None);
     }
 
     #[test]
     fn defaults_are_not_stored() {
         for vhost in ["/", "v"] {
-            let defaults = to_json(vhost, None);
+            let defaults = object(json!(show(vhost, None)));
             assert_eq!(merged(vhost, None, &defaults).expect("valid"), None, "{vhost}");
         }
     }

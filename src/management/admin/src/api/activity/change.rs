@@ -2,35 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use isthmus_api::audit_log::{AuditAction as Action, AuditChange};
 use isthmus_broker::{Author, Definition};
 use isthmus_definitions::objects::query;
 use isthmus_model::internal::is_link_name;
 use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
-use serde_json::{Value, json};
 
 const QUEUE_POLICY: &str = "queue_access_policy";
 const TOPIC_POLICY: &str = "topic_access_policy";
 const STREAM_POLICY: &str = "data_stream_access_policy";
-
-/// What has happened to a definition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::api) enum Action {
-    Created,
-    Changed,
-    Deleted,
-    Restarted,
-}
-
-impl Action {
-    fn name(self) -> &'static str {
-        match self {
-            Action::Created => "created",
-            Action::Changed => "changed",
-            Action::Deleted => "deleted",
-            Action::Restarted => "restarted",
-        }
-    }
-}
 
 /// A changed definition. It has no values except access policies: users have password hashes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -238,12 +218,8 @@ impl Changed {
         );
     }
 
-    pub(super) fn show(&self) -> Value {
-        json!({
-            "action": self.action.name(),
-            "kind": self.kind,
-            "vhost": &*self.vhost,
-            "name": &*self.name,
-        })
+    pub(super) fn show(&self) -> AuditChange {
+        let (vhost, name) = (self.vhost.to_string(), self.name.to_string());
+        AuditChange { action: self.action, kind: self.kind, vhost, name }
     }
 }

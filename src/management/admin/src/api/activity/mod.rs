@@ -10,22 +10,22 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+pub(super) use isthmus_api::audit_log::AuditAction as Action;
+use isthmus_api::audit_log::AuditEntry;
+use isthmus_api::field;
 use isthmus_broker::{Author, Change, Definition, NewChanges};
 use isthmus_definitions::acts_as;
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKind, unix_ms};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
-pub(super) use self::change::Action;
 use self::change::Changed;
 use super::caller::{Caller, Tag};
+use super::definitions::{ImportResponse, import_response};
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, request};
 use crate::traffic::HTTP;
@@ -268,18 +268,18 @@ impl Activity {
         self.final_because.or(is_over.then_some("deleted definitions are kept for an hour"))
     }
 
-    fn show(&self, now: SystemTime) -> Value {
+    fn show(&self, now: SystemTime) -> AuditEntry {
         let Author { user, address, protocol, .. } = &self.author;
-        json!({
-            "id": self.id,
-            "timestamp": unix_ms(self.at),
-            "user": &**user,
-            "address": address.ip().to_canonical().to_string(),
-            "protocol": protocol,
-            "changes": self.changes.iter().map(Changed::show).collect::<Vec<_>>(),
-            "changes_count": self.count,
-            "can_undo": self.why_final(now).is_none(),
-        })
+        AuditEntry {
+            id: self.id,
+            timestamp: unix_ms(self.at),
+            user: user.to_string(),
+            address: address.ip().to_canonical().to_string(),
+            protocol,
+            changes: self.changes.iter().map(Changed::show).collect(),
+            changes_count: self.count,
+            can_undo: self.why_final(now).is_none(),
+        }
     }
 }
 
@@ -287,7 +287,7 @@ impl Activity {
 struct Listed<'a>(&'a Activity, SystemTime);
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = AuditEntry;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.author.user)
@@ -301,10 +301,10 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        (field == "id").then_some(Key::Number(self.0.id as f64))
+        (field == field!(AuditEntry, id)).then_some(Key::Number(self.0.id as f64))
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> AuditEntry {
         self.0.show(self.1)
     }
 }
@@ -313,7 +313,7 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<AuditEntry>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     api.activities.catch_up(api.broker()?.changes());
     // A copy, because choosing rows yields to other work, and new changes need the lock.
@@ -321,7 +321,7 @@ pub(super) async fn list(
         api.activities.last.lock().activities.iter().rev().map(Activity::summary).collect();
     spawn_blocking(move || {
         let (entries, now): (Vec<Activity>, _) = (entries, SystemTime::now());
-        part.old_of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
+        part.of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
     })
     .await?
 }
@@ -332,7 +332,7 @@ pub(super) async fn undo(
     State(api): ApiState,
     caller: Caller,
     Path(id): Path<u64>,
-) -> Result<Response, ApiError> {
+) -> Result<ImportResponse, ApiError> {
     caller.must_be(Tag::Administrator)?;
     // Whether it can be undone depends on what has happened since.
     api.activities.catch_up(api.broker()?.changes());
@@ -358,10 +358,7 @@ pub(super) async fn undo(
             (activity.final_because, activity.deleted) = (None, kept);
         }
     })?;
-    if left_out.is_empty() {
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    }
-    Ok(Json(json!({ "left_out": left_out })).into_response())
+    Ok(import_response(left_out))
 }
 
 #[cfg(test)]

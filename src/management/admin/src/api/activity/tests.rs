@@ -2,6 +2,7 @@
 
 use axum::http::Method;
 use isthmus_model::SettingKey;
+use serde_json::{Value, json};
 
 use super::super::tests::World;
 use super::*;

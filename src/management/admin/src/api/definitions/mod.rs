@@ -10,11 +10,12 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use isthmus_definitions::{Definitions, Document};
-use serde_json::json;
+use isthmus_api::definitions::{DefinitionsDocument, ImportReport, LeftOut};
+use isthmus_definitions::Definitions;
 
 use super::caller::{Caller, Tag};
+use super::signature::{Either, Encoded};
+use super::with_schema::WithSchema;
 use super::{Api, ApiError, ApiState, request};
 
 impl Api {
@@ -37,29 +38,29 @@ impl Api {
 pub(super) async fn export(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Document>, ApiError> {
+) -> Result<Encoded<DefinitionsDocument>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    Ok(Json(api.definitions()?.export(api.status.version()).await?))
+    Ok(Encoded::new(Json(api.definitions()?.export(api.status.version()).await?)))
 }
 
 pub(super) async fn export_vhost(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-) -> Result<Json<Document>, ApiError> {
+) -> Result<Encoded<DefinitionsDocument>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(&api, &vhost).await?;
-    Ok(Json(api.definitions()?.export_vhost(&vhost).await?))
+    Ok(Encoded::new(Json(api.definitions()?.export_vhost(&vhost).await?)))
 }
 
 pub(super) async fn import(
     State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+    WithSchema(body, _): WithSchema<Bytes, DefinitionsDocument>,
+) -> Result<ImportResponse, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    answer(&api, &caller, None, &headers, &body).await
+    import_body(&api, &caller, None, &headers, &body).await
 }
 
 pub(super) async fn import_vhost(
@@ -67,22 +68,20 @@ pub(super) async fn import_vhost(
     caller: Caller,
     Path(vhost): Path<String>,
     headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, ApiError> {
+    WithSchema(body, _): WithSchema<Bytes, DefinitionsDocument>,
+) -> Result<ImportResponse, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(&api, &vhost).await?;
-    answer(&api, &caller, Some(vhost), &headers, &body).await
+    import_body(&api, &caller, Some(vhost), &headers, &body).await
 }
 
-/// Imports the document in a request: 204 if all of it was imported, otherwise 200 and what was
-/// left out.
-async fn answer(
+async fn import_body(
     api: &Api,
     caller: &Caller,
     vhost: Option<String>,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<Response, ApiError> {
+) -> Result<ImportResponse, ApiError> {
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let document = form::from_request(content_type, body)?;
     let (definitions, shown) = (api.definitions()?, vhost.clone());
@@ -94,8 +93,16 @@ async fn answer(
     let left_out = importing.await.map_err(|_| ApiError::Unavailable)??;
     let (user, vhost) = (caller.user.name(), shown);
     tracing::info!(%user, vhost, left_out = left_out.len(), "definitions imported");
+    Ok(import_response(left_out))
+}
+
+pub(super) type ImportResponse = Either<StatusCode, Json<ImportReport>>;
+
+/// 204 if everything was imported, otherwise 200 and what was skipped.
+pub(super) fn import_response(left_out: Vec<LeftOut>) -> ImportResponse {
     if left_out.is_empty() {
-        return Ok(StatusCode::NO_CONTENT.into_response());
+        Either::Left(StatusCode::NO_CONTENT)
+    } else {
+        Either::Right(Json(ImportReport { left_out }))
     }
-    Ok(Json(json!({ "left_out": left_out })).into_response())
 }

@@ -5,8 +5,8 @@ use std::time::UNIX_EPOCH;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use isthmus_api::login::{LoginAttempts, LoginAttemptsBySource};
 use isthmus_broker::LoginCount;
-use serde_json::{Value, json};
 
 use super::super::caller::{Caller, Tag};
 use super::super::{ApiError, ApiState};
@@ -20,54 +20,53 @@ const PROTOCOLS: [(&str, &str); 5] = [
     ("HTTP", "http"),
 ];
 
-fn show(protocol: &str, count: &LoginCount) -> Value {
+fn show(protocol: &'static str, count: &LoginCount) -> LoginAttempts {
     let known = PROTOCOLS.iter().find(|(start, _)| protocol.starts_with(start));
-    json!({
-        "protocol": known.map_or(protocol, |(_, name)| *name),
-        "auth_attempts": count.succeeded + count.failed,
-        "auth_attempts_failed": count.failed,
-        "auth_attempts_succeeded": count.succeeded,
-    })
+    LoginAttempts {
+        protocol: known.map_or(protocol, |(_, name)| *name),
+        auth_attempts: count.succeeded + count.failed,
+        auth_attempts_failed: count.failed,
+        auth_attempts_succeeded: count.succeeded,
+    }
 }
 
 pub(in crate::api) async fn list(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<LoginAttempts>>, ApiError> {
     caller.must_be(Tag::Monitoring)?;
     let counts = api.broker()?.logins().by_protocol();
-    let mut shown: Vec<Value> = Vec::new();
+    let mut shown: Vec<LoginAttempts> = Vec::new();
     for (protocol, count) in &counts {
         let one = show(protocol, count);
         // Versions of a protocol count together.
-        match shown.iter_mut().find(|known| known["protocol"] == one["protocol"]) {
+        match shown.iter_mut().find(|known| known.protocol == one.protocol) {
             None => shown.push(one),
             Some(known) => {
-                for field in ["auth_attempts", "auth_attempts_failed", "auth_attempts_succeeded"] {
-                    known[field] = (known[field].as_u64().unwrap_or_default()
-                        + one[field].as_u64().unwrap_or_default())
-                    .into();
-                }
+                known.auth_attempts += one.auth_attempts;
+                known.auth_attempts_failed += one.auth_attempts_failed;
+                known.auth_attempts_succeeded += one.auth_attempts_succeeded;
             }
         }
     }
-    Ok(Json(shown.into()))
+    Ok(Json(shown))
 }
 
 /// By address and name, those from which a login has failed.
 pub(in crate::api) async fn list_sources(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<LoginAttemptsBySource>>, ApiError> {
     caller.must_be(Tag::Monitoring)?;
     let sources = api.broker()?.logins().by_source();
     let shown = sources.iter().map(|(source, count)| {
-        let mut shown = show(source.protocol, count);
-        shown["remote_address"] = source.address.to_string().into();
-        shown["username"] = (*source.user).into();
         let failed = count.last_failed.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        shown["last_failed"] = failed.map(|at| at.as_millis() as u64).into();
-        shown
+        LoginAttemptsBySource {
+            attempts: show(source.protocol, count),
+            remote_address: source.address.to_string(),
+            username: source.user.to_string(),
+            last_failed: failed.map(|at| at.as_millis() as u64),
+        }
     });
     Ok(Json(shown.collect()))
 }

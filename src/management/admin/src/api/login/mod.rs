@@ -12,24 +12,17 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Extension, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
+use isthmus_api::login::{LoggedInUser, Login};
 use isthmus_broker::Peer;
 use isthmus_contract::{Credentials, Secret};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 pub(super) use self::cookie::{Cookies, Kind, Sealed};
 pub(super) use self::failures::{Failures, OF_FORMS, OF_REQUESTS};
 use super::caller::Caller;
+use super::with_schema::WithSchema;
 use super::{Api, ApiError, ApiState, request};
 
-/// A login, as RabbitMQ's clients send it: a form, or the same as JSON.
-#[derive(Deserialize)]
-struct Form {
-    username: String,
-    password: String,
-}
-
-fn read(body: &[u8]) -> Result<Form, ApiError> {
+fn read(body: &[u8]) -> Result<Login, ApiError> {
     let invalid = || {
         let why = "send username and password, as a form or as JSON";
         ApiError::Invalid(why.to_owned())
@@ -47,18 +40,18 @@ pub(super) async fn post(
     State(api): ApiState,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<Value>, ApiError> {
+    WithSchema(body, _): WithSchema<Bytes, Login>,
+) -> Result<Json<LoggedInUser>, ApiError> {
     if !api.has_password_login() {
         let why = "password login is disabled (auth.oidc.password_login); use single sign-on";
         return Err(ApiError::Forbidden(why.to_owned()));
     }
-    let Form { username: user, password: secret } = read(&body)?;
+    let Login { username: user, password: secret } = read(&body)?;
     let login =
         Sealed { kind: Kind::Password, user, secret, is_secure: is_secure(&peer, &headers) };
     let caller = Caller::log_in(&api, login.credentials(), &peer, OF_FORMS).await?;
     set_cookies(&api.cookies, &login)?;
-    Ok(Json(json!({ "name": &**caller.user.name(), "tags": caller.tags })))
+    Ok(Json(LoggedInUser { name: caller.user.name().to_string(), tags: caller.tags }))
 }
 
 /// Whether the browser uses TLS. Where a proxy terminates it, only the browser knows.

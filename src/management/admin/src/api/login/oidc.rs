@@ -10,15 +10,17 @@ use std::time::{Instant, SystemTime};
 use axum::Json;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, header};
+use isthmus_api::login::{
+    LoginMethods, OidcCallback, OidcLogin, OidcRedirect, OidcSession, OidcSettings,
+};
 use isthmus_auth::single_sign_on::{
     ATTEMPT_LIFETIME, Callback, LoginError, Session, SingleSignOn, random_text, web_url,
 };
 use isthmus_broker::Peer;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::super::body::Body;
 use super::super::caller::Caller;
+use super::super::with_schema::WithSchema;
 use super::super::{Api, ApiError, ApiState, request};
 use super::{Kind, OF_REQUESTS, Sealed, is_secure, set_cookies};
 
@@ -46,16 +48,13 @@ impl Api {
 }
 
 /// How the console logs in.
-pub(in crate::api) async fn settings(State(api): ApiState) -> Json<Value> {
-    Json(match api.single_sign_on.get().map(|sso| sso.page()) {
-        None => json!({ "oauth_enabled": false }),
-        Some(page) => json!({
-            "oauth_enabled": true,
-            "provider_name": page.provider_name,
-            "password_login": page.has_password_login,
-            "logout_url": page.logout_url,
-        }),
-    })
+pub(in crate::api) async fn settings(State(api): ApiState) -> Json<LoginMethods> {
+    let oidc = api.single_sign_on.get().map(|sso| sso.page()).map(|page| OidcSettings {
+        provider_name: page.provider_name.clone(),
+        password_login: page.has_password_login,
+        logout_url: page.logout_url.clone(),
+    });
+    Json(LoginMethods { oauth_enabled: oidc.is_some(), oidc })
 }
 
 fn refusal(error: &LoginError) -> ApiError {
@@ -68,21 +67,13 @@ fn refusal(error: &LoginError) -> ApiError {
     ApiError::Forbidden(error.to_string())
 }
 
-#[derive(Deserialize)]
-pub(in crate::api) struct Start {
-    /// The console's address as the browser sees it. The provider accepts only registered ones.
-    redirect_uri: String,
-    #[serde(default)]
-    reauthenticate: bool,
-}
-
 pub(in crate::api) async fn start(
     State(api): ApiState,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    body: Body<Start>,
-) -> Result<Json<Value>, ApiError> {
-    let (sso, Start { redirect_uri, reauthenticate }) = (api.single_sign_on()?, body.0?);
+    body: Body<OidcLogin>,
+) -> Result<Json<OidcRedirect>, ApiError> {
+    let (sso, OidcLogin { redirect_uri, reauthenticate }) = (api.single_sign_on()?, body.0?);
     // The key ring is known only once the broker has started.
     api.broker()?;
     let origin = web_url(&redirect_uri).map(|url| url.origin().ascii_serialization());
@@ -99,15 +90,15 @@ pub(in crate::api) async fn start(
     let url = sso.start(&browser, redirect_uri, reauthenticate).await.map_err(|e| refusal(&e))?;
     let cookie = api.cookies.of_browser(&browser, is_secure, ATTEMPT_LIFETIME);
     cookie.into_iter().for_each(request::set_cookie);
-    Ok(Json(json!({ "url": url })))
+    Ok(Json(OidcRedirect { url }))
 }
 
 pub(in crate::api) async fn callback(
     State(api): ApiState,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    body: Body<Callback>,
-) -> Result<Json<Value>, ApiError> {
+    WithSchema(body, _): WithSchema<Body<Callback>, OidcCallback>,
+) -> Result<Json<OidcSession>, ApiError> {
     let (sso, callback, broker) = (api.single_sign_on()?, body.0?, api.broker()?);
     let (address, is_secure) = (peer.address.ip(), is_secure(&peer, &headers));
     let browser = api.cookies.browser(&headers, is_secure).unwrap_or_default();
@@ -135,7 +126,7 @@ pub(in crate::api) async fn refresh(
     State(api): ApiState,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<OidcSession>, ApiError> {
     api.single_sign_on()?;
     api.broker()?;
     let (sso, session) = session_in(&api, &headers).ok_or(ApiError::Unauthorized)?;
@@ -183,7 +174,7 @@ fn admit(
     mut session: Session,
     peer: &Peer,
     is_secure: bool,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<OidcSession>, ApiError> {
     let sso = api.single_sign_on()?;
     let user = sso.user(&session).map_err(ApiError::Forbidden)?;
     let caller = Caller::new(user, peer).map_err(|_| {
@@ -203,10 +194,10 @@ fn admit(
         seal(&session).map_err(|_| ApiError::Forbidden(why.to_owned()))?;
     }
     let left = caller.user.expires_at().and_then(|at| at.duration_since(SystemTime::now()).ok());
-    Ok(Json(json!({
-        "name": &**caller.user.name(),
-        "tags": caller.tags,
-        "expires_in": left.unwrap_or_default().as_secs(),
-        "can_refresh": session.refresh_token.is_some(),
-    })))
+    Ok(Json(OidcSession {
+        name: caller.user.name().to_string(),
+        tags: caller.tags,
+        expires_in: left.unwrap_or_default().as_secs(),
+        can_refresh: session.refresh_token.is_some(),
+    }))
 }
