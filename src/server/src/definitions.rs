@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use isthmus_admin::{Api, ApiError};
+use isthmus_cli::complain;
 use isthmus_definitions::{Document, LeftOut, paused_kind, preview};
 
 use crate::config::Config;
@@ -64,11 +65,16 @@ impl Definitions {
         }
     }
 
-    /// Logs what a new broker would leave out of the definitions.
+    /// Logs what a new broker would skip, and prints the flags that it would disable.
     pub(crate) fn log_preview(&self, config: &Config) {
         let Some(json) = &self.json else { return };
         // It was read before: there is nothing wrong with the file itself.
         let Ok(document) = Document::parse(json) else { return };
+        // Not logged: `check --strict` would then fail for the export of any upgraded broker.
+        for flag in document.disabled_behaviours() {
+            let (file, name) = (&self.file, flag.name());
+            complain(&format_args!("warning: {file} would disable the behaviour flag {name}"));
+        }
         let left_out = left_out(document, config).unwrap_or_default();
         for one in left_out.iter().take(LOGGED_MAX) {
             let (object, reason, action) = (one.described(), &one.reason, &one.action);

@@ -5,16 +5,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use isthmus_api::behaviours::BehaviourFlag;
 use isthmus_api::definitions::{BYTES_MAX, ImportReport, LeftOut};
 use isthmus_api::field;
 use isthmus_api::policies::Parameter;
-use isthmus_definitions::paused_kind;
+use isthmus_definitions::{Document, paused_kind};
 use serde::de::IgnoredAny;
 
 use super::access::failed;
 use super::objects::list_path;
 use super::table::cell;
-use super::{Broker, ManageError, Target, say};
+use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::Reply;
 
 #[derive(Debug, Args)]
@@ -58,6 +59,9 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         }
         DefinitionsCommand::Import { file, strict } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
+            if args.vhost.is_none() {
+                warn_about_flags(broker, &content);
+            }
             let response = broker.api.send("import", "POST", &path, Some(content))?;
             let response = Reply::<Option<ImportReport>>::decode(&path, response)?;
             let listed = response.iter().flat_map(|report| &report.left_out);
@@ -80,6 +84,25 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         }
     }
     Ok(())
+}
+
+/// Warns about each enabled behaviour flag that importing `content` disables. The import's response
+/// cannot list them, because clients rely on 204 for a complete import.
+fn warn_about_flags(broker: &Broker, content: &[u8]) {
+    let disabled = Document::parse(content).unwrap_or_default().disabled_behaviours();
+    if disabled.is_empty() {
+        return;
+    }
+    // Earlier releases have no flags. Other errors are reported by the import.
+    let Ok(flags) = broker.get::<Vec<BehaviourFlag>>("/api/behaviours") else { return };
+    for name in disabled.iter().map(|flag| flag.name()) {
+        if flags.iter().any(|flag| flag.enabled && flag.name == name) {
+            complain(&format_args!(
+                "warning: the import disables the behaviour flag {name}; to enable it again, run \
+                 `isthmus behaviours enable {name}`"
+            ));
+        }
+    }
 }
 
 pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {

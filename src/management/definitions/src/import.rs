@@ -44,8 +44,11 @@ impl Definitions {
             let mut existing = self.existing(reserved).await?;
             // So that the document can give a query back to its owner.
             existing.parameters.extend(disowned.iter().cloned());
+            let (_, settings) = self.snapshot().await?;
+            let mut disables = document.disabled_behaviours();
+            disables.retain(|flag| vhost.is_none() && settings.is_enabled(*flag));
             let plan = blocking(move || check(document, vhost.as_deref(), existing)).await?;
-            Ok(Plan { guard: Some(guard), disowned, ..plan })
+            Ok(Plan { guard: Some(guard), disowned, disables, ..plan })
         })
     }
 
@@ -55,7 +58,12 @@ impl Definitions {
     /// If the broker stops or no longer leads. Importing the document again completes the import.
     pub fn apply(&self, plan: Plan) -> BoxFuture<'_, Result<Vec<LeftOut>, Error>> {
         Box::pin(async move {
-            let Plan { mut settings, topology, aws, mut left_out, guard, user, disowned } = plan;
+            let Plan { mut settings, topology, aws, mut left_out, guard, user, disowned, disables } =
+                plan;
+            // Logged first, because an import can be interrupted after it has changed a flag.
+            for flag in disables {
+                tracing::warn!(flag = flag.name(), "the import disables a behaviour flag");
+            }
             self.store(disowned).await?;
             let is_policy = |job: &mut Job| matches!(job.change, Change::Policy(..));
             let mut policies: Stage =

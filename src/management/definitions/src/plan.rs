@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_broker::User;
 use isthmus_contract::ManageOp;
 use isthmus_model::shards::ShardMap;
-use isthmus_model::{SettingKey, Table, TopologyChange};
+use isthmus_model::{Behaviour, SettingKey, Table, TopologyChange};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 
@@ -45,6 +45,8 @@ pub struct Plan {
     /// The sections that the AWS services check further.
     pub(crate) aws: AwsSections,
     pub(crate) left_out: Vec<LeftOut>,
+    /// The enabled behaviour flags that the import disables.
+    pub(crate) disables: Vec<Behaviour>,
     /// Settings must not change between the check and the import.
     pub(crate) guard: Option<OwnedMutexGuard<()>>,
     /// Who imports; `None` for the broker itself.
