@@ -7,17 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use hyper::Request;
+use isthmus_api::health::HealthReport;
 use isthmus_outbound::{BlockingClient, Connector, Tls};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde::Deserialize;
 use x509_parser::extensions::GeneralName;
 
 use crate::config::{Config, HTTP, ListenAddr};
 use isthmus_cli::Address;
 use isthmus_cli::api_client::{TlsFiles, http_client};
 
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {
@@ -29,15 +29,6 @@ pub(crate) struct HealthArgs {
     timeout: u64,
     #[command(flatten)]
     address: Address,
-}
-
-/// The response of `/health/live` and `/health/ready`.
-#[derive(Deserialize)]
-struct Report {
-    status: String,
-    role: String,
-    alarms: Vec<String>,
-    reason: Option<String>,
 }
 
 /// Runs the command.
@@ -55,10 +46,12 @@ pub(crate) fn run(args: &HealthArgs, config: &Config) -> Result<(), String> {
     let request = Request::get(&url).body(Bytes::new()).map_err(text)?;
     let response = client.send(request, Some(Duration::from_secs(args.timeout)));
     let response = response.map_err(|error| format!("{url}: {error}"))?;
-    let Ok(Report { status, role, alarms, reason }) = serde_json::from_slice(response.body())
+    let Ok(HealthReport { status, role, alarms, reason, .. }) =
+        serde_json::from_slice(response.body())
     else {
         return Err(format!("{url}: the response ({}) is not a health report", response.status()));
     };
+    let role = role.name();
     if !response.status().is_success() {
         let reason = reason.as_deref().unwrap_or(
             "the node is starting or stopping, has no leader, or is a standby that refuses clients, \
@@ -91,7 +84,10 @@ fn own_https(config: &Config, files: TlsFiles<'_>) -> Result<(String, BlockingCl
         host => host,
     };
     let addr = ListenAddr { host: host.to_owned(), port: addr.port };
-    Ok((format!("https://{addr}"), BlockingClient::new(connector, ANSWER_BYTES_MAX).map_err(text)?))
+    Ok((
+        format!("https://{addr}"),
+        BlockingClient::new(connector, RESPONSE_BYTES_MAX).map_err(text)?,
+    ))
 }
 
 /// A name that the certificate is valid for.

@@ -5,21 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
-
-/// The role of this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// A node without a cluster.
-    Single,
-    /// The leader of a cluster.
-    Leader,
-    /// A node of a cluster that does not lead.
-    Standby,
-    /// A disaster-recovery replica.
-    Replica,
-}
+use isthmus_api::health::{HealthReport, NodeRole};
 
 /// A listener of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,12 +48,12 @@ pub struct Status {
 impl Status {
     /// A process that is live and not yet ready. Its uptime counts from here.
     #[must_use]
-    pub fn new(role: Role, version: &'static str) -> Self {
+    pub fn new(role: NodeRole, version: &'static str) -> Self {
         Self {
-            is_single: role == Role::Single,
-            is_replica: AtomicBool::new(role == Role::Replica),
-            is_leader: AtomicBool::new(role == Role::Leader),
-            reaches_leader: AtomicBool::new(matches!(role, Role::Single | Role::Leader)),
+            is_single: role == NodeRole::Single,
+            is_replica: AtomicBool::new(role == NodeRole::Replica),
+            is_leader: AtomicBool::new(role == NodeRole::Leader),
+            reaches_leader: AtomicBool::new(matches!(role, NodeRole::Single | NodeRole::Leader)),
             version,
             started: Instant::now(),
             ready: AtomicBool::new(false),
@@ -155,12 +141,12 @@ impl Status {
 
     /// The role of this node.
     #[must_use]
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> NodeRole {
         match (self.is_single, self.is_leader.load(Ordering::Acquire)) {
-            (true, _) => Role::Single,
-            (false, true) => Role::Leader,
-            (false, false) if self.is_replica.load(Ordering::Acquire) => Role::Replica,
-            (false, false) => Role::Standby,
+            (true, _) => NodeRole::Single,
+            (false, true) => NodeRole::Leader,
+            (false, false) if self.is_replica.load(Ordering::Acquire) => NodeRole::Replica,
+            (false, false) => NodeRole::Standby,
         }
     }
 
@@ -186,28 +172,16 @@ impl Status {
     }
 
     /// The report of `/health/ready` and `/health/live`.
-    pub(crate) fn report(&self, status: &'static str) -> Report {
-        Report {
-            status,
+    pub(crate) fn report(&self, status: &str) -> HealthReport {
+        HealthReport {
+            status: status.to_owned(),
             role: self.role(),
-            version: self.version,
+            version: self.version.to_owned(),
             uptime_s: self.uptime().as_secs(),
-            alarms: self.alarms(),
-            reason: self.reason,
+            alarms: self.alarms().into_iter().map(str::to_owned).collect(),
+            reason: self.reason.map(str::to_owned),
         }
     }
-}
-
-/// The JSON body of a health check.
-#[derive(Debug, Serialize)]
-pub(crate) struct Report {
-    status: &'static str,
-    role: Role,
-    version: &'static str,
-    uptime_s: u64,
-    alarms: Vec<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'static str>,
 }
 
 #[cfg(test)]
@@ -216,7 +190,7 @@ mod tests {
 
     #[test]
     fn listeners_have_rabbitmqs_names() {
-        let status = Status::new(Role::Single, "1");
+        let status = Status::new(NodeRole::Single, "1");
         assert_eq!((status.listeners(), status.connections_max()), (&[][..], None));
         let open = [
             ("amqp", false, "127.0.0.1:5672,[::1]:5672"),

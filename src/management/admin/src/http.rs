@@ -16,12 +16,13 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use isthmus_api::health::HealthReport;
 use isthmus_broker::Peer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::api::{self, Api};
 use crate::console::{self, Console};
-use crate::health::{Report, Status};
+use crate::health::Status;
 use crate::metrics::{Format, Metrics, Scrapes};
 use crate::names;
 use crate::origin;
@@ -120,7 +121,7 @@ async fn scrape(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     }
 }
 
-fn json(status: StatusCode, report: &Report) -> Response {
+fn json(status: StatusCode, report: &HealthReport) -> Response {
     match serde_json::to_string(report) {
         Ok(body) => {
             let headers = [

@@ -25,8 +25,9 @@ pub use api::{
 };
 pub use axum::Router;
 pub use console::Console;
-pub use health::{Role, Status};
+pub use health::Status;
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};
+pub use isthmus_api::health::NodeRole as Role;
 pub use metrics::{
     Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, ReplicaState, Snapshot,
     Traces,

@@ -1,1 +1,136 @@
+//! Health checks and findings.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The response of `/health/live` and `/health/ready`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HealthReport {
+    /// `live`, `ready` or `unavailable`.
+    pub status: String,
+    pub role: NodeRole,
+    pub version: String,
+    pub uptime_s: u64,
+    /// `memory` and `disk`, if they are set.
+    pub alarms: Vec<String>,
+    /// Why the node is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// `single` is a node without a cluster, and `replica` a disaster-recovery replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeRole {
+    Single,
+    Leader,
+    Standby,
+    Replica,
+}
+
+impl NodeRole {
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Single => "single",
+            Self::Leader => "leader",
+            Self::Standby => "standby",
+            Self::Replica => "replica",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct HealthCheck {
+    /// `ok`, or `failed` with the HTTP status 503.
+    pub status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<&'static str>,
+    #[serde(flatten)]
+    pub details: HealthCheckDetails,
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum HealthCheckDetails {
+    Empty {},
+    Alarms { alarms: Vec<NodeAlarm> },
+    Port { port: u16 },
+    MissingPort { missing: u16, ports: Vec<u16> },
+    Protocol { protocol: String },
+    MissingProtocol { missing: String, protocols: Vec<String> },
+    Quorum { queues: Vec<String> },
+    Connections { current: u64, limit: Option<u64> },
+    Certificates { expired: Vec<ExpiringCertificate> },
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct NodeAlarm {
+    pub node: String,
+    /// `memory` or `disk`.
+    pub resource: &'static str,
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ExpiringCertificate {
+    pub node: String,
+    pub certfile: String,
+    pub certfile_expires_on: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FindingList {
+    /// The most severe first.
+    pub findings: Vec<Finding>,
+    /// The number of findings beyond the limit for each kind.
+    pub omitted: u64,
+}
+
+/// What is wrong, why, and what to do.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Finding {
+    pub kind: String,
+    pub severity: FindingSeverity,
+    pub title: String,
+    pub reason: String,
+    pub advice: String,
+    pub about: FindingSubject,
+    /// Other objects whose pages show the finding.
+    pub related: Vec<FindingSubject>,
+    /// In milliseconds since 1970.
+    pub since: u64,
+}
+
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum FindingSeverity {
+    Urgent,
+    Warning,
+    Note,
+}
+
+impl FindingSeverity {
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Urgent => "urgent",
+            Self::Warning => "warning",
+            Self::Note => "note",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FindingSubject {
+    /// The kind of object, such as `node` or `queue`.
+    pub kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vhost: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The id of one of the topic's subscriptions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<String>,
+}

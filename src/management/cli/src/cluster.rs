@@ -8,12 +8,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use hyper::Request;
+use isthmus_api::cluster::{
+    ClusterMember, ClusterMemberRole, ClusterRefusal, ClusterState, ClusterView, JoinCluster,
+    RemoveMember, TransferLeadership,
+};
+use isthmus_api::common::{ErrorResponse, Object};
+use isthmus_api::field;
 use isthmus_outbound::BlockingClient;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Address;
 use crate::Host;
-use crate::api_client::{ApiError, http_client};
+use crate::api_client::{ApiError, Reply, http_client};
+use crate::table::cell;
 
 /// How often and at which intervals a node is asked who leads after a hand-over.
 const ATTEMPTS: u32 = 20;
@@ -90,9 +98,9 @@ pub enum ClusterCliError {
     /// The node's address is not known.
     #[error("listeners.http is off: give the node's URL with --url")]
     NoUrl,
-    /// The URL or the CA file cannot be used.
+    /// The URL, the CA file or the response cannot be used.
     #[error(transparent)]
-    Address(#[from] ApiError),
+    Api(#[from] ApiError),
     /// The node cannot be reached, or did not answer.
     #[error("{url}: {what}")]
     Unreached {
@@ -140,14 +148,21 @@ pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
     match &args.command {
         ClusterCommand::Status { json } => {
             let status = node.status()?;
-            if *json { say(&format!("{status:#}")) } else { show(&status) }
+            match &status.body {
+                _ if *json => say(&format!("{:#}", status.json)),
+                ClusterState::Forming { .. } => say("this node is not a member yet: it is forming"),
+                ClusterState::Starting { .. } => {
+                    say("this node is not a member yet: it is starting")
+                }
+                ClusterState::Member(view) => show(view),
+            }
         }
         ClusterCommand::Init => {
-            node.ask("/init", Some(json!({})))?;
+            node.post("/init", &Object::new())?;
             say("this node is forming a new cluster");
         }
         ClusterCommand::Join { address } => {
-            node.ask("/join", Some(json!({ "address": address })))?;
+            node.post("/join", &JoinCluster { address: address.clone() })?;
             say("join requested; `isthmus cluster status` shows when this node has joined");
         }
         ClusterCommand::Remove { member } => {
@@ -156,13 +171,13 @@ pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
             if id != *member && !node.is_replica(id) {
                 return Err(ClusterCliError::Later { node: *member, member: id });
             }
-            node.ask("/remove", Some(json!({ "member": id })))?;
+            node.post("/remove", &RemoveMember { member: id })?;
             say(&format!("{name} removed"));
         }
         ClusterCommand::Transfer { member } => {
             let id = member.map(|member| node.member(member).0);
-            let before = node.ask("", None)?["leader"].as_u64();
-            node.ask("/transfer", Some(json!({ "member": id })))?;
+            let before = into_view(node.get("")?).and_then(|view| view.leader);
+            node.post("/transfer", &TransferLeadership { member: id })?;
             say(&node.new_leader(before.filter(|before| id != Some(*before))));
         }
         ClusterCommand::Drain { timeout } => node.drain(Duration::from_secs(*timeout))?,
@@ -182,16 +197,18 @@ struct Node {
 impl Node {
     /// What the node knows. Only the leader knows how far each member is behind, so the members are
     /// as it sees them, if it answers.
-    fn status(&self) -> Result<Value, ClusterCliError> {
-        let mut status = self.ask("", None)?;
-        if status["state"] == "member"
-            && status["role"] != "leader"
-            // Without one, the question would wait for an election.
-            && !status["leader"].is_null()
-            && !switchover::is_cut_off(&status)
-            && let Ok(mut leader) = self.ask("/leader", None)
+    fn status(&self) -> Result<Reply<ClusterState>, ClusterCliError> {
+        let mut status = self.get("")?;
+        if let ClusterState::Member(view) = &mut status.body
+            && view.role != ClusterMemberRole::Leader
+            // Without one, the request would wait for an election.
+            && view.leader.is_some()
+            && !switchover::is_cut_off(view)
+            && let Ok(Reply { body: ClusterState::Member(leader), mut json }) = self.get("/leader")
         {
-            status["members"] = leader["members"].take();
+            let members = field!(ClusterView, members);
+            status.json[members] = json[members].take();
+            view.members = leader.members;
         }
         Ok(status)
     }
@@ -199,32 +216,29 @@ impl Node {
     /// The id and the name of the member that is meant by `number`: a node's number, or the id of
     /// one of several members that a node has been. The broker refuses what is neither.
     fn member(&self, number: u64) -> (u64, String) {
-        let status = self.status().unwrap_or_default();
-        let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-        let of_node: Vec<&Value> = members.iter().filter(|one| one["node"] == number).collect();
+        let members = &self.status().ok().and_then(into_view).unwrap_or_default().members;
+        let of_node: Vec<_> = members.iter().filter(|one| u64::from(one.node) == number).collect();
         match &of_node[..] {
-            [only] => (only["member"].as_u64().unwrap_or(number), name(only, members)),
+            [only] => (only.member, name(only, members)),
             _ => {
-                let exact = members.iter().find(|one| one["member"] == number);
+                let exact = members.iter().find(|one| one.member == number);
                 (number, exact.map_or_else(|| format!("member {number}"), |one| name(one, members)))
             }
         }
     }
 
     fn is_replica(&self, id: u64) -> bool {
-        let status = self.ask("", None).unwrap_or_default();
-        let mut members = status["members"].as_array().into_iter().flatten();
-        members.any(|one| one["member"] == id && one["replica"] == true)
+        let members = self.view("").unwrap_or_default().members;
+        members.iter().any(|one| one.member == id && one.replica)
     }
 
     /// Who leads instead of the member `before`. The node that is asked may learn of it a moment
     /// later.
     fn new_leader(&self, before: Option<u64>) -> String {
         for _ in 0..ATTEMPTS {
-            let status = self.ask("", None).unwrap_or_default();
-            let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-            let leader = members.iter().find(|one| one["leader"] == true);
-            if let Some(leader) = leader.filter(|one| one["member"].as_u64() != before) {
+            let members = &self.view("").unwrap_or_default().members;
+            let leader = members.iter().find(|one| one.leader);
+            if let Some(leader) = leader.filter(|one| Some(one.member) != before) {
                 return format!("{} is now the leader", name(leader, members));
             }
             std::thread::sleep(PAUSE);
@@ -232,7 +246,20 @@ impl Node {
         "leadership transferred".to_owned()
     }
 
-    fn ask(&self, path: &str, body: Option<Value>) -> Result<Value, ClusterCliError> {
+    /// `None` if the request fails, or the node is not a member.
+    fn view(&self, path: &str) -> Option<ClusterView> {
+        self.get(path).ok().and_then(into_view)
+    }
+
+    fn get(&self, path: &str) -> Result<Reply<ClusterState>, ClusterCliError> {
+        Ok(Reply::decode(&self.base, self.request(path, None)?)?)
+    }
+
+    fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, ClusterCliError> {
+        self.request(path, Some(json!(body)))
+    }
+
+    fn request(&self, path: &str, body: Option<Value>) -> Result<Value, ClusterCliError> {
         let url = format!("{}/api/cluster{path}", self.base);
         let unreached = |what: String| ClusterCliError::Unreached { url: self.base.clone(), what };
         let authorization = format!("Bearer {}", self.token);
@@ -245,100 +272,98 @@ impl Node {
                 .body(body.to_string().into()),
         };
         let request = request.map_err(|error| unreached(error.to_string()))?;
-        let answer = self.client.send(request, Some(TIMEOUT));
-        let answer = answer.map_err(|error| unreached(error.to_string()))?;
-        let value: Value = serde_json::from_slice(answer.body()).unwrap_or(Value::Null);
-        if answer.status().is_success() {
+        let response = self.client.send(request, Some(TIMEOUT));
+        let response = response.map_err(|error| unreached(error.to_string()))?;
+        let value: Value = serde_json::from_slice(response.body()).unwrap_or(Value::Null);
+        if response.status().is_success() {
             return Ok(value);
         }
-        // The answer of a standby has both if its leader does not answer.
-        let why = value.get("reason").or_else(|| value.get("error")).and_then(Value::as_str);
-        let why = why.filter(|_| answer.status() != 404).unwrap_or("it has no cluster");
-        Err(ClusterCliError::Refused(format!("{}: {why}", answer.status())))
+        // A standby whose leader does not respond sends a reason too.
+        let why = ErrorResponse::deserialize(&value)
+            .map(|error| error.reason)
+            .or_else(|_| ClusterRefusal::deserialize(&value).map(|refusal| refusal.error));
+        let why =
+            why.as_deref().ok().filter(|_| response.status() != 404).unwrap_or("it has no cluster");
+        Err(ClusterCliError::Refused(format!("{}: {why}", response.status())))
     }
 }
 
-fn show(status: &Value) {
-    let text = |key: &str| status.get(key).and_then(Value::as_str).unwrap_or("-").to_owned();
-    let number = |value: &Value, key: &str| {
-        value.get(key).and_then(Value::as_u64).map_or_else(|| "-".to_owned(), |n| n.to_string())
-    };
-    if text("state") != "member" {
-        return say(&format!("this node is not a member yet: it is {}", text("state")));
-    }
-    let members = status.get("members").and_then(Value::as_array).cloned().unwrap_or_default();
+fn into_view(reply: Reply<ClusterState>) -> Option<ClusterView> {
+    if let ClusterState::Member(view) = reply.body { Some(view) } else { None }
+}
+
+fn show(status: &ClusterView) {
+    let members = &status.members;
     // Consensus calls a node the leader until it hears of a later term.
-    let is_isolated = text("role") == "leader" && !has_majority(&members, &status["member"]);
+    let is_isolated =
+        status.role == ClusterMemberRole::Leader && !has_majority(members, status.member);
     say(&format!(
         "cluster {}, term {}, this is node {} ({}), log {} committed {}",
-        text("cluster"),
-        number(status, "term"),
-        number(status, "node"),
-        if is_isolated { "no majority".to_owned() } else { text("role") },
-        number(status, "last"),
-        number(status, "committed"),
+        cell(&status.cluster),
+        status.term,
+        status.node,
+        if is_isolated { "no majority".to_owned() } else { cell(&status.role) },
+        status.last,
+        status.committed,
     ));
     say(&format!(
         "{:<24} {:<24} {:<8} {:>10} {:>10}  state",
         "node", "address", "role", "lag", "silent ms"
     ));
-    for member in &members {
-        let is = |key: &str| member.get(key).and_then(Value::as_bool).unwrap_or(false);
-        let role = match (is("leader") && !is_isolated, is("voter")) {
+    for member in members {
+        let role = match (member.leader && !is_isolated, member.voter) {
             (true, _) => "leader",
             (false, true) => "voter",
-            (false, false) if is("replica") => "replica",
+            (false, false) if member.replica => "replica",
             (false, false) => "learner",
         };
         say(&format!(
             "{:<24} {:<24} {:<8} {:>10} {:>10}  {}",
             // The heading says it already.
-            name(member, &members).trim_start_matches("node "),
-            member.get("address").and_then(Value::as_str).unwrap_or("-"),
+            name(member, members).trim_start_matches("node "),
+            member.address,
             role,
-            number(member, "lag"),
-            number(member, "silent_ms"),
-            state(member, &members, &status["member"]),
+            cell(&member.lag),
+            cell(&member.silent_ms),
+            state(member, members, status.member),
         ));
     }
-    switchover::lines(status, &members).iter().for_each(|line| say(line));
+    switchover::lines(status).iter().for_each(|line| say(line));
     if is_isolated {
         say("there is no leader: this node cannot reach a majority of the voters");
     }
-    if let Some(text) = format_held_back(status, &members) {
+    if let Some(text) = format_held_back(status) {
         say(&text);
     }
 }
 
-/// Whether a member is running. Only the leader knows that of others; `asked` is the member that has
-/// answered.
-fn state(member: &Value, members: &[Value], asked: &Value) -> &'static str {
-    let is_leaders_view = members.iter().any(|one| one["lag"].is_u64());
-    match member["silent_ms"].as_u64() {
+/// Whether a member is running. Only the leader knows that of others.
+fn state(member: &ClusterMember, members: &[ClusterMember], responder: u64) -> &'static str {
+    let is_leaders_view = members.iter().any(|one| one.lag.is_some());
+    match member.silent_ms {
         Some(..SILENT_MS_MAX) => "running",
-        _ if member["member"] == *asked => "running",
+        _ if member.member == responder => "running",
         _ if !is_leaders_view => "unknown",
-        _ if member["leader"] == true => "running",
+        _ if member.leader => "running",
         _ => "down",
     }
 }
 
 /// Whether more than half of the voters may be running.
-fn has_majority(members: &[Value], asked: &Value) -> bool {
-    let voters = members.iter().filter(|one| one["voter"] == true);
-    let down = voters.clone().filter(|one| state(one, members, asked) == "down");
+fn has_majority(members: &[ClusterMember], responder: u64) -> bool {
+    let voters = members.iter().filter(|one| one.voter);
+    let down = voters.clone().filter(|one| state(one, members, responder) == "down");
     down.count() * 2 < voters.count()
 }
 
 /// Which members keep a later format of the data from beginning, if any do.
-fn format_held_back(status: &Value, members: &[Value]) -> Option<String> {
-    let number = |key: &str| status.get(key).and_then(Value::as_u64);
-    let (in_use, newest) = (number("format")?, number("newest_format")?);
+fn format_held_back(status: &ClusterView) -> Option<String> {
+    let (in_use, newest) = (status.format?, status.newest_format?);
     if in_use >= newest {
         return None;
     }
-    let waits = status.get("format_waits_for").and_then(Value::as_array)?;
-    let waits = members.iter().filter(|member| waits.contains(&member["member"]));
+    let members = &status.members;
+    let waits = members.iter().filter(|member| status.format_waits_for.contains(&member.member));
     let waits: Vec<String> = waits.map(|member| name(member, members)).collect();
     Some(if waits.is_empty() {
         format!("data format {in_use}; upgrading to format {newest} shortly")
@@ -353,11 +378,11 @@ fn format_held_back(status: &Value, members: &[Value]) -> Option<String> {
 
 /// A member by its node. A node that lost its data is a new member, and the old one stays until it is
 /// removed: then the ids tell them apart.
-fn name(member: &Value, members: &[Value]) -> String {
-    let node = &member["node"];
-    match members.iter().filter(|other| other["node"] == *node).count() {
+fn name(member: &ClusterMember, members: &[ClusterMember]) -> String {
+    let node = member.node;
+    match members.iter().filter(|other| other.node == node).count() {
         0 | 1 => format!("node {node}"),
-        _ => format!("node {node} (member {})", member["member"]),
+        _ => format!("node {node} (member {})", member.member),
     }
 }
 
@@ -370,52 +395,78 @@ fn say(text: &str) {
 mod tests {
     use super::*;
 
+    fn member(id: u64, lag: Option<u64>, silent_ms: Option<u64>) -> ClusterMember {
+        ClusterMember {
+            member: id,
+            node: id as u16,
+            voter: true,
+            lag,
+            silent_ms,
+            ..ClusterMember::default()
+        }
+    }
+
+    #[test]
+    fn status_of_the_first_release_is_decoded() {
+        let status = json!({
+            "state": "member", "cluster": "ab", "member": 1, "node": 1, "role": "leader",
+            "term": 2, "leader": 1, "last": 9, "committed": 9,
+            "members": [{
+                "member": 1, "node": 1, "address": "a:1", "voter": true, "leader": true,
+                "matched": 9, "lag": 0, "silent_ms": null,
+            }],
+        });
+        let view = into_view(Reply::decode("", status).expect("a status")).expect("a member");
+        assert_eq!((view.role, view.members[0].lag), (ClusterMemberRole::Leader, Some(0)));
+        assert_eq!((format_held_back(&view), switchover::lines(&view)), (None, Vec::new()));
+    }
+
     #[test]
     fn status_names_the_members_that_hold_a_format_back() {
-        let status = |in_use: u64, waits: Value| json!({ "format": in_use, "newest_format": 3, "format_waits_for": waits });
-        let members = [json!({ "node": 1, "member": 1 }), json!({ "node": 2, "member": 2 })];
-        let held_back = |status: Value| format_held_back(&status, &members);
-        let text = held_back(status(2, json!([2]))).expect("a line");
+        let held_back = |in_use, format_waits_for| {
+            format_held_back(&ClusterView {
+                format: Some(in_use),
+                newest_format: Some(3),
+                format_waits_for,
+                members: vec![member(1, None, None), member(2, None, None)],
+                ..ClusterView::default()
+            })
+        };
+        let text = held_back(2, vec![2]).expect("a line");
         assert!(text.starts_with("data format 2; format 3 is enabled once"), "{text}");
         assert!(text.ends_with("leader: node 2"), "{text}");
-        let text = held_back(status(2, json!([]))).expect("a line");
+        let text = held_back(2, vec![]).expect("a line");
         assert_eq!(text, "data format 2; upgrading to format 3 shortly");
-        assert_eq!(held_back(status(3, json!([]))), None);
-        assert_eq!(held_back(json!({})), None, "an older node");
+        assert_eq!(held_back(3, vec![]), None);
     }
 
     #[test]
     fn a_survivor_has_no_majority() {
-        let voter =
-            |id: u64, ms: u64| json!({ "member": id, "voter": true, "lag": 0, "silent_ms": ms });
-        assert!(has_majority(&[voter(1, 0)], &json!(1)));
-        assert!(has_majority(&[voter(1, 0), voter(2, 20), voter(3, 9_000)], &json!(1)));
-        assert!(!has_majority(&[voter(1, 0), voter(2, 9_000), voter(3, 9_000)], &json!(1)));
+        let voter = |id, ms| member(id, Some(0), Some(ms));
+        assert!(has_majority(&[voter(1, 0)], 1));
+        assert!(has_majority(&[voter(1, 0), voter(2, 20), voter(3, 9_000)], 1));
+        assert!(!has_majority(&[voter(1, 0), voter(2, 9_000), voter(3, 9_000)], 1));
     }
 
     #[test]
     fn only_the_leader_knows_who_is_down() {
-        let states = |members: &[Value]| {
-            members.iter().map(|one| state(one, members, &json!(1))).collect::<Vec<_>>()
+        let states = |members: &[ClusterMember]| {
+            members.iter().map(|one| state(one, members, 1)).collect::<Vec<_>>()
         };
         let of_leader = [
-            json!({ "member": 1, "leader": true, "lag": 0 }),
-            json!({ "member": 2, "lag": 0, "silent_ms": 20 }),
-            json!({ "member": 3, "lag": 7, "silent_ms": 9_000 }),
-            json!({ "member": 4 }),
+            ClusterMember { leader: true, ..member(1, Some(0), None) },
+            member(2, Some(0), Some(20)),
+            member(3, Some(7), Some(9_000)),
+            member(4, None, None),
         ];
         assert_eq!(states(&of_leader), ["running", "running", "down", "down"]);
-        let of_standby = [json!({ "member": 1 }), json!({ "member": 2 })];
+        let of_standby = [1, 2].map(|id| member(id, None, None));
         assert_eq!(states(&of_standby), ["running", "unknown"]);
     }
 
     #[test]
     fn members_are_called_by_their_node_while_that_is_clear() {
-        let members = [
-            json!({ "node": 1, "member": 1 }),
-            json!({ "node": 2, "member": 2 }),
-            json!({ "node": 2, "member": 65_538 }),
-        ];
+        let members = [1, 2, 65_538].map(|id| member(id, None, None));
         assert_eq!(name(&members[0], &members), "node 1");
         assert_eq!(name(&members[2], &members), "node 2 (member 65538)");
     }

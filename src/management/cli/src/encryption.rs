@@ -7,11 +7,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use isthmus_api::encryption::{
+    DataKeyUsage, EncryptionReport, EncryptionRotation, EncryptionState, NodeEncryption,
+    NodeKeyRotation, RotateEncryptionKey,
+};
+use isthmus_api::nodes::NodeDetails;
 use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Secret};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::keys::ago;
-use super::table::{self, cell};
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::Host;
 use crate::api_client::{ApiError, refused};
@@ -72,12 +78,12 @@ pub(super) fn run(args: &EncryptionArgs, host: &dyn Host) -> Result<(), ManageEr
         None => status(&connect()?, false, None).map(drop),
         Some(EncryptionCommand::Status { wait, check }) => {
             let status = status(&connect()?, *wait, None)?;
-            if *check { require_encrypted(nodes(&status)) } else { Ok(()) }
+            if *check { require_encrypted(&status.nodes) } else { Ok(()) }
         }
         Some(EncryptionCommand::RotateDataKey { node, wait }) => {
             let broker = connect()?;
             let rotated = rotate(&broker, "data", node.as_deref(), *wait)?;
-            if *wait { status(&broker, true, Some(nodes(&rotated))).map(drop) } else { Ok(()) }
+            if *wait { status(&broker, true, Some(&rotated)).map(drop) } else { Ok(()) }
         }
         Some(EncryptionCommand::RotateMasterKey { node }) => {
             rotate(&connect()?, "master", node.as_deref(), false).map(drop)
@@ -86,8 +92,8 @@ pub(super) fn run(args: &EncryptionArgs, host: &dyn Host) -> Result<(), ManageEr
     }
 }
 
-fn nodes(response: &Value) -> &[Value] {
-    response["nodes"].as_array().map_or(&[], Vec::as_slice)
+fn keys(node: &NodeEncryption) -> Option<&[DataKeyUsage]> {
+    node.status.details.as_ref().map(|details| details.keys.as_slice())
 }
 
 /// Rotates the `data` or `master` key. If a status follows, that is the only JSON printed.
@@ -96,19 +102,22 @@ fn rotate(
     key: &str,
     node: Option<&str>,
     status_follows: bool,
-) -> Result<Value, ManageError> {
+) -> Result<Vec<NodeKeyRotation>, ManageError> {
     let path = format!("/api/encryption/rotate-{key}-key");
-    let body = json!({ "node": node }).to_string().into_bytes();
+    let body = json!(RotateEncryptionKey { node: node.into() }).to_string().into_bytes();
     // A failure is reported by the rotation.
-    let before = broker.old_get("/api/encryption").unwrap_or_default();
+    let before = broker.get::<EncryptionReport>("/api/encryption");
+    let before = before.map(|reply| reply.body.nodes).unwrap_or_default();
     let (code, response) = broker.api.answer("POST", &path, Some(body))?;
-    let is_done = code == 200 && !nodes(&response).is_empty();
+    let EncryptionRotation { nodes, reason, .. } =
+        EncryptionRotation::deserialize(&response).unwrap_or_default();
+    let is_done = code == 200 && !nodes.is_empty();
     if !broker.json {
-        for node in nodes(&response).iter().filter(|node| node["rotated"] == true) {
-            let (name, id) = (cell(&node["name"]), cell(&node[format!("{key}_key")]));
-            let earlier = nodes(&before).iter().find(|earlier| earlier["name"] == node["name"]);
-            let keys = earlier.and_then(|earlier| earlier["keys"].as_array());
-            if !keys.is_some_and(|keys| keys.iter().all(|key| key["master_key"] == id.as_str())) {
+        for node in nodes.iter().filter(|node| node.rotated) {
+            let id = node.data_key.as_ref().or(node.master_key.as_ref());
+            let (name, id) = (cell(&node.name), cell(&id));
+            let keys = before.iter().find(|earlier| earlier.name == node.name).and_then(keys);
+            if !keys.is_some_and(|keys| keys.iter().all(|key| key.master_key == id)) {
                 say(&format!("{name}: the {key} key is now {id}"));
             } else if id.starts_with("file:") {
                 say(&format!(
@@ -118,94 +127,97 @@ fn rotate(
                 say(&format!("{name}: the master key is still {id}"));
             }
         }
-    } else if !(nodes(&response).is_empty() || is_done && status_follows) {
+    } else if !(nodes.is_empty() || is_done && status_follows) {
         say(&format!("{response:#}"));
     }
     match code {
-        _ if is_done => Ok(response),
+        _ if is_done => Ok(nodes),
         200 => Err(ApiError::NotJson(path).into()),
-        _ if !nodes(&response).is_empty() => Err(ManageError::Rotation(cell(&response["reason"]))),
+        _ if !nodes.is_empty() => Err(ManageError::Rotation(cell(&reason))),
         _ => Err(refused("rotation", code, &response).with_hint(&path).into()),
     }
 }
 
 /// Shows all nodes, or `only` some.
-fn status(broker: &Broker, wait: bool, only: Option<&[Value]>) -> Result<Value, ManageError> {
+fn status(
+    broker: &Broker,
+    wait: bool,
+    only: Option<&[NodeKeyRotation]>,
+) -> Result<EncryptionReport, ManageError> {
     let fetch = || {
-        let mut response = broker.old_get("/api/encryption")?;
-        if let (Some(only), Some(Value::Array(all))) = (only, response.get_mut("nodes")) {
-            all.retain(|node| only.iter().any(|one| one["name"] == node["name"]));
+        let mut response = broker.get::<EncryptionReport>("/api/encryption")?;
+        if let Some(only) = only {
+            response.body.nodes.retain(|node| only.iter().any(|one| one.name == node.name));
+            response.json = json!(response.body);
         }
         Ok::<_, ManageError>(response)
     };
     let mut response = fetch()?;
-    let (mut answered, mut reported) = (Instant::now(), None::<Instant>);
-    while wait && nodes(&response).iter().any(|node| is_converting(node) && !has_error(node)) {
+    let (mut responded, mut reported) = (Instant::now(), None::<Instant>);
+    let is_progressing =
+        |node: &NodeEncryption| node.status.state.is_converting() && node.status.error.is_none();
+    while wait && response.nodes.iter().any(is_progressing) {
         if reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
-            for node in nodes(&response).iter().filter(|node| is_converting(node)) {
-                complain(&format_args!("{}: {}", cell(&node["name"]), describe(node)));
+            for node in response.nodes.iter().filter(|node| node.status.state.is_converting()) {
+                complain(&format_args!("{}: {}", cell(&node.name), describe(node)));
             }
             reported = Some(Instant::now());
         }
         std::thread::sleep(POLL_EVERY);
         match fetch() {
-            Ok(next) => (response, answered) = (next, Instant::now()),
-            Err(error) if answered.elapsed() > OUTAGE_MAX => return Err(error),
+            Ok(next) => (response, responded) = (next, Instant::now()),
+            Err(error) if responded.elapsed() > OUTAGE_MAX => return Err(error),
             Err(_) => {}
         }
     }
     if broker.json {
-        say(&format!("{response:#}"));
+        say(&format!("{:#}", response.json));
     } else {
-        show(nodes(&response));
+        show(&response.nodes);
     }
-    if nodes(&response).iter().any(is_failing) { Err(ManageError::Unwell) } else { Ok(response) }
+    if response.nodes.iter().any(is_failing) { Err(ManageError::Unwell) } else { Ok(response.body) }
 }
 
-fn require_encrypted(nodes: &[Value]) -> Result<(), ManageError> {
-    let is_encrypted =
-        |node: &Value| matches!(node["state"].as_str(), Some("encrypted" | "re-encrypting"));
+fn require_encrypted(nodes: &[NodeEncryption]) -> Result<(), ManageError> {
+    let is_encrypted = |node: &NodeEncryption| {
+        matches!(node.status.state, EncryptionState::Encrypted | EncryptionState::ReEncrypting)
+    };
     let others: Vec<_> =
-        nodes.iter().filter(|node| !is_encrypted(node)).map(|node| cell(&node["name"])).collect();
+        nodes.iter().filter(|node| !is_encrypted(node)).map(|node| cell(&node.name)).collect();
     if others.is_empty() { Ok(()) } else { Err(ManageError::NotEncrypted(others.join(", "))) }
 }
 
-fn is_converting(node: &Value) -> bool {
-    matches!(node["state"].as_str(), Some("encrypting" | "re-encrypting" | "decrypting"))
+fn is_failing(node: &NodeEncryption) -> bool {
+    let problems = node.status.details.as_ref().map(|details| &details.key_problems);
+    node.status.error.is_some()
+        || problems.is_some_and(|it| it.missing_master_key.is_some() || it.rotation_error.is_some())
 }
 
-/// Whether the node is unreachable, or its conversion fails.
-fn has_error(node: &Value) -> bool {
-    !node["error"].is_null()
-}
-
-fn is_failing(node: &Value) -> bool {
-    let has = |problem: &str| !node["key_problems"][problem].is_null();
-    has_error(node) || has("missing_master_key") || has("rotation_error")
-}
-
-/// A node's state, with its progress.
-fn describe(node: &Value) -> String {
-    let state = cell(&node["state"]);
-    if !is_converting(node) {
-        return state;
+fn describe(node: &NodeEncryption) -> String {
+    match &node.status.details {
+        Some(details) => progress(node.status.state, details.percent_done, details.remaining_bytes),
+        None => cell(&node.status.state),
     }
-    if node["remaining_bytes"] == 0 {
-        return format!("{state}, finishing");
-    }
-    let (percent, left) = (cell(&node["percent_done"]), size(&node["remaining_bytes"]));
-    format!("{state}, {percent}% done, {left} left")
 }
 
-/// The line of `isthmus status`, from the entries of `/api/nodes`.
-pub(super) fn summary(nodes: &[Value]) -> Option<String> {
-    // A node of an earlier release has no such field.
-    let state_of = |node: &Value| match node.get("encryption") {
-        Some(encryption) => encryption.is_object().then(|| describe(encryption)),
-        None => node.get("version").map(|_| "plain".to_owned()),
+/// A state, with the progress of its conversion.
+fn progress(state: EncryptionState, percent_done: u64, remaining_bytes: u64) -> String {
+    let name = cell(&state);
+    match remaining_bytes {
+        _ if !state.is_converting() => name,
+        0 => format!("{name}, finishing"),
+        bytes => format!("{name}, {percent_done}% done, {} left", size(bytes)),
+    }
+}
+
+/// The line of `isthmus status`.
+pub(super) fn summary(nodes: &[NodeDetails]) -> Option<String> {
+    let state_of = |node: &NodeDetails| {
+        let summary = node.stats.known_encryption()?;
+        Some(progress(summary.state, summary.percent_done, summary.remaining_bytes))
     };
     let known: Vec<_> =
-        nodes.iter().filter_map(|node| Some((cell(&node["name"]), state_of(node)?))).collect();
+        nodes.iter().filter_map(|node| Some((cell(&node.name), state_of(node)?))).collect();
     let (_, first) = known.first()?;
     if known.iter().all(|(_, state)| state == first) {
         return Some(if first == "plain" { "off".to_owned() } else { first.clone() });
@@ -214,65 +226,54 @@ pub(super) fn summary(nodes: &[Value]) -> Option<String> {
     Some(each.join("; "))
 }
 
-fn show(nodes: &[Value]) {
-    let state = |node: &Value| {
-        json!({
-            "name": node["name"],
-            "state": describe(node),
-            "encrypted": size(&node["encrypted_bytes"]),
-            "plain": size(&node["plain_bytes"]),
-        })
-    };
-    let columns =
-        [("node", "name"), ("state", "state"), ("encrypted", "encrypted"), ("plain", "plain")];
-    say(table::text(&nodes.iter().map(state).collect::<Vec<_>>(), &columns).trim_end());
+fn show(nodes: &[NodeEncryption]) {
+    let text = table!(nodes, |node| {
+        "node" => node.name,
+        "state" => describe(node),
+        "encrypted" => cell(&node.status.details.as_ref().map(|it| size(it.encrypted_bytes))),
+        "plain" => cell(&node.status.details.as_ref().map(|it| size(it.plain_bytes))),
+    });
+    say(text.trim_end());
     show_keys(nodes);
     for node in nodes {
-        let problems = &node["key_problems"];
+        let problems =
+            node.status.details.as_ref().map(|it| it.key_problems.clone()).unwrap_or_default();
         for (label, text) in [
-            ("error", &node["error"]),
-            ("the next start will fail", &problems["missing_master_key"]),
-            ("the scheduled rotation is failing", &problems["rotation_error"]),
-            ("run rotate-master-key to use the new master key", &problems["unused_master_key"]),
+            ("error", &node.status.error),
+            ("the next start will fail", &problems.missing_master_key),
+            ("the scheduled rotation is failing", &problems.rotation_error),
+            ("run rotate-master-key to use the new master key", &problems.unused_master_key),
         ] {
-            if !text.is_null() {
-                say(&format!("\n{}: {label}: {}", cell(&node["name"]), cell(text)));
+            if text.is_some() {
+                say(&format!("\n{}: {label}: {}", cell(&node.name), cell(text)));
             }
         }
     }
-    if nodes.iter().all(|node| node["state"] == "plain") {
+    if nodes.iter().all(|node| node.status.state == EncryptionState::Plain) {
         say("\nTo enable encryption, run `isthmus encryption generate-key FILE`, set \
              encryption.key_file, and restart.");
     }
 }
 
-fn show_keys(nodes: &[Value]) {
-    let mut rows = Vec::new();
-    for node in nodes {
-        for key in node["keys"].as_array().into_iter().flatten() {
-            let mut row = key.clone();
-            row["node"] = node["name"].clone();
-            row["created_at"] = ago(&key["created_at"]);
-            row["bytes"] = size(&key["bytes"]).into();
-            rows.push(row);
-        }
-    }
-    let columns = [
-        ("node", "node"),
-        ("data key", "id"),
-        ("active", "active"),
-        ("created", "created_at"),
-        ("files", "files"),
-        ("size", "bytes"),
-        ("master key", "master_key"),
-    ];
+fn show_keys(nodes: &[NodeEncryption]) {
+    let rows = Vec::from_iter(
+        nodes.iter().flat_map(|node| keys(node).into_iter().flatten().map(move |key| (node, key))),
+    );
+    let text = table!(rows, |(node, key)| {
+        "node" => node.name,
+        "data key" => key.id,
+        "active" => key.active,
+        "created" => ago(&key.created_at.into()),
+        "files" => key.files,
+        "size" => size(key.bytes),
+        "master key" => key.master_key,
+    });
     if !rows.is_empty() {
-        say(&format!("\n{}", table::text(&rows, &columns).trim_end()));
+        say(&format!("\n{}", text.trim_end()));
     }
 }
 
-fn size(bytes: &Value) -> String {
-    let Some(bytes) = bytes.as_u64() else { return cell(bytes) };
+fn size(bytes: u64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
         Some((unit, shift)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),

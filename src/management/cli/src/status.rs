@@ -1,11 +1,19 @@
 //! `isthmus status`
 
 use clap::{Args, ValueEnum};
+use isthmus_api::bridges::{BridgeState, BridgeStatus};
+use isthmus_api::field;
+use isthmus_api::health::{Finding, FindingList, FindingSeverity, HealthReport};
+use isthmus_api::nodes::NodeDetails;
+use isthmus_api::overview::Overview;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::objects::uptime;
-use super::table::{self, cell};
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, encryption, say};
+use crate::api_client::{ApiError, Reply};
 
 /// Bridges that are listed; `isthmus bridges` lists all.
 const BRIDGES_MAX: usize = 20;
@@ -26,88 +34,107 @@ enum Threshold {
 }
 
 impl Threshold {
-    fn is_reached_by(self, finding: &Value) -> bool {
-        finding["severity"] == "urgent"
-            || (finding["severity"] == "warning" && matches!(self, Threshold::Warning))
+    fn is_reached_by(self, finding: &Finding) -> bool {
+        match finding.severity {
+            FindingSeverity::Urgent => true,
+            FindingSeverity::Warning => matches!(self, Threshold::Warning),
+            FindingSeverity::Note => false,
+        }
     }
 }
 
 pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError> {
-    let (code, health) = broker.api.answer("GET", "/health/ready", None)?;
-    let overview = broker.old_get("/api/overview")?;
-    // These need a tag, or a release, that the rest does not. Only a check cannot do without.
-    let report = match broker.old_get("/api/findings") {
-        Err(error) if args.check.is_some() => return Err(error),
-        report => report.unwrap_or_default(),
+    let (code, health_json) = broker.api.answer("GET", "/health/ready", None)?;
+    let health = HealthReport::deserialize(&health_json).ok();
+    let overview = broker.get::<Overview>("/api/overview")?;
+    let report: Option<Reply<FindingList>> = match args.check {
+        Some(_) => Some(broker.get("/api/findings")?),
+        None => get_optional(broker, "/api/findings")?,
     };
-    let [nodes, bridges] =
-        ["/api/nodes", "/api/bridges"].map(|path| broker.old_get(path).unwrap_or_default());
-    let findings = &report["findings"];
+    let (nodes, nodes_json) = get_list::<NodeDetails>(broker, "/api/nodes")?;
+    let (bridges, bridges_json) = get_list(broker, "/api/bridges")?;
+    let findings = report.as_ref().map(|report| report.findings.as_slice());
     // The finding follows a few seconds later, which is too late for a rolling restart.
-    let is_node_down = rows(&nodes).iter().any(|node| node["running"] == false);
+    let is_node_down = nodes.iter().any(|node| !node.running);
     if broker.json {
         let all = json!({
-            "health": health,
-            "overview": overview,
-            "findings": findings,
-            "nodes": nodes,
-            "bridges": bridges,
+            "health": health_json,
+            "overview": overview.json,
+            "findings": report.as_ref().map(|report| &report.json[field!(FindingList, findings)]),
+            "nodes": nodes_json,
+            "bridges": bridges_json,
         });
         say(&format!("{all:#}"));
     } else {
-        show_summary(code == 200, &health, &overview, findings, is_node_down);
-        if let Some(state) = encryption::summary(rows(&nodes)) {
+        show_summary(code == 200, health.as_ref(), &overview, findings, is_node_down);
+        if let Some(state) = encryption::summary(&nodes) {
             say(&format!("{:<12} {state}", "encryption"));
         }
-        show_nodes(rows(&nodes));
-        show_bridges(rows(&bridges));
-        show_findings(&report);
-        if overview["paused_after_restore"] == true {
+        show_nodes(&nodes);
+        show_bridges(&bridges);
+        if let Some(report) = &report {
+            show_findings(report);
+        }
+        if overview.paused_after_restore {
             say(
                 "\nPROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries are paused.",
             );
             say("Once the original broker is stopped, run `isthmus resume-outgoing`.");
         }
     }
-    let is_serving = code == 200 && health["alarms"].as_array().is_some_and(Vec::is_empty);
+    let is_serving = code == 200 && health.is_some_and(|health| health.alarms.is_empty());
     let fails = |check: Threshold| {
-        rows(findings).iter().any(|one| check.is_reached_by(one))
+        findings.unwrap_or_default().iter().any(|one| check.is_reached_by(one))
             || (is_node_down && matches!(check, Threshold::Warning))
     };
     if is_serving && !args.check.is_some_and(fails) { Ok(()) } else { Err(ManageError::Unwell) }
 }
 
-fn rows(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+/// `None` if the request fails: it may need a tag or a release that the overview does not.
+fn get_optional<T: DeserializeOwned>(
+    broker: &Broker,
+    path: &str,
+) -> Result<Option<Reply<T>>, ManageError> {
+    match broker.get(path) {
+        Err(error @ ManageError::Api(ApiError::Unexpected { .. })) => Err(error),
+        reply => Ok(reply.ok()),
+    }
+}
+
+/// The rows of an optional list, and its JSON.
+fn get_list<T: DeserializeOwned>(
+    broker: &Broker,
+    path: &str,
+) -> Result<(Vec<T>, Value), ManageError> {
+    Ok(get_optional(broker, path)?.map(|reply| (reply.body, reply.json)).unwrap_or_default())
 }
 
 fn show_summary(
     is_ready: bool,
-    health: &Value,
-    overview: &Value,
-    findings: &Value,
+    health: Option<&HealthReport>,
+    overview: &Overview,
+    findings: Option<&[Finding]>,
     is_node_down: bool,
 ) {
-    let number = |path: &str| cell(overview.pointer(path).unwrap_or(&Value::Null));
-    let alarms = match cell(&health["alarms"]) {
+    let alarms = match cell(&health.map(|health| &health.alarms)) {
         none if none.is_empty() => "none".to_owned(),
         alarms => format!("{alarms}: publishers are blocked"),
     };
-    let in_streams = overview["stream_totals"]["messages"].as_u64().unwrap_or(0);
-    let in_queues =
-        |field: &str| cell(&overview["queue_totals"][field].as_u64().map(|all| all - in_streams));
+    let in_streams = overview.stream_totals.messages;
     let mut messages = format!(
         "{} ({} ready, {} unacknowledged)",
-        in_queues("messages"),
-        in_queues("messages_ready"),
-        number("/queue_totals/messages_unacknowledged"),
+        overview.queue_totals.messages.saturating_sub(in_streams),
+        overview.queue_totals.messages_ready.saturating_sub(in_streams),
+        overview.queue_totals.messages_unacknowledged,
     );
     if in_streams > 0 {
         messages += &format!(", and {in_streams} in streams");
     }
-    let count = |severity| rows(findings).iter().filter(|one| one["severity"] == severity).count();
-    let verdict = match (count("urgent"), count("warning")) {
-        _ if findings.is_null() => "unknown".to_owned(),
+    let count = |severity| {
+        findings.unwrap_or_default().iter().filter(|one| one.severity == severity).count()
+    };
+    let verdict = match (count(FindingSeverity::Urgent), count(FindingSeverity::Warning)) {
+        _ if findings.is_none() => "unknown".to_owned(),
         (0, 0) if is_node_down => "a node is down".to_owned(),
         (0, 0) => "ok".to_owned(),
         (urgent, 1) => format!("{urgent} urgent, 1 warning"),
@@ -115,90 +142,78 @@ fn show_summary(
     };
     let state = if is_ready { "serving clients" } else { "not serving clients" };
     for (what, value) in [
-        ("state", format!("{state} ({})", cell(&health["role"]))),
+        ("state", format!("{state} ({})", cell(&health.map(|health| &health.role)))),
         ("health", verdict),
-        ("version", cell(&health["version"])),
-        ("running for", uptime(health["uptime_s"].as_u64().unwrap_or(0))),
+        ("version", cell(&health.map(|health| &health.version))),
+        ("running for", uptime(health.map_or(0, |health| health.uptime_s))),
         ("alarms", alarms),
-        ("connections", number("/object_totals/connections")),
-        ("queues", number("/object_totals/queues")),
-        ("consumers", number("/object_totals/consumers")),
+        ("connections", overview.object_totals.connections.to_string()),
+        ("queues", overview.object_totals.queues.to_string()),
+        ("consumers", overview.object_totals.consumers.to_string()),
         ("messages", messages),
     ] {
         say(&format!("{what:<12} {value}"));
     }
 }
 
-fn show_table(rows: &[Value], columns: &[(&str, &str)]) {
-    say(&format!("\n{}", table::text(rows, columns).trim_end()));
+fn show_table(text: &str) {
+    say(&format!("\n{}", text.trim_end()));
 }
 
 /// A node without a cluster is covered by the summary.
-fn show_nodes(nodes: &[Value]) {
-    if nodes.iter().all(|node| node["cluster_role"].is_null()) {
+fn show_nodes(nodes: &[NodeDetails]) {
+    if nodes.iter().all(|node| node.replication.is_none()) {
         return;
     }
-    let with_state = |node: &Value| {
-        let mut row = node.clone();
-        row["state"] = match ["running", "mem_alarm", "disk_free_alarm"].map(|is| node[is] == true)
+    let state =
+        |node: &NodeDetails| match (node.running, node.stats.mem_alarm, node.stats.disk_free_alarm)
         {
-            [false, ..] => "down",
-            [_, true, _] => "memory alarm",
-            [.., true] => "disk alarm",
+            (false, ..) => "down",
+            (_, true, _) => "memory alarm",
+            (.., true) => "disk alarm",
             _ => "running",
-        }
-        .into();
-        row
-    };
-    let columns = [
-        ("node", "name"),
-        ("role", "cluster_role"),
-        ("state", "state"),
-        ("lag", "log_entries_behind"),
-        ("version", "version"),
-    ];
-    show_table(&nodes.iter().map(with_state).collect::<Vec<_>>(), &columns);
+        };
+    show_table(&table!(nodes, |node| {
+        "node" => node.name,
+        "role" => node.replication.as_ref().map(|it| it.cluster_role),
+        "state" => state(node),
+        "lag" => node.replication.as_ref().and_then(|it| it.log_entries_behind),
+        "version" => node.stats.version,
+    }));
 }
 
-fn show_bridges(bridges: &[Value]) {
+fn show_bridges(bridges: &[BridgeStatus]) {
     if bridges.is_empty() {
         return;
     }
-    let mut first = bridges.to_vec();
-    first.sort_by_key(|bridge| bridge["state"] == "running" || bridge["state"] == "idle");
+    let mut first = Vec::from_iter(bridges);
+    first.sort_by_key(|bridge| matches!(bridge.state, BridgeState::Running | BridgeState::Idle));
     first.truncate(BRIDGES_MAX);
-    for bridge in &mut first {
-        let in_flight = bridge["in_flight"].as_u64().unwrap_or(0);
-        bridge["backlog"] = bridge["backlog"].as_u64().map(|backlog| backlog + in_flight).into();
-    }
-    let columns = [
-        ("bridge", "name"),
-        ("vhost", "vhost"),
-        ("state", "state"),
-        ("backlog", "backlog"),
-        ("rate/s", "rate"),
-    ];
-    show_table(&first, &columns);
+    show_table(&table!(first, |bridge| {
+        "bridge" => bridge.name,
+        "vhost" => bridge.vhost,
+        "state" => bridge.state,
+        "backlog" => bridge.backlog.map(|backlog| backlog + bridge.in_flight),
+        "rate/s" => bridge.rate,
+    }));
     if bridges.len() > BRIDGES_MAX {
         say(&format!("and {} more: see `isthmus bridges`", bridges.len() - BRIDGES_MAX));
     }
 }
 
-fn show_findings(report: &Value) {
-    for finding in rows(&report["findings"]) {
-        let vhost = &finding["about"]["vhost"];
-        let place = if vhost.is_null() || vhost == "/" {
-            String::new()
-        } else {
-            format!(" (virtual host {})", cell(vhost))
+fn show_findings(report: &FindingList) {
+    for finding in &report.findings {
+        let place = match finding.about.vhost.as_deref() {
+            None | Some("/") => String::new(),
+            Some(vhost) => format!(" (virtual host {})", cell(vhost)),
         };
-        let severity = cell(&finding["severity"]).to_uppercase();
-        say(&format!("\n{severity:<8} {}{place}", cell(&finding["title"])));
-        for field in ["reason", "advice"] {
-            say(&format!("{:<8} {}", "", cell(&finding[field])));
+        let severity = finding.severity.name().to_uppercase();
+        say(&format!("\n{severity:<8} {}{place}", cell(&finding.title)));
+        for text in [&finding.reason, &finding.advice] {
+            say(&format!("{:<8} {}", "", cell(text)));
         }
     }
-    if let Some(omitted @ 1..) = report["omitted"].as_u64() {
-        say(&format!("\nand {omitted} more of the same kinds"));
+    if report.omitted > 0 {
+        say(&format!("\nand {} more of the same kinds", report.omitted));
     }
 }

@@ -15,12 +15,14 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use isthmus_api::cluster::{
+    ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRefusal, ClusterState, ClusterView,
+    JoinCluster, PromoteReplica, RemoveMember, ReplicaPromotion, ResumeCluster, TransferLeadership,
+};
 use isthmus_broker::cluster::member::{ChangeError, Drain, PeerStatus, Role};
 use isthmus_broker::cluster::peer::MemberId;
 use isthmus_broker::{Broker, HandOverError, Membership, Peer};
 use isthmus_ldap::Secret;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::clients::Clients;
 use super::forming::Forming;
@@ -91,7 +93,7 @@ impl IntoResponse for Refusal {
             }
             Refusal::Conflict(_) | Refusal::Change(_) => StatusCode::CONFLICT,
         };
-        (status, Json(json!({ "error": self.to_string() }))).into_response()
+        (status, Json(ClusterRefusal { error: self.to_string() })).into_response()
     }
 }
 
@@ -161,63 +163,57 @@ fn is_same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
-async fn status(State(operations): State<Arc<Operations>>) -> Json<Value> {
+async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState> {
     let identity = operations.forming.identity();
     let Ok(membership) = operations.membership() else {
-        return Json(json!({
-            "state": if identity.is_some() { "starting" } else { "forming" },
-            "nodes": operations.forming.nodes().iter().map(|(_, addr)| addr).collect::<Vec<_>>(),
-        }));
+        let nodes = operations.forming.nodes().iter().map(|(_, addr)| addr.clone()).collect();
+        return Json(match identity {
+            Some(_) => ClusterState::Starting { nodes },
+            None => ClusterState::Forming { nodes },
+        });
     };
     let status = membership.status();
     let format = operations.broker.get().map(Broker::format);
     let waits = format.iter().flat_map(|format| &format.waits_for);
     let waits: Vec<u64> = waits.map(|member| member.0).collect();
-    let members: Vec<Value> = status
-        .peers
-        .iter()
-        .map(|peer| {
-            json!({
-                "member": peer.peer.id.0,
-                "node": peer.peer.id.node(),
-                "address": peer.peer.addr,
-                "voter": peer.is_voter,
-                "replica": peer.is_replica,
-                "leader": Some(peer.peer.id) == status.leader,
-                "matched": peer.matched,
-                "lag": peer.matched.map(|matched| status.last.saturating_sub(matched)),
-                "lag_seconds": peer.lag.map(|lag| lag.time.as_secs_f64()),
-                "lag_bytes": peer.lag.map(|lag| lag.bytes),
-                "silent_ms": peer.silent.map(|silent| silent.as_millis() as u64),
-            })
-        })
-        .collect();
-    Json(json!({
-        "state": "member",
-        "cluster": identity.map(|identity| identity.cluster.to_string()),
-        "member": status.id.0,
-        "node": status.id.node(),
-        "role": match status.role {
-            _ if operations.forming.is_replica() => "replica",
-            Role::Leader => "leader",
-            Role::Follower => "standby",
-            Role::Learner => "learner",
+    let member = |peer: &PeerStatus| ClusterMember {
+        member: peer.peer.id.0,
+        node: peer.peer.id.node(),
+        address: peer.peer.addr.clone(),
+        voter: peer.is_voter,
+        replica: peer.is_replica,
+        leader: Some(peer.peer.id) == status.leader,
+        matched: peer.matched,
+        lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
+        lag_seconds: peer.lag.map(|lag| lag.time.as_secs_f64()),
+        lag_bytes: peer.lag.map(|lag| lag.bytes),
+        silent_ms: peer.silent.map(|silent| silent.as_millis() as u64),
+    };
+    Json(ClusterState::Member(ClusterView {
+        cluster: identity.map(|identity| identity.cluster.to_string()),
+        member: status.id.0,
+        node: status.id.node(),
+        role: match status.role {
+            _ if operations.forming.is_replica() => ClusterMemberRole::Replica,
+            Role::Leader => ClusterMemberRole::Leader,
+            Role::Follower => ClusterMemberRole::Standby,
+            Role::Learner => ClusterMemberRole::Learner,
         },
-        "term": status.term,
-        "leader": status.leader.map(|leader| leader.0),
-        "leader_silent_ms": status.leader_silent.map(|silent| silent.as_millis() as u64),
-        "serving": operations.clients().is_some_and(Clients::is_serving),
-        "drain": match status.drain {
-            Drain::Off => "off",
-            Drain::Requested => "requested",
-            Drain::Complete => "complete",
+        term: status.term,
+        leader: status.leader.map(|leader| leader.0),
+        leader_silent_ms: status.leader_silent.map(|silent| silent.as_millis() as u64),
+        serving: operations.clients().is_some_and(Clients::is_serving),
+        drain: match status.drain {
+            Drain::Off => ClusterDrain::Off,
+            Drain::Requested => ClusterDrain::Requested,
+            Drain::Complete => ClusterDrain::Complete,
         },
-        "last": status.last,
-        "committed": status.committed,
-        "format": format.as_ref().map(|format| format.in_use),
-        "newest_format": format.as_ref().map(|format| format.newest),
-        "format_waits_for": waits,
-        "members": members,
+        last: status.last,
+        committed: status.committed,
+        format: format.as_ref().map(|format| format.in_use),
+        newest_format: format.as_ref().map(|format| format.newest),
+        format_waits_for: waits,
+        members: status.peers.iter().map(member).collect(),
     }))
 }
 
@@ -226,44 +222,26 @@ async fn init(State(operations): State<Arc<Operations>>) -> Result<StatusCode, R
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
-struct Join {
-    /// The address for peers of a member of the cluster.
-    address: String,
-}
-
 async fn join(
     State(operations): State<Arc<Operations>>,
-    Json(join): Json<Join>,
+    Json(join): Json<JoinCluster>,
 ) -> Result<StatusCode, Refusal> {
     operations.forming.also_ask(join.address).map_err(Refusal::Conflict)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
-struct Transfer {
-    /// The new leader; by default the member that is the least behind.
-    member: Option<u64>,
-}
-
 async fn transfer(
     State(operations): State<Arc<Operations>>,
-    Json(transfer): Json<Transfer>,
+    Json(transfer): Json<TransferLeadership>,
 ) -> Result<StatusCode, Refusal> {
     let membership = operations.membership()?;
     membership.hand_over(transfer.member.map(MemberId), HAND_OVER).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
-struct Remove {
-    /// The member to remove.
-    member: u64,
-}
-
 async fn remove(
     State(operations): State<Arc<Operations>>,
-    Json(remove): Json<Remove>,
+    Json(remove): Json<RemoveMember>,
 ) -> Result<StatusCode, Refusal> {
     operations.membership()?.member().remove(MemberId(remove.member)).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -292,17 +270,10 @@ async fn drain(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
-struct Resume {
-    /// Resume even if a replica does not respond.
-    #[serde(default)]
-    force: bool,
-}
-
 async fn resume(
     State(operations): State<Arc<Operations>>,
     Extension(peer): Extension<Peer>,
-    Json(Resume { force }): Json<Resume>,
+    Json(ResumeCluster { force }): Json<ResumeCluster>,
 ) -> Result<StatusCode, Refusal> {
     let membership = operations.membership()?;
     let status = membership.status();
@@ -321,21 +292,11 @@ async fn resume(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
-struct Promote {
-    /// The operator confirms that the old site is off or drained.
-    #[serde(default)]
-    confirm: bool,
-    /// Promote even if the old site responds.
-    #[serde(default)]
-    force: bool,
-}
-
 async fn promote(
     State(operations): State<Arc<Operations>>,
     Extension(peer): Extension<Peer>,
-    Json(Promote { confirm, force }): Json<Promote>,
-) -> Result<Json<Value>, Refusal> {
+    Json(PromoteReplica { confirm, force }): Json<PromoteReplica>,
+) -> Result<Json<ReplicaPromotion>, Refusal> {
     if !confirm {
         let reason = r#"confirm that the old site is off or drained: {"confirm": true}"#;
         return Err(Refusal::Conflict(reason.to_owned()));
@@ -348,7 +309,7 @@ async fn promote(
         address = %peer.address, old_cluster = %replica.cluster, %cluster, ?drained, force,
         "an operator is promoting this replica"
     );
-    Ok(Json(json!({ "cluster": cluster.to_string(), "drained": drained })))
+    Ok(Json(ReplicaPromotion { cluster: cluster.to_string(), drained }))
 }
 
 #[cfg(test)]

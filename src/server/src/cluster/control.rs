@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use isthmus_admin::{EncryptionOperation, EncryptionResult};
+use isthmus_api::nodes::NodeStats;
 use isthmus_broker::cluster::peer::{Dialer, Identity};
 use serde::{Deserialize, Serialize};
 
@@ -87,7 +88,7 @@ pub(super) enum Answer {
     Serves(bool),
     /// To [`Question::Stats`]: what the management API shows of the node.
     #[serde(rename = "figures")]
-    Stats(serde_json::Value),
+    Stats(Box<NodeStats>),
     /// To [`Question::Encryption`].
     Encryption(EncryptionResult),
     /// The request is refused.

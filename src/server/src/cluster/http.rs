@@ -13,9 +13,9 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router, middleware};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use isthmus_api::common::ErrorResponse;
 use isthmus_broker::Peer;
 use isthmus_broker::cluster::peer::PeerStream;
-use serde_json::json;
 
 use super::api::Operations;
 
@@ -107,7 +107,7 @@ fn failed(error: &io::Error) -> Response {
 }
 
 fn not_leader(reason: &str) -> Response {
-    let body = Json(json!({ "error": "not_leader", "reason": reason }));
+    let body = Json(ErrorResponse { error: "not_leader".to_owned(), reason: reason.to_owned() });
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use isthmus_admin::{EncryptionFailure, EncryptionOperation, EncryptionResult, OtherNodes};
+use isthmus_api::nodes::NodeStats;
 use isthmus_broker::Broker;
 use isthmus_broker::cluster::member::MemberAddress;
 use isthmus_broker::cluster::peer::Dialer;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::control::{Answer, Question, ask, is_unknown_question};
@@ -37,13 +37,13 @@ pub(super) struct Others {
 
 #[derive(Default)]
 struct Cached {
-    stats: Option<Value>,
+    stats: Option<NodeStats>,
     is_refreshing: bool,
 }
 
-async fn request_stats(dialer: &Dialer, addr: &str, time_limit: Duration) -> Option<Value> {
+async fn request_stats(dialer: &Dialer, addr: &str, time_limit: Duration) -> Option<NodeStats> {
     match timeout(time_limit, ask(dialer, addr, &Question::Stats)).await {
-        Ok(Ok((_, Answer::Stats(stats)))) => Some(stats),
+        Ok(Ok((_, Answer::Stats(stats)))) => Some(*stats),
         // A node of an earlier release does not know the question.
         _ => None,
     }
@@ -55,7 +55,7 @@ impl Others {
     }
 
     /// The last answer of a replica, which is too distant to wait for. Asks for the next one.
-    fn cached_stats(&self, replica: &MemberAddress) -> Option<Value> {
+    fn cached_stats(&self, replica: &MemberAddress) -> Option<NodeStats> {
         let (node, mut replicas) = (replica.id.node(), self.replicas.lock());
         let cached = replicas.entry(node).or_default();
         if !std::mem::replace(&mut cached.is_refreshing, true) {
@@ -96,7 +96,7 @@ impl Others {
 }
 
 impl OtherNodes for Others {
-    fn stats(&self) -> BoxFuture<'_, HashMap<u64, Value>> {
+    fn stats(&self) -> BoxFuture<'_, HashMap<u64, NodeStats>> {
         Box::pin(async move {
             let Some(membership) = self.broker.membership() else { return HashMap::new() };
             let status = membership.status();

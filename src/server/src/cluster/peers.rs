@@ -166,7 +166,7 @@ impl Handling {
             Question::JoinAsReplica(join) => self.take_in(join, true).await,
             Question::Belongs { cluster, member } => self.belongs(&cluster, MemberId(member)).await,
             Question::Stats => match self.api.get() {
-                Some(api) => Answer::Stats(api.node_stats().await),
+                Some(api) => Answer::Stats(Box::new(api.node_stats().await)),
                 None => refused(STARTS),
             },
             Question::Encryption(operation) => match self.api.get() {

@@ -5,11 +5,11 @@
 //! or a node that finishes its promotion.
 
 use futures_util::future::join_all;
+use isthmus_api::cluster::OldSiteDrained;
 use isthmus_broker::cluster::member::{ClusterStatus, Drain};
 use isthmus_broker::cluster::raft::RaftLogOptions;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Promoted, RecoveryError};
-use serde::Serialize;
 
 use super::ClusterError;
 use super::control::{Answer, Hello, Question};
@@ -45,18 +45,6 @@ pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterErr
     }
 }
 
-/// What a replica knows about the drain of its old cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Drained {
-    /// The replica has no complete drain, or a voter has entries after it.
-    No,
-    /// Its log ends with a drain, but too few voters respond to rule out a later resume.
-    Unconfirmed,
-    /// A majority of the voters has no later entries, so nothing is missing.
-    Confirmed,
-}
-
 /// Checks that this node may be promoted. With `force`, the old site may still be running.
 ///
 /// # Errors
@@ -65,7 +53,7 @@ pub(super) async fn check_promotion(
     forming: &Forming,
     status: &ClusterStatus,
     force: bool,
-) -> Result<Drained, String> {
+) -> Result<OldSiteDrained, String> {
     if !forming.is_replica() {
         return Err("this node is not a replica: give the replica's URL with --url".to_owned());
     }
@@ -86,15 +74,15 @@ pub(super) async fn check_promotion(
     .await;
     let responding = || answers.iter().flatten();
     match responding().find(|(_, agrees)| !agrees) {
-        Some(_) if force => Ok(Drained::No),
+        Some(_) if force => Ok(OldSiteDrained::No),
         Some((node, _)) => Err(format!(
             "node {node} of the old site is still running, and is not drained or has data that \
              this replica lacks: run `isthmus cluster drain` there, or stop it; with --force both \
              sites may serve clients"
         )),
-        None if !ends_drained => Ok(Drained::No),
-        None if responding().count() * 2 > answers.len() => Ok(Drained::Confirmed),
-        None => Ok(Drained::Unconfirmed),
+        None if !ends_drained => Ok(OldSiteDrained::No),
+        None if responding().count() * 2 > answers.len() => Ok(OldSiteDrained::Confirmed),
+        None => Ok(OldSiteDrained::Unconfirmed),
     }
 }
 

@@ -3,10 +3,11 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use isthmus_api::health::{
+    ExpiringCertificate, HealthCheck, HealthCheckDetails as Details, NodeAlarm,
+};
 use isthmus_contract::{Command, declare};
 use isthmus_model::{Lifetime, SettingKind, Table, TopologyChange};
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::view::spawn_blocking;
@@ -16,44 +17,47 @@ use crate::mirror::now_ms;
 /// The queue that the aliveness test declares.
 const ALIVENESS_QUEUE: &str = "aliveness-test";
 
-fn ok() -> Response {
-    Json(json!({ "status": "ok" })).into_response()
+type Outcome = (StatusCode, Json<HealthCheck>);
+
+fn ok() -> Outcome {
+    ok_with(Details::Empty {})
 }
 
-/// The answer of a check that fails, with more fields about it.
-fn failed(reason: &str, mut about: Value) -> Response {
-    about["status"] = "failed".into();
-    about["reason"] = reason.into();
-    (StatusCode::SERVICE_UNAVAILABLE, Json(about)).into_response()
+fn ok_with(details: Details) -> Outcome {
+    (StatusCode::OK, Json(HealthCheck { status: "ok", reason: None, details }))
+}
+
+fn failed(reason: &'static str, details: Details) -> Outcome {
+    let check = HealthCheck { status: "failed", reason: Some(reason), details };
+    (StatusCode::SERVICE_UNAVAILABLE, Json(check))
 }
 
 /// Succeeds if the broker's core answers: it serves all virtual hosts and all queues.
-pub(super) async fn core(State(api): ApiState) -> Result<Response, ApiError> {
+pub(super) async fn core(State(api): ApiState) -> Result<Outcome, ApiError> {
     api.inspect(|_| ()).await?;
     Ok(ok())
 }
 
 /// Fails while publishers are blocked. The leader serves all of them, so its alarms are the
 /// cluster's.
-pub(super) async fn alarms(State(api): ApiState) -> Result<Response, ApiError> {
+pub(super) async fn alarms(State(api): ApiState) -> Result<Outcome, ApiError> {
     api.inspect(|_| ()).await?;
     Ok(unless_alarmed(&api, "There are alarms in effect in the cluster"))
 }
 
 /// Fails while an alarm of this node is set, on standbys too.
-pub(super) async fn local_alarms(State(api): ApiState) -> Response {
+pub(super) async fn local_alarms(State(api): ApiState) -> Outcome {
     unless_alarmed(&api, "There are alarms in effect on the node")
 }
 
-fn unless_alarmed(api: &Api, reason: &str) -> Response {
+fn unless_alarmed(api: &Api, reason: &'static str) -> Outcome {
     let resources = api.status.alarms();
     if resources.is_empty() {
         return ok();
     }
     let node = api.node_name();
-    let alarm = |resource: &str| json!({ "node": node, "resource": resource });
-    let alarms: Vec<Value> = resources.into_iter().map(alarm).collect();
-    failed(reason, json!({ "alarms": alarms }))
+    let alarm = |resource| NodeAlarm { node: node.clone(), resource };
+    failed(reason, Details::Alarms { alarms: resources.into_iter().map(alarm).collect() })
 }
 
 /// Declares a queue and looks it up, which needs the log to work.
@@ -61,7 +65,7 @@ pub(super) async fn aliveness(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-) -> Result<Response, ApiError> {
+) -> Result<Outcome, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     let name = ALIVENESS_QUEUE.into();
     let def = declare::queue(name, Lifetime::Durable, false, Table::default(), &vhost)?;
@@ -73,23 +77,22 @@ pub(super) async fn aliveness(
 }
 
 /// Whether a port of this node is listened on.
-pub(super) async fn port(State(api): ApiState, Path(port): Path<u16>) -> Response {
+pub(super) async fn port(State(api): ApiState, Path(port): Path<u16>) -> Outcome {
     let ports: Vec<u16> = api.status.listeners().iter().map(|l| l.address.port()).collect();
     if ports.contains(&port) {
-        return Json(json!({ "status": "ok", "port": port })).into_response();
+        return ok_with(Details::Port { port });
     }
-    failed("No active listener", json!({ "missing": port, "ports": ports }))
+    failed("No active listener", Details::MissingPort { missing: port, ports })
 }
 
 /// Whether this node has a listener of a protocol.
-pub(super) async fn protocol(State(api): ApiState, Path(asked): Path<String>) -> Response {
-    let asked = protocol_name(&asked);
-    let listeners = api.status.listeners();
-    let open: Vec<&str> = listeners.iter().map(|listener| listener.protocol.as_str()).collect();
-    if open.contains(&asked.as_str()) {
-        return Json(json!({ "status": "ok", "protocol": asked })).into_response();
+pub(super) async fn protocol(State(api): ApiState, Path(name): Path<String>) -> Outcome {
+    let protocol = protocol_name(&name);
+    let protocols = Vec::from_iter(api.status.listeners().iter().map(|l| l.protocol.clone()));
+    if protocols.contains(&protocol) {
+        return ok_with(Details::Protocol { protocol });
     }
-    failed("No active listener", json!({ "missing": asked, "protocols": open }))
+    failed("No active listener", Details::MissingProtocol { missing: protocol, protocols })
 }
 
 /// The listener's name that a protocol's name means. Versions do not matter, and WebSockets are
@@ -117,15 +120,18 @@ fn protocol_name(asked: &str) -> String {
 }
 
 /// Whether clients that connect here are served.
-pub(super) async fn ready(State(api): ApiState) -> Response {
+pub(super) async fn ready(State(api): ApiState) -> Outcome {
     if api.status.is_ready() {
         return ok();
     }
-    failed("The node does not serve clients: it is starting, stopping or has no leader", json!({}))
+    failed(
+        "The node does not serve clients: it is starting, stopping or has no leader",
+        Details::Empty {},
+    )
 }
 
 /// Fails if the cluster would have no majority without this node.
-pub(super) async fn quorum(State(api): ApiState) -> Result<Response, ApiError> {
+pub(super) async fn quorum(State(api): ApiState) -> Result<Outcome, ApiError> {
     let broker = api.broker()?;
     let Some(status) = broker.membership().map(|membership| membership.status()) else {
         return Ok(ok());
@@ -141,20 +147,18 @@ pub(super) async fn quorum(State(api): ApiState) -> Result<Response, ApiError> {
     }
     let reason = "There are quorum queues that would lose their quorum if the target node is shut \
                   down";
-    Ok(failed(reason, json!({ "queues": [] })))
+    Ok(failed(reason, Details::Quorum { queues: Vec::new() }))
 }
 
 /// Fails when no more clients may connect.
-pub(super) async fn connection_limit(State(api): ApiState) -> Result<Response, ApiError> {
-    let current = api.broker()?.connection_count();
+pub(super) async fn connection_limit(State(api): ApiState) -> Result<Outcome, ApiError> {
+    let current = api.broker()?.connection_count() as u64;
     let limit = api.status.connections_max();
-    let about = json!({ "current": current, "limit": limit });
-    if limit.is_none_or(|limit| (current as u64) < limit) {
-        let mut about = about;
-        about["status"] = "ok".into();
-        return Ok(Json(about).into_response());
+    let details = Details::Connections { current, limit };
+    if limit.is_none_or(|limit| current < limit) {
+        return Ok(ok_with(details));
     }
-    Ok(failed("The node has reached limits.connections_max", about))
+    Ok(failed("The node has reached limits.connections_max", details))
 }
 
 /// Fails if a certificate of this node expires within a time: a number of days, weeks, months or
@@ -162,7 +166,7 @@ pub(super) async fn connection_limit(State(api): ApiState) -> Result<Response, A
 pub(super) async fn certificates(
     State(api): ApiState,
     Path((within, unit)): Path<(u32, String)>,
-) -> Result<Response, ApiError> {
+) -> Result<Outcome, ApiError> {
     let seconds = i64::from(within) * unit_seconds(&unit)?;
     let metrics = api.metrics.get().cloned();
     let snapshot = spawn_blocking(move || metrics.map(|metrics| metrics.snapshot())).await?;
@@ -174,17 +178,17 @@ pub(super) async fn certificates(
     });
     let show = |expiry: crate::Expiry| {
         let at_ms = u64::try_from(expiry.at_s).unwrap_or_default() * 1000;
-        json!({
-            "node": node,
-            "certfile": expiry.file,
-            "certfile_expires_on": [stats::time_text(at_ms)],
-        })
+        ExpiringCertificate {
+            node: node.clone(),
+            certfile: expiry.file,
+            certfile_expires_on: vec![stats::time_text(at_ms)],
+        }
     };
-    let expired: Vec<Value> = expired.map(show).collect();
+    let expired: Vec<_> = expired.map(show).collect();
     if expired.is_empty() {
         return Ok(ok());
     }
-    Ok(failed("Certificates expiring", json!({ "expired": expired })))
+    Ok(failed("Certificates expiring", Details::Certificates { expired }))
 }
 
 fn unit_seconds(unit: &str) -> Result<i64, ApiError> {
@@ -201,14 +205,14 @@ fn unit_seconds(unit: &str) -> Result<i64, ApiError> {
 }
 
 /// Whether there are definitions at all: a virtual host and a user.
-pub(super) async fn has_data(State(api): ApiState) -> Result<Response, ApiError> {
+pub(super) async fn has_data(State(api): ApiState) -> Result<Outcome, ApiError> {
     let has_data = api.inspect(|leader| {
         let users = leader.ledger().settings().of_kind(SettingKind::User).count();
         users > 0 && !leader.ledger().topology().vhosts().is_empty()
     });
     Ok(match has_data.await? {
         true => ok(),
-        false => failed("The metadata store has no users or no virtual hosts", json!({})),
+        false => failed("The metadata store has no users or no virtual hosts", Details::Empty {}),
     })
 }
 

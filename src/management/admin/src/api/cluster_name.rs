@@ -4,12 +4,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use isthmus_api::cluster::{ClusterName, SetClusterName};
 use isthmus_definitions::objects::parameter::{
     CLUSTER_NAME, DEFAULT_CLUSTER_NAME, check_global, cluster_name, table,
 };
 use isthmus_model::{SettingKey, SettingKind};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::body::Body;
 use super::{Api, ApiError, ApiState};
@@ -46,17 +45,15 @@ impl Api {
     }
 }
 
-#[derive(Debug, Deserialize)]
-pub(super) struct Named {
-    name: Value,
+pub(super) async fn get(State(api): ApiState) -> Json<ClusterName> {
+    Json(ClusterName { name: api.cluster_name() })
 }
 
-pub(super) async fn get(State(api): ApiState) -> Json<Value> {
-    Json(json!({ "name": api.cluster_name() }))
-}
-
-pub(super) async fn put(State(api): ApiState, body: Body<Named>) -> Result<StatusCode, ApiError> {
-    let Named { name } = body.0?;
+pub(super) async fn put(
+    State(api): ApiState,
+    body: Body<SetClusterName>,
+) -> Result<StatusCode, ApiError> {
+    let SetClusterName { name } = body.0?;
     check_global(CLUSTER_NAME, &name)?;
     api.check_rename(name.as_str())?;
     let key = SettingKey::global(SettingKind::GlobalParameter, CLUSTER_NAME);

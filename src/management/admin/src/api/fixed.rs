@@ -1,10 +1,10 @@
-//! Answers that are always the same: RabbitMQ's tools ask for things that Isthmus does not have, and
-//! must not stumble over that.
+//! Constant responses, for RabbitMQ's tools that request features which Isthmus does not have.
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Value, json};
+use isthmus_api::common::Object;
+use isthmus_api::nodes::{FeatureFlag, MemoryBreakdown};
 
 use super::{ApiError, ApiState};
 
@@ -21,21 +21,21 @@ const FEATURE_FLAGS: [(&str, &str); 5] = [
     ("user_limits", "Users can have limits"),
 ];
 
-pub(super) async fn empty_list() -> Json<Value> {
-    Json(json!([]))
+pub(super) async fn empty_list() -> Json<Vec<Object>> {
+    Json(Vec::new())
 }
 
 /// What RabbitMQ answers for a node that does not tell what its memory is used for.
-pub(super) async fn no_memory_breakdown() -> Json<Value> {
-    Json(json!({ "memory": "not_available" }))
+pub(super) async fn no_memory_breakdown() -> Json<MemoryBreakdown> {
+    Json(MemoryBreakdown { memory: "not_available" })
 }
 
 pub(super) async fn nothing_to_do() -> StatusCode {
     StatusCode::NO_CONTENT
 }
 
-pub(super) async fn version(State(api): ApiState) -> Json<Value> {
-    Json(api.status.version().into())
+pub(super) async fn version(State(api): ApiState) -> Json<&'static str> {
+    Json(api.status.version())
 }
 
 pub(super) async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
@@ -46,16 +46,14 @@ pub(super) async fn enable_feature_flag(Path(name): Path<String>) -> Result<Stat
     Err(ApiError::Invalid(format!("unsupported feature flag '{name}'; see /api/feature-flags")))
 }
 
-pub(super) async fn feature_flags() -> Json<Value> {
-    let flag = |(name, about)| {
-        json!({
-            "name": name,
-            "desc": about,
-            "doc_url": "",
-            "state": "enabled",
-            "stability": "required",
-            "provided_by": "isthmus",
-        })
+pub(super) async fn feature_flags() -> Json<Vec<FeatureFlag>> {
+    let flag = |(name, desc)| FeatureFlag {
+        name,
+        desc,
+        doc_url: "",
+        state: "enabled",
+        stability: "required",
+        provided_by: "isthmus",
     };
     Json(FEATURE_FLAGS.into_iter().map(flag).collect())
 }

@@ -1,23 +1,26 @@
 //! Nodes, as RabbitMQ's monitoring asks for them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::response::Response;
 use futures_util::future::BoxFuture;
+use isthmus_api::encryption::EncryptionSummary;
+use isthmus_api::nodes::{
+    ExchangeTypeInfo, NodeApplication, NodeClusterRole, NodeDetails, NodeReplication, NodeStats,
+    NodeUsage,
+};
 use isthmus_broker::cluster::member::{ClusterStatus, Lag, PeerStatus};
 use isthmus_model::federation::{FEDERATION, UPSTREAM_TYPE};
 use isthmus_platform::{machine_memory_bytes, runnable_threads, thread_count};
 use rustix::process::{Resource, getrlimit};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::encryption::{EncryptionOperation, EncryptionResult, Summary};
+use super::encryption::{EncryptionOperation, EncryptionResult};
 use super::fixed::RABBITMQ_VERSION;
 use super::pages::Part;
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 use crate::metrics::Metrics;
@@ -27,7 +30,7 @@ use crate::process::ProcessUsage;
 pub trait OtherNodes: Send + Sync + 'static {
     /// What [`Api::node_stats`] says on each of them, by member id. Nodes that do not answer within a
     /// moment are left out.
-    fn stats(&self) -> BoxFuture<'_, HashMap<u64, Value>>;
+    fn stats(&self) -> BoxFuture<'_, HashMap<u64, NodeStats>>;
 
     /// The result of [`Api::encryption_operation`] on one of them.
     fn encryption(
@@ -66,17 +69,17 @@ const EXCHANGE_TYPES: [(&str, &str); 10] = [
 
 impl Api {
     /// The memory, disk and alarms of this node, and what else `/api/nodes` shows of it.
-    pub async fn node_stats(&self) -> Value {
+    pub async fn node_stats(&self) -> NodeStats {
         let metrics = self.metrics.get().cloned();
         let stats = spawn_blocking(move || own_stats(metrics.as_ref())).await;
-        let mut stats = stats.unwrap_or_else(|_| json!({}));
-        let uptime_ms = u64::try_from(self.status.uptime().as_millis()).unwrap_or(u64::MAX);
-        stats["uptime"] = uptime_ms.into();
-        stats["enabled_plugins"] = plugins(self).into();
-        stats["being_drained"] = (!self.status.is_ready()).into();
-        stats["version"] = self.status.version().into();
-        stats["encryption"] = json!(self.encryption_summary().await);
-        stats
+        NodeStats {
+            uptime: u64::try_from(self.status.uptime().as_millis()).unwrap_or(u64::MAX),
+            enabled_plugins: plugins(self).into_iter().map(str::to_owned).collect(),
+            being_drained: !self.status.is_ready(),
+            version: Some(self.status.version().to_owned()),
+            encryption: Some(self.encryption_summary().await),
+            ..stats.unwrap_or_else(|_| no_stats())
+        }
     }
 
     /// Says how the other nodes are asked. Only the first call has an effect.
@@ -158,34 +161,36 @@ fn name_of(status: &ClusterStatus, member: &PeerStatus) -> String {
 }
 
 /// What a check of this node needs to know. Blocks.
-fn own_stats(metrics: Option<&Arc<dyn Metrics>>) -> Value {
+fn own_stats(metrics: Option<&Arc<dyn Metrics>>) -> NodeStats {
     let usage = ProcessUsage::read();
     let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
     let alarms = snapshot.alarms;
-    let fds_max = limit(usage.max_fds);
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    json!({
-        "os_pid": std::process::id().to_string(),
-        "processors": processors,
-        "run_queue": runnable_threads().unwrap_or(0),
-        "fd_used": usage.open_fds,
-        "fd_total": fds_max,
-        "sockets_used": snapshot.connections,
-        "sockets_total": fds_max,
-        "proc_used": thread_count().unwrap_or(0),
-        "proc_total": limit(getrlimit(Resource::Nproc).current),
-        "mem_used": usage.resident_bytes,
+    let fds_max = limit(usage.max_fds).into();
+    NodeStats {
+        os_pid: std::process::id().to_string(),
+        processors: std::thread::available_parallelism().map_or(1, usize::from),
+        run_queue: runnable_threads().unwrap_or(0),
+        fd_total: fds_max,
+        proc_total: limit(getrlimit(Resource::Nproc).current).into(),
         // Without a limit, the machine's memory is the limit.
-        "mem_limit": alarms.memory_limit_bytes.or_else(machine_memory_bytes),
-        "mem_alarm": alarms.memory,
-        "mem_calculation_strategy": "rss",
-        "disk_free": alarms.disk_free_bytes,
-        "disk_total": alarms.disk_size_bytes,
-        "disk_free_limit": alarms.disk_free_limit_bytes,
-        "disk_free_alarm": alarms.disk,
-        "cpu_seconds": usage.cpu_seconds,
-        "log_size": snapshot.log_bytes,
-    })
+        mem_limit: alarms.memory_limit_bytes.or_else(machine_memory_bytes),
+        mem_alarm: alarms.memory,
+        disk_free_limit: alarms.disk_free_limit_bytes,
+        disk_free_alarm: alarms.disk,
+        usage: Some(NodeUsage {
+            fd_used: usage.open_fds,
+            sockets_used: snapshot.connections,
+            sockets_total: fds_max,
+            proc_used: thread_count().unwrap_or(0),
+            mem_used: usage.resident_bytes,
+            mem_calculation_strategy: "rss".to_owned(),
+            disk_free: alarms.disk_free_bytes,
+            disk_total: Some(alarms.disk_size_bytes),
+            cpu_seconds: Some(usage.cpu_seconds),
+            log_size: Some(snapshot.log_bytes),
+        }),
+        ..NodeStats::default()
+    }
 }
 
 /// A resource limit. Clients expect a number even if it is unlimited.
@@ -193,11 +198,16 @@ fn limit(soft: Option<u64>) -> u32 {
     soft.and_then(|soft| soft.try_into().ok()).unwrap_or(u32::MAX)
 }
 
-/// The exchange types, as RabbitMQ lists them. Tools do not offer one with an internal purpose.
-pub(super) fn exchange_types() -> Value {
-    let show = |(name, about)| json!({ "name": name, "description": about, "enabled": true });
+/// The exchange types, as RabbitMQ lists them.
+pub(super) fn exchange_types() -> Vec<ExchangeTypeInfo> {
+    let show = |(name, description): (&str, &str)| ExchangeTypeInfo {
+        name: name.to_owned(),
+        description: description.to_owned(),
+        enabled: true,
+        internal_purpose: None,
+    };
     let mut of_links = show((UPSTREAM_TYPE, "Ends loops of federation links"));
-    of_links["internal_purpose"] = FEDERATION.into();
+    of_links.internal_purpose = Some(FEDERATION.into());
     EXCHANGE_TYPES.map(show).into_iter().chain([of_links]).collect()
 }
 
@@ -224,81 +234,68 @@ fn plugins(api: &Api) -> Vec<&'static str> {
     plugins
 }
 
-/// What stands for the statistics of a node that does not answer. `rabbitmqadmin` 2 refuses the list of
-/// nodes if one of them lacks a field of these.
-fn no_stats() -> Value {
-    json!({
-        "uptime": 0,
-        "run_queue": 0,
-        "processors": 0,
-        "os_pid": "0",
-        "fd_total": 0,
-        "proc_total": 0,
-        "mem_limit": 0,
-        "mem_alarm": false,
-        "disk_free_limit": 0,
-        "disk_free_alarm": false,
-        "being_drained": false,
-        "enabled_plugins": [],
-    })
+/// The placeholder for a node that does not respond.
+fn no_stats() -> NodeStats {
+    NodeStats { os_pid: "0".to_owned(), mem_limit: Some(0), ..NodeStats::default() }
 }
 
-/// Every node, by name. Of one that does not answer, the leader knows only whether it is there.
-async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
-    let status = api.broker()?.membership().map(|membership| membership.status());
-    let mut stats = match (&status, api.others.get()) {
-        (Some(_), Some(others)) => others.stats().await,
-        _ => HashMap::new(),
+/// Every node, sorted by name.
+async fn all(api: &Api) -> Result<Vec<NodeDetails>, ApiError> {
+    let Some(status) = api.broker()?.membership().map(|membership| membership.status()) else {
+        return Ok(vec![details(own_name(), api.node_stats().await)]);
     };
-    let mut own = api.node_stats().await;
-    own["running"] = true.into();
-    let mut nodes: HashMap<String, Value> = HashMap::new();
-    if let Some(status) = &status {
-        for peer in &status.peers {
-            let is_own = peer.peer.id == status.id;
-            let member = Member::of(status, peer, None);
-            let found = match is_own {
-                true => Some(std::mem::take(&mut own)),
-                false => stats.remove(&peer.peer.id.0).filter(Value::is_object),
-            };
-            let mut node = found.unwrap_or_else(no_stats);
-            node["running"] = member.is_running.into();
-            node["cluster_role"] = match (status.leader, peer.is_voter) {
-                (Some(leader), _) if leader == peer.peer.id => "leader",
-                (_, true) => "standby",
-                (_, false) if peer.is_replica => "replica",
-                (_, false) => "joining",
-            }
-            .into();
-            node["log_entries_behind"] = member.lag.into();
-            if peer.is_replica {
-                node["lag_seconds"] = peer.lag.map(|lag| lag.time.as_secs_f64()).into();
-                node["lag_bytes"] = peer.lag.map(|lag| lag.bytes).into();
-            }
-            node["last_heard_ms"] = member.silent.map(|silent| silent.as_millis() as u64).into();
-            nodes.insert(member.name, node);
-        }
+    let mut stats = match api.others.get() {
+        Some(others) => others.stats().await,
+        None => HashMap::new(),
+    };
+    stats.insert(status.id.0, api.node_stats().await);
+    let mut nodes = BTreeMap::new();
+    for peer in &status.peers {
+        let member = Member::of(&status, peer, None);
+        let replication = NodeReplication {
+            cluster_role: match (status.leader, peer.is_voter) {
+                (Some(leader), _) if leader == peer.peer.id => NodeClusterRole::Leader,
+                (_, true) => NodeClusterRole::Standby,
+                (_, false) if peer.is_replica => NodeClusterRole::Replica,
+                (_, false) => NodeClusterRole::Joining,
+            },
+            log_entries_behind: member.lag,
+            last_heard_ms: member.silent.map(|silent| silent.as_millis() as u64),
+            lag_seconds: peer.is_replica.then(|| peer.lag.map(|lag| lag.time.as_secs_f64())),
+            lag_bytes: peer.is_replica.then(|| peer.lag.map(|lag| lag.bytes)),
+        };
+        let node = NodeDetails {
+            running: member.is_running,
+            replication: Some(replication),
+            ..details(member.name.clone(), stats.remove(&peer.peer.id.0).unwrap_or_else(no_stats))
+        };
+        nodes.insert(member.name, node);
     }
-    if !own.is_null() {
-        nodes.insert(own_name(), own);
-    }
-    let mut nodes: Vec<(String, Value)> = nodes.into_iter().collect();
-    nodes.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let types = exchange_types();
-    let described = nodes.into_iter().map(|(name, mut node)| {
-        node["name"] = name.into();
-        node["type"] = "disc".into();
-        node["rates_mode"] = "basic".into();
+    // This node may not be among the members.
+    nodes.extend(stats.remove(&status.id.0).map(|own| (own_name(), details(own_name(), own))));
+    Ok(nodes.into_values().collect())
+}
+
+/// A running node without a cluster.
+fn details(name: String, stats: NodeStats) -> NodeDetails {
+    NodeDetails {
+        name,
+        running: true,
+        stats,
+        replication: None,
+        r#type: "disc".to_owned(),
+        rates_mode: "basic".to_owned(),
         // Clients look for the version in either place.
-        node["rabbitmq_version"] = RABBITMQ_VERSION.into();
-        node["applications"] =
-            json!([{ "name": "rabbit", "description": "RabbitMQ", "version": RABBITMQ_VERSION }]);
-        node["partitions"] = json!([]);
-        node["cluster_links"] = json!([]);
-        node["exchange_types"] = types.clone();
-        node
-    });
-    Ok(described.collect())
+        rabbitmq_version: RABBITMQ_VERSION.to_owned(),
+        applications: vec![NodeApplication {
+            name: "rabbit".to_owned(),
+            description: "RabbitMQ".to_owned(),
+            version: RABBITMQ_VERSION.to_owned(),
+        }],
+        partitions: Vec::new(),
+        cluster_links: Vec::new(),
+        exchange_types: exchange_types(),
+    }
 }
 
 /// A member of the cluster, as the leader sees it.
@@ -317,13 +314,14 @@ pub(super) struct Member {
     /// The alarms of a standby: `memory`, `disk`.
     pub(super) alarms: Vec<&'static str>,
     /// The encryption of a standby that has answered.
-    pub(super) encryption: Option<Summary>,
+    pub(super) encryption: Option<EncryptionSummary>,
 }
 
 impl Member {
-    fn of(status: &ClusterStatus, peer: &PeerStatus, stats: Option<&Value>) -> Member {
-        let is_set = |field: &str| stats.is_some_and(|stats| stats[field] == true);
-        let alarms = [("mem_alarm", "memory"), ("disk_free_alarm", "disk")].into_iter();
+    fn of(status: &ClusterStatus, peer: &PeerStatus, stats: Option<&NodeStats>) -> Member {
+        let alarms = stats
+            .into_iter()
+            .flat_map(|stats| [(stats.mem_alarm, "memory"), (stats.disk_free_alarm, "disk")]);
         Member {
             name: name_of(status, peer),
             is_voter: peer.is_voter,
@@ -333,12 +331,8 @@ impl Member {
                 || peer.silent.is_some_and(|silent| silent < HEARD_WITHIN),
             silent: peer.silent,
             lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
-            alarms: alarms.filter(|(field, _)| is_set(field)).map(|(_, name)| name).collect(),
-            encryption: stats.and_then(|stats| match stats.get("encryption") {
-                Some(summary) => Summary::deserialize(summary).ok(),
-                // A node of an earlier release is plain.
-                None => Some(Summary::default()),
-            }),
+            alarms: alarms.filter_map(|(is_set, name)| is_set.then_some(name)).collect(),
+            encryption: stats.and_then(NodeStats::known_encryption),
         }
     }
 }
@@ -353,18 +347,18 @@ pub(super) async fn members(api: &Api) -> Vec<Member> {
     status.peers.iter().map(member).collect()
 }
 
-pub(super) async fn list(State(api): ApiState, part: Part) -> Result<Response, ApiError> {
-    part.old_of(&all(&api).await?)
+pub(super) async fn list(State(api): ApiState, part: Part) -> Result<List<NodeDetails>, ApiError> {
+    part.of_shown(&all(&api).await?)
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     Path(name): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<NodeDetails>, ApiError> {
     // Checks made for RabbitMQ ask for `rabbit@HOST` unless they are told another name, and cut
     // HOST at its first dot.
-    let is_asked_for = |node: &Value| {
-        let own = node["name"].as_str().unwrap_or_default();
+    let is_asked_for = |node: &NodeDetails| {
+        let own = node.name.as_str();
         let hosts = own.strip_prefix("isthmus@").zip(name.strip_prefix("rabbit@"));
         own == name
             || hosts.is_some_and(|(own, asked)| {

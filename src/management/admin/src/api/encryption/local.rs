@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use isthmus_api::encryption::{EncryptionState, EncryptionSummary, KeyProblems};
 use isthmus_broker::storage::Error as StorageError;
 use isthmus_broker::storage::encryption::KeyError;
 use isthmus_broker::{Broker, EncryptionStatus};
 use parking_lot::Mutex;
 
 use super::super::{Api, ApiError};
-use super::status::{self, KeyProblems, NodeState, Summary};
-use super::{EncryptionFailure, EncryptionOperation, EncryptionResult};
+use super::{EncryptionFailure, EncryptionOperation, EncryptionResponse, EncryptionResult, status};
 
 /// A reading is reused for `factor` times as long as it took, up to `max`. That bounds the CPU time
 /// on a large directory, and keeps the status of a small one current.
@@ -96,7 +96,7 @@ impl Api {
         let key = match operation {
             EncryptionOperation::Status => {
                 let status = local.read(broker, FOR_REQUESTS).await?;
-                return Ok(status::show(&status, local.key_problems()));
+                return Ok(EncryptionResponse::Status(status::show(&status, local.key_problems())));
             }
             EncryptionOperation::RotateDataKey => {
                 let key = broker.rotate_data_key().await?;
@@ -109,14 +109,14 @@ impl Api {
         local.key_problems.lock().missing_master_key = None;
         local.key_problems.lock().unused_master_key = None;
         *local.timing.lock().await = None;
-        Ok(key.into())
+        Ok(EncryptionResponse::Key(key))
     }
 
     /// A recent status for metrics and findings, which must not wait for a slow disk. A plain node
     /// stays plain until it restarts, so its directory is not read again and its sizes are stale.
     pub(crate) async fn recent_encryption(&self) -> Option<Arc<EncryptionStatus>> {
         let local = &self.encryption;
-        if local.latest().is_none_or(|status| NodeState::of(&status) != NodeState::Plain) {
+        if local.latest().is_none_or(|status| status::state(&status) != EncryptionState::Plain) {
             let reading = local.read(self.broker().ok()?, FOR_MONITORING);
             if let Ok(Err(error)) = tokio::time::timeout(MONITORING_TIMEOUT, reading).await {
                 tracing::debug!(%error, "cannot read the encryption status");
@@ -126,8 +126,8 @@ impl Api {
     }
 
     /// `None` until the first reading is done.
-    pub(in crate::api) async fn encryption_summary(&self) -> Option<Summary> {
+    pub(in crate::api) async fn encryption_summary(&self) -> Option<EncryptionSummary> {
         let status = self.recent_encryption().await?;
-        Some(Summary::of(&status, self.encryption.key_problems()))
+        Some(status::summary(&status, self.encryption.key_problems()))
     }
 }

@@ -1,9 +1,10 @@
 //! The encryption of this node in `/metrics`.
 
+use isthmus_api::encryption::EncryptionState;
 use isthmus_broker::EncryptionStatus;
 
 use super::super::Api;
-use super::status::{NodeState, encrypted_bytes};
+use super::status::{encrypted_bytes, state};
 use crate::metrics::Page;
 
 impl Api {
@@ -12,7 +13,7 @@ impl Api {
         let Ok(broker) = self.broker() else { return };
         let help = "1 if this node encrypts the data that it stores";
         page.gauge("isthmus_encryption_enabled", help, u8::from(broker.is_encrypted()));
-        let Some(status) = status.filter(|status| NodeState::of(status) != NodeState::Plain) else {
+        let Some(status) = status.filter(|status| state(status) != EncryptionState::Plain) else {
             return;
         };
         let help = "Size of the data files that are not encrypted";

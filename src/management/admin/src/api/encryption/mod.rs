@@ -10,14 +10,16 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
+pub use isthmus_api::encryption::KeyProblems;
+use isthmus_api::encryption::{
+    EncryptionReport, EncryptionRotation, EncryptionState, NodeEncryption, NodeEncryptionStatus,
+    NodeKeyRotation, RotateEncryptionKey,
+};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(super) use self::local::Local;
-pub use self::status::KeyProblems;
-pub(super) use self::status::{NodeState, Summary};
 use super::activity::Action;
 use super::body::Body;
 use super::nodes::NodeName;
@@ -66,10 +68,20 @@ impl EncryptionFailure {
     }
 }
 
-/// A node's status, or the name of the key that a rotation has put to use.
-pub type EncryptionResult = Result<Value, EncryptionFailure>;
+/// The response to an operation. It is sent between nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum EncryptionResponse {
+    /// The node's keys and files.
+    Status(NodeEncryptionStatus),
+    /// The name of the key that is in use after a rotation.
+    Key(String),
+}
 
-async fn ask(api: &Api, node: &NodeName, operation: EncryptionOperation) -> EncryptionResult {
+/// The result of an operation on one node.
+pub type EncryptionResult = Result<EncryptionResponse, EncryptionFailure>;
+
+async fn run_on(api: &Api, node: &NodeName, operation: EncryptionOperation) -> EncryptionResult {
     match (node.remote, api.others.get()) {
         (None, _) => api.encryption_operation(operation).await,
         (Some(member), Some(others)) => others.encryption(member, operation).await,
@@ -77,77 +89,67 @@ async fn ask(api: &Api, node: &NodeName, operation: EncryptionOperation) -> Encr
     }
 }
 
-pub(super) async fn get(State(api): ApiState) -> Result<Json<Value>, ApiError> {
+pub(super) async fn get(State(api): ApiState) -> Result<Json<EncryptionReport>, ApiError> {
     let nodes = api.all_node_names()?;
-    let results = join_all(nodes.iter().map(|node| ask(&api, node, EncryptionOperation::Status)));
+    let results =
+        join_all(nodes.iter().map(|node| run_on(&api, node, EncryptionOperation::Status)));
     let show = |(node, result): (&NodeName, EncryptionResult)| {
-        let mut shown = match result {
-            Ok(status) if status.is_object() => status,
-            Ok(_) => json!({ "state": "unreachable", "error": "malformed response" }),
-            Err(EncryptionFailure::Unsupported) => json!({ "state": "plain", "error": null }),
-            Err(error) => json!({ "state": "unreachable", "error": error.to_string() }),
+        let bare = |state, error| NodeEncryptionStatus { state, error, details: None };
+        let status = match result {
+            Ok(EncryptionResponse::Status(status)) => status,
+            Ok(_) => bare(EncryptionState::Unreachable, Some("malformed response".to_owned())),
+            Err(EncryptionFailure::Unsupported) => bare(EncryptionState::Plain, None),
+            Err(error) => bare(EncryptionState::Unreachable, Some(error.to_string())),
         };
-        shown["name"] = node.name.as_str().into();
-        shown["node"] = node.number.into();
-        shown
+        NodeEncryption { name: node.name.clone(), node: node.number, status }
     };
-    let shown: Vec<Value> = nodes.iter().zip(results.await).map(show).collect();
-    Ok(Json(json!({ "nodes": shown })))
+    let shown = nodes.iter().zip(results.await).map(show).collect();
+    Ok(Json(EncryptionReport { nodes: shown }))
 }
 
-/// A misspelled field must not rotate the keys of all nodes.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Rotation {
-    /// A node's name or number; all nodes by default.
-    #[serde(default)]
-    node: Value,
-}
-
-impl Rotation {
-    fn select(&self, mut nodes: Vec<NodeName>) -> Result<Vec<NodeName>, ApiError> {
-        let wanted = match &self.node {
-            Value::Null => return Ok(nodes),
-            Value::String(name) => name.clone(),
-            other => other.to_string(),
-        };
-        let names = nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
-        nodes.retain(|node| {
-            node.name == wanted || node.number.is_some_and(|number| number.to_string() == wanted)
-        });
-        if nodes.is_empty() {
-            let reason = format!("there is no node '{wanted}'; the nodes are {names}");
-            return Err(ApiError::Invalid(reason));
-        }
-        Ok(nodes)
+/// The node with this name or number; all nodes for null.
+fn select(node: &Value, mut nodes: Vec<NodeName>) -> Result<Vec<NodeName>, ApiError> {
+    let wanted = match node {
+        Value::Null => return Ok(nodes),
+        Value::String(name) => name.clone(),
+        other => other.to_string(),
+    };
+    let names = nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
+    nodes.retain(|node| {
+        node.name == wanted || node.number.is_some_and(|number| number.to_string() == wanted)
+    });
+    if nodes.is_empty() {
+        let reason = format!("there is no node '{wanted}'; the nodes are {names}");
+        return Err(ApiError::Invalid(reason));
     }
+    Ok(nodes)
 }
 
 pub(super) async fn rotate_data_key(
     State(api): ApiState,
-    body: Body<Rotation>,
-) -> Result<Response, ApiError> {
+    body: Body<RotateEncryptionKey>,
+) -> Result<(StatusCode, Json<EncryptionRotation>), ApiError> {
     rotate(api, body.0?, EncryptionOperation::RotateDataKey, "data_key").await
 }
 
 pub(super) async fn rotate_master_key(
     State(api): ApiState,
-    body: Body<Rotation>,
-) -> Result<Response, ApiError> {
+    body: Body<RotateEncryptionKey>,
+) -> Result<(StatusCode, Json<EncryptionRotation>), ApiError> {
     rotate(api, body.0?, EncryptionOperation::RotateMasterKey, "master_key").await
 }
 
-/// `kind` names the key in the response and in the audit log.
+/// `kind` names the key in the audit log.
 async fn rotate(
     api: Arc<Api>,
-    rotation: Rotation,
+    rotation: RotateEncryptionKey,
     operation: EncryptionOperation,
     kind: &'static str,
-) -> Result<Response, ApiError> {
-    let nodes = rotation.select(api.all_node_names()?)?;
+) -> Result<(StatusCode, Json<EncryptionRotation>), ApiError> {
+    let nodes = select(&rotation.node, api.all_node_names()?)?;
     // In its own task, so that the audit log is complete even if the client disconnects.
     let rotating = request::spawn(async move {
-        let results = join_all(nodes.iter().map(|node| ask(&api, node, operation))).await;
+        let results = join_all(nodes.iter().map(|node| run_on(&api, node, operation))).await;
         let results: Vec<_> = nodes.into_iter().zip(results).collect();
         for (node, _) in results.iter().filter(|(_, result)| result.is_ok()) {
             api.audit(Action::Changed, kind, "", &node.name);
@@ -155,33 +157,41 @@ async fn rotate(
         api.findings.reset().await;
         results
     });
-    let (status, body) = outcome(&rotating.await.map_err(|_| ApiError::Unavailable)?, kind);
-    Ok((status, Json(body)).into_response())
+    let (status, body) = outcome(&rotating.await.map_err(|_| ApiError::Unavailable)?, operation);
+    Ok((status, Json(body)))
 }
 
 /// The response to a rotation. It is an error if any node failed, and always lists every node.
-fn outcome(results: &[(NodeName, EncryptionResult)], kind: &str) -> (StatusCode, Value) {
+fn outcome(
+    results: &[(NodeName, EncryptionResult)],
+    operation: EncryptionOperation,
+) -> (StatusCode, EncryptionRotation) {
     let show = |(node, result): &(NodeName, EncryptionResult)| {
-        json!({
-            "name": node.name,
-            "node": node.number,
-            "rotated": result.is_ok(),
-            kind: result.as_ref().ok(),
-            "error": result.as_ref().err().map(ToString::to_string),
-        })
+        let key = || match result {
+            Ok(EncryptionResponse::Key(key)) => Some(key.clone()),
+            _ => None,
+        };
+        NodeKeyRotation {
+            name: node.name.clone(),
+            node: node.number,
+            rotated: result.is_ok(),
+            data_key: (operation == EncryptionOperation::RotateDataKey).then(key),
+            master_key: (operation == EncryptionOperation::RotateMasterKey).then(key),
+            error: result.as_ref().err().map(ToString::to_string),
+        }
     };
-    let mut body = json!({ "nodes": results.iter().map(show).collect::<Vec<_>>() });
+    let body =
+        EncryptionRotation { nodes: results.iter().map(show).collect(), error: None, reason: None };
     let failures: Vec<_> =
         results.iter().filter_map(|(node, result)| Some((node, result.as_ref().err()?))).collect();
     let Some((_, first)) = failures.first() else { return (StatusCode::OK, body) };
     let (status, error) = first.http();
-    body["error"] = error.into();
-    body["reason"] = if results.len() == 1 {
-        first.to_string().into()
+    let reason = if results.len() == 1 {
+        first.to_string()
     } else {
         let each: Vec<_> = failures.iter().map(|(at, why)| format!("{}: {why}", at.name)).collect();
         let (rotated, all) = (results.len() - failures.len(), results.len());
-        format!("rotated on {rotated} of {all} nodes; {}", each.join("; ")).into()
+        format!("rotated on {rotated} of {all} nodes; {}", each.join("; "))
     };
-    (status, body)
+    (status, EncryptionRotation { error: Some(error.to_owned()), reason: Some(reason), ..body })
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use isthmus_api::encryption::{EncryptionState, EncryptionSummary};
 
-use super::super::encryption::{NodeState, Summary};
 use super::super::nodes::Member;
 use super::super::{Api, ApiError};
 use super::finding::{About, Finding, Kind, Severity};
@@ -80,7 +80,7 @@ impl Checks {
         Ok(found)
     }
 
-    fn mixed(&mut self, nodes: &[(&str, &Summary)], now: Instant) -> Option<Finding> {
+    fn mixed(&mut self, nodes: &[(&str, &EncryptionSummary)], now: Instant) -> Option<Finding> {
         let plain = nodes.iter().filter(|(_, node)| !node.state.is_enabled());
         let plain: Vec<&str> = plain.map(|(name, _)| *name).collect();
         let is_mixed = !plain.is_empty() && plain.len() < nodes.len();
@@ -97,7 +97,7 @@ impl Checks {
     }
 }
 
-fn of_node(name: &str, node: &Summary) -> impl Iterator<Item = Finding> {
+fn of_node(name: &str, node: &EncryptionSummary) -> impl Iterator<Item = Finding> {
     let finding = |kind, title: String, reason: String, advice| {
         Finding::new(kind, About::Node(Some(name.to_owned())), title, reason, advice)
     };
@@ -129,10 +129,10 @@ fn of_node(name: &str, node: &Summary) -> impl Iterator<Item = Finding> {
         )
     });
     let action = match node.state {
-        NodeState::Plain | NodeState::Encrypted => None,
-        NodeState::Encrypting => Some("encrypting"),
-        NodeState::ReEncrypting => Some("re-encrypting"),
-        NodeState::Decrypting => Some("decrypting"),
+        EncryptionState::Plain | EncryptionState::Encrypted | EncryptionState::Unreachable => None,
+        EncryptionState::Encrypting => Some("encrypting"),
+        EncryptionState::ReEncrypting => Some("re-encrypting"),
+        EncryptionState::Decrypting => Some("decrypting"),
     };
     let conversion = action.map(|action| match &node.error {
         Some(error) => finding(
@@ -176,25 +176,29 @@ fn requested(EncryptionRequest { kind, vhost, name }: &EncryptionRequest) -> Fin
 mod tests {
     use super::*;
 
-    fn node(state: NodeState) -> Summary {
-        Summary { state, ..Summary::default() }
+    fn node(state: EncryptionState) -> EncryptionSummary {
+        EncryptionSummary { state, ..EncryptionSummary::default() }
     }
 
     #[test]
     fn a_conversion_is_a_note_unless_it_fails() {
-        let kinds = |node: &Summary| of_node("a", node).map(|one| one.kind).collect::<Vec<_>>();
-        assert_eq!(kinds(&node(NodeState::Plain)), []);
-        assert_eq!(kinds(&node(NodeState::Encrypted)), []);
-        assert_eq!(kinds(&node(NodeState::Decrypting)), [Kind::EncryptionInProgress]);
-        let failing = Summary { error: Some("disk full".into()), ..node(NodeState::Encrypting) };
+        let kinds =
+            |node: &EncryptionSummary| of_node("a", node).map(|one| one.kind).collect::<Vec<_>>();
+        assert_eq!(kinds(&node(EncryptionState::Plain)), []);
+        assert_eq!(kinds(&node(EncryptionState::Encrypted)), []);
+        assert_eq!(kinds(&node(EncryptionState::Decrypting)), [Kind::EncryptionInProgress]);
+        let failing = EncryptionSummary {
+            error: Some("disk full".into()),
+            ..node(EncryptionState::Encrypting)
+        };
         assert_eq!(kinds(&failing), [Kind::EncryptionFailing]);
     }
 
     #[test]
     fn nodes_that_still_differ_after_a_rollout_are_a_warning() {
-        let (plain, encrypted) = (node(NodeState::Plain), node(NodeState::Encrypted));
+        let (plain, encrypted) = (node(EncryptionState::Plain), node(EncryptionState::Encrypted));
         let (start, mut checks) = (Instant::now(), Checks::default());
-        let mut severity = |other: &Summary, at| {
+        let mut severity = |other: &EncryptionSummary, at| {
             checks.mixed(&[("a", &encrypted), ("b", other)], at).map(|one| one.severity)
         };
         assert_eq!(severity(&plain, start), Some(Severity::Note));

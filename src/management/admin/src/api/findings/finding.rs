@@ -3,25 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) use isthmus_api::health::FindingSeverity as Severity;
+
 /// The usual grace period: long enough for a client to reconnect.
 pub(super) const GRACE: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Severity {
-    Urgent,
-    Warning,
-    Note,
-}
-
-impl Severity {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Severity::Urgent => "urgent",
-            Severity::Warning => "warning",
-            Severity::Note => "note",
-        }
-    }
-}
 
 macro_rules! kinds {
     ($($kind:ident $name:literal $severity:ident,)*) => {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
+use isthmus_api::health::{self, FindingList, FindingSubject};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::super::caller::{Caller, Tag};
 use super::super::{ApiError, ApiState, vhosts};
 use super::finding::{About, Finding, Kind};
 
-/// The most findings of one kind in an answer.
+/// The most findings of one kind in a response.
 const LISTED_MAX: usize = 10;
 
 /// The object whose findings are wanted. What is not given matches everything.
@@ -88,37 +88,40 @@ impl Viewer {
         }
     }
 
-    fn show(&self, finding: &Finding, since: u64) -> Value {
+    fn show(&self, finding: &Finding, since: u64) -> health::Finding {
         let reason = match finding.detail.as_ref().filter(|_| self.is_administrator) {
             Some(detail) => format!("{} {detail}", finding.reason),
             None => finding.reason.clone(),
         };
         let related = finding.related.iter().filter(|about| self.sees(about));
-        json!({
-            "kind": finding.kind.name(),
-            "severity": finding.severity.name(),
-            "title": finding.title,
-            "reason": reason,
-            "advice": finding.advice,
-            "about": show_about(&finding.about),
-            "related": related.map(show_about).collect::<Vec<_>>(),
-            "since": since,
-        })
+        health::Finding {
+            kind: finding.kind.name().to_owned(),
+            severity: finding.severity,
+            title: finding.title.clone(),
+            reason,
+            advice: finding.advice.to_owned(),
+            about: subject(&finding.about),
+            related: related.map(subject).collect(),
+            since,
+        }
     }
 }
 
-fn show_about(about: &About) -> Value {
+fn subject(about: &About) -> FindingSubject {
     let (kind, vhost, name) = parts(about);
-    let id = if let About::Subscription(_, id) = about { Some(&id[..]) } else { None };
-    let fields = [("kind", Some(kind)), ("vhost", vhost), ("name", name), ("subscription", id)];
-    fields.into_iter().filter_map(|(field, value)| Some((field, value?))).collect()
+    FindingSubject {
+        kind: kind.to_owned(),
+        vhost: vhost.map(str::to_owned),
+        name: name.map(str::to_owned),
+        subscription: if let About::Subscription(_, id) = about { Some(id.clone()) } else { None },
+    }
 }
 
 pub(in crate::api) async fn list(
     State(api): ApiState,
     caller: Caller,
     filter: Result<Query<Filter>, QueryRejection>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<FindingList>, ApiError> {
     let Query(filter) = filter.map_err(|rejection| ApiError::Invalid(rejection.body_text()))?;
     let viewer = Viewer {
         vhosts: vhosts::seen_by(&caller, &api).await?.into_iter().collect(),
@@ -141,5 +144,5 @@ pub(in crate::api) async fn list(
             omitted += 1;
         }
     }
-    Ok(Json(json!({ "findings": listed, "omitted": omitted })))
+    Ok(Json(FindingList { findings: listed, omitted }))
 }
