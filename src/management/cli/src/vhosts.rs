@@ -1,10 +1,10 @@
 //! `isthmus vhosts` and `isthmus cluster-name`.
 
 use clap::{Args, Subcommand};
+use isthmus_api::cluster::{ClusterName, SetClusterName};
 use isthmus_api::common::Object;
 use isthmus_api::users::TagList;
 use isthmus_api::vhosts::{PutVhost, Vhost};
-use serde_json::json;
 
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
@@ -104,9 +104,9 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
 
 pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<(), ManageError> {
     if let Some(name) = &args.name {
-        broker.put("/api/cluster-name", &json!({ "name": name }))?;
+        broker.put("/api/cluster-name", &SetClusterName { name: name.as_str().into() })?;
     }
-    let answer = broker.old_get("/api/cluster-name")?;
-    say(&if broker.json { format!("{answer:#}") } else { cell(&answer["name"]) });
+    let cluster = broker.get::<ClusterName>("/api/cluster-name")?;
+    say(&if broker.json { format!("{:#}", cluster.json) } else { cell(&cluster.name) });
     Ok(())
 }
