@@ -16,7 +16,9 @@ use crate::protocols::ListenerPair;
 use crate::users::Users;
 
 /// The listeners of AWS' SDKs.
-pub(crate) const AWS: ListenerPair = ListenerPair::new(("aws", 4566), ("awss", 4567)).optional();
+pub(crate) const AWS: ListenerPair =
+    ListenerPair::new(("aws", 4566), ("awss", 4567), "Amazon SQS, SNS, Kinesis and Firehose")
+        .optional();
 
 /// Whether `name` is one of them.
 pub(crate) fn is_listener(name: &str) -> bool {

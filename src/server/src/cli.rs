@@ -1,5 +1,6 @@
 //! The command line.
 
+use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,6 +16,7 @@ use crate::certs_cli::{self, CertsCommand};
 use crate::check_cli;
 use crate::config::{Config, HTTP, Problem, Sources};
 use crate::default_user::DefaultUser;
+use crate::generate::{self, GenerateCommand};
 use crate::health_cli::{self, HealthArgs};
 use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
@@ -90,6 +92,9 @@ enum Command {
         #[arg(value_enum)]
         shell: Shell,
     },
+    /// Print a generated file of the repository
+    #[command(hide = true, subcommand)]
+    Generate(GenerateCommand),
 }
 
 /// Runs the command in the arguments of the process.
@@ -133,13 +138,8 @@ pub(crate) fn main() -> ExitCode {
         Command::Health(args) => {
             with_config(&config.sources(), |config| health_cli::run(&args, &config))
         }
-        Command::Certs { command } => match certs_cli::run(&command) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                complain(&format_args!("isthmus: {error}"));
-                ExitCode::FAILURE
-            }
-        },
+        Command::Certs { command } => exit_code(certs_cli::run(&command)),
+        Command::Generate(command) => exit_code(generate::run(command)),
         Command::Cluster(args) => with_config(&config.sources(), |config| {
             cluster::run(&args, &config).map_err(|error| error.to_string())
         }),
@@ -191,10 +191,12 @@ impl ConfigArgs {
 }
 
 fn with_config(sources: &Sources, run: impl FnOnce(Config) -> Result<(), String>) -> ExitCode {
-    match Config::load(sources, Protocols::default())
-        .map_err(|problems| summary(&problems))
-        .and_then(run)
-    {
+    let config = Config::load(sources, Protocols::default());
+    exit_code(config.map_err(|problems| summary(&problems)).and_then(run))
+}
+
+fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             complain(&format_args!("isthmus: {error}"));

@@ -23,6 +23,7 @@ mod descriptors;
 mod encryption;
 mod federation;
 mod firehose;
+mod generate;
 mod health_cli;
 mod listeners;
 mod logging;

@@ -3,28 +3,23 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::declare::settings;
 use super::value::{Setting, Value};
 use super::volume::AutoSize;
 use super::{ByteSize, TimeSpan};
 
-/// `[alarms]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Alarms {
-    /// The limit of the process's resident memory.
-    pub(crate) memory: MemoryLimit,
-    /// The least free space on the file system of the data directory; 0 for no limit.
-    pub(crate) disk_free: AutoSize,
-    /// The time between two checks.
-    pub(crate) check_interval: TimeSpan,
-}
-
-impl Default for Alarms {
-    fn default() -> Self {
-        Self {
-            memory: MemoryLimit::Fraction(0.4),
-            disk_free: AutoSize(None),
-            check_interval: TimeSpan(std::time::Duration::from_millis(100)),
-        }
+settings! {
+    /// While memory or disk space is low, connections that publish are blocked. Consumers keep
+    /// running, so that they can drain the queues. See docs/guides/alarms.md.
+    struct Alarms in "alarms" {
+        /// The limit of the process's resident memory: a fraction of the memory of the machine or
+        /// the cgroup, whichever is lower; a size ("2 GiB"); or "off".
+        memory: MemoryLimit = 0.4, accepts("0.01 to 1.0, or at least 16 MiB");
+        /// The minimum free space on the file system of the data directory; 0 for no limit. "auto"
+        /// is a tenth of its size, up to 1 GiB.
+        disk_free: AutoSize = "auto", auto_or("0"..="1048576 TiB");
+        /// The time between two checks.
+        check_interval: TimeSpan = "100ms", range("10ms"..="500ms");
     }
 }
 

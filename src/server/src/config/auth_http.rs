@@ -6,50 +6,37 @@ use isthmus_auth_http::{Config, ConfigError, Method};
 
 use super::TimeSpan;
 use super::backends::{path, text};
+use super::checks::REQUEST_TIMEOUT;
+use super::declare::settings;
 use super::value::{Setting, Value, read_word};
 
-/// `[auth.http]`; an empty text or path means that it is not set.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct AuthHttp {
-    /// How parameters are sent.
-    pub(crate) http_method: Method,
-    /// The URL for logins.
-    pub(crate) user_path: String,
-    /// The URL for access to virtual hosts.
-    pub(crate) vhost_path: String,
-    /// The URL for permissions on queues and exchanges.
-    pub(crate) resource_path: String,
-    /// The URL for routing keys of topic exchanges.
-    pub(crate) topic_path: String,
-    /// The trusted CAs.
-    pub(crate) ca_file: PathBuf,
-    /// The broker's client certificate.
-    pub(crate) certificate: PathBuf,
-    /// Its key.
-    pub(crate) key: PathBuf,
-    /// How long connecting may take.
-    pub(crate) connection_timeout: TimeSpan,
-    /// How long a request may take.
-    pub(crate) request_timeout: TimeSpan,
-    /// How long permissions are cached.
-    pub(crate) cache: TimeSpan,
-}
-
-impl Default for AuthHttp {
-    fn default() -> Self {
-        Self {
-            http_method: Method::Get,
-            user_path: String::new(),
-            vhost_path: String::new(),
-            resource_path: String::new(),
-            topic_path: String::new(),
-            ca_file: PathBuf::new(),
-            certificate: PathBuf::new(),
-            key: PathBuf::new(),
-            connection_timeout: TimeSpan::secs(5),
-            request_timeout: TimeSpan::secs(5),
-            cache: TimeSpan::secs(30),
-        }
+settings! {
+    /// An HTTP service that speaks the protocol of RabbitMQ's HTTP backend; used if auth.backends
+    /// contains "http". See docs/guides/auth-backends.md.
+    struct AuthHttp in "auth.http" {
+        /// "get" or "post". With "get", passwords are in the URL, and so in the service's access
+        /// log.
+        http_method: Method = "get";
+        /// The URL for logins.
+        user_path: String = "";
+        /// The URL for virtual hosts.
+        vhost_path: String = "";
+        /// The URL for queues and exchanges.
+        resource_path: String = "";
+        /// The URL for routing keys of topic exchanges; empty allows all.
+        topic_path: String = "";
+        /// The trusted CAs for https:// URLs (PEM), instead of the system's.
+        ca_file: PathBuf = "";
+        /// A client certificate for the service (PEM).
+        certificate: PathBuf = "";
+        /// Its private key (PEM).
+        key: PathBuf = "";
+        /// How long connecting may take.
+        connection_timeout: TimeSpan = "5s", range(REQUEST_TIMEOUT);
+        /// How long a whole request may take.
+        request_timeout: TimeSpan = "5s", range(REQUEST_TIMEOUT);
+        /// How long a connection caches permissions; "0s" turns caching off.
+        cache: TimeSpan = "30s", range("0s"..="1d");
     }
 }
 

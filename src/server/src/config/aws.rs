@@ -7,31 +7,51 @@ pub(super) mod sns;
 
 use isthmus_aws::{KinesisOptions, VpcEndpoint, is_account};
 
+use super::declare::settings;
 use super::value::{Setting, Value};
 
-/// `[aws]`
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Aws {
-    /// Where clients reach the listener, if that is not the address that they send.
-    pub(crate) url: Url,
-    /// Virtual hosts by the numbers of their accounts.
-    pub(crate) accounts: Accounts,
-    /// The organization that IAM policies see.
-    pub(crate) organization: Organization,
-    /// The VPC endpoints that IAM policies see.
-    pub(crate) vpc_endpoints: VpcEndpoints,
-    /// `[aws.cloudwatch]`
-    pub(crate) cloudwatch: cloudwatch::CloudWatch,
-    /// `[aws.kinesis]`
-    pub(crate) kinesis: KinesisOptions,
-    /// `[aws.firehose]`
-    pub(crate) firehose: firehose::Firehose,
-    /// `[aws.sns]`
-    pub(crate) sns: sns::Sns,
-    /// The user whose permissions bound unsigned requests; empty for that of the key `test`.
-    pub(crate) anonymous_user: String,
-    /// Whether a plain broker refuses requests for encryption, and encrypted resources need HTTPS.
-    pub(crate) require_encryption: bool,
+settings! {
+    /// Settings of all AWS services: see docs/reference/sqs.md.
+    struct Aws in "aws" {
+        /// The public URL of the listener `aws` if it is behind a proxy, like
+        /// "https://queues.example". It is used in queue URLs, and in the links that SNS sends. If
+        /// it is empty, queue URLs have the address that each client uses, and links have the
+        /// listener's.
+        url: Url = "";
+        /// Account numbers of virtual hosts, like ["123456789012=things"]. The default virtual host
+        /// is 000000000000, and every other one has a number derived from its name.
+        accounts: Accounts = [];
+        /// Requests without a signature are served only where the policy of a queue or topic allows
+        /// them, and within the permissions of this user. If empty, they are served only where the
+        /// key `test` works.
+        anonymous_user: String = "";
+        /// Enforce the server-side encryption that clients request, such as with KmsMasterKeyId. A
+        /// broker without a master key in [encryption] then refuses such requests instead of
+        /// logging a warning, and the messages of those queues, topics and streams need HTTPS and a
+        /// signature.
+        require_encryption: bool = false;
+        /// The AWS organization that IAM policies see for all accounts (aws:PrincipalOrgID and
+        /// others): an id like "o-a1b2c3d4e5", or a path like
+        /// "o-a1b2c3d4e5/r-ab12/ou-ab12-11111111". Empty for none.
+        organization: Organization = "";
+        /// Client networks that IAM policies see as VPC endpoints (aws:SourceVpc, aws:SourceVpce),
+        /// like ["10.0.0.0/8=vpc-111bbb22/vpce-1a2b3c4d"]. The first match applies. As at AWS,
+        /// these clients have aws:VpcSourceIp instead of aws:SourceIp.
+        vpc_endpoints: VpcEndpoints = [];
+        cloudwatch: cloudwatch::CloudWatch = section;
+        kinesis: KinesisOptions = section;
+        firehose: firehose::Firehose = section;
+        sns: sns::Sns = section;
+    }
+}
+
+settings! {
+    /// Amazon Kinesis Data Streams: see docs/reference/kinesis.md.
+    impl KinesisOptions in "aws.kinesis" {
+        /// Whether each shard has AWS's throughput limits, so that applications can be tested
+        /// against ProvisionedThroughputExceededException.
+        rate_limits: bool = false;
+    }
 }
 
 /// The beginning of queue URLs, like `https://queues.example`; empty for none.

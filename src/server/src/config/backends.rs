@@ -8,6 +8,8 @@ use isthmus_ldap::{Bind, Query, Secret, ServiceAccount};
 use isthmus_oauth2::{Algorithm, Scopes};
 
 use super::TimeSpan;
+use super::checks::REQUEST_TIMEOUT;
+use super::declare::settings;
 use super::keys::nearest;
 use super::structured::Structured;
 use super::value::{Setting, Value, read_word};
@@ -35,12 +37,6 @@ const BACKENDS: [(&str, Backend); 4] = [
 /// The backends, in the order in which a login tries them.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Backends(pub(crate) Vec<Backend>);
-
-impl Default for Backends {
-    fn default() -> Self {
-        Self(vec![Backend::Internal])
-    }
-}
 
 impl Setting for Backends {
     fn read(value: &Value) -> Result<Self, String> {
@@ -73,67 +69,49 @@ impl Setting for Backends {
 /// What [`OAuth2::scope_prefix`] may contain.
 const ID: &str = "{resource_server_id}";
 
-/// `[auth.oauth2]`; an empty text or path means that it is not set.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct OAuth2 {
-    /// The broker's name in the audience of tokens.
-    pub(crate) resource_server_id: String,
-    /// The type of permissions for this broker in `authorization_details`.
-    pub(crate) resource_server_type: String,
-    /// Whether the audience is verified.
-    pub(crate) verify_aud: bool,
-    /// The required issuer.
-    pub(crate) issuer: String,
-    /// A file with the provider's keys (JWKS).
-    pub(crate) jwks_file: PathBuf,
-    /// The URL of the provider's keys.
-    pub(crate) jwks_url: String,
-    /// The trusted authorities for the URL.
-    pub(crate) ca_file: PathBuf,
-    /// How long a request for keys may take.
-    pub(crate) timeout: TimeSpan,
-    /// The interval at which keys are requested.
-    pub(crate) refresh_interval: TimeSpan,
-    /// The least time between two requests.
-    pub(crate) min_refresh_interval: TimeSpan,
-    /// The id of the key for tokens without one.
-    pub(crate) default_key: String,
-    /// The accepted signature algorithms.
-    pub(crate) algorithms: Algorithms,
-    /// The tolerated difference of clocks.
-    pub(crate) leeway: TimeSpan,
-    /// Claims with the user's name, which come before `sub` and `client_id`.
-    pub(crate) preferred_username_claims: Vec<String>,
-    /// Further claims with scopes.
-    pub(crate) additional_scopes_key: String,
-    /// The prefix of scopes for this broker.
-    pub(crate) scope_prefix: String,
-    /// Scopes by the aliases that the provider uses for them.
-    pub(crate) scope_aliases: Structured<BTreeMap<String, Scopes>>,
-}
-
-impl Default for OAuth2 {
-    fn default() -> Self {
-        let defaults = isthmus_oauth2::Config::default();
-        Self {
-            resource_server_id: String::new(),
-            resource_server_type: String::new(),
-            verify_aud: defaults.verify_aud,
-            issuer: String::new(),
-            jwks_file: PathBuf::new(),
-            jwks_url: String::new(),
-            ca_file: PathBuf::new(),
-            timeout: TimeSpan::secs(5),
-            refresh_interval: TimeSpan::secs(3600),
-            min_refresh_interval: TimeSpan::secs(10),
-            default_key: String::new(),
-            algorithms: Algorithms(defaults.algorithms),
-            leeway: TimeSpan::secs(0),
-            preferred_username_claims: Vec::new(),
-            additional_scopes_key: String::new(),
-            scope_prefix: format!("{ID}."),
-            scope_aliases: Structured(BTreeMap::new()),
-        }
+settings! {
+    /// Access tokens (JWT) instead of passwords; used if auth.backends contains "oauth2". An empty
+    /// string means that a key is not set. See docs/guides/auth-backends.md.
+    struct OAuth2 in "auth.oauth2" {
+        /// The broker's name in tokens: their audience must contain it.
+        resource_server_id: String = "";
+        /// false accepts tokens for any audience.
+        verify_aud: bool = true;
+        /// The required issuer (iss) of tokens; empty for any.
+        issuer: String = "";
+        /// A file with the provider's public keys (JWKS). It is reloaded when it changes.
+        jwks_file: PathBuf = "";
+        /// The URL of those keys, instead of a file.
+        jwks_url: String = "";
+        /// The trusted CAs for the URL (PEM), instead of the system's.
+        ca_file: PathBuf = "";
+        /// How long a request for keys may take.
+        timeout: TimeSpan = "5s", range(REQUEST_TIMEOUT);
+        /// The interval at which keys are refreshed.
+        refresh_interval: TimeSpan = "1h", range("1s"..="7d");
+        /// The minimum interval if a token has an unknown key.
+        min_refresh_interval: TimeSpan = "10s", range("1s"..="1h");
+        /// The id of the key for tokens that name none.
+        default_key: String = "";
+        /// The accepted signature algorithms. "HS256", "HS384" and "HS512" use shared secrets,
+        /// which are keys of the type "oct" in jwks_file.
+        algorithms: Algorithms =
+            ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
+        /// The tolerated clock skew.
+        leeway: TimeSpan = "0s", range("0s"..="10m");
+        /// Claims with the user's name, tried before "sub" and "client_id".
+        preferred_username_claims: Vec<String> = [];
+        /// Further claims with scopes, separated by spaces. Each is a path such as
+        /// "realm_access.roles".
+        additional_scopes_key: String = "";
+        /// The type of the permissions for this broker in the claim "authorization_details",
+        /// usually "rabbitmq". Empty ignores that claim.
+        resource_server_type: String = "";
+        /// The prefix of scopes for this broker; others are ignored.
+        scope_prefix: String = "{resource_server_id}.";
+        /// Maps the provider's scope names to the broker's:
+        /// { admin = "isthmus.tag:administrator" }.
+        scope_aliases: Structured<BTreeMap<String, Scopes>> = {};
     }
 }
 
@@ -188,73 +166,44 @@ impl Setting for Algorithms {
     }
 }
 
-/// `[auth.ldap]`; an empty text or path means that it is not set.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Ldap {
-    /// The servers, tried in this order.
-    pub(crate) servers: Vec<String>,
-    /// Whether connections are upgraded to TLS (StartTLS).
-    pub(crate) starttls: bool,
-    /// The trusted authorities for servers.
-    pub(crate) ca_file: PathBuf,
-    /// How long a login or a search may take.
-    pub(crate) timeout: TimeSpan,
-    /// The pattern of users' distinguished names.
-    pub(crate) user_dn_pattern: String,
-    /// The attribute by which users are searched for.
-    pub(crate) dn_lookup_attribute: String,
-    /// The base of that search.
-    pub(crate) dn_lookup_base: String,
-    /// The identity that searches for them.
-    pub(crate) dn_lookup_bind: BindAs,
-    /// The identity for all other queries.
-    pub(crate) other_bind: BindAs,
-    /// The broker's own account in the directory.
-    pub(crate) account_dn: String,
-    /// Its password.
-    pub(crate) account_password: Password,
-    /// The base of searches for nested groups.
-    pub(crate) group_lookup_base: String,
-    /// The queries for a user's tags.
-    pub(crate) tag_queries: Structured<BTreeMap<String, Query>>,
-    /// The query for access to a virtual host.
-    pub(crate) vhost_access_query: Structured<Query>,
-    /// The query for a permission on a queue or an exchange.
-    pub(crate) resource_access_query: Structured<Query>,
-    /// The query for a permission on an exchange with a routing key.
-    pub(crate) topic_access_query: Structured<Query>,
-    /// How long answers are cached.
-    pub(crate) cache: TimeSpan,
-}
-
-impl Default for Ldap {
-    fn default() -> Self {
-        let isthmus_ldap::Config {
-            user_dn_pattern,
-            vhost_access_query,
-            resource_access_query,
-            topic_access_query,
-            ..
-        } = isthmus_ldap::Config::default();
-        Self {
-            servers: Vec::new(),
-            starttls: false,
-            ca_file: PathBuf::new(),
-            timeout: TimeSpan::secs(5),
-            user_dn_pattern,
-            dn_lookup_attribute: String::new(),
-            dn_lookup_base: String::new(),
-            dn_lookup_bind: BindAs::AsUser,
-            other_bind: BindAs::AsUser,
-            account_dn: String::new(),
-            account_password: Password(Secret::new("")),
-            group_lookup_base: String::new(),
-            tag_queries: Structured(BTreeMap::new()),
-            vhost_access_query: Structured(vhost_access_query),
-            resource_access_query: Structured(resource_access_query),
-            topic_access_query: Structured(topic_access_query),
-            cache: TimeSpan::secs(30),
-        }
+settings! {
+    /// An LDAP directory; used if auth.backends contains "ldap". For queries see
+    /// docs/guides/auth-backends.md.
+    struct Ldap in "auth.ldap" {
+        /// "ldap://HOST[:PORT]" or "ldaps://HOST[:PORT]", tried in this order.
+        servers: Vec<String> = [];
+        /// Whether connections to ldap:// servers are upgraded to TLS (StartTLS).
+        starttls: bool = false;
+        /// The trusted CAs for servers (PEM), instead of the system's.
+        ca_file: PathBuf = "";
+        /// How long a login or a search may take.
+        timeout: TimeSpan = "5s", range(REQUEST_TIMEOUT);
+        /// The distinguished name of a user: "uid=${username},ou=people,dc=example,dc=com".
+        user_dn_pattern: String = "${username}";
+        /// If user names are not part of distinguished names: the attribute to search for users by.
+        dn_lookup_attribute: String = "";
+        /// The base of this search.
+        dn_lookup_base: String = "";
+        /// The identity for this search: "as_user", "anonymous" or "account".
+        dn_lookup_bind: BindAs = "as_user";
+        /// The identity for all other queries, with the same values.
+        other_bind: BindAs = "as_user";
+        /// The broker's own account ("account").
+        account_dn: String = "";
+        /// Its password. ISTHMUS__AUTH__LDAP__ACCOUNT_PASSWORD keeps it out of the file.
+        account_password: Password = "";
+        /// The base of searches for nested groups; dn_lookup_base if empty.
+        group_lookup_base: String = "";
+        /// A query for each tag: { administrator = { in_group = "cn=admins,dc=example,dc=com" } }.
+        tag_queries: Structured<BTreeMap<String, Query>> = {};
+        /// The query for access to a virtual host.
+        vhost_access_query: Structured<Query> = { constant = true };
+        /// The query for a permission on a queue or an exchange.
+        resource_access_query: Structured<Query> = { constant = true };
+        /// The query for a permission on an exchange with a routing key.
+        topic_access_query: Structured<Query> = { constant = true };
+        /// How long results are cached; "0s" turns caching off.
+        cache: TimeSpan = "30s", range("0s"..="1d");
     }
 }
 

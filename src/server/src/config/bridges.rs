@@ -2,11 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use isthmus_bridge::{AwsGrant, Configured, Secret};
+use isthmus_bridge::{AwsGrant, Config as Bridges, Configured, Secret};
 use isthmus_model::{Table, Value as ModelValue};
 
+use super::declare::settings;
 use super::structured::{Structured, given};
 use super::value::{Setting, Value};
+
+settings! {
+    impl Bridges in "" {
+        /// Bridges to other brokers, SQS, SNS and Kinesis (docs/guides/bridges.md). To write them
+        /// as tables, remove `bridges = []`:
+        ///   [[bridges]]
+        ///   name = "orders-to-aws"
+        ///   from = { queue = "orders" }
+        ///   to = { sqs = "https://sqs.eu-central-1.amazonaws.com/123456789012/orders" }
+        bridges: Vec<Configured> = [];
+        /// Grants that let bridges defined through the API use the machine's AWS credentials.
+        /// For example:
+        ///   { vhosts = ["/"], resources = ["https://sqs.eu-central-1.amazonaws.com/123456789012/shop-*"] }
+        grants as "bridge_grants": Vec<AwsGrant> = [];
+        /// Passwords that bridges, federation upstreams and [mesh] refer to as ${secret.NAME}. Each
+        /// has a value, a file or an env, and can be used only with the listed hosts and in the
+        /// listed virtual hosts. For example:
+        ///   billing = { env = "BILLING_PASSWORD", hosts = ["amqps://billing.example"], vhosts = ["/"] }
+        secrets: BTreeMap<String, Secret> = {};
+        kinds: isthmus_bridge::EndKinds;
+    }
+}
 
 impl Setting for Vec<Configured> {
     fn read(value: &Value) -> Result<Self, String> {

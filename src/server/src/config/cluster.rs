@@ -3,78 +3,72 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::time::Duration;
 
-use isthmus_ldap::Secret;
-
-use super::TimeSpan;
 use super::backends::Password;
+use super::declare::{settings, within};
 use super::listen::{ListenAddr, ListenAddrs};
 use super::value::{Setting, Value, read_word};
 use super::volume::AutoSize;
+use super::{Config, TimeSpan};
 
-/// `[cluster]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Cluster {
-    /// This node's number; 0 without a cluster.
-    pub(crate) node: u32,
-    /// `cluster.node = "auto"`: the number is that of this machine's host name in `nodes`.
-    pub(super) is_node_by_host_name: bool,
-    /// Whether this node votes, or is a disaster-recovery replica.
-    pub(crate) role: NodeRole,
-    /// The nodes that form the cluster; for a node that joins later, itself and some members.
-    pub(crate) nodes: Nodes,
-    /// The address at which this node listens for peers, if it is not the one in `nodes`.
-    pub(crate) listen: ListenAddrs,
-    /// Whether nodes use TLS between each other.
-    pub(crate) tls: PeerTls,
-    /// This node's certificate for connections with peers. Like the next two files it is reloaded
-    /// when it changes.
-    pub(crate) certificate: PathBuf,
-    /// Its key.
-    pub(crate) key: PathBuf,
-    /// The authority of all nodes' certificates.
-    pub(crate) ca: PathBuf,
-    /// The secret that all nodes share.
-    pub(crate) token: Password,
-    /// Whether this node may join a fully encrypted cluster without a master key.
-    pub(crate) join_unencrypted: bool,
-    /// The interval of the leader's heartbeats.
-    pub(crate) heartbeat: TimeSpan,
-    /// A leader that is silent for 1.3 to 1.6 times this long is replaced.
-    pub(crate) election_timeout: TimeSpan,
-    /// How long requests of clients are held while there is no leader.
-    pub(crate) hold: TimeSpan,
-    /// Whether standbys pass clients through to the leader.
-    pub(crate) standby_clients: StandbyClients,
-    /// The size of the log that is kept for nodes that are behind.
-    pub(crate) log_kept_bytes: AutoSize,
-    /// The largest size of the log that the leader keeps for a replica that is behind.
-    pub(crate) replica_log_bytes: AutoSize,
+settings! {
+    /// A cluster: one node leads, and the others replicate its data and take over if it fails. See
+    /// docs/guides/cluster.md.
+    struct Cluster in "cluster" {
+        /// This node's number, 1 to 65535; 0 without a cluster. "auto" takes the number of the
+        /// entry in `nodes` that has this machine's host name.
+        node: u32 = 0, custom(read_node);
+        /// "voter", or "replica": a disaster-recovery copy in another region, which never votes and
+        /// serves no clients until it is promoted. See docs/guides/disaster-recovery.md.
+        role: NodeRole = "voter";
+        /// The nodes that form the cluster, including this one, with their addresses for other
+        /// nodes: ["1@a.example:7001", "2@b.example:7001", "3@c.example:7001"]. A node that joins
+        /// later needs itself and some of the members.
+        nodes: Nodes = [];
+        /// The address at which this node listens for other nodes. "off" means its address in
+        /// `nodes`. Set it if this machine cannot bind that one, for example behind NAT.
+        listen: ListenAddrs = "off";
+        /// TLS between nodes: "on", or "off" if all addresses are loopback.
+        tls: PeerTls = "on";
+        /// This node's certificate, which is used for connections in both directions. It is
+        /// reloaded when it changes, as are the key and the CA.
+        certificate: PathBuf = "";
+        /// Its private key.
+        key: PathBuf = "";
+        /// The CA of all nodes' certificates.
+        ca: PathBuf = "";
+        /// The secret that all nodes share: 16 random bytes or more. Prefer setting it in the
+        /// environment (ISTHMUS__CLUSTER__TOKEN).
+        token: Password = "";
+        /// The interval of the leader's heartbeats.
+        heartbeat: TimeSpan = "100ms", range("10ms"..="10s");
+        /// A leader that is silent for 1.3 to 1.6 times this long is replaced. A leader that has
+        /// not heard from a majority for 0.8 times this long holds all client requests.
+        election_timeout: TimeSpan = "500ms", range("100ms"..="1m");
+        /// How long client requests are held while there is no leader, before they are refused.
+        hold: TimeSpan = "5s", range("0s"..="1m");
+        /// How standbys handle clients: "pass_through" to the leader, or "refuse".
+        standby_clients: StandbyClients = "pass_through";
+        /// Lets this node join a fully encrypted cluster without a master key, and store its data
+        /// unencrypted.
+        join_unencrypted: bool = false;
+        /// The size of the log that is kept for lagging nodes. A node that is further behind gets a
+        /// snapshot of the missing data. "auto" is 256 MiB, or 1/16 of a volume below 4 GiB.
+        log_kept_bytes: AutoSize = "auto", auto_or("1 MiB"..="64 GiB");
+        /// The largest size of the log that the leader keeps for a replica that is behind. It
+        /// should hold what is written while a snapshot is transferred. "auto" is 4 GiB, or 1/8 of
+        /// a volume below 32 GiB.
+        replica_log_bytes: AutoSize = "auto", auto_or("1 MiB"..="64 GiB");
+        /// `cluster.node = "auto"`: the number is that of this machine's host name in `nodes`.
+        is_node_by_host_name: bool;
+    }
 }
 
-impl Default for Cluster {
-    fn default() -> Self {
-        Self {
-            node: 0,
-            is_node_by_host_name: false,
-            role: NodeRole::Voter,
-            nodes: Nodes::default(),
-            listen: ListenAddrs::default(),
-            tls: PeerTls::On,
-            certificate: PathBuf::new(),
-            key: PathBuf::new(),
-            ca: PathBuf::new(),
-            token: Password(Secret::new("")),
-            join_unencrypted: false,
-            heartbeat: TimeSpan(Duration::from_millis(100)),
-            election_timeout: TimeSpan(Duration::from_millis(500)),
-            hold: TimeSpan::secs(5),
-            standby_clients: StandbyClients::PassThrough,
-            log_kept_bytes: AutoSize(None),
-            replica_log_bytes: AutoSize(None),
-        }
-    }
+/// Reads `cluster.node`. `"auto"` is resolved once `cluster.nodes` is known.
+fn read_node(config: &mut Config, value: &Value) -> Result<u32, String> {
+    let is_auto = matches!(value, Value::Text(text) | Value::Given(text) if text == "auto");
+    config.cluster.is_node_by_host_name = is_auto;
+    if is_auto { Ok(config.cluster.node) } else { within(&(0..=65_535), u32::read(value)?) }
 }
 
 impl Cluster {

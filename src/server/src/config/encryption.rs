@@ -4,42 +4,61 @@ use std::path::PathBuf;
 
 use super::TimeSpan;
 use super::aws::Url;
+use super::checks::{REQUEST_TIMEOUT, empty_or};
+use super::cloudwatch::credentials;
+use super::declare::settings;
 use super::value::{Setting, Value, span_or};
 
-/// `[encryption]`. Empty texts and paths are not set.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Encryption {
-    /// Which of several sources has the current master key.
-    pub(super) source: Option<KeySource>,
-    pub(crate) key_file: PathBuf,
-    pub(crate) kms: Kms,
-    pub(crate) vault: Vault,
-    /// The time allowed for a call to a key service.
-    pub(crate) timeout: TimeSpan,
-    pub(crate) rotate_data_key_after: KeyAge,
-    /// Whether encryption is being disabled.
-    pub(crate) decrypt: bool,
+settings! {
+    /// Encryption at rest. It is enabled by a master key from one of three sources: key_file,
+    /// kms_key_id or vault_key. See docs/guides/encryption.md.
+    struct Encryption in "encryption" {
+        /// A file outside the data directory with a key of 64 hex digits (`openssl rand -hex 32`).
+        /// Further lines are previous keys.
+        key_file: PathBuf = "";
+        kms: Kms = section;
+        vault: Vault = section;
+        /// If several sources are set, the one with the current master key: "file", "kms" or
+        /// "vault". The others only decrypt.
+        source: Option<KeySource> = "";
+        /// How long a call to AWS KMS or Vault may take.
+        timeout: TimeSpan = "10s", range(REQUEST_TIMEOUT);
+        /// The age at which the data key is rotated. A rotation rewrites all stored data in the
+        /// background.
+        rotate_data_key_after: KeyAge = "365d", accepts(r#"at least 1s, or "off""#);
+        /// Disables encryption, and decrypts existing data in the background.
+        decrypt: bool = false;
+    }
 }
 
-/// `encryption.kms_…`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Kms {
-    /// A key's id, alias or ARN.
-    pub(crate) key_id: String,
-    pub(crate) region: String,
-    pub(crate) endpoint: Url,
-    pub(crate) credentials: String,
+settings! {
+    struct Kms in "encryption" {
+        /// A key in AWS KMS: its id, alias ("alias/isthmus") or ARN.
+        key_id as "kms_key_id": String = "", check(|id| kms_key_id(id));
+        /// Its region, unless kms_key_id is an ARN.
+        region as "kms_region": String = "";
+        /// Replaces the region's endpoint, for example with a VPC endpoint.
+        endpoint as "kms_endpoint": Url = "";
+        /// default, environment, profile:NAME, web-identity, container or instance.
+        credentials as "kms_credentials": String = "default", check(|source| credentials(source));
+    }
 }
 
-/// `encryption.vault_…`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Vault {
-    pub(crate) key: String,
-    pub(crate) address: String,
-    pub(crate) mount: String,
-    pub(crate) token_file: PathBuf,
-    pub(crate) namespace: String,
-    pub(crate) ca_file: PathBuf,
+settings! {
+    struct Vault in "encryption" {
+        /// The name of a key in the transit secrets engine of Vault or OpenBao.
+        key as "vault_key": String = "", check(|key| empty_or(key, vault_key));
+        /// Like "https://vault.example:8200". http:// is allowed only for a loopback address.
+        address as "vault_address": String = "";
+        /// The path at which the secrets engine is mounted.
+        mount as "vault_mount": String = "transit", check(|mount| vault_path(mount));
+        /// A file with the token. It is read for each request.
+        token_file as "vault_token_file": PathBuf = "";
+        /// The Vault namespace; empty for none.
+        namespace as "vault_namespace": String = "", check(|name| empty_or(name, vault_path));
+        /// The trusted CAs for https (PEM), instead of the system's.
+        ca_file as "vault_ca_file": PathBuf = "";
+    }
 }
 
 /// Where a master key is.
@@ -53,32 +72,6 @@ pub(crate) enum KeySource {
 /// The age at which a data key is rotated; `None` for never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyAge(pub(crate) Option<TimeSpan>);
-
-impl Default for Encryption {
-    fn default() -> Self {
-        Self {
-            source: None,
-            key_file: PathBuf::new(),
-            kms: Kms {
-                key_id: String::new(),
-                region: String::new(),
-                endpoint: Url::default(),
-                credentials: "default".to_owned(),
-            },
-            vault: Vault {
-                key: String::new(),
-                address: String::new(),
-                mount: "transit".to_owned(),
-                token_file: PathBuf::new(),
-                namespace: String::new(),
-                ca_file: PathBuf::new(),
-            },
-            timeout: TimeSpan::secs(10),
-            rotate_data_key_after: KeyAge(Some(TimeSpan::secs(365 * 86_400))),
-            decrypt: false,
-        }
-    }
-}
 
 impl KeySource {
     pub(crate) const ALL: [KeySource; 3] = [Self::File, Self::Kms, Self::Vault];
@@ -198,7 +191,7 @@ pub(crate) fn region_of(arn: &str) -> Option<&str> {
 }
 
 /// Checks the id, alias or ARN of a KMS key.
-pub(super) fn kms_key_id(text: &str) -> Result<(), String> {
+fn kms_key_id(text: &str) -> Result<(), String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":/_-".contains(&byte);
     if text.len() <= 512 && text.bytes().all(is_allowed) {
         return Ok(());
@@ -217,7 +210,7 @@ pub(crate) fn vault_path(text: &str) -> Result<(), String> {
 }
 
 /// Checks the name of a key in Vault.
-pub(super) fn vault_key(text: &str) -> Result<(), String> {
+fn vault_key(text: &str) -> Result<(), String> {
     if text.contains('/') {
         return Err("must be only the key's name; the path is encryption.vault_mount".to_owned());
     }

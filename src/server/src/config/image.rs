@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use super::Config;
 use super::sources::{Entry, Origin, Problem, Sources};
-use super::{Config, DataDirPath};
 use crate::data_dir::{has_lock_file, has_started};
 
 impl Config {
@@ -12,9 +12,9 @@ impl Config {
     pub(super) fn keep_earlier_data_dir(&mut self, sources: &Sources, entries: &[Entry]) {
         let mut set = entries.iter().filter(|entry| entry.key == "data_dir");
         let (Some(only), None) = (set.next(), set.next()) else { return };
-        let earlier = DataDirPath::default();
+        let earlier = Config::default().data_dir;
         if matches!(&only.origin, Origin::File(path, _) if Some(&**path) == sources.defaults_file())
-            && (is_used(&earlier.0) || (is_new_volume(&earlier.0) && !is_used(self.data_dir())))
+            && (is_used(&earlier) || (is_new_volume(&earlier) && !is_used(self.data_dir())))
         {
             self.data_dir = earlier;
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use super::declare::{Key, Section, doc_text, settings};
 use super::per_listener::PerListener;
 use super::tls::ClientAuth;
 use super::value::{Setting, Value};
@@ -13,10 +14,18 @@ use crate::aws::AWS;
 use crate::protocols::{Listener, ListenerPair, Protocols};
 
 /// The listeners where a client's first bytes tell the protocol.
-pub(crate) const ANY: ListenerPair = ListenerPair::new(("any", 61616), ("anys", 61617));
+pub(crate) const ANY: ListenerPair = ListenerPair::new(
+    ("any", 61616),
+    ("anys", 61617),
+    "OpenWire, AMQP, MQTT, STOMP or streams, detected automatically, and WebSockets",
+);
 
 /// The listeners of health, metrics and management.
-pub(crate) const HTTP: ListenerPair = ListenerPair::new(("http", 15672), ("https", 15671));
+pub(crate) const HTTP: ListenerPair = ListenerPair::new(
+    ("http", 15672),
+    ("https", 15671),
+    "The web console, /api, /metrics, /health, and WebSockets at /ws",
+);
 
 /// A listener with its configured addresses.
 #[derive(Clone, Debug)]
@@ -48,46 +57,78 @@ impl Configured {
     }
 }
 
-/// `[listeners]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Listeners {
-    /// In the order of the `ready` line.
-    all: Vec<Configured>,
-    /// The protocols of `anys` by the host name that a client asks for in the TLS handshake (SNI).
-    pub(crate) server_names: ServerNames,
-    /// Proxies whose PROXY headers are trusted, at every listener.
-    pub(crate) proxy_protocol_from: Networks,
-    /// The users of clients that send no credentials.
-    pub(crate) anonymous_users: PerListener<Arc<str>>,
-    /// Exceptions to `tls.client_auth`.
-    pub(crate) client_auth: PerListener<ClientAuth>,
-}
-
-impl Default for Listeners {
-    fn default() -> Self {
-        Self::new(Protocols::default())
+settings! {
+    /// An address is "host:port"; with port 0 the system selects one. Several addresses are a list,
+    /// and "off" closes the listener. Bind plain-text listeners to non-loopback addresses only in a
+    /// trusted network. TLS listeners are opened if [tls] names a certificate.
+    struct Listeners in "listeners" {
+        /// Selects the protocol at `anys` by the host name in the TLS handshake (SNI): a list of
+        /// "HOST=amqp", "HOST=mqtt", "HOST=stomp", "HOST=openwire", "HOST=stream" or
+        /// "HOST=websocket".
+        server_names: ServerNames = [],
+            custom(|config, value| ServerNames::read(value, config.protocols));
+        /// Proxies that send the address of their client with the PROXY protocol (version 1 or 2):
+        /// networks or addresses, like ["10.0.0.0/8"]. They must send a PROXY header at every
+        /// listener; other clients must not. See docs/guides/listeners.md.
+        proxy_protocol_from: Networks = [];
+        /// The user of MQTT, STOMP, OpenWire and AMQP 1.0 clients that send no credentials, by
+        /// listener: { mqtt = "devices", any = "apps" }. It must not have a management tag. Other
+        /// listeners refuse them.
+        anonymous_users: PerListener<Arc<str>> = {}, custom(|config, value| {
+            // The AWS listeners have `aws.anonymous_user`.
+            PerListener::read(value, &config.listeners, |name| !crate::aws::is_listener(name))
+        });
+        /// Overrides tls.client_auth per listener: { mqtts = "required", https = "off" }.
+        client_auth: PerListener<ClientAuth> = {}, custom(|config, value| {
+            PerListener::read(value, &config.listeners, |name| config.listeners.is_tls(name))
+        });
+        /// In the order of the `ready` line.
+        all: Vec<Configured> = (at_default_ports(Protocols::default()));
     }
 }
 
+/// The listeners of `protocols`, and `any`, `http` and `aws`.
+fn pairs(protocols: Protocols) -> impl Iterator<Item = ListenerPair> {
+    protocols.listeners().into_iter().chain([ANY, HTTP, AWS])
+}
+
+fn at_default_ports(protocols: Protocols) -> Vec<Configured> {
+    let all = pairs(protocols).flat_map(|pair| [(pair.plain, false), (pair.tls, true)]);
+    let configured = |(listener, is_tls): (Listener, bool)| Configured {
+        listener,
+        is_tls,
+        addrs: ListenAddrs::loopback(listener.default_port),
+        is_explicit: false,
+    };
+    all.map(configured).collect()
+}
+
+/// A key for the addresses of each listener.
+pub(super) fn address_keys(protocols: Protocols) -> Vec<Key> {
+    let key = |listener: Listener, description| Key {
+        path: format!("{}.{}", Listeners::NAME, listener.name),
+        default: format!("\"{}\"", ListenAddrs::loopback(listener.default_port).0[0]),
+        range: String::new(),
+        description,
+        section_description: doc_text(Listeners::DESCRIPTION),
+        apply: Box::new(move |config, value| {
+            config.listeners.set(listener.name, &ListenAddrs::read(value)?);
+            Ok(())
+        }),
+    };
+    let both = |pair: ListenerPair| {
+        [
+            key(pair.plain, format!("{}.", pair.description)),
+            key(pair.tls, "The same over TLS.".to_owned()),
+        ]
+    };
+    pairs(protocols).flat_map(both).collect()
+}
+
 impl Listeners {
-    /// The listeners of `protocols`, `any`, `http` and `aws` with their twins for TLS, at their
-    /// default ports.
+    /// The defaults of a server that speaks `protocols`.
     pub(crate) fn new(protocols: Protocols) -> Self {
-        let pairs = protocols.listeners().into_iter().chain([ANY, HTTP, AWS]);
-        let all = pairs.flat_map(|pair| [(pair.plain, false), (pair.tls, true)]);
-        let configured = |(listener, is_tls): (Listener, bool)| Configured {
-            listener,
-            is_tls,
-            addrs: ListenAddrs::loopback(listener.default_port),
-            is_explicit: false,
-        };
-        Self {
-            all: all.map(configured).collect(),
-            server_names: ServerNames::default(),
-            proxy_protocol_from: Networks::default(),
-            anonymous_users: PerListener::default(),
-            client_auth: PerListener::default(),
-        }
+        Self { all: at_default_ports(protocols), ..Self::default() }
     }
 
     /// Every listener.

@@ -7,37 +7,35 @@ use std::str::FromStr;
 use isthmus_federation::MeshConfig;
 
 use super::ByteSize;
+use super::checks::vhost_name;
+use super::declare::settings;
 use super::structured::given;
 use super::value::{Setting, Value, read_word};
 
-/// `[mesh]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Mesh {
-    /// This member's name; empty without a mesh.
-    pub(crate) name: String,
-    pub(crate) members: Members,
-    pub(crate) vhosts: Vec<String>,
-    /// A regular expression for the shared queues; empty for none.
-    pub(crate) queues: String,
-    /// The same for exchanges.
-    pub(crate) exchanges: String,
-    pub(crate) prefetch: u32,
-    pub(crate) buffer_bytes: ByteSize,
-    pub(crate) overflow: Overflow,
-}
-
-impl Default for Mesh {
-    fn default() -> Self {
-        Self {
-            name: String::new(),
-            members: Members::default(),
-            vhosts: vec!["/".to_owned()],
-            queues: String::new(),
-            exchanges: String::new(),
-            prefetch: 1_000,
-            buffer_bytes: ByteSize::gib(1),
-            overflow: Overflow::RejectPublish,
-        }
+settings! {
+    /// Independent brokers that share queues and exchanges (docs/guides/mesh.md). Only `name`
+    /// differs between the members.
+    struct Mesh in "mesh" {
+        /// This broker's name in `members`. It becomes the cluster name. Empty for no mesh.
+        name: String = "";
+        /// Every member, including this one, with a URI or a list of URIs, like
+        ///   { east = "amqps://mesh:${secret.mesh}@east.example", west = ["amqps://…", "amqps://…"] }
+        members: Members = {};
+        /// The virtual hosts that are linked, each to the one of the same name.
+        vhosts: Vec<String> = ["/"],
+            check(|names| names.iter().try_for_each(|name| vhost_name(name)));
+        /// A regular expression for the shared queues. Empty shares none.
+        queues: String = "";
+        /// The same for exchanges.
+        exchanges: String = "";
+        /// Unacknowledged messages per link.
+        prefetch: u32 = 1000, range(1..=65_535);
+        /// The size limit of each queue in which another member buffers an exchange's messages for
+        /// this one.
+        buffer_bytes: ByteSize = "1 GiB", range("1 KiB"..="1024 TiB");
+        /// What a full buffer does: "reject-publish" refuses publishers, "drop-head" drops the
+        /// oldest messages.
+        overflow: Overflow = "reject-publish";
     }
 }
 

@@ -1,4 +1,5 @@
 //! The configuration: its sections and defaults, and loading it from all its sources.
+//! Each setting is declared once, with [`settings!`].
 //!
 //! Sources overlay each other key by key: the defaults here, an image's, the file, the environment
 //! (`ISTHMUS__LISTENERS__AMQP`), then the command line (`--set`, `--data-dir`). Loading is in
@@ -11,7 +12,10 @@ mod auth_http;
 mod aws;
 mod backends;
 mod bridges;
+mod checks;
 mod cluster;
+mod declare;
+pub(crate) mod documents;
 mod elsewhere;
 pub(crate) mod encryption;
 mod image;
@@ -48,7 +52,9 @@ pub(crate) use aws::cloudwatch::{self, CloudWatch};
 pub(crate) use aws::firehose;
 pub(crate) use aws::mobile::{BodyFormat, Mobile};
 pub(crate) use backends::{Backend, Backends, Ldap, OAuth2};
+use checks::{empty_or, not_empty, scrub_rate, vhost_name};
 pub(crate) use cluster::{Cluster, NodeRole, Nodes, PeerTls, StandbyClients};
+use declare::settings;
 pub(crate) use isthmus_api::units::{ByteSize, TimeSpan};
 use keys::Keys;
 pub(crate) use listen::{
@@ -68,97 +74,62 @@ pub(crate) use volume::VolumeSizes;
 use crate::default_user::DefaultUser;
 use crate::protocols::Protocols;
 
-/// The whole configuration.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Config {
-    /// The protocols that the server speaks. No setting changes them: the listeners follow from
-    /// them.
-    pub(crate) protocols: Protocols,
-    /// `--resume-outgoing`. It has no key, because a restore drill copies the configuration file.
-    pub(crate) resume_outgoing: bool,
-    /// `--force-standalone`. It has no key, because it is meant for one start.
-    pub(crate) force_standalone: bool,
-    /// From the environment. It has no keys, because only the first start uses it.
-    pub(crate) default_user: DefaultUser,
-    /// Where the broker keeps everything it stores.
-    pub(crate) data_dir: DataDirPath,
-    /// `[listeners]`
-    pub(crate) listeners: Listeners,
-    /// `[tls]`
-    pub(crate) tls: Tls,
-    /// `[log]`
-    pub(crate) log: Log,
-    /// `[auth]`
-    pub(crate) auth: Auth,
-    /// `[definitions]`
-    pub(crate) definitions: Definitions,
-    /// `[limits]`
-    pub(crate) limits: Limits,
-    /// `[alarms]`
-    pub(crate) alarms: Alarms,
-    /// `[amqp]`
-    pub(crate) amqp: Amqp,
-    /// `[mqtt]`
-    pub(crate) mqtt: Mqtt,
-    /// `[stomp]`
-    pub(crate) stomp: Stomp,
-    /// `[openwire]`
-    pub(crate) openwire: openwire::OpenWire,
-    /// `[stream]`
-    pub(crate) stream: StreamProtocol,
-    /// `[sql]`
-    pub(crate) sql: Sql,
-    /// `[aws]`
-    pub(crate) aws: Aws,
-    /// `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
-    pub(crate) bridges: isthmus_bridge::Config,
-    /// `[mesh]`
-    pub(crate) mesh: mesh::Mesh,
-    /// `[outgoing]`
-    pub(crate) outgoing: outgoing::Outgoing,
-    /// `[websocket]`
-    pub(crate) websocket: WebSocket,
-    /// `[storage]`
-    pub(crate) storage: Storage,
-    /// `[encryption]`
-    pub(crate) encryption: encryption::Encryption,
-    /// `[traces]`
-    pub(crate) traces: Traces,
-    /// `[shutdown]`
-    pub(crate) shutdown: Shutdown,
-    /// `[cluster]`
-    pub(crate) cluster: Cluster,
-}
-
-/// The data directory. A relative path starts at the working directory.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct DataDirPath(pub(crate) PathBuf);
-
-impl Default for DataDirPath {
-    fn default() -> Self {
-        Self(PathBuf::from("data"))
+settings! {
+    /// The whole configuration.
+    struct Config in "" {
+        /// The directory for all data; created with mode 0700. A relative path is resolved against
+        /// the working directory.
+        data_dir: PathBuf = "data", check(|path| not_empty(path));
+        bridges: isthmus_bridge::Config = section;
+        listeners: Listeners = section;
+        tls: Tls = section;
+        log: Log = section;
+        auth: Auth = section;
+        definitions: Definitions = section;
+        limits: Limits = section;
+        alarms: Alarms = section;
+        amqp: Amqp = section;
+        mqtt: Mqtt = section;
+        aws: Aws = section;
+        mesh: mesh::Mesh = section;
+        outgoing: outgoing::Outgoing = section;
+        websocket: WebSocket = section;
+        stomp: Stomp = section;
+        stream: StreamProtocol = section;
+        sql: Sql = section;
+        openwire: openwire::OpenWire = section;
+        storage: Storage = section;
+        encryption: encryption::Encryption = section;
+        traces: Traces = section;
+        shutdown: Shutdown = section;
+        cluster: Cluster = section;
+        /// The protocols that the server speaks. No setting changes them: the listeners follow from
+        /// them.
+        protocols: Protocols;
+        /// `--resume-outgoing`. It has no key, because a restore drill copies the configuration
+        /// file.
+        resume_outgoing: bool;
+        /// `--force-standalone`. It has no key, because it is meant for one start.
+        force_standalone: bool;
+        /// From the environment. It has no keys, because only the first start uses it.
+        default_user: DefaultUser;
     }
 }
 
-/// `[log]`
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Log {
-    /// Which events are logged.
-    pub(crate) level: LogLevel,
-    /// The form of a log line.
-    pub(crate) format: LogFormat,
+settings! {
+    struct Log in "log" {
+        /// off, error, warn, info, debug or trace, optionally with levels for individual modules:
+        /// "info,isthmus_storage=debug".
+        level: LogLevel = "info";
+        /// "text" or "json" (one object per line), on standard error.
+        format: LogFormat = "text";
+    }
 }
 
 /// A level (`info`), optionally followed by levels of single modules
 /// (`info,isthmus_storage=debug`).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LogLevel(pub(crate) Targets);
-
-impl Default for LogLevel {
-    fn default() -> Self {
-        Self(quiet_raft(Targets::new().with_default(LevelFilter::INFO)))
-    }
-}
 
 impl FromStr for LogLevel {
     type Err = ();
@@ -177,6 +148,14 @@ impl FromStr for LogLevel {
         let targets: Targets = text.parse().map_err(drop)?;
         let is_named = text.split(',').any(|part| part.starts_with(RAFT));
         Ok(Self(if is_named { targets } else { quiet_raft(targets) }))
+    }
+}
+
+impl Setting for LogLevel {
+    fn read(value: &Value) -> Result<Self, String> {
+        let words = "off, error, warn, info, debug or trace, \
+                     alone or with levels of modules like \"info,isthmus_storage=debug\"";
+        read_word(value, words)
     }
 }
 
@@ -199,10 +178,9 @@ fn quiet_raft(targets: Targets) -> Targets {
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 /// The form of a log line.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogFormat {
     /// For people: time, level, message, `key=value` fields.
-    #[default]
     Text,
     /// One JSON object a line.
     Json,
@@ -220,37 +198,52 @@ impl FromStr for LogFormat {
     }
 }
 
-/// `[auth]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Auth {
-    /// Whether the user guest is created if there never were users.
-    pub(crate) guest: bool,
-    /// The part of a client's certificate that is its user name.
-    pub(crate) certificate_user: CertificateUser,
-    /// The authentication backends, in the order in which a login tries them.
-    pub(crate) backends: Backends,
-    /// A file with the secret that encrypts the key ring; empty for the usual one.
-    pub(crate) secret_file: PathBuf,
-    /// `[auth.oauth2]`
-    pub(crate) oauth2: OAuth2,
-    /// `[auth.oidc]`
-    pub(crate) oidc: oidc::Oidc,
-    /// `[auth.ldap]`
-    pub(crate) ldap: Ldap,
-    /// `[auth.http]`
-    pub(crate) http: auth_http::AuthHttp,
-    /// Memory argon2id uses for a new password hash.
-    pub(crate) argon2_memory_bytes: ByteSize,
-    /// Passes argon2id makes over that memory.
-    pub(crate) argon2_iterations: u32,
-    /// Lanes argon2id divides that memory into.
-    pub(crate) argon2_parallelism: u32,
-    /// The longest password, in bytes; a longer one is refused before it is hashed.
-    pub(crate) password_bytes_max: u32,
+impl Setting for LogFormat {
+    fn read(value: &Value) -> Result<Self, String> {
+        read_word(value, "\"text\" or \"json\"")
+    }
+}
+
+settings! {
+    struct Auth in "auth" {
+        /// Users are stored with the broker's data, and edited with `isthmus users`, the web
+        /// console or the management API. If there are none at the first start, create the
+        /// administrator guest with the password guest, for local logins only. ISTHMUS_DEFAULT_USER
+        /// and ISTHMUS_DEFAULT_PASS in the environment create another user instead: see
+        /// docs/guides/containers.md.
+        guest: bool = true;
+        /// The part of a client's certificate that is the user name in certificate logins (SASL
+        /// EXTERNAL): "common_name", "distinguished_name" (in RFC 4514 format), "dns_name", "email"
+        /// or "uri" (the first of the certificate's alternative names).
+        certificate_user: CertificateUser = "common_name";
+        /// The authentication backends. A login tries them in this order until one accepts it; that
+        /// one also decides what the user may do: "internal" (the users above), "oauth2"
+        /// ([auth.oauth2]), "ldap" ([auth.ldap]), "http" ([auth.http]).
+        backends: Backends = ["internal"];
+        /// A file with the secret that encrypts access keys and console sessions; it must be the
+        /// same on every node. Further lines are previous secrets, which still decrypt. By default
+        /// the secret is cluster.token or, without one, keys.secret in the data directory. See
+        /// docs/guides/keys.md.
+        secret_file: PathBuf = "";
+        /// The memory cost of a new password hash (argon2id). At most two are verified at a time,
+        /// so logins take up to twice this memory.
+        // The defaults are OWASP's recommendation, about 20 ms on a server core.
+        argon2_memory_bytes: ByteSize = "19 MiB", range("8 MiB"..="256 MiB");
+        /// The number of passes over that memory.
+        argon2_iterations: u32 = 2, range(1..=16);
+        /// The number of lanes.
+        argon2_parallelism: u32 = 1, range(1..=16);
+        /// Longer passwords are refused without hashing them.
+        password_bytes_max: u32 = 256, range(8..=1024);
+        oauth2: OAuth2 = section;
+        oidc: oidc::Oidc = section;
+        ldap: Ldap = section;
+        http: auth_http::AuthHttp = section;
+    }
 }
 
 /// The part of a client's certificate that is its user name.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct CertificateUser(pub(crate) CertificateName);
 
 impl FromStr for CertificateUser {
@@ -275,166 +268,107 @@ impl Setting for CertificateUser {
     }
 }
 
-/// `[definitions]`
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Definitions {
-    /// A file of definitions, as RabbitMQ exports them; empty for none.
-    pub(crate) file: PathBuf,
-}
-
-impl Default for Auth {
-    fn default() -> Self {
-        Self {
-            guest: true,
-            certificate_user: CertificateUser::default(),
-            backends: Backends::default(),
-            secret_file: PathBuf::new(),
-            oauth2: OAuth2::default(),
-            oidc: oidc::Oidc::default(),
-            ldap: Ldap::default(),
-            http: auth_http::AuthHttp::default(),
-            // OWASP's recommendation for argon2id, about 20 ms on a server core.
-            argon2_memory_bytes: ByteSize::mib(19),
-            argon2_iterations: 2,
-            argon2_parallelism: 1,
-            password_bytes_max: 256,
-        }
+settings! {
+    struct Definitions in "definitions" {
+        /// A file of definitions in JSON, as RabbitMQ and the management API (/api/definitions)
+        /// export them: virtual hosts, users, permissions, policies, exchanges, queues, bindings,
+        /// SNS topics and subscriptions. It is imported at the first start, and at the next start
+        /// after it has changed. Changes made through the API in between are kept. Empty for none.
+        file: PathBuf = "";
     }
 }
 
-/// `[limits]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Limits {
-    /// Client connections open at once, all listeners together.
-    pub(crate) connections_max: u32,
-    /// Channels per connection.
-    pub(crate) channels_max: u32,
-    /// The largest frame.
-    pub(crate) frame_bytes_max: ByteSize,
-    /// The largest message body.
-    pub(crate) message_bytes_max: ByteSize,
-    /// Time from accepting a connection to the end of its authentication.
-    pub(crate) handshake_timeout: TimeSpan,
-    /// Published bytes of one connection that are read and not yet committed; beyond it the
-    /// broker stops reading from the connection.
-    pub(crate) connection_publish_bytes_max: ByteSize,
-    /// Bytes waiting to be written to one connection; beyond it deliveries to it pause.
-    pub(crate) outbox_bytes_max: ByteSize,
-    /// Bytes of retained messages of one virtual host, about; beyond it a message that asks to be
-    /// retained is refused.
-    pub(crate) retained_bytes: ByteSize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            connections_max: 100_000,
-            channels_max: 2047,
-            frame_bytes_max: ByteSize::kib(128),
-            message_bytes_max: ByteSize::mib(128),
-            handshake_timeout: TimeSpan::secs(10),
-            connection_publish_bytes_max: ByteSize::mib(4),
-            outbox_bytes_max: ByteSize::kib(512),
-            retained_bytes: ByteSize::mib(256),
-        }
+settings! {
+    struct Limits in "limits" {
+        /// The maximum number of client connections; further ones are closed at once.
+        connections_max: u32 = 100000, range(1..=1_000_000);
+        /// Channels per connection.
+        channels_max: u32 = 2047, range(1..=65_535);
+        /// The largest frame.
+        frame_bytes_max: ByteSize = "128 KiB", range("4 KiB"..="16 MiB");
+        /// The largest message body.
+        message_bytes_max: ByteSize = "128 MiB", range("1 KiB"..="512 MiB");
+        /// Time from accepting a connection to the end of its authentication.
+        handshake_timeout: TimeSpan = "10s", range("100ms"..="5m");
+        /// Published bytes per connection that are not committed yet. Beyond this limit, the broker
+        /// stops reading the connection.
+        connection_publish_bytes_max: ByteSize = "4 MiB", range("64 KiB"..="1 GiB");
+        /// The write buffer of a connection; when it is full, deliveries pause. Bodies above 4 KiB,
+        /// which are not copied, count as a quarter of their size. For clients that read less than
+        /// 16 MB per second, counted in the same way, the limit is at most 96 KiB. Above 700 KiB, a
+        /// client's acknowledgements may be delayed until it has read its pending deliveries.
+        outbox_bytes_max: ByteSize = "512 KiB", range("16 KiB"..="64 MiB");
+        /// Memory for the retained messages of a virtual host; beyond it further ones are refused.
+        retained_bytes: ByteSize = "256 MiB", range("0"..="64 GiB");
     }
 }
 
-/// `[amqp]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Amqp {
-    /// The heartbeat interval proposed to clients; 0s proposes none.
-    pub(crate) heartbeat: TimeSpan,
-    /// The virtual host that always exists.
-    pub(crate) default_vhost: String,
-    /// The largest frame of a client that logs in.
-    pub(crate) initial_frame_bytes_max: ByteSize,
-    /// The user of AMQP 1.0 clients that do not log in; empty to refuse them.
-    pub(crate) anonymous_user: String,
-    /// That user's password.
-    pub(crate) anonymous_password: backends::Password,
-}
-
-impl Default for Amqp {
-    fn default() -> Self {
-        Self {
-            heartbeat: TimeSpan::secs(60),
-            default_vhost: "/".to_owned(),
-            initial_frame_bytes_max: ByteSize::kib(8),
-            anonymous_user: String::new(),
-            anonymous_password: backends::Password(isthmus_ldap::Secret::new("")),
-        }
+settings! {
+    struct Amqp in "amqp" {
+        /// The heartbeat interval proposed to clients; "0s" proposes none.
+        heartbeat: TimeSpan = "60s", range("0s"..="65535s");
+        /// The virtual host of clients that name none. It is created if there is no other.
+        default_vhost: String = "/", check(|name| vhost_name(name));
+        /// The largest frame before login. It must hold the password, which may be an access token.
+        initial_frame_bytes_max: ByteSize = "8 KiB", range("4 KiB"..="128 KiB");
+        /// At listeners that are not in listeners.anonymous_users, AMQP 1.0 clients without
+        /// credentials are logged in as this user. They are refused while it is empty.
+        anonymous_user: String = "";
+        /// That user's password.
+        anonymous_password: backends::Password = "";
     }
 }
 
-/// `[websocket]`
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct WebSocket {
-    /// The allowed origins of scripts in browsers; `*` for any.
-    pub(crate) origins: Vec<String>,
-}
-
-/// `[stomp]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Stomp {
-    /// The virtual host of clients that name none; empty for `amqp.default_vhost`.
-    pub(crate) vhost: String,
-    /// Whether the header `host` of a CONNECT names the virtual host.
-    pub(crate) host_is_vhost: bool,
-    /// The largest body of a message.
-    pub(crate) body_bytes_max: ByteSize,
-    /// Subscriptions per client.
-    pub(crate) subscriptions_max: u32,
-}
-
-impl Default for Stomp {
-    fn default() -> Self {
-        Self {
-            vhost: String::new(),
-            host_is_vhost: true,
-            body_bytes_max: ByteSize::mib(16),
-            subscriptions_max: 10_000,
-        }
+settings! {
+    struct WebSocket in "websocket" {
+        /// The allowed origins of scripts in browsers: a list like ["https://app.example.com"], or
+        /// "*" for any. Clients outside of browsers are accepted if they send no origin, or the IP
+        /// address (or localhost) that they have connected to.
+        origins: Vec<String> = [];
     }
 }
 
-/// `[storage]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Storage {
-    /// The size of a log segment.
-    pub(crate) segment_bytes: AutoSize,
-    /// A checkpoint is written when the log has grown by this much.
-    pub(crate) checkpoint_after_bytes: AutoSize,
-    /// The memory for messages of durable queues.
-    pub(crate) body_cache_bytes: ByteSize,
-    /// The rate at which page files are verified in the background; 0 turns it off.
-    pub(crate) scrub_bytes_per_second: ByteSize,
-    /// The interval at which a page file is verified.
-    pub(crate) scrub_interval: TimeSpan,
-}
-
-impl Default for Storage {
-    fn default() -> Self {
-        Self {
-            segment_bytes: AutoSize(None),
-            checkpoint_after_bytes: AutoSize(None),
-            body_cache_bytes: ByteSize::mib(128),
-            scrub_bytes_per_second: ByteSize::mib(32),
-            scrub_interval: TimeSpan::secs(7 * 86_400),
-        }
+settings! {
+    struct Stomp in "stomp" {
+        /// The virtual host of clients that name none; amqp.default_vhost if empty.
+        vhost: String = "", check(|name| empty_or(name, vhost_name));
+        /// Whether the header "host" of CONNECT selects the virtual host, if there is one of that
+        /// name. With false all clients use the one above.
+        host_is_vhost: bool = true;
+        /// The largest body of a message.
+        body_bytes_max: ByteSize = "16 MiB", range("1 KiB"..="16 MiB");
+        /// Subscriptions per client.
+        subscriptions_max: u32 = 10000, range(1..=1_000_000);
     }
 }
 
-/// `[shutdown]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Shutdown {
-    /// How many seconds connections may take to close after a signal to stop.
-    pub(crate) drain_s: u32,
+settings! {
+    struct Storage in "storage" {
+        /// The size of a log segment. "auto" is 64 MiB, or 1/64 of a volume below 4 GiB.
+        segment_bytes: AutoSize = "auto", auto_or("1 MiB"..="1 GiB");
+        /// A checkpoint is written when the log has grown by this much; at least one segment.
+        /// "auto" is 512 MiB, or 1/8 of a volume below 4 GiB.
+        checkpoint_after_bytes: AutoSize = "auto", auto_or("1 MiB"..="64 GiB");
+        /// Memory for messages of durable queues. Recent messages are only in the log: when they
+        /// use a tenth of it, they are paged to disk, and at a fifth publishers wait for that. A
+        /// quarter caches pages that were read. The rest is for messages in flight. It is never
+        /// more than a quarter of alarms.memory, so that messages go to disk before that alarm is
+        /// set.
+        body_cache_bytes: ByteSize = "128 MiB", range("8 MiB"..="64 GiB");
+        /// The maximum rate at which page files are verified in the background; 0 turns it off. See
+        /// docs/reference/storage.md.
+        scrub_bytes_per_second: ByteSize = "32 MiB",
+            check(|rate| scrub_rate(*rate)), described("0, or 1 MiB to 64 GiB");
+        /// The interval at which each page file is verified.
+        scrub_interval: TimeSpan = "7d", range("1m"..="365d");
+    }
 }
 
-impl Default for Shutdown {
-    fn default() -> Self {
-        Self { drain_s: 10 }
+settings! {
+    struct Shutdown in "shutdown" {
+        /// How many seconds connections may take to close after SIGTERM or SIGINT. A second signal
+        /// exits at once.
+        drain_s: u32 = 10, range(0..=3600);
     }
 }
 
@@ -586,6 +520,6 @@ impl Config {
 
     /// The data directory.
     pub(crate) fn data_dir(&self) -> &Path {
-        &self.data_dir.0
+        &self.data_dir
     }
 }

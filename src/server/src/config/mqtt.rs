@@ -4,84 +4,72 @@ use std::time::Duration;
 
 use isthmus_contract::model::Overflow;
 
+use super::checks::{empty_or, keep_alive, vhost_name};
 use super::cluster::Nodes;
+use super::declare::settings;
 use super::value::{Setting, Value, read_word, span_or};
 use super::{ByteSize, TimeSpan};
 
-/// `[mqtt]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Mqtt {
-    /// The virtual host of clients that name none in their user name; empty for
-    /// `amqp.default_vhost`.
-    pub(crate) vhost: String,
-    /// The topic exchange that clients publish to and subscribe at.
-    pub(crate) exchange: String,
-    /// Whether topic permissions are checked for each delivery instead of each subscription.
-    pub(crate) authorize_deliveries: bool,
-    /// The largest packet.
-    pub(crate) packet_bytes_max: ByteSize,
-    /// The largest CONNECT.
-    pub(crate) connect_bytes_max: ByteSize,
-    /// The highest topic alias that clients may use.
-    pub(crate) topic_alias_max: u32,
-    /// The most deliveries of QoS 1 and 2 that a client may leave unacknowledged.
-    pub(crate) inflight_max: u32,
-    /// The most publishes of QoS 1 and 2 that may wait for an acknowledgement.
-    pub(crate) receive_max: u32,
-    /// Subscriptions per client.
-    pub(crate) subscriptions_max: u32,
-    /// The longest keep alive of MQTT 5.0 clients; 0s for no limit.
-    pub(crate) keep_alive_max: TimeSpan,
-    /// The longest time for which the session of a disconnected client is kept.
-    pub(crate) session_expiry_max: SessionExpiry,
-    /// The most messages in a client's queue for QoS 1 and 2.
-    pub(crate) queue_messages_max: u32,
-    /// The most bytes of their bodies.
-    pub(crate) queue_bytes_max: ByteSize,
-    /// How further messages are handled.
-    pub(crate) queue_overflow: QueueOverflow,
-    /// The most messages in a client's queue for QoS 0.
-    pub(crate) qos0_messages_max: u32,
-    /// The most bytes of their bodies.
-    pub(crate) qos0_bytes_max: ByteSize,
-    /// How long the queue of an unused shared subscription is kept.
-    pub(crate) shared_expires: TimeSpan,
-    /// The Response Information for MQTT 5.0 clients that request it.
-    pub(crate) response_information: String,
-    /// The interval at which the topics below `$SYS` are published.
-    pub(crate) sys_interval: SysInterval,
-    /// The addresses of the cluster's nodes for clients.
-    pub(crate) servers: Nodes,
-    /// Their addresses for clients that use TLS.
-    pub(crate) tls_servers: Nodes,
-}
-
-impl Default for Mqtt {
-    fn default() -> Self {
-        Self {
-            vhost: String::new(),
-            exchange: "amq.topic".to_owned(),
-            authorize_deliveries: false,
-            packet_bytes_max: ByteSize::mib(16),
-            // Room for the longest client identifier.
-            connect_bytes_max: ByteSize::kib(128),
-            topic_alias_max: 16,
-            inflight_max: 1000,
-            receive_max: 1000,
-            subscriptions_max: 10_000,
-            keep_alive_max: TimeSpan::secs(0),
-            session_expiry_max: SessionExpiry(None),
-            queue_messages_max: 100_000,
-            queue_bytes_max: ByteSize::gib(1),
-            queue_overflow: QueueOverflow(Overflow::DropHead),
-            qos0_messages_max: 10_000,
-            qos0_bytes_max: ByteSize::mib(64),
-            shared_expires: TimeSpan::secs(3600),
-            response_information: String::new(),
-            sys_interval: SysInterval(Some(Duration::from_secs(10))),
-            servers: Nodes::default(),
-            tls_servers: Nodes::default(),
-        }
+settings! {
+    struct Mqtt in "mqtt" {
+        /// The virtual host of clients; amqp.default_vhost if empty. A client can select another
+        /// one with a prefix of its user name ("things:sensor"; "things:" if it logs in with a
+        /// certificate).
+        vhost: String = "", check(|name| empty_or(name, vhost_name));
+        /// The topic exchange for publishes and subscriptions. The topic a/b is the routing key
+        /// a.b.
+        exchange: String = "amq.topic", check(|name| vhost_name(name));
+        /// Check topic permissions for each delivered message instead of each subscription, as
+        /// Mosquitto does: a subscription to # then gets what its user may read. See
+        /// docs/reference/mqtt.md.
+        authorize_deliveries: bool = false;
+        /// The largest packet.
+        packet_bytes_max: ByteSize = "16 MiB", range("1 KiB"..="16 MiB");
+        /// The highest topic alias that clients may use.
+        topic_alias_max: u32 = 16, range(0..=65_535);
+        /// The largest CONNECT. packet_bytes_max limits it too.
+        // The default has room for the longest client identifier.
+        connect_bytes_max: ByteSize = "128 KiB", range("1 KiB"..="1 MiB");
+        /// The maximum number of unacknowledged QoS 1 and 2 deliveries per client, which may
+        /// request fewer.
+        inflight_max: u32 = 1000, range(1..=65_535);
+        /// The maximum number of unacknowledged QoS 1 and 2 publishes per 5.0 client (Receive
+        /// Maximum).
+        receive_max: u32 = 1000, range(1..=65_535);
+        /// Subscriptions per client.
+        subscriptions_max: u32 = 10000, range(1..=1_000_000);
+        /// The maximum keep alive: 5.0 clients that request a longer one, or none, must use this
+        /// one. "0s" is no limit. It does not apply to 3.1.1.
+        keep_alive_max: TimeSpan = "0s",
+            check(|span| keep_alive(*span)), described("whole seconds, up to 65535s");
+        /// The maximum time that the session of a disconnected client is kept; "0s" keeps none.
+        session_expiry_max: SessionExpiry = "never", accepts(r#"up to 36500d, or "never""#);
+        /// The maximum number of messages in a client's queue for QoS 1 and 2. Existing queues keep
+        /// the limits that they were created with; policies can lower them.
+        queue_messages_max: u32 = 100000, range(1..=1_000_000_000);
+        /// The maximum total size of their bodies.
+        queue_bytes_max: ByteSize = "1 GiB", range("1 KiB"..="1 TiB");
+        /// If the queue is full, "drop-head" drops the oldest messages. "reject-publish" refuses
+        /// new ones with the reason code 0x97 (Quota exceeded); with 3.1.1 it closes the
+        /// publisher's connection.
+        queue_overflow: QueueOverflow = "drop-head";
+        /// The maximum number of messages in a connected client's queue for QoS 0. Beyond its
+        /// limits, the oldest messages are dropped.
+        qos0_messages_max: u32 = 10000, range(1..=10_000_000);
+        /// The maximum total size of their bodies.
+        qos0_bytes_max: ByteSize = "64 MiB", range("1 KiB"..="16 GiB");
+        /// How long the queue of an unused shared subscription is kept.
+        shared_expires: TimeSpan = "1h", range("1s"..="365d");
+        /// The prefix of response topics, for 5.0 clients that request it (Response Information).
+        response_information: String = "", check(|text| topic_prefix(text));
+        /// The interval at which statistics are published below $SYS/broker, as Mosquitto does.
+        sys_interval: SysInterval = "10s", accepts(r#"100ms to 1h, or "off""#);
+        /// The plain-text addresses of the cluster's nodes for clients, as "1@host:port". A standby
+        /// that refuses clients (cluster.standby_clients) sends 5.0 clients to the leader's
+        /// address.
+        servers: Nodes = [];
+        /// The same for TLS clients.
+        tls_servers: Nodes = [];
     }
 }
 
@@ -146,7 +134,7 @@ impl Setting for SysInterval {
 }
 
 /// Checks that `text` can be the beginning of a topic: clients make response topics of it.
-pub(super) fn topic_prefix(text: &str) -> Result<(), String> {
+fn topic_prefix(text: &str) -> Result<(), String> {
     let is_bad = |c: char| matches!(c, '+' | '#' | '\0');
     if text.len() > 1024 || text.contains(is_bad) || text.starts_with('$') {
         let text = "must be a topic prefix: up to 1024 bytes without +, # or U+0000, and no $ at \

@@ -4,52 +4,48 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use isthmus_auth::single_sign_on::LoginPage;
-use isthmus_ldap::Secret;
 use isthmus_oauth2::{Scopes, oidc};
 
 use super::TimeSpan;
 use super::backends::{OAuth2, Password, path, text};
+use super::checks::REQUEST_TIMEOUT;
+use super::declare::settings;
 use super::structured::Structured;
 
-/// `[auth.oidc]`; an empty text or path means that it is not set. [`oidc::Config`] and [`LoginPage`]
-/// describe the fields.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Oidc {
-    pub(super) issuer: String,
-    pub(super) client_id: String,
-    pub(super) client_secret: Password,
-    pub(super) client_secret_file: PathBuf,
-    pub(super) scopes: Vec<String>,
-    pub(super) username_claims: Vec<String>,
-    pub(super) groups_claims: Vec<String>,
-    pub(super) groups: Structured<BTreeMap<String, Scopes>>,
-    pub(super) userinfo: bool,
-    pub(super) ca_file: PathBuf,
-    pub(super) timeout: TimeSpan,
-    pub(super) provider_name: String,
-    pub(super) password_login: bool,
-    pub(super) logout_url: String,
-}
-
-impl Default for Oidc {
-    fn default() -> Self {
-        let list = |words: &str| words.split(' ').map(str::to_owned).collect();
-        Self {
-            issuer: String::new(),
-            client_id: String::new(),
-            client_secret: Password(Secret::new("")),
-            client_secret_file: PathBuf::new(),
-            scopes: list("openid profile email"),
-            username_claims: list("preferred_username email"),
-            groups_claims: list("groups"),
-            groups: Structured(BTreeMap::new()),
-            userinfo: true,
-            ca_file: PathBuf::new(),
-            timeout: TimeSpan::secs(5),
-            provider_name: "single sign-on".to_owned(),
-            password_login: true,
-            logout_url: String::new(),
-        }
+settings! {
+    /// Single sign-on to the console by OpenID Connect; on if issuer is set. Register the console's
+    /// URL as the redirect URI. See docs/guides/single-sign-on.md.
+    struct Oidc in "auth.oidc" {
+        /// The provider's issuer URL, exactly as in its tokens.
+        issuer: String = "";
+        /// The console's client id at the provider.
+        client_id: String = "";
+        /// The secret of a confidential client. A public client has none.
+        client_secret: Password = "";
+        /// A file with that secret, instead of client_secret.
+        client_secret_file: PathBuf = "";
+        /// The scopes to request. Some providers issue a refresh token only for "offline_access".
+        scopes: Vec<String> = ["openid", "profile", "email"];
+        /// Claims with the user name, tried before "sub". The name in the broker is "oidc:NAME".
+        username_claims: Vec<String> = ["preferred_username", "email"];
+        /// Claims with groups or roles: names, or paths such as "realm_access.roles".
+        groups_claims: Vec<String> = ["groups"];
+        /// The tags and permissions of each group:
+        /// { admins = "tag:administrator configure:*/* write:*/* read:*/*" }.
+        groups: Structured<BTreeMap<String, Scopes>> = {};
+        /// Whether claims are also read from the UserInfo endpoint.
+        userinfo: bool = true;
+        /// The CAs trusted for the provider (PEM), instead of those of [outgoing].
+        ca_file: PathBuf = "";
+        /// How long a request to the provider may take.
+        timeout: TimeSpan = "5s", range(REQUEST_TIMEOUT);
+        /// The button says "Continue with" and this name.
+        provider_name: String = "single sign-on";
+        /// false turns the console's password login off. The API and the CLI still accept
+        /// passwords.
+        password_login: bool = true;
+        /// Where the browser goes after logging out, to end the session at the provider, too.
+        logout_url: String = "";
     }
 }
 

@@ -1,13 +1,39 @@
 //! `[outgoing]`
 
+use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use isthmus_outbound::{Network, NetworkSettings, Proxy};
 
+use super::Config;
+use super::aws::sns::networks;
+use super::declare::{Key, Section, settings};
 use super::value::{Setting, Value};
 
-/// `[outgoing]`
-#[derive(Clone, Debug, Default)]
+settings! {
+    /// See docs/guides/outgoing-connections.md.
+    impl NetworkSettings in "outgoing" {
+        /// The HTTP proxy for AWS, push providers, SMS gateways and OAuth 2.0 keys, like
+        /// "http://USER:PASSWORD@proxy:3128". If it is empty, HTTPS_PROXY, HTTP_PROXY and NO_PROXY
+        /// apply.
+        proxy: Option<Proxy> = "";
+        /// Hosts, domains and networks that are reached directly, like ["example.com",
+        /// "10.0.0.0/8"].
+        no_proxy: Vec<String> = [], check(|entries| no_proxy(entries));
+        /// The HTTP proxy for SNS webhooks and Firehose endpoints, which never use the one above.
+        web_hook_proxy: Option<Proxy> = "";
+        /// CAs and self-signed server certificates (PEM) that are trusted in addition to the
+        /// system's CAs.
+        ca_file: PathBuf = "";
+    }
+}
+
+fn no_proxy(entries: &[String]) -> Result<(), String> {
+    networks(&Vec::from_iter(entries.iter().filter(|entry| entry.contains('/')).cloned()))
+}
+
+/// The settings, and the network that is created from them.
+#[derive(Clone, Debug)]
 pub(crate) struct Outgoing {
     pub(super) settings: NetworkSettings,
     network: OnceLock<Result<Network, OutgoingError>>,
@@ -35,6 +61,19 @@ impl Outgoing {
     /// If the CA file cannot be used.
     pub(crate) fn network_with_variables(&self) -> Result<Network, isthmus_outbound::Error> {
         Network::new(&self.settings).inspect(|network| network.follow_variables_while(|| true))
+    }
+}
+
+impl Section for Outgoing {
+    const NAME: &str = NetworkSettings::NAME;
+    const DESCRIPTION: &[&str] = NetworkSettings::DESCRIPTION;
+
+    fn defaults() -> Self {
+        Self { settings: NetworkSettings::defaults(), network: OnceLock::new() }
+    }
+
+    fn declare(keys: &mut Vec<Key>, this: impl Fn(&mut Config) -> &mut Self + Copy + 'static) {
+        NetworkSettings::declare(keys, move |config| &mut this(config).settings);
     }
 }
 

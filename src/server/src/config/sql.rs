@@ -2,31 +2,25 @@
 
 use std::path::PathBuf;
 
+use isthmus_definitions::objects::query::MEMORY_LIMITS;
+
 use super::ByteSize;
+use super::declare::settings;
 
-/// Settings of continuous SQL queries.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Sql {
-    /// Whether the leader starts a worker of its own when one is needed.
-    pub(crate) local_worker: bool,
-    /// That worker's program; empty to look beside the broker and on the `PATH`.
-    pub(crate) program: PathBuf,
-    /// The most queries of that worker.
-    pub(crate) max_queries: u32,
-    /// The memory limit of a query that sets none.
-    pub(crate) memory_limit: ByteSize,
-    /// The highest limit that a query may set.
-    pub(crate) max_memory_limit: ByteSize,
-}
-
-impl Default for Sql {
-    fn default() -> Self {
-        Self {
-            local_worker: true,
-            program: PathBuf::new(),
-            max_queries: 16,
-            memory_limit: ByteSize::mib(256),
-            max_memory_limit: ByteSize::gib(2),
-        }
+settings! {
+    struct Sql in "sql" {
+        /// Whether the leader starts isthmus-sql while a query, check or preview needs a worker. If
+        /// false, only the workers that you start run queries.
+        local_worker: bool = true;
+        /// That program. If empty, it is isthmus-sql beside the broker's binary, or else on the
+        /// PATH.
+        program: PathBuf = "";
+        /// The most queries that the local worker runs.
+        max_queries: u32 = 16, range(1..=1000);
+        /// The memory limit of a query that sets none, and of checks and previews; at most
+        /// max_memory_limit.
+        memory_limit: ByteSize = "256 MiB", range(MEMORY_LIMITS);
+        /// The highest limit that a query may set.
+        max_memory_limit: ByteSize = "2 GiB", range(MEMORY_LIMITS);
     }
 }

@@ -2,32 +2,26 @@
 
 use std::net::SocketAddr;
 
+use super::checks::keep_alive;
+use super::declare::settings;
 use super::{ByteSize, TimeSpan};
 
-/// Settings of RabbitMQ's stream protocol.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct StreamProtocol {
-    /// The host that clients are told to connect to; empty for the one that they have reached.
-    pub(crate) advertised_host: String,
-    /// The port for plain-text clients; 0 for the one that they have reached.
-    pub(crate) advertised_port: u32,
-    /// The same for TLS clients.
-    pub(crate) advertised_tls_port: u32,
-    /// The frame size that is offered.
-    pub(crate) frame_bytes_max: ByteSize,
-    /// The heartbeat interval that is offered.
-    pub(crate) heartbeat: TimeSpan,
-}
-
-impl Default for StreamProtocol {
-    fn default() -> Self {
-        Self {
-            advertised_host: String::new(),
-            advertised_port: 0,
-            advertised_tls_port: 0,
-            frame_bytes_max: ByteSize::mib(1),
-            heartbeat: TimeSpan::secs(60),
-        }
+settings! {
+    /// RabbitMQ's stream protocol. See docs/reference/stream-protocol.md.
+    struct StreamProtocol in "stream" {
+        /// The host that clients are told to connect to. If empty, it is the one at which the
+        /// client has reached this node. Set it and the ports behind NAT, a container's port
+        /// mapping or a load balancer.
+        advertised_host: String = "", check(|host| advertised_host(host));
+        /// The port for plain-text clients; 0 for the one that the client has reached.
+        advertised_port: u32 = 0, range(0..=65_535);
+        /// The same for TLS clients.
+        advertised_tls_port: u32 = 0, range(0..=65_535);
+        /// The frame size offered to clients. They may choose a smaller one.
+        frame_bytes_max: ByteSize = "1 MiB", range("4 KiB"..="16 MiB");
+        /// The heartbeat interval offered to clients. They may choose any other.
+        heartbeat: TimeSpan = "60s",
+            check(|span| keep_alive(*span)), described("0s (none) to 65535s");
     }
 }
 
@@ -53,7 +47,7 @@ impl StreamProtocol {
 }
 
 /// Accepts a host name or an IP address without a port, or nothing.
-pub(super) fn advertised_host(host: &str) -> Result<(), String> {
+fn advertised_host(host: &str) -> Result<(), String> {
     let is_name =
         host.len() <= 253 && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
     if is_name || host.parse::<std::net::IpAddr>().is_ok() {

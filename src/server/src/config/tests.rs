@@ -27,19 +27,16 @@ fn environment(pairs: &[(&str, &str)]) -> Sources {
 
 #[test]
 fn example_has_exactly_the_defaults() {
-    let example = include_str!("../../../../config/isthmus.toml");
-    assert_eq!(load_text(example, Sources::default()), Ok(Config::default()));
+    assert_eq!(load_text(&documents::example(), Sources::default()), Ok(Config::default()));
 }
 
 #[test]
-fn example_has_every_key() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/isthmus.toml").into();
-    let keys = Keys::new(Protocols::default());
-    let (entries, problems) = Sources { file: Some(path), ..Sources::default() }.read(&keys);
-    assert_eq!(problems, []);
-    let missing: Vec<_> =
-        keys.paths().filter(|path| entries.iter().all(|entry| entry.key != *path)).collect();
-    assert_eq!(missing, [""; 0]);
+fn example_describes_every_key() {
+    let example = toml::Value::Table(documents::example().parse().expect("TOML"));
+    for key in Keys::new(Protocols::default()).iter() {
+        let value = key.path.split('.').try_fold(&example, |table, name| table.get(name));
+        assert!(value.is_some() && !key.description.is_empty(), "{}", key.path);
+    }
 }
 
 #[test]

@@ -4,52 +4,41 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::TimeSpan;
+use super::declare::settings;
 use super::listen::Listeners;
 use super::value::{Setting, Value, read_word};
 
 /// The names of a certificate and its key in `tls.directory`: Kubernetes' and `isthmus certs dev`'s.
 const MOUNTED: [[&str; 2]; 2] = [["tls.crt", "tls.key"], ["server.pem", "server.key"]];
 
-/// `[tls]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Tls {
-    /// Certificate chains in PEM, each beginning with the server's own certificate. The first file
-    /// is the default.
-    pub(crate) certificate: Paths,
-    /// The private keys in PEM, in the same order.
-    pub(crate) key: Paths,
-    /// Where a certificate and its key may be mounted; used if `certificate` and `key` are empty.
-    pub(crate) directory: PathBuf,
-    /// Whether clients must have certificates, unless `listeners.client_auth` says otherwise.
-    pub(crate) client_auth: ClientAuth,
-    /// The authorities of client certificates, in PEM.
-    pub(crate) client_ca: Paths,
-    /// Revocation lists for client certificates, in PEM.
-    pub(crate) crls: Paths,
-    /// What an expired revocation list means for its clients.
-    pub(crate) expired_crls: ExpiredCrls,
-    /// Whether a reload closes the connections of clients whose certificates have been revoked.
-    pub(crate) close_revoked: bool,
-    /// The oldest accepted version.
-    pub(crate) min_version: TlsVersion,
-    /// How long a handshake may take.
-    pub(crate) handshake_timeout: TimeSpan,
-}
-
-impl Default for Tls {
-    fn default() -> Self {
-        Self {
-            certificate: Paths::default(),
-            key: Paths::default(),
-            directory: PathBuf::new(),
-            client_auth: ClientAuth::Off,
-            client_ca: Paths::default(),
-            crls: Paths::default(),
-            expired_crls: ExpiredCrls::Accept,
-            close_revoked: true,
-            min_version: TlsVersion::V1_2,
-            handshake_timeout: TimeSpan::secs(5),
-        }
+settings! {
+    /// The files are reloaded on SIGHUP and when they change. `isthmus certs` creates certificates:
+    /// see docs/guides/devices.md.
+    struct Tls in "tls" {
+        /// Certificate chains in PEM, each starting with the server's certificate: one path or a
+        /// list. A client gets the certificate for the host name that it sends (SNI), or the first.
+        certificate: Paths = "";
+        /// Their private keys, in the same order.
+        key: Paths = "";
+        /// If those are empty: a directory with tls.crt and tls.key, or server.pem and server.key.
+        /// Without these files the TLS listeners stay closed.
+        directory: PathBuf = "";
+        /// Client certificates: "off", "wanted" (clients without one log in with a password) or
+        /// "required". This is the default of every listener; see listeners.client_auth.
+        client_auth: ClientAuth = "off";
+        /// The CAs of client certificates (PEM; one path or a list).
+        client_ca: Paths = "";
+        /// Their revocation lists (PEM; one path or a list).
+        crls: Paths = "";
+        /// Clients whose CA's revocation list has expired: "accept" (the list is still enforced) or
+        /// "refuse".
+        expired_crls: ExpiredCrls = "accept";
+        /// Whether a reload closes the connections of clients whose certificates have been revoked.
+        close_revoked: bool = true;
+        /// The oldest accepted version: "1.2" or "1.3".
+        min_version: TlsVersion = "1.2";
+        /// How long a handshake may take.
+        handshake_timeout: TimeSpan = "5s", range("100ms"..="1m");
     }
 }
 

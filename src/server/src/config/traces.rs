@@ -6,33 +6,25 @@ use std::path::PathBuf;
 use hyper::http::{HeaderName, HeaderValue, Uri};
 
 use super::TimeSpan;
+use super::checks::REQUEST_TIMEOUT;
+use super::declare::settings;
 use super::structured::Structured;
 use super::value::{Setting, Value};
 
-/// `[traces]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Traces {
-    /// The URL that takes spans; empty for none.
-    pub(crate) endpoint: String,
-    /// Further headers of requests.
-    pub(crate) headers: Structured<BTreeMap<String, String>>,
-    /// The trusted authorities for the URL.
-    pub(crate) ca_file: PathBuf,
-    /// How long a request may take.
-    pub(crate) timeout: TimeSpan,
-    /// Which of the messages are traced that come without a trace.
-    pub(crate) share: Share,
-}
-
-impl Default for Traces {
-    fn default() -> Self {
-        Self {
-            endpoint: String::new(),
-            headers: Structured(BTreeMap::new()),
-            ca_file: PathBuf::new(),
-            timeout: TimeSpan::secs(10),
-            share: Share(0.0),
-        }
+settings! {
+    /// Message tracing with OpenTelemetry. See docs/guides/traces.md.
+    struct Traces in "traces" {
+        /// The collector, by OTLP over HTTP: "http://127.0.0.1:4318". Empty sends nothing.
+        endpoint: String = "", check(|url| endpoint(url));
+        /// Further headers of requests, such as { authorization = "Bearer …" }.
+        headers: Structured<BTreeMap<String, String>> = {}, check(|all| headers(&all.0));
+        /// The trusted CAs for https (PEM), instead of the system's.
+        ca_file: PathBuf = "";
+        /// How long a request may take.
+        timeout: TimeSpan = "10s", range(REQUEST_TIMEOUT);
+        /// The sampling ratio for messages without a trace context. Messages with one are traced if
+        /// it is sampled.
+        share: Share = 0.0, accepts("0.0 to 1.0");
     }
 }
 
@@ -54,7 +46,7 @@ impl Setting for Share {
 }
 
 /// Checks the URL of a collector.
-pub(super) fn endpoint(url: &str) -> Result<(), String> {
+fn endpoint(url: &str) -> Result<(), String> {
     let form = "must be empty or a URL like \"http://127.0.0.1:4318/v1/traces\"";
     if url.is_empty() {
         return Ok(());
@@ -71,7 +63,7 @@ pub(super) fn endpoint(url: &str) -> Result<(), String> {
 }
 
 /// Checks that `headers` can be sent.
-pub(super) fn headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
+fn headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
     for (name, value) in headers {
         if HeaderName::from_bytes(name.as_bytes()).is_err() {
             return Err(format!("`{name}` is not a valid header name"));

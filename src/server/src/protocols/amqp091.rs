@@ -13,7 +13,7 @@ use crate::config::Config;
 
 pub(super) const ROW: Protocol = Protocol {
     name: "amqp",
-    listeners: Some(ListenerPair::new(("amqp", 5672), ("amqps", 5671))),
+    listeners: Some(ListenerPair::new(("amqp", 5672), ("amqps", 5671), "AMQP 0-9-1 and 1.0")),
     // Of every version: the session answers other versions with its own header.
     first_bytes: &[FirstBytes::word(b"AMQP")],
     alpn: &["amqp"],

@@ -62,6 +62,8 @@ pub(crate) struct Protocol {
 pub(crate) struct ListenerPair {
     pub(crate) plain: Listener,
     pub(crate) tls: Listener,
+    /// What they serve, for the documentation of `[listeners]`.
+    pub(crate) description: &'static str,
 }
 
 /// A listener.
@@ -77,10 +79,15 @@ pub(crate) struct Listener {
 
 impl ListenerPair {
     /// Two listeners, each by its name and default port.
-    pub(crate) const fn new(plain: (&'static str, u16), tls: (&'static str, u16)) -> ListenerPair {
+    pub(crate) const fn new(
+        plain: (&'static str, u16),
+        tls: (&'static str, u16),
+        description: &'static str,
+    ) -> ListenerPair {
         ListenerPair {
             plain: Listener { name: plain.0, default_port: plain.1, is_optional: false },
             tls: Listener { name: tls.0, default_port: tls.1, is_optional: false },
+            description,
         }
     }
 

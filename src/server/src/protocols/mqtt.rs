@@ -27,7 +27,7 @@ pub(crate) const SYSTEM_EXCHANGE: &str = "amq.mqtt.system";
 
 pub(super) const ROW: Protocol = Protocol {
     name: "mqtt",
-    listeners: Some(ListenerPair::new(("mqtt", 1883), ("mqtts", 8883))),
+    listeners: Some(ListenerPair::new(("mqtt", 1883), ("mqtts", 8883), "MQTT 3.1, 3.1.1 and 5.0")),
     // The first byte of a CONNECT (MQTT 5.0, section 3.1.1), and of one of 3.1 with QoS 1.
     first_bytes: &[FirstBytes::word(b"\x10"), FirstBytes::word(b"\x12")],
     alpn: &["mqtt"],

@@ -14,7 +14,11 @@ use crate::config::Config;
 
 pub(super) const ROW: Protocol = Protocol {
     name: "stomp",
-    listeners: Some(ListenerPair::new(("stomp", 61613), ("stomps", 61614))),
+    listeners: Some(ListenerPair::new(
+        ("stomp", 61613),
+        ("stomps", 61614),
+        "STOMP 1.0, 1.1 and 1.2",
+    )),
     first_bytes: &[FirstBytes::word(b"CONNECT"), FirstBytes::word(b"STOMP")],
     alpn: &["stomp"],
     subprotocols: &[

@@ -10,7 +10,7 @@ use super::{ListenerPair, Protocol};
 
 /// Most deployments do not use them, and RabbitMQ or another broker may have their ports.
 pub(crate) const LISTENERS: ListenerPair =
-    ListenerPair::new(("stream", 5552), ("streams", 5551)).optional();
+    ListenerPair::new(("stream", 5552), ("streams", 5551), "RabbitMQ's stream protocol").optional();
 
 pub(super) const ROW: Protocol = Protocol {
     name: "stream",

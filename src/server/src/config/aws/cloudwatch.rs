@@ -8,48 +8,40 @@ use isthmus_pattern::Pattern;
 use super::Url;
 use crate::cloudwatch::{METRICS, QUEUE_DIMENSION};
 use crate::config::TimeSpan;
+use crate::config::checks::{empty_or, vhost_name};
+use crate::config::declare::settings;
 use crate::config::structured::Structured;
 
 /// CloudWatch allows 30, and one is the queue's name.
 const DIMENSIONS_MAX: usize = 29;
 
-/// `[aws.cloudwatch]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct CloudWatch {
-    /// Patterns for the names of the exported queues; empty turns the exporter off.
-    pub(crate) queues: Vec<String>,
-    /// Their virtual host; empty for the default one.
-    pub(crate) vhost: String,
-    /// Limits the bill if a pattern matches more than was meant.
-    pub(crate) queues_max: u32,
-    /// The names of the exported metrics; empty for all.
-    pub(crate) metrics: Vec<String>,
-    pub(crate) namespace: String,
-    /// Dimensions beside the queue's name.
-    pub(crate) dimensions: Structured<BTreeMap<String, String>>,
-    pub(crate) interval: TimeSpan,
-    pub(crate) high_resolution: bool,
-    pub(crate) region: String,
-    /// Empty for the region's.
-    pub(crate) endpoint: Url,
-    pub(crate) credentials: String,
-}
-
-impl Default for CloudWatch {
-    fn default() -> Self {
-        Self {
-            queues: Vec::new(),
-            vhost: String::new(),
-            queues_max: 100,
-            metrics: Vec::new(),
-            namespace: "Isthmus".to_owned(),
-            dimensions: Structured(BTreeMap::new()),
-            interval: TimeSpan::secs(60),
-            high_resolution: false,
-            region: String::new(),
-            endpoint: Url::default(),
-            credentials: "default".to_owned(),
-        }
+settings! {
+    /// Queue metrics for CloudWatch, under SQS's names: see docs/guides/autoscaling.md.
+    struct CloudWatch in "aws.cloudwatch" {
+        /// Regular expressions for the names of the exported queues, like ["^orders$", "^jobs-"].
+        /// Empty turns the export off.
+        queues: Vec<String> = [], check(|all| patterns(all).map(drop));
+        /// Their virtual host; amqp.default_vhost if empty.
+        vhost: String = "", check(|name| empty_or(name, vhost_name));
+        /// CloudWatch bills per metric and queue. Further matching queues are left out, with a
+        /// warning.
+        queues_max: u32 = 100, range(1..=10_000);
+        /// The exported metrics, like ["ApproximateNumberOfMessagesVisible"]. Empty for all nine.
+        metrics: Vec<String> = [], check(|all| metrics(all));
+        /// Namespaces that start with "AWS/" are reserved.
+        namespace: String = "Isthmus", check(|name| namespace(name));
+        /// Dimensions in addition to QueueName, like { Cluster = "production" }.
+        dimensions: Structured<BTreeMap<String, String>> = {}, check(|all| dimensions(&all.0));
+        /// The time between exports.
+        interval: TimeSpan = "1m", range("1s"..="1h");
+        /// Whether CloudWatch stores the data points per second instead of per minute.
+        high_resolution: bool = false;
+        /// Required, like "eu-west-1".
+        region: String = "";
+        /// Replaces the region's endpoint, for example with a VPC endpoint.
+        endpoint: Url = "";
+        /// "default", "environment", "profile:NAME", "web-identity", "container" or "instance".
+        credentials: String = "default", check(|source| credentials(source));
     }
 }
 
@@ -63,7 +55,7 @@ pub(crate) fn credentials(source: &str) -> Result<(), String> {
     source.parse::<CredentialSource>().map(drop)
 }
 
-pub(crate) fn metrics(names: &[String]) -> Result<(), String> {
+fn metrics(names: &[String]) -> Result<(), String> {
     let known = METRICS.map(|metric| metric.name);
     match names.iter().find(|name| !known.contains(&name.as_str())) {
         Some(name) => {
@@ -89,7 +81,7 @@ fn name(text: &str) -> Result<(), String> {
     printable(text, 255)
 }
 
-pub(crate) fn namespace(text: &str) -> Result<(), String> {
+fn namespace(text: &str) -> Result<(), String> {
     if text.starts_with("AWS/") {
         return Err(format!(
             "`{text}`: namespaces that start with AWS/ are reserved for AWS's own services; use \
@@ -99,7 +91,7 @@ pub(crate) fn namespace(text: &str) -> Result<(), String> {
     name(text)
 }
 
-pub(crate) fn dimensions(all: &BTreeMap<String, String>) -> Result<(), String> {
+fn dimensions(all: &BTreeMap<String, String>) -> Result<(), String> {
     if all.len() > DIMENSIONS_MAX {
         return Err(format!("must have at most {DIMENSIONS_MAX} entries"));
     }

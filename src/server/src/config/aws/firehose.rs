@@ -5,46 +5,43 @@ use std::collections::BTreeMap;
 use isthmus_aws::notify::outbound::aws::CredentialSource;
 
 use super::Url;
-use super::sns::Ports;
+use super::sns::{self, Ports};
 use crate::config::ByteSize;
+use crate::config::declare::settings;
 use crate::config::structured::Structured;
 
-/// `[aws.firehose]`, with `[aws.firehose.lambda]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Firehose {
-    /// Empty turns Firehose off.
-    pub(crate) s3_endpoint: Url,
-    pub(crate) region: String,
-    /// Where the credentials for S3 and Lambda come from; empty for unsigned requests.
-    pub(crate) credentials: String,
-    /// The buckets that users may name.
-    pub(crate) buckets: Vec<String>,
-    /// The functions that users may name.
-    pub(crate) functions: Vec<String>,
-    pub(crate) lambda_endpoint: Url,
-    /// Networks in which destinations are allowed, on any port.
-    pub(crate) targets: Vec<String>,
-    /// The ports of destinations at public addresses.
-    pub(crate) ports: Ports,
-    /// The URLs of OpenSearch domains, by name.
-    pub(crate) domains: Structured<BTreeMap<String, String>>,
-    pub(crate) memory_bytes: ByteSize,
-}
-
-impl Default for Firehose {
-    fn default() -> Self {
-        Self {
-            s3_endpoint: Url::default(),
-            region: "us-east-1".to_owned(),
-            credentials: "default".to_owned(),
-            buckets: Vec::new(),
-            functions: Vec::new(),
-            lambda_endpoint: Url::default(),
-            targets: Vec::new(),
-            ports: Ports(vec![443, 5432, 5439, 8088, 9200]),
-            domains: Structured::default(),
-            memory_bytes: ByteSize::mib(512),
-        }
+settings! {
+    /// Amazon Data Firehose: see docs/reference/firehose.md.
+    struct Firehose in "aws.firehose" {
+        /// The S3-compatible storage, like "https://s3.eu-west-1.amazonaws.com" or
+        /// "http://minio:9000". Every destination needs it, if only for error records. Empty turns
+        /// Firehose off.
+        s3_endpoint: Url = "";
+        /// The region of that endpoint, and of the one for Lambda.
+        region: String = "us-east-1";
+        /// The credential source for both: "default", "environment", "profile:NAME",
+        /// "web-identity", "container" or "instance". Empty sends unsigned requests.
+        credentials: String = "default", check(|source| credentials(source).map(drop));
+        /// The buckets that users may deliver to with these credentials, like ["events", "logs-*"].
+        buckets: Vec<String> = [], check(|all| names(all));
+        /// The Lambda functions that users may invoke with them, by name or ARN. Names may end in
+        /// "*".
+        functions: Vec<String> = [], check(|all| names(all));
+        /// Networks in which destinations are allowed on any port and without TLS, like
+        /// ["10.2.0.0/16"]. Other loopback, link-local and private addresses are refused, and the
+        /// broker's own always are.
+        targets: Vec<String> = [], check(|all| sns::networks(all));
+        /// The allowed ports of destinations at public addresses.
+        ports: Ports = ["443", "5432", "5439", "8088", "9200"];
+        /// The addresses of OpenSearch domains that a DomainARN may name, like
+        /// { logs = "https://USER:PASSWORD@search:9200" }.
+        domains: Structured<BTreeMap<String, String>> = {};
+        /// The memory for running deliveries, across all delivery streams. One delivery takes three
+        /// times its size and at most half of this, so a smaller value can mean smaller objects.
+        memory_bytes: ByteSize = "512 MiB", range("16 MiB"..="64 GiB");
+        /// Where functions are invoked, like "https://lambda.eu-west-1.amazonaws.com". Empty turns
+        /// Lambda off.
+        lambda_endpoint as "lambda.endpoint": Url = "";
     }
 }
 
@@ -54,7 +51,7 @@ pub(crate) fn credentials(text: &str) -> Result<Option<CredentialSource>, String
 }
 
 /// Checks a list of names, each of which may end in `*`.
-pub(crate) fn names(all: &[String]) -> Result<(), String> {
+fn names(all: &[String]) -> Result<(), String> {
     let is_wrong = |name: &&String| {
         name.is_empty() || name.strip_suffix('*').unwrap_or(name).contains(['*', '/', ' '])
     };

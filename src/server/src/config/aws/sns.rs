@@ -3,61 +3,61 @@
 use std::path::PathBuf;
 
 use isthmus_aws::notify::parse_network;
-use isthmus_ldap::Secret;
 
 use super::Url;
 use crate::config::backends::Password;
+use crate::config::declare::settings;
 use crate::config::value::{Setting, Value};
 
-/// `[aws.sns]`, with `[aws.sns.mail]` and `[aws.sns.lambda]`
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Sns {
-    /// Networks in which web hooks are allowed, on any port.
-    pub(crate) targets: Vec<String>,
-    /// The ports of web hooks at public addresses.
-    pub(crate) ports: Ports,
-    /// The authorities of the servers that SNS connects to.
-    pub(crate) ca_file: PathBuf,
-    pub(crate) sign_for_queues: SignForQueues,
-    /// What `SigningCertURL` begins with; empty for the broker's own URL.
-    pub(crate) certificate_url: Url,
-    pub(crate) topics_max: u32,
-    pub(crate) subscriptions_max: u32,
-    /// Whether a queue without a policy refuses notifications.
-    pub(crate) require_queue_policy: bool,
-    pub(crate) mobile: super::mobile::Mobile,
-    pub(crate) mail_relay: String,
-    pub(crate) mail_from: String,
-    pub(crate) mail_hello_name: String,
-    pub(crate) mail_user: String,
-    pub(crate) mail_password: Password,
-    pub(crate) lambda_endpoint: Url,
-    pub(crate) lambda_region: String,
-    /// Where the credentials for it come from; empty for unsigned requests.
-    pub(crate) lambda_credentials: String,
-}
-
-impl Default for Sns {
-    fn default() -> Self {
-        Self {
-            targets: Vec::new(),
-            ports: Ports(vec![80, 443]),
-            ca_file: PathBuf::new(),
-            sign_for_queues: SignForQueues(None),
-            certificate_url: Url::default(),
-            topics_max: 100_000,
-            subscriptions_max: 100_000,
-            require_queue_policy: false,
-            mobile: super::mobile::Mobile::default(),
-            mail_relay: String::new(),
-            mail_from: String::new(),
-            mail_hello_name: String::new(),
-            mail_user: String::new(),
-            mail_password: Password(Secret::new("")),
-            lambda_endpoint: Url::default(),
-            lambda_region: "us-east-1".to_owned(),
-            lambda_credentials: String::new(),
-        }
+settings! {
+    /// Amazon SNS: see docs/reference/sns.md.
+    struct Sns in "aws.sns" {
+        /// Networks in which webhooks are allowed on any port, like ["10.2.0.0/16", "127.0.0.1"].
+        /// Other loopback, link-local and private addresses are refused, and the broker's own
+        /// always are.
+        targets: Vec<String> = [], check(|all| networks(all));
+        /// The allowed ports of webhooks at public addresses.
+        ports: Ports = ["80", "443"];
+        /// Whether a queue gets notifications only if its policy allows SNS to send, as at AWS.
+        /// Otherwise a queue without a policy gets those of its own account if the subscriber may
+        /// write to it.
+        require_queue_policy: bool = false;
+        /// The CAs of webhooks, the mail relay, Lambda, the SMS gateway and the push providers, in
+        /// PEM. Empty for the system's and outgoing.ca_file.
+        ca_file: PathBuf = "";
+        /// Whether the envelopes that queues get are signed: true, false, or "auto" to follow the
+        /// behaviour flag signed-envelopes, which is enabled in new data directories. A signature
+        /// costs about 1 ms of CPU per publish.
+        sign_for_queues: SignForQueues = "auto";
+        /// The prefix of SigningCertURL, like "https://sns.eu-west-1.amazonaws.com" for the .NET
+        /// SDK, which rejects envelopes that name another host. Empty for aws.url.
+        certificate_url: Url = "";
+        /// The maximum number of topics, across all virtual hosts. They are kept in memory on every
+        /// node: see docs/performance.md. Lowering the limit deletes nothing.
+        topics_max: u32 = 100000, range(1..=1_000_000);
+        /// The same for subscriptions.
+        subscriptions_max: u32 = 100000, range(1..=12_500_000);
+        mobile: super::mobile::Mobile = section;
+        /// "smtps://HOST", "smtp+starttls://HOST" or, without TLS, "smtp://HOST"; a port may
+        /// follow. Empty turns email off.
+        mail_relay as "mail.relay": String = "";
+        /// The sender's address.
+        mail_from as "mail.from": String = "";
+        /// The name in EHLO. Empty for this machine's name if it is fully qualified, or else the
+        /// sender's domain.
+        mail_hello_name as "mail.hello_name": String = "";
+        /// The user name for the relay, if it requires a login.
+        mail_user as "mail.user": String = "";
+        /// That user's password.
+        mail_password as "mail.password": Password = "";
+        /// Where functions are invoked, like "https://lambda.eu-west-1.amazonaws.com". Empty turns
+        /// Lambda off.
+        lambda_endpoint as "lambda.endpoint": Url = "";
+        /// The region of that endpoint. A function's ARN may name another.
+        lambda_region as "lambda.region": String = "us-east-1";
+        /// The credential source: "default", "environment", "profile:NAME", "web-identity",
+        /// "container" or "instance". Empty sends unsigned requests.
+        lambda_credentials as "lambda.credentials": String = "";
     }
 }
 

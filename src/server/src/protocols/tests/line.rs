@@ -32,7 +32,7 @@ use crate::protocols::{ListenerPair, NewClient, Protocol};
 /// The row of the table.
 pub(super) const ROW: Protocol = Protocol {
     name: "line",
-    listeners: Some(ListenerPair::new(("line", 7070), ("lines", 7071))),
+    listeners: Some(ListenerPair::new(("line", 7070), ("lines", 7071), "Lines of text")),
     first_bytes: &[FirstBytes::word(b"LOGIN ")],
     alpn: &["line"],
     subprotocols: &[Subprotocol { name: "line", payload: Payload::Bytes }],

@@ -43,19 +43,6 @@ pub struct PushUrls {
     pub adm_token: String,
 }
 
-impl Default for PushUrls {
-    fn default() -> PushUrls {
-        PushUrls {
-            fcm: "https://fcm.googleapis.com".into(),
-            fcm_token: "https://oauth2.googleapis.com/token".into(),
-            apns: "https://api.push.apple.com".into(),
-            apns_sandbox: "https://api.sandbox.push.apple.com".into(),
-            adm: "https://api.amazon.com".into(),
-            adm_token: "https://api.amazon.com/auth/O2/token".into(),
-        }
-    }
-}
-
 /// The providers that the broker may connect to.
 pub struct PushProviders {
     /// Which are enabled.

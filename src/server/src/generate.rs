@@ -1,0 +1,23 @@
+//! `isthmus generate`: prints the files that `make generate` writes.
+
+use std::io::{self, Write};
+
+use clap::Subcommand;
+
+use crate::config::documents;
+
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(crate) enum GenerateCommand {
+    /// Print config/isthmus.toml
+    ExampleConfig,
+    /// Print docs/reference/settings.md
+    ConfigReference,
+}
+
+pub(crate) fn run(command: GenerateCommand) -> io::Result<()> {
+    let text = match command {
+        GenerateCommand::ExampleConfig => documents::example(),
+        GenerateCommand::ConfigReference => documents::reference(),
+    };
+    io::stdout().write_all(text.as_bytes())
+}
