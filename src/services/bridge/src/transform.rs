@@ -10,7 +10,7 @@ use isthmus_model::{Encoding, EncodingId, Properties, Table, Value};
 
 pub(crate) use self::loops::PATH;
 use crate::context::Context;
-use crate::definition::{Changes, Definition, Input, Output, Template};
+use crate::definition::{Changes, Definition, Template};
 use crate::message::{DEDUPLICATION, Message, POSSIBLE_DUPLICATE, matches_any};
 
 /// The headers that bridges add unasked.
@@ -29,7 +29,9 @@ pub(crate) enum Fate {
 
 /// Prepares `message` for the destination.
 pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
-    let Definition { input, output, changes, selector, leaves_unselected, .. } = &cx.definition;
+    let Definition {
+        input, output, source, destination, changes, selector, leaves_unselected, ..
+    } = &cx.definition;
     if message.rejection.is_some() {
         return Fate::DeadLetter;
     }
@@ -39,7 +41,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
         cx.meter.lock().counts.filtered += 1;
         return Fate::Drop;
     }
-    if !matches!(output, Output::Local(..) | Output::Amqp10(..) | Output::OpenWire(..)) {
+    if !destination.has_typed_bodies {
         add_shape(message);
     }
     let rendered_key = partition::by_template(&cx.definition, message);
@@ -57,23 +59,19 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     crate::aws::outbound::adopt_group(message, output);
     partition::assign(cx, message, rendered_key.as_deref(), source_key);
     // A destination drops whatever repeats this id, and publishers may repeat a message id on purpose.
-    let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..) | Input::OpenWire(..))
-        || input.is_sharded()
-        || message.properties.headers.get(DEDUPLICATION).is_some();
+    let is_unique =
+        source.has_unique_ids || message.properties.headers.get(DEDUPLICATION).is_some();
     message.retry_id = message
         .receipt
         .id
         .filter(|_| is_unique)
         .unwrap_or_else(|| u128::from_le_bytes(cx.env().random()));
-    let is_local = matches!((input, output), (Input::Local(..), Output::Local(..)));
+    let is_local = source.is_local_queue && destination.is_local;
     // Within this broker, the notes tell for sure whether a durable message was stored.
     if message.redelivered && !(is_local && message.properties.durable) {
         message.mark_possible_duplicate();
     }
-    if !is_move
-        && !matches!(output, Output::Local(..) | Output::OpenWire(..))
-        && output.service().is_none()
-    {
+    if !is_move && destination.needs_deduplication_header {
         // An earlier bridge's id is replaced: an application may have copied it to a new message.
         let given = message.properties.headers.get(DEDUPLICATION);
         if given.is_none_or(|id| id.as_str().is_some_and(|id| id.starts_with(OWN_ID))) {

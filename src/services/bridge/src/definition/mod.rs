@@ -2,6 +2,7 @@
 
 mod amqp10;
 mod aws;
+mod capabilities;
 mod environment;
 mod keys;
 mod kinds;
@@ -24,6 +25,7 @@ use isthmus_mqtt::codec::Version;
 use isthmus_selector::Selector;
 
 pub(crate) use self::aws::{Bucket, Credentials, Overflow, Receiving, Sending, Service};
+use self::capabilities::{DestinationCapabilities, SourceCapabilities};
 pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
@@ -42,6 +44,8 @@ pub(crate) use isthmus_model::stream::declares_stream;
 pub(crate) struct Definition {
     pub(crate) input: Input,
     pub(crate) output: Output,
+    pub(crate) source: SourceCapabilities,
+    pub(crate) destination: DestinationCapabilities,
     /// The start and the filter of a stream that is read over AMQP 1.0.
     pub(crate) link_arguments: Table,
     /// Unsettled messages at most.

@@ -9,6 +9,7 @@ use isthmus_mqtt::codec::topic::Filter;
 use isthmus_mqtt::convert::topic::swapped_text;
 use isthmus_selector::Selector;
 
+use super::capabilities::{DestinationCapabilities, SourceCapabilities};
 use super::declares_stream;
 use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
@@ -173,6 +174,8 @@ impl Reader<'_> {
             lifetime: seconds("src-delete-after-duration", u32::MAX.into())?,
             migration,
             shown: std::mem::take(&mut self.shown),
+            source: SourceCapabilities::of(&input),
+            destination: DestinationCapabilities::of(&output),
             input,
             output,
         })

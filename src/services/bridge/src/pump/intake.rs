@@ -6,7 +6,6 @@
 use tokio::time::Instant;
 
 use super::Pump;
-use crate::definition::Input;
 use crate::end::Window;
 use crate::meter::Part;
 
@@ -34,8 +33,9 @@ impl Pump<'_> {
     pub(super) fn begin_intake(&mut self) {
         let stats = self.cx.meter.lock();
         // A new process or leader does not know how the last connection ended.
-        let is_amqp = matches!(self.cx.definition.input, Input::Amqp091(..) | Input::Amqp10(..));
-        self.intake.starts_slowly = stats.was_stuck.unwrap_or(is_amqp && stats.backlog != Some(0));
+        let is_limited = self.cx.definition.source.limits_deliveries;
+        self.intake.starts_slowly =
+            stats.was_stuck.unwrap_or(is_limited && stats.backlog != Some(0));
     }
 
     /// Records for the next connection how this one ended.

@@ -25,7 +25,7 @@ use self::pace::Pace;
 use self::sending::{Sent, send};
 use crate::backoff;
 use crate::context::Context;
-use crate::definition::{Input, Order, Output};
+use crate::definition::{Definition, Order};
 use crate::end::{Destination, Failure, Received, Source};
 use crate::lanes::{Closed, Lanes};
 use crate::local::dead_letters;
@@ -302,7 +302,7 @@ impl<'g> Pump<'g> {
         receipts.iter().for_each(|receipt| self.isolation.forget(receipt.tag));
         if self.source.return_expired(&receipts) {
             self.release(&receipts);
-        } else if self.cx.definition.input.subscribes() {
+        } else if self.cx.definition.source.subscribes {
             self.settle(&receipts);
         } else {
             // The remote queue might have dead-lettered them.
@@ -448,10 +448,11 @@ impl<'g> Pump<'g> {
             self.pace.succeed();
         }
         let mut stats = self.cx.meter.lock();
-        stats.window_bytes = match (&self.cx.definition.input, &self.cx.definition.output) {
-            (_, Output::Aws(..) | Output::Kinesis(..)) => Some(self.cx.uplink.window()),
-            (Input::Sqs(..), _) => Some(self.cx.downlink.window()),
-            _ => None,
+        let Definition { source, destination, .. } = &self.cx.definition;
+        stats.window_bytes = if destination.uses_uplink {
+            Some(self.cx.uplink.window())
+        } else {
+            source.uses_downlink.then(|| self.cx.downlink.window())
         };
         stats.state = match () {
             () if !self.is_started => State::Starting,

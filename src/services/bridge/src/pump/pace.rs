@@ -7,33 +7,17 @@ use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 use crate::context::Context;
-use crate::definition::Output;
 use crate::end::Failure;
 use crate::link::{Link, Transfer};
 use crate::message::Message;
 use crate::meter::State;
 
-/// AWS's limit for a batch.
-const AWS_BATCH_MAX: usize = 10;
-
-/// Requests to SQS or SNS that may be in flight.
-const AWS_REQUESTS_MAX: usize = 64;
-
-/// The same for Kinesis.
-const KINESIS_BATCH_MAX: usize = 500;
-const KINESIS_REQUESTS_MAX: usize = 16;
-
 /// Roughly what a request to AWS, and each of its entries, adds to the messages.
 const REQUEST_BYTES: usize = 700;
 const ENTRY_BYTES: usize = 200;
 
-/// Messages in a batch to a broker, unless it is remote and the prefetch count is higher.
-const BROKER_BATCH_MAX: usize = 2_000;
-
-/// See the module's documentation.
 pub(super) struct Pace {
-    is_aws: bool,
-    /// Not for Lambda: the duration of a function says nothing about the link.
+    shrinks_batches: bool,
     link: Option<Link>,
     /// How long a function may run.
     function_timeout: Duration,
@@ -55,22 +39,15 @@ pub(super) fn request_bytes(batch: &[Message]) -> usize {
 
 impl Pace {
     pub(super) fn new(cx: &Context) -> Pace {
-        let output = &cx.definition.output;
-        let (batch, requests, function_timeout) = match output {
-            Output::Aws(..) => (AWS_BATCH_MAX, AWS_REQUESTS_MAX, Duration::ZERO),
-            Output::Kinesis(..) => (KINESIS_BATCH_MAX, KINESIS_REQUESTS_MAX, Duration::ZERO),
-            Output::Lambda(_, how) => (how.batch_size, how.concurrency, how.function_timeout),
-            // One batch is in flight, so its size bounds the rate over a long round trip.
-            Output::Amqp091(..) => {
-                (BROKER_BATCH_MAX.max(cx.definition.prefetch.into()), 1, Duration::ZERO)
-            }
-            _ => (BROKER_BATCH_MAX, 1, Duration::ZERO),
-        };
+        let destination = &cx.definition.destination;
+        let (mut batch, requests) = (destination.batch_max, destination.requests_max);
+        if destination.batches_follow_prefetch {
+            batch = batch.max(cx.definition.prefetch.into());
+        }
         Pace {
-            is_aws: output.service().is_some(),
-            link: matches!(output, Output::Aws(..) | Output::Kinesis(..))
-                .then(|| cx.uplink.clone()),
-            function_timeout,
+            shrinks_batches: destination.shrinks_batches,
+            link: destination.uses_uplink.then(|| cx.uplink.clone()),
+            function_timeout: destination.function.map_or(Duration::ZERO, |limits| limits.timeout),
             backoff: Backoff::default(),
             resume_at: Instant::now(),
             batch,
@@ -110,7 +87,7 @@ impl Pace {
     /// The destination has taken messages, or has been idle and well.
     pub(super) fn succeed(&mut self) {
         self.backoff.failures = 0;
-        if !self.is_aws {
+        if self.shrinks_batches {
             self.batch = (self.batch * 2).min(self.batch_max);
         }
     }
@@ -131,7 +108,7 @@ impl Pace {
             }
         }
         // A full queue is probed with one message, not with the whole window.
-        if !self.is_aws {
+        if self.shrinks_batches {
             self.batch = 1;
         }
         self.resume_at - now

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Pump;
-use crate::definition::{Order, Output};
+use crate::definition::Order;
 use crate::end::{Failure, Verdict};
 use crate::lanes::Closed;
 use crate::message::{Message, Receipt, Reception};
@@ -35,7 +35,7 @@ impl Pump<'_> {
     /// `None` unless the destination is a function.
     pub(super) fn redrive_policy(&self) -> Option<Policy> {
         let definition = &self.cx.definition;
-        let Output::Lambda(_, how) = &definition.output else { return None };
+        let function = definition.destination.function?;
         let terms = self.source.lease_terms();
         // Only a FIFO queue holds a group back behind a message that was returned to it.
         let gives_back = terms.is_some_and(|terms| {
@@ -44,9 +44,9 @@ impl Pump<'_> {
         let terms = terms.unwrap_or_default();
         let limit = terms.receives_max.unwrap_or(u32::MAX);
         let has_redrive = terms.dead_letters && terms.receives_max.is_some();
-        let own = how.receives_max.unwrap_or(if has_redrive { limit } else { RECEIVES_MAX });
+        let own = function.receives_max.unwrap_or(if has_redrive { limit } else { RECEIVES_MAX });
         Some(Policy {
-            delay: how.retry_delay.or(terms.visibility).unwrap_or(DELAY),
+            delay: function.retry_delay.or(terms.visibility).unwrap_or(DELAY),
             receives_max: own.min(limit),
             gives_back,
             source_dead_letters: gives_back && has_redrive && own >= limit,

@@ -9,7 +9,7 @@ use super::isolation::Attempt;
 use super::{Done, Pump, pace, redrive};
 use crate::backoff;
 use crate::context::Context;
-use crate::definition::{Output, Unroutable};
+use crate::definition::Unroutable;
 use crate::end::{Destination, Failure, Verdict};
 use crate::lanes::Closed;
 use crate::link::Transfer;
@@ -49,9 +49,7 @@ pub(super) async fn send(
         // With what was left unsent, because that was counted against the window too.
         transfer.finish(pace::request_bytes(&batch), Instant::now());
     }
-    // Requests to AWS are counted one by one, because they are billed. Local batches are no requests.
-    let output = &cx.definition.output;
-    if output.service().is_none() && !matches!(output, Output::Local(..)) {
+    if cx.definition.destination.counts_batches {
         cx.meter.count_request(began, result.is_ok());
     }
     Done::Sent(Sent { began, destination, batch, closed, verdicts, result })
@@ -117,7 +115,7 @@ impl Pump<'_> {
     /// Settles or dead-letters what is decided.
     fn follow_verdicts(&mut self, batch: Vec<Message>, verdicts: Vec<Verdict>) -> Rest {
         let (mut settled, mut rest) = (Vec::new(), Rest::default());
-        let is_local = matches!(self.cx.definition.output, Output::Local(..));
+        let is_local = self.cx.definition.destination.is_local;
         let policy = self.cx.definition.unroutable;
         let mut stats = self.cx.meter.lock();
         let counts = &mut stats.counts;
