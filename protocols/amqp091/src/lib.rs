@@ -9,6 +9,7 @@
 //! (`basic.publish`, `basic.deliver`, acknowledgements) is decoded and encoded in place by
 //! [`codec`]: a body is never copied between the read buffer and the write.
 
+pub mod client;
 pub mod codec;
 pub mod convert;
 mod encoding;

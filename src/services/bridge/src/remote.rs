@@ -9,7 +9,6 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::{Entering, Limits, Unrestricted, User};
 use isthmus_outbound::{Connector, Network, Stream, Tls};
 
-pub use crate::amqp091::method;
 pub use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::definition::{AMQP, Uri};

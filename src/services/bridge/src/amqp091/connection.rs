@@ -3,22 +3,20 @@
 use std::time::Duration;
 
 use isthmus_amqp091::ReplyCode;
+use isthmus_amqp091::client::method::Argument::{self, Bits, Fields, Name, Short};
+use isthmus_amqp091::client::method::{self, MethodId, TICKET, reply_to};
+use isthmus_amqp091::client::{self, HEARTBEAT, Limits, Login};
 use isthmus_amqp091::codec::frame;
+use isthmus_model::Table;
 use isthmus_model::stream::MAX_AGE;
-use isthmus_model::{Table, Value};
 use tokio::time::{Instant, sleep};
 
 use super::decode::{Decoder, Event};
-use super::method::Argument::{self, Bits, Fields, Long, Name, Short, Text};
-use super::method::{self, MethodId, TICKET, reply_to};
 use crate::context::Context;
 use crate::definition::{Queue, Uri, declares_stream};
 use crate::end::Failure;
 use crate::message::OVERSIZED_BYTES_MAX;
 use crate::wire::Wire;
-
-const FRAME_BYTES_MAX: u32 = 128 << 10;
-const HEARTBEAT: [u8; 8] = [frame::HEARTBEAT, 0, 0, 0, 0, 0, 0, frame::END];
 
 /// Brokers close a silent connection after two or three heartbeat intervals.
 const LOST_AFTER_HEARTBEATS: u32 = 4;
@@ -76,27 +74,20 @@ impl Connection {
         this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
         this.expect(method::START).await?;
         let (mechanism, response) = cx.shared.config.sasl(&cx.vhost, uri)?;
-        let capabilities = CAPABILITIES.map(|name| (name.to_owned(), Value::Bool(true)));
-        let about = Table(vec![
-            ("product".to_owned(), Value::String("Isthmus".to_owned())),
-            ("connection_name".to_owned(), Value::String(format!("Bridge {}", cx.name))),
-            ("capabilities".to_owned(), Value::Map(Table(capabilities.into()))),
-        ]);
-        this.send(
-            method::START_OK,
-            &[Fields(&about), Name(mechanism), Text(&response), Name("en_US")],
-        );
-        let frame_max = match this.expect(method::TUNE).await? {
-            0 => FRAME_BYTES_MAX,
-            offered => offered.clamp(frame::MIN_MAX_BYTES, FRAME_BYTES_MAX),
+        let login = Login {
+            product: "Isthmus",
+            connection_name: &format!("Bridge {}", cx.name),
+            capabilities: &CAPABILITIES,
+            mechanism,
+            response: &response,
         };
-        this.payload_max = frame_max as usize - frame::OVERHEAD_BYTES;
-        this.send(
-            method::TUNE_OK,
-            &[Short(method::CHANNEL), Long(frame_max), Short(uri.heartbeat_s())],
-        );
+        login.write(&mut this.wire.output);
+        let frame_max = this.expect(method::TUNE).await?;
+        let limits = Limits { channels_max: 0, frame_max }.negotiate(method::CHANNEL);
+        this.payload_max = limits.frame_max as usize - frame::OVERHEAD_BYTES;
+        client::write_open(&mut this.wire.output, limits, uri.heartbeat_s(), uri.vhost());
         this.wire.keep_alive(&HEARTBEAT, heartbeat);
-        this.call(method::OPEN, &[Name(uri.vhost()), Name(""), Bits(0)]).await?;
+        this.expect(method::OPEN_OK).await?;
         this.open_channel().await?;
         Ok(this)
     }

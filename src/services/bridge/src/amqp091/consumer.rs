@@ -3,11 +3,11 @@
 //! A consumer's prefetch count is fixed, and quorum queues have none for the channel. So each change
 //! replaces the consumer. Its unacknowledged messages stay with the channel.
 
+use isthmus_amqp091::client::method::Argument::{Bits, Fields, Long, Name, Short};
+use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_model::Table;
 
 use super::connection::Connection;
-use super::method::Argument::{Bits, Fields, Long, Name, Short};
-use super::method::{self, TICKET};
 use crate::definition::Consuming;
 use crate::end::Window;
 use crate::stream::{OFFSET, Position};

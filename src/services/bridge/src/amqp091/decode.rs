@@ -1,11 +1,11 @@
-//! Decodes what a server sends.
+//! Turns a server's frames into the events that a bridge handles.
 
-use bytes::{Buf, BytesMut};
-use isthmus_amqp091::codec::frame::{self, Frame};
-use isthmus_amqp091::codec::publish::read_header;
+use bytes::{Buf, Bytes, BytesMut};
+use isthmus_amqp091::client::method::{self, MethodId};
+use isthmus_amqp091::client::{self, ChannelDecoder, Incoming, Limits};
+use isthmus_amqp091::codec::frame::{self, Frame, FrameError};
 use isthmus_amqp091::codec::{Malformed, Reader, table};
 
-use super::method::{self, MethodId};
 use crate::end::Failure;
 
 /// Above the negotiated frame size: a head cannot be split, so servers send a long one whole.
@@ -44,11 +44,8 @@ pub(crate) enum Event {
     Method(MethodId, u32),
 }
 
-/// See the module's documentation.
 pub(crate) struct Decoder {
-    body_bytes_max: u64,
-    /// An incomplete message, and its body's size once that is known.
-    partial: Option<(Content, Option<u64>)>,
+    channel: ChannelDecoder,
     /// From `connection.start`.
     pub(super) cluster_name: Option<String>,
     /// From the last `queue.declare-ok`.
@@ -61,28 +58,32 @@ impl From<Malformed> for Failure {
     }
 }
 
-fn name(reader: &mut Reader<'_>) -> Result<String, Malformed> {
-    Ok(String::from_utf8_lossy(reader.short_string()?).into_owned())
+impl From<FrameError> for Failure {
+    fn from(error: FrameError) -> Failure {
+        Failure::refused(format!("the server does not speak AMQP 0-9-1: {error}"))
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// The name in the arguments of `connection.start`, unless it is the one that all clusters of earlier
 /// releases have.
-fn cluster_name(reader: &mut Reader<'_>) -> Option<String> {
-    let properties = reader.u16().and_then(|_version| reader.long_string()).ok()?;
+fn cluster_name(arguments: &[u8]) -> Option<String> {
+    let properties = client::server_properties(arguments).ok()?;
     let name = table::find(properties, "cluster_name").filter(|entry| entry.kind == b'S')?.value;
-    (name != b"isthmus").then(|| String::from_utf8_lossy(name).into_owned())
+    (name != b"isthmus").then(|| text(name))
 }
 
 impl Decoder {
     pub(crate) fn new(body_bytes_max: u64) -> Decoder {
-        Decoder { body_bytes_max, partial: None, cluster_name: None, consumers: 0 }
+        Decoder { channel: ChannelDecoder::new(body_bytes_max), cluster_name: None, consumers: 0 }
     }
 
     /// Takes the next event from `input`, if it is complete.
     pub(crate) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Event>, Failure> {
-        let foreign =
-            |error| Failure::refused(format!("the server does not speak AMQP 0-9-1: {error}"));
-        while let Some(frame) = frame::next(input, PAYLOAD_BYTES_MAX).map_err(foreign)? {
+        while let Some(frame) = frame::next(input, PAYLOAD_BYTES_MAX)? {
             let (event, len) = (self.frame(&frame)?, frame.wire_len());
             input.advance(len);
             if event.is_some() {
@@ -93,68 +94,51 @@ impl Decoder {
     }
 
     fn frame(&mut self, frame: &Frame<'_>) -> Result<Option<Event>, Failure> {
-        match (frame.kind, &mut self.partial) {
-            (frame::HEARTBEAT, _) => {}
-            (frame::METHOD, _) => return Ok(self.method(frame.payload)?),
-            (frame::HEADER, Some((content, size @ None))) => {
-                let header = read_header(frame.payload)?;
-                if header.body_size > self.body_bytes_max {
-                    let size = header.body_size;
-                    return Err(Failure::refused(format!(
-                        "a message has {size} bytes; raise limits.message_bytes_max"
-                    )));
-                }
-                (content.head, *size) = (header.head.to_vec(), Some(header.body_size));
-            }
-            (frame::BODY, Some((content, Some(size))))
-                if (content.body.len() + frame.payload.len()) as u64 <= *size =>
-            {
-                content.body.extend_from_slice(frame.payload);
-            }
-            _ => return Err(Malformed("sequence of frames").into()),
+        // Copied, because a message that waits for the destination would pin the read buffer.
+        let incoming = self.channel.decode(frame, Bytes::copy_from_slice)?;
+        if let Some(size) = self.channel.skipping() {
+            let text = format!("a message has {size} bytes; raise limits.message_bytes_max");
+            return Err(Failure::refused(text));
         }
-        let whole =
-            self.partial.take_if(|(content, size)| *size == Some(content.body.len() as u64));
-        Ok(whole.map(|(content, _)| Event::Content(content)))
+        Ok(match incoming {
+            None => None,
+            Some(Incoming::Method(method, arguments)) => Some(self.method(method, &arguments)?),
+            Some(Incoming::Delivery(delivery)) => Some(Event::Content(Content {
+                tag: (!delivery.is_returned).then_some(delivery.tag),
+                redelivered: delivery.redelivered,
+                exchange: text(&delivery.exchange),
+                routing_key: text(&delivery.routing_key),
+                head: delivery.head.into(),
+                body: delivery.body.into(),
+            })),
+        })
     }
 
-    fn method(&mut self, payload: &[u8]) -> Result<Option<Event>, Malformed> {
-        let r = &mut Reader::new(payload);
-        let method = (r.u16()?, r.u16()?);
-        Ok(Some(match method {
-            method::DELIVER | method::RETURN => {
-                let mut content = Content::default();
-                if method == method::DELIVER {
-                    let _consumer = r.short_string()?;
-                    (content.tag, content.redelivered) = (Some(r.u64()?), r.u8()? & 1 != 0);
-                } else {
-                    let _reply = (r.u16()?, r.short_string()?);
-                }
-                (content.exchange, content.routing_key) = (name(r)?, name(r)?);
-                let interrupted = self.partial.replace((content, None));
-                return interrupted.map_or(Ok(None), |_| Err(Malformed("sequence of frames")));
-            }
+    fn method(&mut self, method: MethodId, arguments: &[u8]) -> Result<Event, Malformed> {
+        let r = &mut Reader::new(arguments);
+        Ok(match method {
             method::ACK | method::NACK => Event::Confirm {
                 tag: r.u64()?,
                 multiple: r.u8()? & 1 != 0,
                 is_ack: method == method::ACK,
             },
             method::CLOSE | method::CHANNEL_CLOSE => {
-                Event::Closed { method, code: r.u16()?, text: name(r)? }
+                let (code, text) = client::close_reason(arguments)?;
+                Event::Closed { method, code, text }
             }
-            method::BLOCKED => Event::Blocked(Some(name(r)?)),
+            method::BLOCKED => Event::Blocked(Some(text(r.short_string()?))),
             method::UNBLOCKED => Event::Blocked(None),
             method::START => {
-                self.cluster_name = cluster_name(r);
+                self.cluster_name = cluster_name(arguments);
                 Event::Method(method, 0)
             }
-            method::TUNE => Event::Method(method, r.u16().and_then(|_channels| r.u32())?),
+            method::TUNE => Event::Method(method, Limits::read(arguments)?.frame_max),
             method::DECLARE_OK => {
                 let messages = r.short_string().and_then(|_name| r.u32())?;
                 self.consumers = r.u32()?;
                 Event::Method(method, messages)
             }
             _ => Event::Method(method, 0),
-        }))
+        })
     }
 }

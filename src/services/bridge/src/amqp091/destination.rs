@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp091::ReplyCode;
+use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
+use isthmus_amqp091::client::method::{self, CHANNEL, TICKET};
 use isthmus_amqp091::codec::frame;
 use isthmus_model::Table;
 
 use super::connection::Connection;
 use super::decode::{Content, Event};
 use super::head;
-use super::method::Argument::{Bits, Fields, Name};
-use super::method::{self, CHANNEL, TICKET};
 use crate::context::Context;
 use crate::definition::{Queue, Uri};
 use crate::end::{Destination, Failure, Verdict, Work};

@@ -5,5 +5,4 @@ mod consumer;
 pub(crate) mod decode;
 pub(crate) mod destination;
 pub(crate) mod head;
-pub mod method;
 pub(crate) mod source;

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
+use isthmus_amqp091::client::method::{self, CHANNEL, TICKET};
 use isthmus_amqp091::codec::deliver;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::convert::to_neutral;
@@ -13,8 +15,6 @@ use isthmus_model::{EncodingId, Table};
 use super::connection::{Connection, QueueKind};
 use super::consumer::Consumer;
 use super::decode::{Content, Event};
-use super::method::Argument::{Bits, Fields, Name};
-use super::method::{self, CHANNEL, TICKET};
 use crate::context::Context;
 use crate::definition::{Consuming, Order, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};

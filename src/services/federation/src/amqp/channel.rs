@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use isthmus_amqp091::client::Delivery;
+use isthmus_amqp091::client::method::Argument::{self, Bits, Fields, Long, LongLong, Name, Short};
+use isthmus_amqp091::client::method::{self, MethodId, TICKET, write_on};
 use isthmus_amqp091::codec::Reader;
 use isthmus_bridge::Failure;
-use isthmus_bridge::remote::method::Argument::{self, Bits, Fields, Long, LongLong, Name, Short};
-use isthmus_bridge::remote::method::{self, MethodId, TICKET, write_on};
 use isthmus_model::Table;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::connection::{Connection, Event, Held, Request};
-use super::decode::Delivery;
 use super::login::Server;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use isthmus_amqp091::client::method::Argument::{Name, Short};
+use isthmus_amqp091::client::method::{self, MethodId, write_on};
+use isthmus_amqp091::client::{Delivery, Incoming};
 use isthmus_bridge::Failure;
 use isthmus_bridge::remote::Wire;
-use isthmus_bridge::remote::method::Argument::{Name, Short};
-use isthmus_bridge::remote::method::{self, MethodId, write_on};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, timeout};
 
-use super::decode::{Decoder, Delivery, Said, closed};
+use super::decode::{Decoder, closed};
 use super::login::Server;
 
 /// The connection is not read while its links hold this many bytes that are not stored yet.
@@ -220,25 +221,27 @@ impl Task {
 
     /// Passes on what has arrived, with neighbouring deliveries of a channel as one event.
     fn sort(&mut self) -> Result<(), (Option<u16>, Failure)> {
-        let mut heard = Vec::new();
-        let decoded =
-            self.decoder.decode(&mut self.wire.input, |number, said| heard.push((number, said)));
-        let mut heard = heard.into_iter().peekable();
-        while let Some((number, said)) = heard.next() {
-            let event = match said {
-                Said::Delivery(first) => {
+        let mut received = Vec::new();
+        let decoded = self
+            .decoder
+            .decode(&mut self.wire.input, |number, incoming| received.push((number, incoming)));
+        let mut received = received.into_iter().peekable();
+        while let Some((number, incoming)) = received.next() {
+            let event = match incoming {
+                Incoming::Delivery(first) => {
                     let mut run = vec![first];
-                    let is_of_run = |(next, said): &(u16, Said)| {
-                        *next == number && matches!(said, Said::Delivery(_))
+                    let is_of_run = |(next, incoming): &(u16, Incoming)| {
+                        *next == number && matches!(incoming, Incoming::Delivery(_))
                     };
-                    while let Some((_, Said::Delivery(delivery))) = heard.next_if(is_of_run) {
+                    while let Some((_, Incoming::Delivery(delivery))) = received.next_if(is_of_run)
+                    {
                         run.push(delivery);
                     }
                     let bytes = run.iter().map(Delivery::bytes).sum();
                     self.accounts.held_bytes.fetch_add(bytes, Ordering::Relaxed);
                     Event::Deliveries(run, Held(Arc::clone(&self.accounts), bytes))
                 }
-                Said::Method(method @ (method::CLOSE | method::CHANNEL_CLOSE), arguments) => {
+                Incoming::Method(method @ (method::CLOSE | method::CHANNEL_CLOSE), arguments) => {
                     write_on(&mut self.wire.output, number, method::reply_to(method), &[]);
                     let (code, failure) = closed(&arguments);
                     if method == method::CLOSE {
@@ -252,7 +255,7 @@ impl Task {
                     }
                     continue;
                 }
-                Said::Method(method, arguments) => Event::Method(method, arguments),
+                Incoming::Method(method, arguments) => Event::Method(method, arguments),
             };
             match (self.channels.get(&number), event) {
                 (Some(ChannelState::Open(events)), event) => drop(events.send(event)),

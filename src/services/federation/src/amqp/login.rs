@@ -5,21 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_amqp091::codec::{Reader, frame, table};
+use isthmus_amqp091::client::method::{self, MethodId};
+use isthmus_amqp091::client::{self, HEARTBEAT, Incoming, Limits};
+use isthmus_amqp091::codec::{frame, table};
 use isthmus_bridge::Failure;
-use isthmus_bridge::remote::method::Argument::{self, Bits, Fields, Long, Name, Short, Text};
-use isthmus_bridge::remote::method::{self, MethodId, write_on};
 use isthmus_bridge::remote::{AmqpUri, Wire};
 use isthmus_model::federation::MESH_CONSUMER;
 use isthmus_model::{Table, Value};
 
-use super::decode::{Decoder, Said, closed};
+use super::decode::{Decoder, closed};
 use crate::service::Options;
 use crate::upstream::Upstream;
 
-const FRAME_BYTES_MAX: u32 = 128 << 10;
 const CHANNELS_MAX: u16 = 2_047;
-const HEARTBEAT: [u8; 8] = [frame::HEARTBEAT, 0, 0, 0, 0, 0, 0, frame::END];
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 const CAPABILITIES: [&str; 3] =
     ["consumer_cancel_notify", "authentication_failure_close", "exchange_exchange_bindings"];
@@ -48,7 +46,7 @@ pub(super) async fn connect(
         let attempt = async {
             let mut login = Login {
                 wire: Wire::new(options.network.dial(trust, uri).await?),
-                heard: VecDeque::new(),
+                received: VecDeque::new(),
             };
             let server = login
                 .run(options, upstream, uri, cluster)
@@ -69,7 +67,7 @@ pub(super) async fn connect(
 
 struct Login {
     wire: Wire,
-    heard: VecDeque<Said>,
+    received: VecDeque<Incoming>,
 }
 
 impl Login {
@@ -82,8 +80,7 @@ impl Login {
     ) -> Result<Server, Failure> {
         self.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
         let start = self.expect(method::START).await?;
-        let mut r = Reader::new(&start);
-        let properties = table::read(r.u16().and_then(|_version| r.long_string())?)?;
+        let properties = table::read(client::server_properties(&start)?)?;
         let name = properties.get("cluster_name").and_then(Value::as_str).unwrap_or_default();
         let vhost = upstream.remote_vhost(uri);
         check_peer(upstream, &properties, name)?;
@@ -94,51 +91,42 @@ impl Login {
             )));
         }
         let (mechanism, response) = options.bridges.login(&upstream.vhost, uri)?;
-        let about = about(upstream, cluster);
-        self.send(
-            method::START_OK,
-            &[Fields(&about), Name(mechanism), Text(&response), Name("en_US")],
-        );
-        let tune = self.expect(method::TUNE).await?;
-        let mut r = Reader::new(&tune);
-        let channels_max = match r.u16()? {
-            0 => CHANNELS_MAX,
-            offered => offered.min(CHANNELS_MAX),
+        let login = client::Login {
+            product: "Isthmus",
+            connection_name: &connection_name(upstream, cluster),
+            capabilities: &CAPABILITIES,
+            mechanism,
+            response: &response,
         };
-        let frame_max = match r.u32()? {
-            0 => FRAME_BYTES_MAX,
-            offered => offered.clamp(frame::MIN_MAX_BYTES, FRAME_BYTES_MAX),
-        };
-        self.send(
-            method::TUNE_OK,
-            &[Short(channels_max), Long(frame_max), Short(uri.heartbeat_s())],
-        );
+        login.write(&mut self.wire.output);
+        let limits = Limits::read(&self.expect(method::TUNE).await?)?.negotiate(CHANNELS_MAX);
+        client::write_open(&mut self.wire.output, limits, uri.heartbeat_s(), vhost);
         self.wire.keep_alive(&HEARTBEAT, Duration::from_secs(uri.heartbeat_s().into()));
-        self.send(method::OPEN, &[Name(vhost), Name(""), Bits(0)]);
-        self.expect(method::reply_to(method::OPEN)).await?;
+        self.expect(method::OPEN_OK).await?;
         Ok(Server {
             uri: uri.to_string().into(),
             vhost: vhost.into(),
             cluster: name.into(),
-            channels_max,
+            channels_max: limits.channels_max,
         })
-    }
-
-    fn send(&mut self, method: MethodId, arguments: &[Argument<'_>]) {
-        write_on(&mut self.wire.output, 0, method, arguments);
     }
 
     /// Waits for `wanted`, and returns its arguments.
     async fn expect(&mut self, wanted: MethodId) -> Result<Bytes, Failure> {
         loop {
-            match self.heard.pop_front() {
-                Some(Said::Method(method, arguments)) if method == wanted => return Ok(arguments),
-                Some(Said::Method(method::CLOSE, arguments)) => return Err(closed(&arguments).1),
+            match self.received.pop_front() {
+                Some(Incoming::Method(method, arguments)) if method == wanted => {
+                    return Ok(arguments);
+                }
+                Some(Incoming::Method(method::CLOSE, arguments)) => {
+                    return Err(closed(&arguments).1);
+                }
                 Some(_) => {}
                 None => {
                     self.wire.exchange(true).await?;
-                    Decoder::new(0)
-                        .decode(&mut self.wire.input, |_, said| self.heard.push_back(said))?;
+                    Decoder::new(0).decode(&mut self.wire.input, |_, incoming| {
+                        self.received.push_back(incoming)
+                    })?;
                 }
             }
         }
@@ -165,16 +153,9 @@ fn check_peer(upstream: &Upstream, properties: &Table, name: &str) -> Result<(),
     Ok(())
 }
 
-/// The client properties.
-fn about(upstream: &Upstream, cluster: &str) -> Table {
-    let name = match upstream.is_mesh {
+fn connection_name(upstream: &Upstream, cluster: &str) -> String {
+    match upstream.is_mesh {
         true => format!("Mesh links of {cluster}"),
         false => format!("Federation links of {cluster} (upstream: {})", upstream.name),
-    };
-    let capabilities = CAPABILITIES.map(|name| (name.to_owned(), Value::Bool(true)));
-    Table(vec![
-        ("product".to_owned(), Value::String("Isthmus".to_owned())),
-        ("connection_name".to_owned(), Value::String(name)),
-        ("capabilities".to_owned(), Value::Map(Table(capabilities.into()))),
-    ])
+    }
 }

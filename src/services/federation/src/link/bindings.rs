@@ -7,10 +7,10 @@
 //! After a restore of either broker, the record may be wrong about which exchange is in use. So the
 //! link deletes one only after it has filled the other.
 
+use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
+use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_amqp091::codec::table;
 use isthmus_bridge::Failure;
-use isthmus_bridge::remote::method::Argument::{Bits, Fields, Name};
-use isthmus_bridge::remote::method::{self, TICKET};
 use isthmus_model::federation::{
     DOWNSTREAM_NAME, DOWNSTREAM_VHOST, FEDERATION, MAX_HOPS, MESH, PURPOSE, UPSTREAM_TYPE,
     has_visited,

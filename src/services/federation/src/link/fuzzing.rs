@@ -10,7 +10,7 @@ use super::convert::Converter;
 use super::forward::batches_of;
 use super::replies::{Address, Path};
 use super::{Object, ObjectKey, Plan};
-use crate::amqp::{Decoder, Delivery, Said, Server, closed};
+use crate::amqp::{Decoder, Delivery, Incoming, Server, closed};
 use crate::status::LinkKind;
 use crate::upstream::{Settings, Upstream, read_set};
 
@@ -27,10 +27,10 @@ pub fn frames(bytes: &[u8], encodings: Encodings) -> Vec<Arc<Batch>> {
         assert_eq!(format!("{whole:?}"), format!("{:?}", decoded(bytes, 3).0));
     }
     let mut batches = Vec::new();
-    for said in whole {
-        match said {
-            Said::Delivery(delivery) => batches.extend(converted(&delivery, encodings)),
-            Said::Method(_, arguments) => drop(closed(&arguments)),
+    for incoming in whole {
+        match incoming {
+            Incoming::Delivery(delivery) => batches.extend(converted(&delivery, encodings)),
+            Incoming::Method(_, arguments) => drop(closed(&arguments)),
         }
     }
     batches
@@ -59,11 +59,11 @@ pub fn parameter(value: &Value) {
     read_set(value).ok();
 }
 
-fn decoded(bytes: &[u8], piece_bytes: usize) -> (Vec<Said>, bool) {
+fn decoded(bytes: &[u8], piece_bytes: usize) -> (Vec<Incoming>, bool) {
     let (mut decoder, mut input, mut all) = (Decoder::new(1 << 10), BytesMut::new(), Vec::new());
     let is_valid = bytes.chunks(piece_bytes).all(|piece| {
         input.extend_from_slice(piece);
-        decoder.decode(&mut input, |_, said| all.push(said)).is_ok()
+        decoder.decode(&mut input, |_, incoming| all.push(incoming)).is_ok()
     });
     (all, is_valid)
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use isthmus_amqp091::client::method::Argument::{Bits, Name};
+use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_bridge::Failure;
-use isthmus_bridge::remote::method::Argument::{Bits, Name};
-use isthmus_bridge::remote::method::{self, TICKET};
 use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind, Table, Value};
 

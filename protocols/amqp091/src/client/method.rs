@@ -1,8 +1,9 @@
 //! The methods of AMQP 0-9-1 that a client sends and expects.
 #![allow(missing_docs)] // the names are the specification's
 
-use isthmus_amqp091::codec::{frame, table};
 use isthmus_model::Table;
+
+use crate::codec::{frame, table};
 
 /// Class and method.
 pub type MethodId = (u16, u16);
@@ -12,6 +13,7 @@ pub const START_OK: MethodId = (10, 11);
 pub const TUNE: MethodId = (10, 30);
 pub const TUNE_OK: MethodId = (10, 31);
 pub const OPEN: MethodId = (10, 40);
+pub const OPEN_OK: MethodId = (10, 41);
 pub const CLOSE: MethodId = (10, 50);
 pub const BLOCKED: MethodId = (10, 60);
 pub const UNBLOCKED: MethodId = (10, 61);
@@ -38,8 +40,8 @@ pub const ACK: MethodId = (60, 80);
 pub const NACK: MethodId = (60, 120);
 pub const CONFIRM_SELECT: MethodId = (85, 10);
 
-/// The only channel that a bridge uses.
-pub(crate) const CHANNEL: u16 = 1;
+/// The channel of a client that needs only one.
+pub const CHANNEL: u16 = 1;
 
 /// The reserved first argument of many methods.
 pub const TICKET: Argument<'static> = Argument::Short(0);
@@ -61,8 +63,8 @@ pub enum Argument<'a> {
     Fields(&'a Table),
 }
 
-/// Appends a method frame for a bridge's connection or its channel.
-pub(crate) fn write(out: &mut Vec<u8>, method: MethodId, arguments: &[Argument<'_>]) {
+/// Appends a method frame for the connection or for [`CHANNEL`].
+pub fn write(out: &mut Vec<u8>, method: MethodId, arguments: &[Argument<'_>]) {
     write_on(out, if method.0 == START.0 { 0 } else { CHANNEL }, method, arguments);
 }
 
