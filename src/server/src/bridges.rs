@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeReading, BridgeSource};
+use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeSource};
+use isthmus_api::bridges::{BridgeReading, BridgeStatus, BridgeTestResult};
+use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves};
 use isthmus_bridge::{Action, Bridges};
 use isthmus_broker::{Broker, Client, Environment, User};
 use isthmus_model::{CommandError, Value};
-use serde_json::Value as Json;
 
 use crate::config::Config;
 use crate::users::Users;
@@ -34,15 +35,7 @@ struct Managed(Arc<Bridges>);
 
 impl BridgeSource for Managed {
     fn readings(&self) -> Vec<BridgeReading> {
-        let convert = |one: isthmus_bridge::Reading| BridgeReading {
-            vhost: one.vhost,
-            name: one.name,
-            state: serde_json::json!(one.state),
-            forwarded: one.forwarded,
-            backlog: one.backlog,
-            in_flight: one.in_flight,
-        };
-        self.0.readings().into_iter().map(convert).collect()
+        self.0.readings()
     }
 
     fn ends(&self, vhost: &str, name: &str) -> Option<[BridgeEnd; 2]> {
@@ -55,11 +48,11 @@ impl isthmus_admin::Bridges for Managed {
         &'a self,
         vhost: Option<&'a str>,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, Vec<Json>> {
+    ) -> BoxFuture<'a, Vec<BridgeStatus>> {
         self.0.list(vhost, name)
     }
 
-    fn summaries(&self) -> Vec<Json> {
+    fn summaries(&self) -> Vec<BridgeStatus> {
         self.0.summaries()
     }
 
@@ -85,22 +78,32 @@ impl isthmus_admin::Bridges for Managed {
         user: &'a dyn User,
         bridge: (&str, &str),
         value: Option<Value>,
-    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+    ) -> BoxFuture<'a, Result<BridgeTestResult, CommandError>> {
         self.0.test(user, bridge, value)
     }
 
-    fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<Json>> {
+    fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<MoveStatus>> {
         self.0.migrations(vhost)
     }
 
-    fn migrate<'a>(
+    fn start_moves<'a>(
         &'a self,
         user: &'a dyn User,
         operator: &'a Client,
         vhost: &'a str,
-        target: Option<(&'a str, &'a str)>,
-        body: Json,
-    ) -> BoxFuture<'a, Result<Json, CommandError>> {
-        self.0.migrate(user, operator, vhost, target, body)
+        request: StartMoves,
+    ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>> {
+        self.0.start_moves(user, operator, vhost, request)
+    }
+
+    fn act_on_move<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        target: (&'a str, &'a str),
+        action: &'a str,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        self.0.act_on_move(user, operator, target, action, is_forced)
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use isthmus_admin::{Api, FederationLink, LinkState, Mesh};
-use isthmus_bridge::State;
+use isthmus_admin::{Api, Mesh};
+use isthmus_api::federation::FederationLink;
 use isthmus_bridge::remote::AmqpUri;
 use isthmus_broker::{Broker, Environment, User};
-use isthmus_federation::{Federation, LinkKind, LinkStatus, Options};
+use isthmus_federation::{Federation, Options};
 use isthmus_model::{CommandError, Table, Value};
 
 use crate::config::Config;
@@ -75,7 +75,7 @@ impl isthmus_admin::Federation for Managed {
     }
 
     fn links(&self) -> Vec<FederationLink> {
-        self.federation.links().into_iter().map(convert).collect()
+        self.federation.links()
     }
 
     fn restart(&self, vhost: &str, id: &str) -> bool {
@@ -94,40 +94,5 @@ impl isthmus_admin::Federation for Managed {
 
     fn without_credentials(&self, uri: &str) -> Option<String> {
         without_credentials(uri)
-    }
-}
-
-fn convert(link: LinkStatus) -> FederationLink {
-    let state = match link.state {
-        State::Starting => LinkState::Starting,
-        State::Running | State::Idle | State::Draining | State::Throttled => LinkState::Running,
-        State::Paused | State::Drained => LinkState::Paused,
-        State::Retrying | State::Stalled => LinkState::Retrying,
-        State::Refused | State::Unroutable => LinkState::Refused,
-        State::Full => LinkState::Full,
-        State::Blocked => LinkState::Blocked,
-    };
-    FederationLink {
-        id: link.id,
-        vhost: link.vhost,
-        is_queue: link.kind == LinkKind::Queue,
-        name: link.name,
-        remote_name: link.remote_name,
-        upstream: link.upstream,
-        is_mesh: link.is_mesh,
-        uri: link.uri,
-        state,
-        error: link.error,
-        since_ms: link.since_ms,
-        is_consuming: link.is_consuming,
-        forwarded: link.forwarded,
-        bytes: link.bytes,
-        repeated: link.repeated,
-        dropped: link.dropped,
-        diverted: link.diverted,
-        discarded: link.discarded,
-        last_diverted: link.last_diverted,
-        rate: link.rate,
-        backlog: link.backlog,
     }
 }

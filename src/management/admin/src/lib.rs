@@ -20,8 +20,8 @@ mod traffic;
 
 pub use api::{
     Api, ApiError, BridgeAction, Bridges, EncryptionFailure, EncryptionOperation,
-    EncryptionRequest, EncryptionRequests, EncryptionResult, Federation, FederationLink,
-    KeyProblems, LinkState, Mesh, MqttMapping, OtherNodes, RequestedFor, local_worker_router,
+    EncryptionRequest, EncryptionRequests, EncryptionResult, Federation,
+    KeyProblems, Mesh, MqttMapping, OtherNodes, RequestedFor, local_worker_router,
 };
 pub use axum::Router;
 pub use console::Console;
@@ -32,5 +32,5 @@ pub use metrics::{
     Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, ReplicaState, Snapshot,
     Traces,
 };
-pub use mirror::{BridgeEnd, BridgeReading, BridgeSource};
+pub use mirror::{BridgeEnd, BridgeSource};
 pub use traffic::ProtocolTraffic;

@@ -3,13 +3,15 @@
 use std::io;
 
 use clap::{Args, Subcommand};
+use isthmus_api::bridges::{BridgeStatus, BridgeTestResult, TestBridge};
+use isthmus_api::common::Object;
 use serde_json::{Value, json};
 
 use super::keys::ago;
 use super::objects::uptime;
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
 
 #[derive(Debug, Args)]
 pub struct BridgesArgs {
@@ -61,43 +63,27 @@ struct Named {
     name: String,
 }
 
-const COLUMNS: [(&str, &str); 10] = [
-    ("vhost", "vhost"),
-    ("name", "name"),
-    ("from", "from"),
-    ("to", "to"),
-    ("state", "state"),
-    ("backlog", "waiting"),
-    ("oldest", "oldest"),
-    ("rate/s", "rate"),
-    ("requests", "counts.requests"),
-    ("last error", "error"),
-];
-
 pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageError> {
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/bridges/{vhost}/{}", segment(name));
     let parameter = |name: &str| format!("/api/parameters/shovel/{vhost}/{}", segment(name));
     let act = |Named { name }: &Named, action| {
-        broker.old_post(&format!("{}/{action}", path(name)), &json!({})).map(drop)
+        broker.post(&format!("{}/{action}", path(name)), &Object::new())
     };
     match args.command.as_ref().unwrap_or(&BridgesCommand::List) {
         BridgesCommand::List => {
             let within = args.vhost.as_ref().map(|_| format!("/{vhost}")).unwrap_or_default();
-            let mut list = broker.old_get(&format!("/api/bridges{within}"))?;
-            list.as_array_mut().into_iter().flatten().filter(|_| !broker.json).for_each(add_words);
-            broker.old_show(&list, &COLUMNS);
-            Ok(())
+            list(broker, &format!("/api/bridges{within}"))
         }
         BridgesCommand::Show(Named { name }) => {
-            broker.old_get(&path(name)).map(|bridge| show(broker, bridge))
+            broker.get(&path(name)).map(|bridge| show(broker, &bridge))
         }
         BridgesCommand::Set { name, definition } => {
-            broker.old_put(&parameter(name), &body(definition)?).map(drop)
+            broker.put(&parameter(name), &body(definition)?)
         }
         BridgesCommand::Test { name, definition } => {
-            let body = definition.as_deref().map_or(Ok(json!({})), body)?;
-            show_test(broker, &broker.old_post(&format!("{}/test", path(name)), &body)?)
+            let body = TestBridge { value: definition.as_deref().map(read).transpose()? };
+            show_test(broker, &broker.post_for(&format!("{}/test", path(name)), &body)?)
         }
         BridgesCommand::Pause(bridge) => act(bridge, "pause"),
         BridgesCommand::Resume(bridge) => act(bridge, "resume"),
@@ -107,63 +93,88 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
     }
 }
 
-/// The request that sets a parameter to `definition`; `-` reads it from standard input.
+/// The request that sets a parameter to `definition`.
 pub(super) fn body(definition: &str) -> Result<Value, ManageError> {
+    Ok(json!({ "value": read(definition)? }))
+}
+
+/// Parses a definition; `-` reads it from standard input.
+fn read(definition: &str) -> Result<Value, ManageError> {
     let text =
         if definition == "-" { io::read_to_string(io::stdin()) } else { Ok(definition.to_owned()) };
     let value = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));
-    let value = value.map_err(|error| {
-        ManageError::Usage(format!("cannot read the definition as JSON: {error}"))
-    })?;
-    Ok(json!({ "value": value }))
+    value
+        .map_err(|error| ManageError::Usage(format!("cannot read the definition as JSON: {error}")))
 }
 
-/// Adds the columns that are for people.
-fn add_words(bridge: &mut Value) {
-    let in_flight = bridge["in_flight"].as_u64().unwrap_or(0);
-    bridge["waiting"] = bridge["backlog"].as_u64().map(|backlog| backlog + in_flight).into();
-    bridge["oldest"] =
-        bridge["oldest_seconds"].as_f64().map(|seconds| uptime(seconds as u64)).into();
-    let last = &bridge["last_error"];
-    bridge["error"] = match (&bridge["reason"], last["text"].as_str()) {
-        (Value::Null, Some(text)) => format!("{text}, {}", cell(&ago(&last["at"]))).into(),
+fn backlog(bridge: &BridgeStatus) -> Option<u64> {
+    bridge.backlog.map(|backlog| backlog + bridge.in_flight)
+}
+
+fn oldest(bridge: &BridgeStatus) -> Option<String> {
+    bridge.oldest_seconds.map(|seconds| uptime(seconds as u64))
+}
+
+fn last_error(bridge: &BridgeStatus) -> Option<String> {
+    match (&bridge.reason, &bridge.last_error) {
+        (None, Some(last)) => Some(format!("{}, {}", last.text, cell(&ago(&json!(last.at))))),
         (reason, _) => reason.clone(),
-    };
-}
-
-fn show(broker: &Broker, mut bridge: Value) {
-    if broker.json {
-        return say(&format!("{bridge:#}"));
-    }
-    add_words(&mut bridge);
-    let more = [
-        ("owner", "owner"),
-        ("in flight", "in_flight"),
-        ("window bytes", "window_bytes"),
-        ("lag seconds", "lag_seconds"),
-    ];
-    let columns = COLUMNS.iter().chain(&more);
-    let fields = columns.filter_map(|(label, field)| Some((*label, bridge.get(field)?)));
-    let counts = bridge["counts"].as_object().into_iter().flatten();
-    for (label, value) in fields.chain(counts.map(|(label, count)| (label.as_str(), count))) {
-        say(&format!("{:16} {}", label.replace('_', " "), cell(value)));
     }
 }
 
-fn show_test(broker: &Broker, result: &Value) -> Result<(), ManageError> {
+fn list(broker: &Broker, path: &str) -> Result<(), ManageError> {
+    let bridges = broker.get::<Vec<BridgeStatus>>(path)?;
+    let text = table!(bridges, |bridge| {
+        "vhost" => bridge.vhost,
+        "name" => bridge.name,
+        "from" => bridge.from,
+        "to" => bridge.to,
+        "state" => bridge.state,
+        "backlog" => backlog(bridge),
+        "oldest" => oldest(bridge),
+        "rate/s" => bridge.rate,
+        "requests" => bridge.counts.requests,
+        "last error" => last_error(bridge),
+    });
+    broker.show(&bridges, &text);
+    Ok(())
+}
+
+fn show(broker: &Broker, bridge: &Reply<BridgeStatus>) {
     if broker.json {
-        say(&format!("{result:#}"));
+        return say(&format!("{:#}", bridge.json));
+    }
+    let line = |label: &str, text: String| say(&format!("{label:16} {text}"));
+    line("vhost", cell(&bridge.vhost));
+    line("name", cell(&bridge.name));
+    if let (Some(from), Some(to)) = (&bridge.from, &bridge.to) {
+        line("from", cell(from));
+        line("to", cell(to));
+    }
+    line("state", cell(&bridge.state));
+    line("backlog", cell(&backlog(bridge)));
+    line("oldest", cell(&oldest(bridge)));
+    line("rate/s", cell(&bridge.rate));
+    line("last error", cell(&last_error(bridge)));
+    line("owner", cell(&bridge.owner));
+    line("in flight", cell(&bridge.in_flight));
+    line("window bytes", cell(&bridge.window_bytes));
+    line("lag seconds", cell(&bridge.lag_seconds));
+    for (name, count) in json!(bridge.counts).as_object().into_iter().flatten() {
+        line(&name.replace('_', " "), cell(count));
+    }
+}
+
+fn show_test(broker: &Broker, result: &Reply<BridgeTestResult>) -> Result<(), ManageError> {
+    if broker.json {
+        say(&format!("{:#}", result.json));
     } else {
-        for end in ["source", "destination"] {
-            say(&format!("{end}: {}", result[end].get("error").map_or("ok".to_owned(), cell)));
+        for (label, end) in [("source", &result.source), ("destination", &result.destination)] {
+            say(&format!("{label}: {}", cell(end.error.as_deref().unwrap_or("ok"))));
         }
-        if !result["message"].is_null() {
-            say(&format!("first message: {}", cell(&result["message"])));
+        if let Some(message) = &result.message {
+            say(&format!("first message: {}", cell(message)));
         }
     }
-    if result["ok"] == true {
-        Ok(())
-    } else {
-        Err(ManageError::Usage("the test failed".to_owned()))
-    }
+    if result.ok { Ok(()) } else { Err(ManageError::Usage("the test failed".to_owned())) }
 }

@@ -1,11 +1,13 @@
 //! `isthmus federation` and `isthmus mesh`
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::common::Object;
+use isthmus_api::federation::{FederationLinkDetails, FederationUpstream, MeshOverview};
+use serde_json::json;
 
 use super::bridges::body;
 use super::objects::list_path;
-use super::table::cell;
+use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
@@ -67,30 +69,6 @@ enum MeshCommand {
     Status,
 }
 
-const LINK_COLUMNS: [(&str, &str); 10] = [
-    ("vhost", "vhost"),
-    ("type", "type"),
-    ("name", "name"),
-    ("upstream", "upstream"),
-    ("state", "state"),
-    ("backlog", "backlog"),
-    ("rate/s", "rate"),
-    ("forwarded", "forwarded"),
-    ("id", "id"),
-    ("error", "error"),
-];
-
-const MEMBER_COLUMNS: [(&str, &str); 8] = [
-    ("member", "name"),
-    ("state", "incoming.state"),
-    ("links", "incoming.links"),
-    ("in/s", "incoming.rate"),
-    ("backlog in", "incoming.backlog"),
-    ("out/s", "outgoing.rate"),
-    ("backlog out", "outgoing.backlog"),
-    ("error", "incoming.error"),
-];
-
 pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref();
     let parameter = |name: &str| {
@@ -103,7 +81,7 @@ pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), M
     match args.command.as_ref().unwrap_or(&FederationCommand::Status { only_down: false }) {
         FederationCommand::Status { only_down } => status(broker, vhost, *only_down),
         FederationCommand::Set { name, definition } => {
-            broker.old_put(&parameter(name), &body(definition)?).map(drop)
+            broker.put(&parameter(name), &body(definition)?)
         }
         FederationCommand::Delete { name } => broker.delete(&parameter(name)),
         FederationCommand::Restart { name } => restart(broker, vhost, name),
@@ -111,36 +89,35 @@ pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), M
     }
 }
 
-fn rows(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+fn describe(upstream: &FederationUpstream) -> String {
+    format!("upstream '{}' in virtual host '{}'", cell(&upstream.name), cell(&upstream.vhost))
 }
 
-fn in_path(object: &Value, field: &str) -> String {
-    segment(object[field].as_str().unwrap_or_default())
-}
-
-fn describe(upstream: &Value) -> String {
-    format!("upstream '{}' in virtual host '{}'", cell(&upstream["name"]), cell(&upstream["vhost"]))
-}
-
-/// Rounds the rate of a link or a summary for a table.
-fn round_rate(object: &mut Value) {
-    object["rate"] = object["rate"].as_f64().map(|rate| rate.round() as u64).into();
-}
-
-fn upstreams(broker: &Broker, vhost: Option<&str>) -> Result<Vec<Value>, ManageError> {
-    let mut upstreams = rows(&broker.old_get("/api/mesh")?["upstreams"]).to_vec();
-    upstreams.retain(|upstream| vhost.is_none_or(|vhost| upstream["vhost"] == vhost));
+fn upstreams(broker: &Broker, vhost: Option<&str>) -> Result<Vec<FederationUpstream>, ManageError> {
+    let mut upstreams = broker.get::<MeshOverview>("/api/mesh")?.body.upstreams;
+    upstreams.retain(|upstream| vhost.is_none_or(|vhost| upstream.vhost == vhost));
     Ok(upstreams)
 }
 
 fn status(broker: &Broker, vhost: Option<&str>, only_down: bool) -> Result<(), ManageError> {
     let state = if only_down { "/state/down" } else { "" };
-    let mut links = broker.old_get(&(list_path("/api/federation-links", vhost) + state))?;
-    links.as_array_mut().into_iter().flatten().filter(|_| !broker.json).for_each(round_rate);
-    broker.old_show(&links, &LINK_COLUMNS);
+    let path = list_path("/api/federation-links", vhost) + state;
+    let links = broker.get::<Vec<FederationLinkDetails>>(&path)?;
+    let text = table!(links, |FederationLinkDetails { link, .. }| {
+        "vhost" => link.vhost,
+        "type" => link.kind,
+        "name" => link.name,
+        "upstream" => link.upstream,
+        "state" => link.state,
+        "backlog" => link.backlog,
+        "rate/s" => link.rate.round() as u64,
+        "forwarded" => link.forwarded,
+        "id" => link.id,
+        "error" => link.error,
+    });
+    broker.show(&links, &text);
     if !broker.json {
-        for upstream in upstreams(broker, vhost)?.iter().filter(|one| one["paused"] == true) {
+        for upstream in upstreams(broker, vhost)?.iter().filter(|one| one.paused) {
             say(&format!("{} is paused; run `isthmus federation resume`", describe(upstream)));
         }
     }
@@ -148,16 +125,16 @@ fn status(broker: &Broker, vhost: Option<&str>, only_down: bool) -> Result<(), M
 }
 
 fn restart(broker: &Broker, vhost: Option<&str>, name: &str) -> Result<(), ManageError> {
-    let links = broker.old_get(&list_path("/api/federation-links", vhost))?;
-    let is_named = |link: &&Value| link["id"] == name || link["upstream"] == name;
-    let links: Vec<&Value> = rows(&links).iter().filter(is_named).collect();
+    let path = list_path("/api/federation-links", vhost);
+    let mut links = broker.get::<Vec<FederationLinkDetails>>(&path)?.body;
+    links.retain(|FederationLinkDetails { link, .. }| link.id == name || *link.upstream == *name);
     if links.is_empty() {
         let text =
             format!("no link has the ID or the upstream '{name}'; see `isthmus federation status`");
         return Err(ManageError::Usage(text));
     }
-    for link in &links {
-        let [vhost, id, node] = ["vhost", "id", "node"].map(|field| in_path(link, field));
+    for FederationLinkDetails { link, node, .. } in &links {
+        let [vhost, id, node] = [&*link.vhost, &link.id, node].map(segment);
         broker.delete(&format!("/api/federation-links/vhost/{vhost}/{id}/{node}/restart"))?;
     }
     say(&match links.len() {
@@ -171,23 +148,23 @@ fn restart(broker: &Broker, vhost: Option<&str>, name: &str) -> Result<(), Manag
 /// An upstream that cannot be resumed does not hold up the others.
 fn resume(broker: &Broker, vhost: Option<&str>, name: Option<&str>) -> Result<(), ManageError> {
     let mut upstreams = upstreams(broker, vhost)?;
-    upstreams.retain(|upstream| name.is_none_or(|name| upstream["name"] == name));
+    upstreams.retain(|upstream| name.is_none_or(|name| upstream.name == name));
     if let Some(name) = name.filter(|_| upstreams.is_empty()) {
         return Err(ManageError::Usage(format!("there is no upstream '{name}'")));
     }
     let (mut resumed, mut errors) = (Vec::new(), Vec::new());
-    for upstream in upstreams.iter().filter(|upstream| upstream["paused"] == true) {
-        let [vhost, name] = ["vhost", "name"].map(|field| in_path(upstream, field));
+    for upstream in upstreams.iter().filter(|upstream| upstream.paused) {
+        let (vhost, name) = (segment(&upstream.vhost), segment(&upstream.name));
         match broker
-            .old_post(&format!("/api/federation-upstreams/{vhost}/{name}/resume"), &json!({}))
+            .post(&format!("/api/federation-upstreams/{vhost}/{name}/resume"), &Object::new())
         {
-            Ok(_) => resumed.push(upstream),
+            Ok(()) => resumed.push(upstream),
             Err(error) => errors.push(format!("{}: {error}", describe(upstream))),
         }
     }
     if broker.json {
-        let names = resumed.iter().map(|one| json!({ "vhost": one["vhost"], "name": one["name"] }));
-        say(&json!({ "resumed": names.collect::<Value>() }).to_string());
+        let names = resumed.iter().map(|one| json!({ "vhost": one.vhost, "name": one.name }));
+        say(&json!({ "resumed": names.collect::<Vec<_>>() }).to_string());
     } else if resumed.is_empty() && errors.is_empty() {
         say("no upstream is paused");
     } else {
@@ -198,31 +175,34 @@ fn resume(broker: &Broker, vhost: Option<&str>, name: Option<&str>) -> Result<()
 
 pub(super) fn mesh(broker: &Broker, args: &MeshArgs) -> Result<(), ManageError> {
     let (None | Some(MeshCommand::Status)) = args.command;
-    let mut mesh = broker.old_get("/api/mesh")?;
+    let mesh = broker.get::<MeshOverview>("/api/mesh")?;
     if broker.json {
-        say(&format!("{mesh:#}"));
+        say(&format!("{:#}", mesh.json));
         return Ok(());
     }
-    if mesh["enabled"] != true {
+    if !mesh.enabled {
         say("this broker is not in a mesh; see [mesh] in the configuration");
         return Ok(());
     }
-    let lines = [
-        ("member", "name"),
-        ("vhosts", "vhosts"),
-        ("queues", "queues"),
-        ("exchanges", "exchanges"),
-    ];
-    for (label, field) in lines {
-        say(&format!("{label:12} {}", cell(&mesh[field])));
-    }
+    let line = |label: &str, text: String| say(&format!("{label:12} {text}"));
+    line("member", cell(&mesh.name));
+    line("vhosts", cell(&mesh.vhosts));
+    line("queues", cell(&mesh.queues));
+    line("exchanges", cell(&mesh.exchanges));
     say("");
-    for member in mesh["members"].as_array_mut().into_iter().flatten() {
-        ["incoming", "outgoing"].into_iter().for_each(|side| round_rate(&mut member[side]));
-    }
-    broker.old_show(&mesh["members"], &MEMBER_COLUMNS);
-    for removed in rows(&mesh["downstreams"]).iter().filter(|one| one["mesh"] == true) {
-        let [name, vhost] = ["name", "vhost"].map(|field| cell(&removed[field]));
+    let members = table!(mesh.members, |member| {
+        "member" => member.name,
+        "state" => member.incoming.state,
+        "links" => member.incoming.links,
+        "in/s" => member.incoming.rate.round() as u64,
+        "backlog in" => member.incoming.backlog,
+        "out/s" => member.outgoing.rate.round() as u64,
+        "backlog out" => member.outgoing.backlog,
+        "error" => member.incoming.error,
+    });
+    say(members.trim_end());
+    for removed in mesh.downstreams.iter().filter(|one| one.mesh) {
+        let (name, vhost) = (cell(&removed.name), cell(&removed.vhost));
         say(&format!(
             "'{name}' is not a member; if it was removed, delete its queues 'mesh: … -> {name}' in \
              virtual host '{vhost}'"

@@ -4,15 +4,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use isthmus_api::common::Object;
+use isthmus_api::queries::{
+    PutQuery, QueryCheck, QueryColumn, QueryEndpoint, QueryInput, QueryOutput, QueryPreview,
+    QueryPreviewPage, QuerySql, QueryState, QueryStatus, QueryWorker,
+};
+use isthmus_api::units::ByteSize;
 use serde_json::{Value, json};
 
 use super::json_file::read_text;
 use super::keys::ago;
-use super::table::{cell, printable};
+use super::table::{cell, printable, table};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
 use crate::complain;
-use isthmus_api::units::ByteSize;
 
 /// How often a preview is asked for new rows.
 const PREVIEW_EVERY: Duration = Duration::from_millis(200);
@@ -88,42 +93,19 @@ struct Create {
     paused: bool,
 }
 
-const COLUMNS: [(&str, &str); 8] = [
-    ("vhost", "vhost"),
-    ("name", "name"),
-    ("state", "state"),
-    ("worker", "worker"),
-    ("lag", "lag"),
-    ("read", "counts.read"),
-    ("written", "counts.written"),
-    ("error", "error.message"),
-];
-
-const WORKER_COLUMNS: [(&str, &str); 5] = [
-    ("name", "name"),
-    ("user", "user"),
-    ("local", "is_local"),
-    ("queries", "queries"),
-    ("max", "queries_max"),
-];
-
 pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError> {
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/queries/{vhost}/{}", segment(name));
     let act = |name, action| {
-        let done = broker.old_post(&format!("{}/{action}", path(name)), &json!({}));
-        done.map(|_| say(&format!("query {name} {action}d")))
+        let done = broker.post(&format!("{}/{action}", path(name)), &Object::new());
+        done.map(|()| say(&format!("query {name} {action}d")))
     };
     match args.command.as_ref().unwrap_or(&QueriesCommand::List) {
         QueriesCommand::List => {
             let within = args.vhost.as_ref().map(|_| format!("/{vhost}")).unwrap_or_default();
-            broker
-                .old_get(&format!("/api/queries{within}"))
-                .map(|list| broker.old_show(&list, &COLUMNS))
+            list(broker, &format!("/api/queries{within}"))
         }
-        QueriesCommand::Show(Named { name }) => {
-            broker.old_get(&path(name)).map(|it| show(broker, &it))
-        }
+        QueriesCommand::Show(Named { name }) => broker.get(&path(name)).map(|it| show(broker, &it)),
         QueriesCommand::Create(args) => create(broker, &path(&args.name), args),
         QueriesCommand::Check { file } => check(broker, &vhost, file),
         QueriesCommand::Preview { file, rows } => preview(broker, &vhost, file, *rows),
@@ -132,128 +114,154 @@ pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError
         QueriesCommand::Delete(Named { name }) => {
             broker.delete(&path(name)).map(|()| say(&format!("query {name} deleted")))
         }
-        QueriesCommand::Workers => {
-            broker.old_get("/api/query-workers").map(|list| broker.old_show(&list, &WORKER_COLUMNS))
-        }
+        QueriesCommand::Workers => workers(broker),
     }
 }
 
-fn create(broker: &Broker, path: &str, args: &Create) -> Result<(), ManageError> {
-    let body = json!({
-        "sql": read_text(&args.file)?,
-        "memory_limit_bytes": args.memory_limit.map(|size| size.0),
-        "owner": args.owner,
-        "discard_state": args.discard_state,
-        "paused": args.paused.then_some(true),
+fn list(broker: &Broker, path: &str) -> Result<(), ManageError> {
+    let queries = broker.get::<Vec<QueryStatus>>(path)?;
+    let text = table!(queries, |query| {
+        "vhost" => query.vhost,
+        "name" => query.name,
+        "state" => query.state,
+        "worker" => query.worker,
+        "lag" => query.lag,
+        "read" => query.counts.read,
+        "written" => query.counts.written,
+        "error" => query.error.as_ref().map(|error| &error.message),
     });
+    broker.show(&queries, &text);
+    Ok(())
+}
+
+fn workers(broker: &Broker) -> Result<(), ManageError> {
+    let workers = broker.get::<Vec<QueryWorker>>("/api/query-workers")?;
+    let text = table!(workers, |worker| {
+        "name" => worker.name,
+        "user" => worker.user,
+        "local" => worker.is_local,
+        "queries" => worker.queries,
+        "max" => worker.queries_max,
+    });
+    broker.show(&workers, &text);
+    Ok(())
+}
+
+fn create(broker: &Broker, path: &str, args: &Create) -> Result<(), ManageError> {
+    let body = PutQuery {
+        sql: read_text(&args.file)?,
+        memory_limit_bytes: args.memory_limit.map(|size| size.0),
+        owner: args.owner.clone(),
+        discard_state: args.discard_state,
+        paused: args.paused.then_some(true),
+    };
     let exists = broker.api.answer("GET", path, None)?.0 == 200;
     if exists && !args.replace {
         let why = format!("query '{}' exists; add --replace to change it", printable(&args.name));
         return Err(ManageError::Usage(why));
     }
-    broker.old_put(path, &body)?;
+    broker.put(path, &body)?;
     say(&format!("query {} {}", args.name, if exists { "replaced" } else { "created" }));
     Ok(())
 }
 
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+fn show_tables<'a>(inputs: impl Iterator<Item = &'a QueryInput>, outputs: &[QueryOutput]) {
+    let line = |label: &str, endpoint: &QueryEndpoint| {
+        say(&format!("{label:16} {} {}", cell(&endpoint.connector), cell(&endpoint.name)));
+    };
+    inputs.for_each(|input| line("reads", &input.source));
+    outputs.iter().flat_map(|output| &output.target).for_each(|target| line("writes", target));
 }
 
-/// Prints the inputs and outputs of a plan or a query.
-fn show_tables(plan: &Value) {
-    for (label, list, field) in [("reads", "inputs", "source"), ("writes", "outputs", "target")] {
-        let endpoints = items(&plan[list]).iter().map(|table| &table[field]);
-        for endpoint in endpoints.filter(|endpoint| !endpoint.is_null()) {
-            say(&format!(
-                "{label:16} {} {}",
-                cell(&endpoint["connector"]),
-                cell(&endpoint["name"])
-            ));
-        }
-    }
-}
-
-fn show(broker: &Broker, query: &Value) {
+fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     if broker.json {
-        return say(&format!("{query:#}"));
+        return say(&format!("{:#}", query.json));
     }
-    let line = |label: &str, value: &Value| say(&format!("{label:16} {}", cell(value)));
-    let size = |field: &str| query[field].as_u64().map(ByteSize::rounded).into();
-    for field in ["vhost", "name", "state", "owner", "worker", "restarts", "lag"] {
-        line(field, &query[field]);
+    let line = |label: &str, text: String| say(&format!("{label:16} {text}"));
+    line("vhost", cell(&query.vhost));
+    line("name", cell(&query.name));
+    line("state", cell(&query.state));
+    line("owner", cell(&query.owner));
+    line("worker", cell(&query.worker));
+    line("restarts", cell(&query.restarts));
+    line("lag", cell(&query.lag));
+    line("error", cell(&query.error.as_ref().map(|error| &error.message)));
+    line("watermark", cell(&ago(&json!(query.watermark_ms))));
+    line("last commit", cell(&ago(&json!(query.last_commit_ms))));
+    line("state size", ByteSize::rounded(query.state_bytes));
+    line("memory", ByteSize::rounded(query.memory_bytes));
+    line("memory limit", ByteSize::rounded(query.memory_limit_bytes));
+    for (label, count) in query.counts.by_result() {
+        line(label, count.to_string());
     }
-    line("error", &query["error"]["message"]);
-    line("watermark", &ago(&query["watermark_ms"]));
-    line("last commit", &ago(&query["last_commit_ms"]));
-    line("state size", &size("state_bytes"));
-    line("memory", &size("memory_bytes"));
-    line("memory limit", &size("memory_limit_bytes"));
-    for count in ["read", "written", "late", "unreadable", "failed", "missed"] {
-        line(count, &query["counts"][count]);
-    }
-    show_tables(query);
-    line("rejected records", &query["rejected_stream"]);
+    show_tables(query.inputs.iter().map(|status| &status.input), &query.outputs);
+    line("rejected records", cell(&query.rejected_stream));
     say("");
-    for line in query["sql"].as_str().unwrap_or_default().lines() {
+    for line in query.sql.lines() {
         say(&printable(&line.replace('\t', "    ")));
     }
 }
 
 fn check(broker: &Broker, vhost: &str, file: &Path) -> Result<(), ManageError> {
-    let body = json!({ "sql": read_text(file)? });
-    let plan = broker.old_post(&format!("/api/query-checks/{vhost}"), &body)?;
+    let body = QuerySql { sql: read_text(file)? };
+    let plan = broker.post_for::<QueryCheck>(&format!("/api/query-checks/{vhost}"), &body)?;
     if broker.json {
-        say(&format!("{plan:#}"));
+        say(&format!("{:#}", plan.json));
     } else {
-        show_tables(&plan);
+        show_tables(plan.inputs.iter(), &plan.outputs);
     }
-    plan.get("warning").map_or(Ok(()), |warning| Err(ManageError::Usage(cell(warning))))
+    plan.warning.as_ref().map_or(Ok(()), |warning| Err(ManageError::Usage(cell(warning))))
 }
 
 fn preview(broker: &Broker, vhost: &str, file: &Path, rows: u64) -> Result<(), ManageError> {
     let previews = format!("/api/query-previews/{vhost}");
-    let started = broker.old_post(&previews, &json!({ "sql": read_text(file)? }))?;
-    let path = format!("{previews}/{}", segment(started["id"].as_str().unwrap_or_default()));
-    let result = follow(broker, &path, &started["outputs"], rows);
+    let started =
+        broker.post_for::<QueryPreview>(&previews, &QuerySql { sql: read_text(file)? })?;
+    let path = format!("{previews}/{}", segment(&started.id));
+    let result = follow(broker, &path, &started.outputs, rows);
     // It would also end by itself.
     broker.delete(&path).ok();
     result
 }
 
 /// Prints results to standard output, and rejected records to standard error.
-fn follow(broker: &Broker, path: &str, outputs: &Value, mut left: u64) -> Result<(), ManageError> {
+fn follow(
+    broker: &Broker,
+    path: &str,
+    outputs: &[QueryOutput],
+    mut left: u64,
+) -> Result<(), ManageError> {
     let mut after = 0;
     loop {
-        let page = broker.old_get(&format!("{path}?after={after}"))?;
-        let next = page["next"].as_u64().unwrap_or(after);
-        let skipped = next.saturating_sub(after + items(&page["rows"]).len() as u64);
+        let page = broker.get::<QueryPreviewPage>(&format!("{path}?after={after}"))?;
+        let skipped = page.next.saturating_sub(after + page.rows.len() as u64);
         if skipped > 0 {
             complain(&format!("skipped {skipped} rows: a preview keeps only the latest"));
         }
-        for row in items(&page["rows"]) {
-            let Some(output) = row["output"].as_u64() else {
-                complain(&format!("rejected: {}", cell(&row["row"])));
+        for row in &page.rows {
+            let Some(output) = row.output else {
+                complain(&format!("rejected: {}", cell(&row.row)));
                 continue;
             };
-            say(&in_order(&row["row"], items(&outputs[output as usize]["columns"])));
+            let columns = outputs.get(output).map_or(&[][..], |output| &output.columns);
+            say(&in_order(&row.row, columns));
             left -= 1;
             if left == 0 {
                 return Ok(());
             }
         }
-        match page["state"].as_str() {
-            Some("running") => after = next,
-            Some("finished") => return Ok(()),
-            _ => return Err(ManageError::Usage(cell(&page["error"]["message"]))),
+        match page.state {
+            QueryState::Running => after = page.next,
+            QueryState::Finished => return Ok(()),
+            _ => return Err(ManageError::Usage(cell(&page.body.error.map(|error| error.message)))),
         }
         std::thread::sleep(PREVIEW_EVERY);
     }
 }
 
 /// The JSON of a row, with its fields in the order of the columns.
-fn in_order(row: &Value, columns: &[Value]) -> String {
-    let place = |name: &str| columns.iter().position(|column| column["name"] == name);
+fn in_order(row: &Value, columns: &[QueryColumn]) -> String {
+    let place = |name: &str| columns.iter().position(|column| column.name == name);
     let mut fields = Vec::from_iter(row.as_object().into_iter().flatten());
     fields.sort_by_key(|(name, _)| place(name));
     let fields = fields.iter().map(|(name, value)| format!("{}:{value}", json!(name)));

@@ -55,5 +55,5 @@ pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};
 pub use manage::Action;
 pub use message::{Id, Message, Receipt};
 pub use meter::State;
-pub use outline::{End, Reading};
+pub use outline::End;
 pub use supervisor::{Bridges, Users};

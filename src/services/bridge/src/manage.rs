@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::bridges::{BridgeEndTest, BridgeTestResult};
 use isthmus_broker::{Client, Environment, User};
 use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
@@ -233,7 +234,7 @@ impl Bridges {
         user: &'a dyn User,
         (vhost, name): (&str, &str),
         value: Option<Value>,
-    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+    ) -> BoxFuture<'a, Result<BridgeTestResult, CommandError>> {
         let key = Key::new(vhost, name);
         Box::pin(async move {
             let plan = match (value, self.shared.plan(&key)) {
@@ -250,21 +251,18 @@ impl Bridges {
                 outcome(async { open_source(&cx).await?.close().await }),
                 outcome(async { open_destination(&cx).await?.close().await }),
             );
-            let ok = source["ok"] == true && destination["ok"] == true;
             let message = sample(&cx, user).await;
-            Ok(
-                json!({ "ok": ok, "source": source, "destination": destination, "message": message }),
-            )
+            Ok(BridgeTestResult { ok: source.ok && destination.ok, source, destination, message })
         })
     }
 }
 
-async fn outcome(test: impl Future<Output = Result<(), Failure>>) -> Json {
-    match tokio::time::timeout(TEST_TIMEOUT, test).await {
-        Ok(Ok(())) => json!({ "ok": true }),
-        Ok(Err(failure)) => json!({ "ok": false, "error": &*failure.text }),
-        Err(_) => json!({ "ok": false, "error": "timed out" }),
-    }
+async fn outcome(test: impl Future<Output = Result<(), Failure>>) -> BridgeEndTest {
+    let error = match tokio::time::timeout(TEST_TIMEOUT, test).await {
+        Ok(result) => result.err().map(|failure| failure.text.to_string()),
+        Err(_) => Some("timed out".to_owned()),
+    };
+    BridgeEndTest { ok: error.is_none(), error }
 }
 
 async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use isthmus_api::bridges::BridgeCounts;
+pub use isthmus_api::bridges::BridgeState as State;
 use isthmus_broker::Environment;
 use parking_lot::{Mutex, MutexGuard};
-use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::aws::outbound::History;
@@ -19,70 +20,12 @@ pub(crate) const REQUEST_BUCKETS_S: [f64; 8] = [0.002, 0.01, 0.025, 0.1, 0.25, 1
 /// A lasting failure is logged again after this long.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a bridge is doing; `docs/guides/bridges.md` explains each.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum State {
-    /// Connecting.
-    #[default]
-    Starting,
-    /// Moving messages.
-    Running,
-    /// No messages are waiting.
-    Idle,
-    /// The other side limits the request rate.
-    Throttled,
-    /// Messages are in flight, and none is confirmed.
-    Stalled,
-    /// The destination has an alarm.
-    Blocked,
-    /// A temporary failure.
-    Retrying,
-    /// A failure that an operator must fix.
-    Refused,
-    /// The destination routes a message to no queue.
-    Unroutable,
-    /// A destination queue is full.
-    Full,
-    /// Stopped until it is resumed.
-    Paused,
-    /// Moving the backlog, before it pauses.
-    Draining,
-    /// Paused after a drain.
-    Drained,
-}
-
 /// The parts of a bridge that fail and recover independently.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part {
     Source,
     Destination,
     DeadLetters,
-}
-
-/// Totals since this node began to run the bridge.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Counts {
-    pub(crate) forwarded: u64,
-    pub(crate) bytes: u64,
-    /// Sent again, although the destination may have had them.
-    pub(crate) repeated: u64,
-    /// Recognised by their notes, and not stored again.
-    pub(crate) deduplicated: u64,
-    pub(crate) rejected: u64,
-    /// Attempts that a function has failed.
-    pub(crate) failed: u64,
-    pub(crate) filtered: u64,
-    pub(crate) looped: u64,
-    pub(crate) unroutable: u64,
-    /// Not sent, because their time to live had run out.
-    pub(crate) expired: u64,
-    /// Messages that lost headers on their way to AWS.
-    pub(crate) trimmed: u64,
-    /// Reports that a source with shards has, or may have, removed unread records.
-    pub(crate) gaps: u64,
-    pub(crate) requests: u64,
-    pub(crate) requests_failed: u64,
 }
 
 /// The latest failure.
@@ -104,7 +47,7 @@ pub(crate) struct Stats {
     /// By [`Part`].
     pub(crate) failures: [Option<Failure>; 3],
     pub(crate) last_error: Option<LastError>,
-    pub(crate) counts: Counts,
+    pub(crate) counts: BridgeCounts,
     pub(crate) request_buckets: [u64; REQUEST_BUCKETS_S.len()],
     pub(crate) request_time: Duration,
     /// Messages that wait at the source.

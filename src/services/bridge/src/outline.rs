@@ -2,40 +2,23 @@
 
 use std::sync::Arc;
 
+use isthmus_api::bridges::BridgeReading;
 use isthmus_model::Destination;
 
 use crate::definition::{Input, Output};
-use crate::meter::State;
 use crate::stored::{Key, Owner};
 use crate::supervisor::Bridges;
-
-/// A bridge at one moment.
-#[derive(Clone, Debug)]
-pub struct Reading {
-    /// Its virtual host.
-    pub vhost: Arc<str>,
-    /// Its name.
-    pub name: Arc<str>,
-    /// What it is doing.
-    pub state: State,
-    /// Messages that it has forwarded since it was started.
-    pub forwarded: u64,
-    /// Messages that wait at its source, if it knows.
-    pub backlog: Option<u64>,
-    /// Messages taken from the source and not yet settled.
-    pub in_flight: u64,
-}
 
 /// The kind of an end, and its virtual host and queue or exchange if it is a fixed place in this broker.
 pub type End = (String, Option<(String, Destination)>);
 
 impl Bridges {
     /// Every bridge. No definition is parsed for this.
-    pub fn readings(&self) -> Vec<Reading> {
+    pub fn readings(&self) -> Vec<BridgeReading> {
         self.each_meter(|key, meter| {
             let stats = meter.lock();
             let failure = stats.failures.iter().flatten().next();
-            Reading {
+            BridgeReading {
                 vhost: Arc::clone(&key.vhost),
                 name: Arc::clone(&key.name),
                 state: failure.map_or(stats.state, |failure| failure.state),

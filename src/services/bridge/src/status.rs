@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::bridges::{
+    BridgeEnds, BridgeError, BridgeRequestDurations, BridgeSourceQueue, BridgeStatus, BridgeType,
+};
 use isthmus_broker::Unrestricted;
-use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
 use crate::definition::{Consuming, Definition, Input, declares_stream};
@@ -22,8 +24,8 @@ fn seconds(duration: Duration) -> f64 {
 }
 
 /// An end in a few words, such as `queue orders at billing.example`.
-fn in_words(status: &Json, end: &str) -> String {
-    let field = |name: &str| status[format!("{end}_{name}")].as_str();
+fn describe(definition: &Definition, end: &str) -> String {
+    let field = |name: &str| definition.shown(&format!("{end}-{name}"));
     // Only registered kinds have no URI.
     let Some(uri) = field("uri") else { return field("protocol").unwrap_or_default().to_owned() };
     if let Some(service @ ("sqs" | "sns")) = field("protocol") {
@@ -39,18 +41,44 @@ fn in_words(status: &Json, end: &str) -> String {
     if field("protocol") == Some("kinesis") {
         return format!("Kinesis {}", uri.rsplit('/').next().unwrap_or(uri));
     }
-    let kinds = ["super_stream", "queue", "exchange", "address", "topic", "topics", "client_id"];
+    let kinds = ["super-stream", "queue", "exchange", "address", "topic", "topics", "client-id"];
     let mut words = kinds
         .iter()
-        .find_map(|kind| Some(format!("{} {}", kind.replace('_', " "), field(kind)?)))
+        .find_map(|kind| Some(format!("{} {}", kind.replace('-', " "), field(kind)?)))
         .unwrap_or_else(|| "same address".to_owned());
-    words.extend(field("exchange_key").map(|key| format!(" ({key})")));
+    words.extend(field("exchange-key").map(|key| format!(" ({key})")));
     match uri.split_once("://").map_or("", |(_, place)| place) {
         "" => words,
         vhost if vhost.starts_with('/') => {
             format!("{words} in vhost {}", vhost[1..].replace("%2F", "/"))
         }
         server => format!("{words} at {server}"),
+    }
+}
+
+fn ends(definition: &Definition) -> BridgeEnds {
+    let key = |key| definition.shown(key).map(str::to_owned);
+    BridgeEnds {
+        src_protocol: key("src-protocol"),
+        src_uri: key("src-uri"),
+        src_super_stream: key("src-super-stream"),
+        src_queue: key("src-queue"),
+        src_exchange: key("src-exchange"),
+        src_exchange_key: key("src-exchange-key"),
+        src_address: key("src-address"),
+        src_topic: key("src-topic"),
+        src_topics: key("src-topics"),
+        src_client_id: key("src-client-id"),
+        dest_protocol: key("dest-protocol"),
+        dest_uri: key("dest-uri"),
+        dest_super_stream: key("dest-super-stream"),
+        dest_queue: key("dest-queue"),
+        dest_exchange: key("dest-exchange"),
+        dest_exchange_key: key("dest-exchange-key"),
+        dest_address: key("dest-address"),
+        dest_topic: key("dest-topic"),
+        dest_topics: key("dest-topics"),
+        dest_client_id: key("dest-client-id"),
     }
 }
 
@@ -73,7 +101,7 @@ impl Bridges {
         &'a self,
         vhost: Option<&'a str>,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, Vec<Json>> {
+    ) -> BoxFuture<'a, Vec<BridgeStatus>> {
         Box::pin(async move {
             let mut all = Vec::new();
             for (key, plan, meter) in self.running() {
@@ -99,7 +127,7 @@ impl Bridges {
     }
 
     /// The status of all bridges, without asking their source queues.
-    pub fn summaries(&self) -> Vec<Json> {
+    pub fn summaries(&self) -> Vec<BridgeStatus> {
         let summary = |(key, plan, meter): (Key, Plan, Arc<Meter>)| {
             let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
             let stats = meter.lock().clone();
@@ -114,54 +142,54 @@ impl Bridges {
         meter: &Meter,
         definition: &Result<Definition, String>,
         stats: &Stats,
-    ) -> Json {
+    ) -> BridgeStatus {
         let failure = stats.failures.iter().flatten().next();
         let reason = (definition.as_ref().err().map(String::as_str))
             .or(failure.map(|failure| &*failure.text))
             .or((plan.owner == Owner::Nobody).then_some(NO_OWNER));
-        let last_error = stats.last_error.as_ref().map(|last| {
-            json!({
-                "text": &*last.failure.text,
-                "since": last.since_ms,
-                "at": last.at_ms,
-                "count": last.count,
-                "retry_in_seconds": failure.map(|_| seconds(last.retry_at - Instant::now())),
-            })
+        let last_error = stats.last_error.as_ref().map(|last| BridgeError {
+            text: last.failure.text.to_string(),
+            since: last.since_ms,
+            at: last.at_ms,
+            count: last.count,
+            retry_in_seconds: failure.map(|_| seconds(last.retry_at - Instant::now())),
         });
         let without_progress = stats.progress_at.map_or(meter.age(), |at| at.elapsed());
-        let buckets: Vec<_> = REQUEST_BUCKETS_S.iter().zip(stats.request_buckets).collect();
-        let mut status = json!({
-            "name": &*key.name,
-            "vhost": &*key.vhost,
-            "type": if plan.owner == Owner::File { "static" } else { "dynamic" },
-            "owner": plan.owner.name(),
-            "state": failure.map_or(stats.state, |failure| failure.state),
-            "reason": reason,
-            "last_error": last_error,
-            "since": meter.since_ms,
-            "backlog": stats.backlog,
-            "in_flight": stats.in_flight,
-            "window_bytes": stats.window_bytes,
-            "oldest_seconds": stats.oldest.map(seconds),
-            "lag_seconds": stats.lag.map(seconds),
-            "rate": stats.rate.round() as u64,
-            "last_progress_seconds": seconds(without_progress),
-            "remaining": stats.remaining,
-            "counts": stats.counts,
-            "request_seconds": { "sum": seconds(stats.request_time), "buckets": buckets },
+        let buckets = REQUEST_BUCKETS_S.into_iter().zip(stats.request_buckets).collect();
+        let source_queue = local_source(plan, definition).map(|(vhost, from)| BridgeSourceQueue {
+            vhost: vhost.into(),
+            name: from.queue.name.as_str().into(),
+            offset_name: from.offset_name().to_owned(),
+            kind: None,
         });
-        for (field, text) in definition.iter().flat_map(|definition| &definition.shown) {
-            status[field.replace('-', "_")] = text.as_str().into();
+        let definition = definition.as_ref().ok();
+        BridgeStatus {
+            name: key.name.to_string(),
+            vhost: key.vhost.to_string(),
+            // The HTTP handler sets it.
+            node: String::new(),
+            kind: if plan.owner == Owner::File { BridgeType::Static } else { BridgeType::Dynamic },
+            owner: plan.owner.name().map(str::to_owned),
+            state: failure.map_or(stats.state, |failure| failure.state),
+            reason: reason.map(str::to_owned),
+            last_error,
+            since: meter.since_ms,
+            backlog: stats.backlog,
+            in_flight: stats.in_flight,
+            window_bytes: stats.window_bytes,
+            oldest_seconds: stats.oldest.map(seconds),
+            lag_seconds: stats.lag.map(seconds),
+            rate: stats.rate.round() as u64,
+            last_progress_seconds: seconds(without_progress),
+            remaining: stats.remaining,
+            counts: stats.counts.clone(),
+            request_seconds: BridgeRequestDurations { sum: seconds(stats.request_time), buckets },
+            ends: definition.map(ends).unwrap_or_default(),
+            source_queue,
+            dead_letter_queue: definition.map(|definition| definition.dead_letter_queue.clone()),
+            from: definition.map(|definition| describe(definition, "src")),
+            to: definition.map(|definition| describe(definition, "dest")),
         }
-        if let Some((vhost, from)) = local_source(plan, definition) {
-            status["source_queue"] = json!({ "vhost": vhost, "name": from.queue.name, "offset_name": from.offset_name() });
-        }
-        if let Ok(definition) = definition {
-            status["dead_letter_queue"] = definition.dead_letter_queue.as_str().into();
-            (status["from"], status["to"]) =
-                (in_words(&status, "src").into(), in_words(&status, "dest").into());
-        }
-        status
     }
 
     /// Asks a local source queue itself, so that a paused or failing bridge shows its lag too.

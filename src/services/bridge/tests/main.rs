@@ -74,8 +74,8 @@ async fn messages_pass_from_a_registered_source_through_a_queue_to_a_registered_
     assert_eq!(memory.bodies("out"), bodies);
 
     let status = bridges.list(Some("/"), Some("import")).await.remove(0);
-    assert_eq!((&status["from"], &status["to"]), (&json!("memory"), &json!("queue jobs")));
-    assert_eq!(status["counts"]["forwarded"], 50);
+    assert_eq!([status.from.unwrap(), status.to.unwrap()], ["memory", "queue jobs"]);
+    assert_eq!(status.counts.forwarded, 50);
 }
 
 #[tokio::test]

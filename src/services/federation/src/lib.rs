@@ -14,9 +14,9 @@ mod status;
 mod supervisor;
 mod upstream;
 
+pub use isthmus_api::federation::{FederationLink, LinkState};
 #[doc(hidden)]
 pub use link::fuzzing;
 pub use mesh::MeshConfig;
 pub use service::{Federation, Options};
-pub use status::{LinkKind, LinkStatus};
 pub use upstream::{UPSTREAM, UPSTREAM_SET};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_api::federation::LinkKind;
 use isthmus_model::federation::MeshScope;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
 
 use crate::link::{mesh_name, reply_buffer_name};
 use crate::service::Shared;
-use crate::status::LinkKind;
 use crate::supervisor::View;
 
 /// The scope in a virtual host of the mesh, if that exists.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use isthmus_api::federation::FederationLink;
 use isthmus_bridge::Users;
 use isthmus_bridge::remote::{Dial, Itself, Trust};
 use isthmus_broker::{Broker, Client, Environment, LeaderService, Peer, ServiceRunner, User};
@@ -17,7 +18,6 @@ use crate::amqp::Pool;
 use crate::link::Routes;
 use crate::mesh::MeshConfig;
 use crate::rules::{EXTERNAL_OWNER, OWNER, VALUE};
-use crate::status::LinkStatus;
 use crate::supervisor::{Slots, supervise};
 use crate::upstream::{Settings, UPSTREAM_SET, Upstream, read_set};
 
@@ -154,7 +154,7 @@ impl Federation {
     }
 
     /// All links, by virtual host, kind and name. None where this node does not lead.
-    pub fn links(&self) -> Vec<LinkStatus> {
+    pub fn links(&self) -> Vec<FederationLink> {
         let meters = self.slots.lock().as_ref().map(Slots::meters).unwrap_or_default();
         meters.iter().map(|meter| meter.status()).collect()
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_api::federation::LinkKind;
 use isthmus_broker::{Federated, Topology};
 use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{BindingDef, Destination, QueueId, SettingKey, Table, Value};
@@ -15,7 +16,7 @@ use crate::link::{
 use crate::rules::{Inputs, Rules, VALUE, cluster_name_key};
 use crate::scope;
 use crate::service::{Federation, Shared};
-use crate::status::{LinkKind, Meter};
+use crate::status::Meter;
 
 /// Changes are collected for this long, so that the cost does not grow with their rate.
 const PACE: Duration = Duration::from_millis(10);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use isthmus_bridge::State;
+use isthmus_federation::LinkState;
 use isthmus_storage::SimStorage;
 use isthmus_storage::fs::Rng;
 use isthmus_storage::threads::Simulation;
@@ -177,7 +177,7 @@ impl Mesh {
     fn broken_link(&self) -> Option<Violation> {
         self.sites.iter().zip(MEMBERS).find_map(|(site, (name, _))| {
             let links = site.links();
-            match links.iter().find(|link| link.state != State::Running) {
+            match links.iter().find(|link| link.state != LinkState::Running) {
                 Some(link) => Some(format!("a link of {name} does not run: {link:?}")),
                 None => (links.len() != LINKS_PER_MEMBER)
                     .then(|| format!("{name} has {} links", links.len())),

@@ -11,7 +11,7 @@ use isthmus_bridge::remote::{AmqpUri, Dial, Trust};
 use isthmus_broker::{Broker, Closing, Environment, Peer, ServiceRunner};
 use isthmus_cluster::peer::Listen;
 use isthmus_contract::Session;
-use isthmus_federation::{Federation, LinkStatus, MeshConfig, Options};
+use isthmus_federation::{Federation, FederationLink, MeshConfig, Options};
 use isthmus_outbound::Stream;
 use isthmus_storage::threads::Simulation;
 use isthmus_test_users::AcceptAll;
@@ -103,7 +103,7 @@ impl Site {
     }
 
     /// The links of whichever node leads.
-    pub(super) fn links(&self) -> Vec<LinkStatus> {
+    pub(super) fn links(&self) -> Vec<FederationLink> {
         let services = self.services.lock();
         services.values().filter_map(Weak::upgrade).flat_map(|service| service.links()).collect()
     }

@@ -107,7 +107,7 @@ pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
 pub use self::encryption::{EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems};
 pub use self::error::ApiError;
-pub use self::federation::{Federation, FederationLink, LinkState, Mesh};
+pub use self::federation::{Federation, Mesh};
 pub use self::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::login::{Cookies, Failures};
 pub use self::mqtt::MqttMapping;

@@ -42,7 +42,7 @@ pub(crate) use self::roster::{
     Member, Roster, connection_name, host_name, is_internal, session_name,
 };
 pub(crate) use self::routing::{BRIDGE_SERIES, Bridge, EXCHANGE_SERIES, Routing, TOPIC_SERIES};
-pub use self::sources::{BridgeEnd, BridgeReading, BridgeSource};
+pub use self::sources::{BridgeEnd, BridgeSource};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
 use crate::ProtocolTraffic;
 use crate::traffic::PROTOCOLS;

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_api::aws::{TopicMetrics, TopicSource};
+use isthmus_api::bridges::BridgeReading;
 use isthmus_broker::{Broker, Leader, Links, Named, Stop};
 use isthmus_model::{Destination, SettingKey, SettingKind};
 
 use super::aws_streams::StreamHistories;
 use super::histories::{Histories, Name};
 use super::links::RecentLinks;
-use super::sources::{BridgeEnd, BridgeReading, BridgeSource};
+use super::sources::{BridgeEnd, BridgeSource};
 use super::track::Point;
 use super::{now_ms, paced};
 use crate::pace;

@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Map, Value, json};
+use isthmus_api::migrations::{
+    MoveActionOptions, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
+};
+use serde_json::{Value, json};
 
 use super::running::source_password;
 use super::{progress, status};
@@ -107,26 +110,31 @@ fn option(text: &str) -> Result<(String, Value), ManageError> {
 }
 
 impl MoveArgs {
-    fn request(&self) -> Result<Value, ManageError> {
+    fn request(&self) -> Result<StartMoves, ManageError> {
         let management_password = std::env::var(MANAGEMENT_PASSWORD_VARIABLE).ok();
         let management = self.management.iter().filter(|_| management_password.is_none());
         let login = self.from.iter().chain(management).find_map(|uri| lacks_password(uri));
         let file = self.source_password_file.as_ref();
         let password = login.map(|(user, server)| source_password(file, None, user, server));
-        let subscriptions = self.subscription.as_chunks().0.iter().map(|[client, name, topic, selector]| {
-            json!({ "client_id": client, "name": name, "topic": topic, "selector": selector })
-        });
-        Ok(json!({
-            "from": self.from,
-            "password": password.transpose()?,
-            "management": self.management,
-            "management_password": management_password,
-            "names": self.chosen.names,
-            "all": self.chosen.all,
-            "subscriptions": subscriptions.collect::<Vec<_>>(),
-            "owner": self.owner,
-            "options": self.option.iter().map(|text| option(text)).collect::<Result<Map<_, _>, _>>()?,
-        }))
+        let subscription = |[client_id, name, topic, selector]: [String; 4]| OldSubscription {
+            client_id,
+            name,
+            topic,
+            selector,
+            ..OldSubscription::default()
+        };
+        let subscriptions = self.subscription.as_chunks().0.iter().cloned().map(subscription);
+        Ok(StartMoves {
+            from: self.from.clone(),
+            password: password.transpose()?,
+            management: self.management.clone(),
+            management_password,
+            names: self.chosen.names.clone(),
+            all: self.chosen.all,
+            subscriptions: subscriptions.collect(),
+            owner: self.owner.clone(),
+            options: self.option.iter().map(|text| option(text)).collect::<Result<_, _>>()?,
+        })
     }
 }
 
@@ -142,7 +150,7 @@ impl Chosen {
     fn act(&self, broker: &Broker, action: &str, force: bool) -> Result<Results, ManageError> {
         let mut names = self.names.clone();
         if self.all {
-            names = status::list(broker, &self.path())?.iter().map(status::name).collect();
+            names = status::list(broker, &self.path())?.into_iter().map(|one| one.name).collect();
         }
         if names.is_empty() {
             let text = if self.all { "there are no moves" } else { "name a queue, or use --all" };
@@ -152,8 +160,8 @@ impl Chosen {
         let each = names.into_iter().enumerate().map(|(done, name)| {
             display.show(&format!("{action}: {done} of {count}; if interrupted, run it again"));
             let path = format!("{}/{}/{action}", self.path(), segment(&name));
-            match broker.old_post(&path, &json!({ "force": force })) {
-                Ok(_) => Ok((name, None)),
+            match broker.post(&path, &MoveActionOptions { force }) {
+                Ok(()) => Ok((name, None)),
                 Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
                     Ok((name, Some(format!("vhost '{}' has no such move", self.vhost))))
                 }
@@ -229,9 +237,9 @@ pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError>
         args.chosen.act(broker, "resume", args.force)?
     } else {
         refuse_own_listeners(broker, &args.from)?;
-        let answer = broker.old_post(&args.chosen.path(), &args.request()?)?;
-        let each = answer.as_array().into_iter().flatten();
-        each.map(|one| (status::name(one), one["error"].as_str().map(str::to_owned))).collect()
+        let results: Vec<StartMoveResult> =
+            broker.post_for(&args.chosen.path(), &args.request()?)?.body;
+        results.into_iter().map(|result| (result.name, result.error)).collect()
     };
     args.chosen.follow(broker, &results, args.detach)
 }
@@ -244,13 +252,13 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
     // Finishing deletes the counts.
     let before = status::list(broker, &args.chosen.path())?;
     let results = args.chosen.act(broker, "finish", args.force)?;
-    let is_finished = |one: &&Value| results.contains(&(status::name(one), None));
+    let is_finished = |one: &&MoveStatus| results.contains(&(one.name.clone(), None));
     let finished: Vec<_> = before.iter().filter(is_finished).collect();
     if broker.json {
         say(&format!("{:#}", json!(finished)));
     } else {
         for one in finished {
-            say(&format!("{}: finished; {}", cell(&one["name"]), status::totals(one).join("; ")));
+            say(&format!("{}: finished; {}", cell(&one.name), status::totals(one).join("; ")));
         }
     }
     report(&results)

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use isthmus_api::migrations::{MoveDirection, MoveState, MoveStatus};
 
 use super::status;
 use crate::objects::uptime;
@@ -28,10 +28,9 @@ const BAR_WIDTH: u64 = 24;
 const LINE_CHARS_MAX: usize = 79;
 
 /// The messages that a move has taken in its direction, and those that are left if that is known.
-fn counts(one: &Value) -> (u64, Option<u64>) {
-    let (leg, left) =
-        if one["direction"] == "back" { ("back", "here") } else { ("forward", "left") };
-    (one[leg]["taken"]["count"].as_u64().unwrap_or(0), one[left].as_u64())
+fn counts(one: &MoveStatus) -> (u64, Option<u64>) {
+    let left = if one.direction == MoveDirection::Back { one.here } else { one.left };
+    (one.totals().taken.as_ref().map_or(0, |taken| taken.count), left)
 }
 
 /// The progress of all moves since the command began.
@@ -43,10 +42,10 @@ struct Bar {
 }
 
 impl Bar {
-    fn line(&mut self, moves: &[Value]) -> String {
+    fn line(&mut self, moves: &[MoveStatus]) -> String {
         let moved: u64 = moves.iter().map(|one| counts(one).0).sum();
         let moved = moved.saturating_sub(*self.moved_before.get_or_insert(moved));
-        let rate: u64 = moves.iter().filter_map(|one| one["rate"].as_u64()).sum();
+        let rate: u64 = moves.iter().map(|one| one.rate).sum();
         let left: u64 = moves.iter().filter_map(|one| counts(one).1).sum();
         let seen = (left > 0).then_some(moved + left);
         self.total = self.total.filter(|total| *total >= moved).into_iter().chain(seen).min();
@@ -90,7 +89,11 @@ impl Drop for Display {
 }
 
 /// Returns the status of the moves once none has a backlog.
-pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Value>, ManageError> {
+pub(super) fn wait(
+    broker: &Broker,
+    path: &str,
+    names: &[&str],
+) -> Result<Vec<MoveStatus>, ManageError> {
     let (mut display, mut bar, mut worked_at) = (Display::new(), Bar::default(), Instant::now());
     // Under live load, many moves are never all caught up at the same moment.
     let mut waiting: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -98,21 +101,26 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
         let mut timeout = OUTAGE_MAX;
         let problem = match status::of(broker, path, names) {
             Ok(moves) => {
-                let is_busy = |one: &&Value| {
-                    matches!(one["state"].as_str(), Some("moving" | "rolling back" | "failing"))
+                let is_busy = |one: &&MoveStatus| {
+                    matches!(
+                        one.state,
+                        MoveState::Moving | MoveState::RollingBack | MoveState::Failing
+                    )
                 };
-                let busy: Vec<&Value> = moves.iter().filter(is_busy).collect();
-                waiting.retain(|name| busy.iter().any(|one| one["name"] == **name));
+                let busy: Vec<&MoveStatus> = moves.iter().filter(is_busy).collect();
+                waiting.retain(|name| busy.iter().any(|one| one.name == *name));
                 if waiting.is_empty() {
                     return Ok(moves);
                 }
-                if busy.iter().all(|one| one["refused"] == true) {
+                if busy.iter().all(|one| one.refused) {
                     timeout = REFUSAL_MAX;
                 }
                 // One failing move must not hide the progress of the others.
-                let failing = busy.iter().find(|one| one["state"] == "failing");
-                match failing.filter(|_| busy.iter().all(|one| one["state"] == "failing")) {
-                    Some(one) => Err(format!("{}: {}", status::name(one), status::reason(one))),
+                let failing = busy.iter().find(|one| one.state == MoveState::Failing);
+                match failing.filter(|_| busy.iter().all(|one| one.state == MoveState::Failing)) {
+                    Some(one) => {
+                        Err(format!("{}: {}", one.name, one.reason.as_deref().unwrap_or_default()))
+                    }
                     None => Ok(bar.line(&moves)),
                 }
             }
@@ -137,22 +145,28 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use isthmus_api::migrations::{MoveChecksum, MoveTotals};
 
     use super::*;
 
     #[test]
     fn the_bar_shows_this_run_of_all_moves() {
+        let totals = |count| MoveTotals {
+            taken: Some(MoveChecksum { count, checksum: String::new() }),
+            ..MoveTotals::default()
+        };
+        let at_rate = |rate| MoveStatus { rate, ..MoveStatus::default() };
+        let direction = MoveDirection::Back;
         let moves = |taken: u64, left: u64| {
             [
-                json!({ "forward": { "taken": { "count": taken } }, "left": left, "rate": 10 }),
-                json!({ "direction": "back", "back": { "taken": { "count": 7 } }, "here": 50 }),
+                MoveStatus { forward: totals(taken), left: Some(left), ..at_rate(10) },
+                MoveStatus { direction, back: Some(totals(7)), here: Some(50), ..at_rate(0) },
             ]
         };
         let mut bar = Bar::default();
         bar.line(&moves(100, 950));
         let expected = "[######------------------] 250 of 1000, 10 messages/s, 1 min 15 s left";
         assert_eq!(bar.line(&moves(350, 950)), expected);
-        assert_eq!(Bar::default().line(&[json!({ "rate": 3 })]), "0 moved, 3 messages/s");
+        assert_eq!(Bar::default().line(&[at_rate(3)]), "0 moved, 3 messages/s");
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeSet, HashSet};
 
 use clap::Args;
-use serde_json::{Value, json};
+use isthmus_api::migrations::{MoveKind, MoveState, MoveStatus, MoveTotals, OldClient};
+use serde_json::json;
 
 use crate::objects::list_path;
-use crate::table::{self, cell, printable};
+use crate::table::{cell, printable, table};
 use crate::{Broker, ManageError, say};
 
 #[derive(Debug, Args)]
@@ -19,117 +20,107 @@ pub(super) struct StatusArgs {
     vhost: Option<String>,
 }
 
-const COLUMNS: [(&str, &str); 11] = [
-    ("vhost", "vhost"),
-    ("name", "name"),
-    ("state", "state"),
-    ("old broker", "left"),
-    ("here", "here"),
-    ("rate/s", "rate"),
-    ("taken", "leg.taken.count"),
-    ("stored", "leg.stored.count"),
-    ("checksums", "checksums"),
-    ("marked", "leg.marked"),
-    ("old clients", "client_count"),
-];
-
-pub(super) fn name(one: &Value) -> String {
-    one["name"].as_str().unwrap_or_default().to_owned()
-}
-
-pub(super) fn reason(one: &Value) -> &str {
-    one["reason"].as_str().unwrap_or_default()
-}
-
-pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<Value>, ManageError> {
-    Ok(serde_json::from_value(broker.old_get(path)?).unwrap_or_default())
+pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<MoveStatus>, ManageError> {
+    Ok(broker.get(path)?.body)
 }
 
 /// The status of the moves with these names.
-pub(super) fn of(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Value>, ManageError> {
+pub(super) fn of(
+    broker: &Broker,
+    path: &str,
+    names: &[&str],
+) -> Result<Vec<MoveStatus>, ManageError> {
     let (mut moves, names) = (list(broker, path)?, names.iter().collect::<HashSet<_>>());
-    moves.retain(|one| one["name"].as_str().is_some_and(|name| names.contains(&name)));
+    moves.retain(|one| names.contains(&one.name.as_str()));
     Ok(moves)
 }
 
 pub(super) fn run(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError> {
     let mut moves = list(broker, &list_path("/api/migrations", args.vhost.as_deref()))?;
-    if let Some(missing) = args.names.iter().find(|it| !moves.iter().any(|one| one["name"] == **it))
-    {
+    if let Some(missing) = args.names.iter().find(|it| !moves.iter().any(|one| one.name == **it)) {
         return Err(ManageError::Usage(format!("there is no move '{}'", printable(missing))));
     }
-    moves.retain(|one| args.names.is_empty() || args.names.contains(&name(one)));
+    moves.retain(|one| args.names.is_empty() || args.names.contains(&one.name));
     print(broker, &moves);
     Ok(())
 }
 
-fn checksums(leg: &Value) -> Value {
-    match (&leg["taken"]["checksum"], &leg["stored"]["checksum"]) {
-        (taken, stored) if taken == stored => taken.clone(),
-        (taken, stored) => format!("{} != {}", cell(taken), cell(stored)).into(),
-    }
+/// The messages that were taken, and those that were stored.
+fn counts(leg: &MoveTotals) -> [Option<u64>; 2] {
+    [&leg.taken, &leg.stored].map(|sum| sum.as_ref().map(|sum| sum.count))
+}
+
+fn checksums(leg: &MoveTotals) -> Option<String> {
+    let (taken, stored) = (&leg.taken.as_ref()?.checksum, &leg.stored.as_ref()?.checksum);
+    Some(if taken == stored { taken.clone() } else { format!("{taken} != {stored}") })
+}
+
+fn legs(one: &MoveStatus) -> impl Iterator<Item = (&str, &MoveTotals)> {
+    std::iter::once(("forward", &one.forward)).chain(one.back.as_ref().map(|back| ("back", back)))
 }
 
 /// The counts and checksums of each direction, in words.
-pub(super) fn totals(one: &Value) -> Vec<String> {
-    let legs = ["forward", "back"].into_iter().filter(|leg| !one[leg].is_null());
-    let words = |name: &str| {
-        let [taken, stored] = ["taken", "stored"].map(|sum| cell(&one[name][sum]["count"]));
-        format!("{name}: {taken} taken, {stored} stored, checksum {}", cell(&checksums(&one[name])))
-    };
-    legs.map(words).collect()
+pub(super) fn totals(one: &MoveStatus) -> Vec<String> {
+    let lines = legs(one).map(|(name, leg)| {
+        let [taken, stored] = counts(leg).map(|count| cell(&count));
+        format!("{name}: {taken} taken, {stored} stored, checksum {}", cell(&checksums(leg)))
+    });
+    lines.collect()
 }
 
-fn client(client: &Value) -> String {
-    let [role, name, user, address] = ["role", "name", "user", "address"].map(|f| cell(&client[f]));
-    format!("{role} {name} (user {user}, at {address})")
+fn client(OldClient { role, name, user, address }: &OldClient) -> String {
+    format!("{} {} (user {}, at {})", role.name(), cell(name), cell(user), cell(address))
 }
 
 /// What does not fit into the row of a move.
-fn remarks(one: &Value) -> Vec<String> {
-    let mut lines: Vec<_> = one["reason"].as_str().map(printable).into_iter().collect();
-    if !one["back"].is_null() {
+fn remarks(one: &MoveStatus) -> Vec<String> {
+    let mut lines = Vec::from_iter(one.reason.as_deref().map(printable));
+    if one.back.is_some() {
         lines.extend(totals(one));
     }
-    for leg in [&one["forward"], &one["back"]] {
-        let [taken, stored] =
-            ["taken", "stored"].map(|sum| leg[sum]["count"].as_u64().unwrap_or(0));
+    for (_, leg) in legs(one) {
+        let [taken, stored] = counts(leg).map(Option::unwrap_or_default);
         if taken > stored {
-            let queue = cell(&leg["dead_letter_queue"]);
+            let queue = cell(&leg.dead_letter_queue);
             lines.push(format!("{} expired or were refused; see queue '{queue}'", taken - stored));
         }
     }
-    if one["state"] == "paused" && one["kind"] != "queue" && one["here"].as_u64() > Some(0) {
+    if one.state == MoveState::Paused && one.kind != MoveKind::Queue && one.here > Some(0) {
         lines.push("its messages cannot go back; consume them here".to_owned());
     }
-    let clients = one["clients"].as_array().into_iter().flatten();
+    let clients = one.clients.iter().flatten();
     lines.extend(clients.map(|each| format!("still at the old broker: {}", client(each))));
     lines
 }
 
-pub(super) fn print(broker: &Broker, moves: &[Value]) {
+pub(super) fn print(broker: &Broker, moves: &[MoveStatus]) {
     if broker.json {
         return say(&format!("{:#}", json!(moves)));
     }
     if moves.is_empty() {
         return say("There are no moves. `isthmus migrate move` starts one.");
     }
-    let row = |one: &Value| {
-        let mut row = one.clone();
-        row["leg"] = one[one["direction"].as_str().unwrap_or_default()].clone();
-        row["checksums"] = checksums(&row["leg"]);
-        row
-    };
-    say(table::text(&moves.iter().map(row).collect::<Vec<_>>(), &COLUMNS).trim_end());
+    let text = table!(moves, |one| {
+        "vhost" => one.vhost,
+        "name" => one.name,
+        "state" => one.state,
+        "old broker" => one.left,
+        "here" => one.here,
+        "rate/s" => one.rate,
+        "taken" => counts(one.totals())[0],
+        "stored" => counts(one.totals())[1],
+        "checksums" => checksums(one.totals()),
+        "marked" => one.totals().marked,
+        "old clients" => one.client_count,
+    });
+    say(text.trim_end());
     // These are the same for all moves from one old broker.
     let mut shared = BTreeSet::new();
     for one in moves {
-        remarks(one).iter().for_each(|line| say(&format!("{}: {line}", cell(&one["name"]))));
-        shared.extend(one["survey_error"].as_str().map(printable));
-        let publishers = one["publishers"].as_array().into_iter().flatten();
-        shared.extend(
-            publishers.map(|it| format!("still at {}: {}", cell(&one["from"]), client(it))),
-        );
+        remarks(one).iter().for_each(|line| say(&format!("{}: {line}", cell(&one.name))));
+        shared.extend(one.survey_error.as_deref().map(printable));
+        let publishers = one.publishers.iter().flatten();
+        shared.extend(publishers.map(|it| format!("still at {}: {}", cell(&one.from), client(it))));
     }
     shared.iter().for_each(|line| say(line));
 }

@@ -30,35 +30,29 @@ pub(super) struct Acting<'a> {
 }
 
 impl Bridges {
-    /// Starts moves in `vhost` as `body` describes them. With a `target`, which is a move's name and
-    /// `rollback`, `resume` or `finish`, it does that instead.
+    /// Does `rollback`, `resume` or `finish` to the move with this virtual host and name.
     ///
     /// # Errors
-    /// If the request is invalid, there is no such move, or the move is not ready for the action.
+    /// If there is no such move or action, or the move is not ready for the action.
     #[inline(never)]
-    pub fn migrate<'a>(
+    pub fn act_on_move<'a>(
         &'a self,
         user: &'a dyn User,
         operator: &'a Client,
-        vhost: &'a str,
-        target: Option<(&'a str, &'a str)>,
-        body: Json,
-    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+        (vhost, name): (&'a str, &'a str),
+        action: &'a str,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
         Box::pin(async move {
-            let Some((name, action)) = target else {
-                return self.start_moves(user, operator, vhost, body).await;
-            };
             let acting = Acting { bridges: self, user, operator, vhost };
             let missing = || CommandError::NotFound(format!("no move '{name}' in vhost '{vhost}'"));
-            let (found, is_forced) =
-                (acting.find(name).ok_or_else(missing)?, body["force"] == true);
+            let found = acting.find(name).ok_or_else(missing)?;
             match action {
-                "rollback" => acting.roll_back(&found, is_forced).await?,
-                "resume" => acting.forward(name, None, is_forced).await?,
-                "finish" => acting.finish(&found, is_forced).await?,
-                _ => return Err(CommandError::NotFound(format!("there is no action '{action}'"))),
+                "rollback" => acting.roll_back(&found, is_forced).await,
+                "resume" => acting.forward(name, None, is_forced).await,
+                "finish" => acting.finish(&found, is_forced).await,
+                _ => Err(CommandError::NotFound(format!("there is no action '{action}'"))),
             }
-            Ok(Json::Null)
         })
     }
 }
@@ -153,7 +147,7 @@ impl Acting<'_> {
     ) -> Result<(), CommandError> {
         let (bridge, definition) = (bridge_name(name, false), value(keys.clone()));
         let result = self.bridges.test(self.user, (self.vhost, &bridge), Some(definition)).await?;
-        match result["source"]["error"].as_str() {
+        match result.source.error {
             Some(error) => Err(CommandError::Invalid(format!("the old broker: {error}"))),
             None => Ok(()),
         }

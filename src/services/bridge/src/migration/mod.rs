@@ -15,6 +15,8 @@ pub(crate) mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_api::migrations::MoveKind as Kind;
+
 use self::survey::Product;
 use crate::definition::{Definition, Input, JmsSource, Output, Uri, stream_argument};
 use crate::message::hash;
@@ -32,17 +34,6 @@ mod names {
 
 /// Longer names are shortened in the name of a bridge.
 const NAME_BYTES_MAX: usize = 170;
-
-/// What a move transfers.
-#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    Queue,
-    Stream,
-    Topic,
-    Subscriptions,
-    Scheduled,
-}
 
 /// One direction of a move.
 struct Leg {

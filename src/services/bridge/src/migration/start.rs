@@ -1,5 +1,7 @@
 //! Starts moves.
 
+use futures_util::future::BoxFuture;
+use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
 use isthmus_broker::{Client, FORMAT_4, Unrestricted, User};
 use isthmus_contract::Command;
 use isthmus_contract::jms::{
@@ -8,12 +10,11 @@ use isthmus_contract::jms::{
 use isthmus_model::{
     CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, TopologyChange, Value,
 };
-use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
 use super::actions::Acting;
 use super::definitions::{Protocol, add, with_password};
-use super::survey::{self, OldSubscription, Product, Survey};
+use super::survey::{self, Product, Survey};
 use super::{Move, names};
 use crate::context::check_access;
 use crate::definition::migration::{MANAGEMENT, NAME};
@@ -23,28 +24,9 @@ use crate::supervisor::Bridges;
 /// How ActiveMQ begins the names of the subscriptions of MQTT clients.
 const MQTT_SUBSCRIPTIONS: [&str; 2] = ["AT_LEAST_ONCE:", "EXACTLY_ONCE:"];
 
-/// The body of `POST /api/migrations/VHOST`.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Request {
-    /// The old broker's URI, or several of a failover pair.
-    from: Vec<String>,
-    password: Option<String>,
-    management: Option<String>,
-    management_password: Option<String>,
-    names: Vec<String>,
-    all: bool,
-    /// For an old broker without a management API.
-    subscriptions: Vec<OldSubscription>,
-    /// The user whom new durable subscriptions belong to.
-    owner: Option<String>,
-    /// More keys for the bridges.
-    options: Map<String, Json>,
-}
-
 struct Starting<'a> {
     acting: Acting<'a>,
-    request: &'a Request,
+    request: &'a StartMoves,
     protocol: Protocol,
     survey: Option<&'a Survey>,
     client: Client,
@@ -54,78 +36,82 @@ fn invalid(text: impl Into<String>) -> CommandError {
     CommandError::Invalid(text.into())
 }
 
-impl Request {
-    fn read(body: Json) -> Result<(Request, Protocol), CommandError> {
-        let mut request: Request =
-            serde_json::from_value(body).map_err(|e| invalid(e.to_string()))?;
-        let first = request.from.first().ok_or_else(|| invalid("name the old broker in `from`"))?;
-        let protocol = Protocol::of(first).map_err(invalid)?;
-        let password = request.password.as_deref();
-        request.from = request.from.iter().map(|uri| with_password(uri, password)).collect();
-        let password = request.management_password.as_deref().or(password);
-        // People copy it from the address bar.
-        let management = request.management.as_ref().and_then(|uri| uri.split("/#").next());
-        request.management = management.map(|uri| with_password(uri, password));
-        if request.management.is_some() && matches!(protocol, Protocol::Mqtt | Protocol::Sqs) {
-            return Err(invalid("only ActiveMQ and RabbitMQ have a management API"));
-        }
-        if protocol != Protocol::OpenWire && !request.subscriptions.is_empty() {
-            return Err(invalid("only ActiveMQ has durable subscriptions"));
-        }
-        Ok((request, protocol))
+/// Checks `request`, and adds its passwords to its URIs.
+fn prepare(request: &mut StartMoves) -> Result<Protocol, CommandError> {
+    let first = request.from.first().ok_or_else(|| invalid("name the old broker in `from`"))?;
+    let protocol = Protocol::of(first).map_err(invalid)?;
+    let password = request.password.as_deref();
+    request.from = request.from.iter().map(|uri| with_password(uri, password)).collect();
+    let password = request.management_password.as_deref().or(password);
+    // People copy it from the address bar.
+    let management = request.management.as_ref().and_then(|uri| uri.split("/#").next());
+    request.management = management.map(|uri| with_password(uri, password));
+    if request.management.is_some() && matches!(protocol, Protocol::Mqtt | Protocol::Sqs) {
+        return Err(invalid("only ActiveMQ and RabbitMQ have a management API"));
     }
+    if protocol != Protocol::OpenWire && !request.subscriptions.is_empty() {
+        return Err(invalid("only ActiveMQ has durable subscriptions"));
+    }
+    Ok(protocol)
 }
 
 impl Bridges {
-    /// Starts the moves that `body` asks for. Returns the result of each.
-    pub(super) async fn start_moves(
-        &self,
-        user: &dyn User,
-        operator: &Client,
-        vhost: &str,
-        body: Json,
-    ) -> Result<Json, CommandError> {
-        let (request, protocol) = Request::read(body)?;
-        if self.shared.broker.format().in_use < FORMAT_4 {
-            return Err(CommandError::Precondition(
-                "upgrade all nodes of the cluster first".into(),
-            ));
-        }
-        let mut surveyed = None;
-        if let Some(management) = &request.management {
-            let uri = Uri::parse_remote(management, HTTP)
-                .map_err(|problem| invalid(format!("the management URI {problem}")))?;
-            let old = Uri::parse(&request.from[0], AMQP).ok();
-            let product =
-                old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
-            surveyed = Some(survey::fresh(&self.shared, vhost, &uri, product).await);
-        }
-        let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
-        let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
-        let acting = Acting { bridges: self, user, operator, vhost };
-        let starting = Starting { acting, request: &request, protocol, survey, client };
-        let (mut results, mut is_tested) = (Vec::new(), false);
-        for name in starting.names()? {
-            let mut result = starting.keys(&name).await;
-            // A wrong address or password would fail them all.
-            if let (Ok(keys), false) = (&result, is_tested) {
-                match starting.acting.test(&name, keys).await {
-                    Ok(()) => is_tested = true,
-                    Err(error) if request.all => return Err(error),
-                    Err(error) => result = Err(error),
-                }
+    /// Starts moves in `vhost`, and returns the result of each.
+    ///
+    /// # Errors
+    /// If the request is invalid.
+    #[inline(never)]
+    pub fn start_moves<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        vhost: &'a str,
+        mut request: StartMoves,
+    ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>> {
+        Box::pin(async move {
+            let protocol = prepare(&mut request)?;
+            if self.shared.broker.format().in_use < FORMAT_4 {
+                return Err(CommandError::Precondition(
+                    "upgrade all nodes of the cluster first".into(),
+                ));
             }
-            let result = async { starting.acting.forward(&name, Some(result?), false).await }.await;
-            results.push(json!({ "name": name, "error": result.err().map(|e| e.to_string()) }));
-        }
-        Ok(results.into())
+            let mut surveyed = None;
+            if let Some(management) = &request.management {
+                let uri = Uri::parse_remote(management, HTTP)
+                    .map_err(|problem| invalid(format!("the management URI {problem}")))?;
+                let old = Uri::parse(&request.from[0], AMQP).ok();
+                let product =
+                    old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
+                surveyed = Some(survey::fresh(&self.shared, vhost, &uri, product).await);
+            }
+            let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
+            let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
+            let acting = Acting { bridges: self, user, operator, vhost };
+            let starting = Starting { acting, request: &request, protocol, survey, client };
+            let (mut results, mut is_tested) = (Vec::new(), false);
+            for name in starting.names()? {
+                let mut result = starting.keys(&name).await;
+                // A wrong address or password would fail them all.
+                if let (Ok(keys), false) = (&result, is_tested) {
+                    match starting.acting.test(&name, keys).await {
+                        Ok(()) => is_tested = true,
+                        Err(error) if request.all => return Err(error),
+                        Err(error) => result = Err(error),
+                    }
+                }
+                let result =
+                    async { starting.acting.forward(&name, Some(result?), false).await }.await;
+                results.push(StartMoveResult { name, error: result.err().map(|e| e.to_string()) });
+            }
+            Ok(results)
+        })
     }
 }
 
 impl Starting<'_> {
     /// The moves to start, each once. The scheduler's depends on the others, and comes last.
     fn names(&self) -> Result<Vec<String>, CommandError> {
-        let Request { all, names, subscriptions, .. } = self.request;
+        let StartMoves { all, names, subscriptions, .. } = self.request;
         let of_client = |each: &OldSubscription| format!("{}{}", names::CLIENT, each.client_id);
         let mut names = names.clone();
         names.extend(subscriptions.iter().map(of_client));
@@ -155,7 +141,7 @@ impl Starting<'_> {
 
     /// The definition of the bridge that moves `name`.
     async fn keys(&self, name: &str) -> Result<Map<String, Json>, CommandError> {
-        let Request { from, management, options, .. } = self.request;
+        let StartMoves { from, management, options, .. } = self.request;
         let mut keys = Map::new();
         add(
             &mut keys,

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::migrations::{
+    MoveDirection, MoveState, MoveStatus, MoveTotals, OldClient, OldClientRole,
+};
 use isthmus_broker::Unrestricted;
 use isthmus_contract::jms::binding_key;
-use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
-use super::survey::{self, OldClient, Product, Survey, Surveyed};
+use super::survey::{self, Product, Survey, Surveyed};
 use super::tally::Tally;
 use super::{Kind, Leg, Move, names, topics};
 use crate::definition::Uri;
@@ -52,11 +54,12 @@ impl Leg {
         taken() == before
     }
 
-    fn totals(&self) -> Json {
-        let mut totals = self.stats().tally.map_or_else(|| json!({}), |tally| tally.show());
-        totals["bridge"] = self.key.name.to_string().into();
-        totals["dead_letter_queue"] = self.definition.dead_letter_queue.as_str().into();
-        totals
+    fn totals(&self) -> MoveTotals {
+        MoveTotals {
+            bridge: self.key.name.to_string(),
+            dead_letter_queue: self.definition.dead_letter_queue.clone(),
+            ..self.stats().tally.map(Tally::show).unwrap_or_default()
+        }
     }
 }
 
@@ -87,7 +90,8 @@ impl Move {
             };
             let users = survey.clients.iter().filter(|(name, _)| is_filled_by(name));
             // Other subscribers of a topic do not concern a subscription.
-            let concerns = |it: &&OldClient| it.role == "producer" || self.kind() == Kind::Topic;
+            let concerns =
+                |it: &&OldClient| it.role == OldClientRole::Producer || self.kind() == Kind::Topic;
             clients.extend(users.flat_map(|(_, clients)| clients).filter(concerns));
         }
         clients.sort();
@@ -116,40 +120,40 @@ impl Move {
         legs.flat_map(|leg| leg.stats().failures).flatten().next()
     }
 
-    fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> Json {
+    fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> MoveStatus {
         let survey = surveyed.and_then(|result| result.as_ref().as_ref().ok());
         let (left, failure) = (self.left(survey), self.failure());
         let state = match (self.rollback().is_some(), self.is_caught_up(left)) {
-            _ if failure.is_some() => "failing",
-            (true, true) => "rolled back",
-            (true, false) => "rolling back",
-            _ if !self.forward.is_running() => "paused",
-            (false, true) => "forwarding",
-            (false, false) => "moving",
+            _ if failure.is_some() => MoveState::Failing,
+            (true, true) => MoveState::RolledBack,
+            (true, false) => MoveState::RollingBack,
+            _ if !self.forward.is_running() => MoveState::Paused,
+            (false, true) => MoveState::Forwarding,
+            (false, false) => MoveState::Moving,
         };
         let stats = self.rollback().unwrap_or(&self.forward).stats();
         let clients = survey.map(|survey| self.clients(survey));
         let publishers = survey.map(|survey| &survey.publishers[..]);
-        json!({
-            "vhost": &*self.forward.key.vhost,
-            "name": self.name,
-            "kind": self.kind(),
-            "from": self.forward.definition.shown("src-uri"),
-            "state": state,
-            "direction": if self.rollback().is_some() { "back" } else { "forward" },
-            "reason": failure.as_ref().map(|failure| &*failure.text),
-            "refused": failure.is_some_and(|failure| failure.state == State::Refused),
-            "left": left,
-            "here": here,
-            "rate": stats.rate.round() as u64,
-            "last_moved_seconds": stats.progress_at.map(|at| at.elapsed().as_secs()),
-            "forward": self.forward.totals(),
-            "back": self.back.as_ref().map(Leg::totals),
-            "client_count": clients.as_ref().map(Vec::len),
-            "clients": clients.as_ref().map(|all| &all[..all.len().min(CLIENTS_MAX)]),
-            "publishers": publishers.map(|all| &all[..all.len().min(CLIENTS_MAX)]),
-            "survey_error": surveyed.and_then(|result| result.as_ref().as_ref().err()),
-        })
+        MoveStatus {
+            vhost: self.forward.key.vhost.to_string(),
+            name: self.name.clone(),
+            kind: self.kind(),
+            from: self.forward.definition.shown("src-uri").map(str::to_owned),
+            state,
+            direction: self.rollback().map_or(MoveDirection::Forward, |_| MoveDirection::Back),
+            reason: failure.as_ref().map(|failure| failure.text.to_string()),
+            refused: failure.is_some_and(|failure| failure.state == State::Refused),
+            left,
+            here,
+            rate: stats.rate.round() as u64,
+            last_moved_seconds: stats.progress_at.map(|at| at.elapsed().as_secs()),
+            forward: self.forward.totals(),
+            back: self.back.as_ref().map(Leg::totals),
+            client_count: clients.as_ref().map(Vec::len),
+            clients: clients.map(|all| all.into_iter().take(CLIENTS_MAX).cloned().collect()),
+            publishers: publishers.map(|all| all.iter().take(CLIENTS_MAX).cloned().collect()),
+            survey_error: surveyed.and_then(|result| result.as_ref().as_ref().err()).cloned(),
+        }
     }
 }
 
@@ -157,7 +161,7 @@ impl Bridges {
     /// The status of all moves, or of those of a virtual host. It waits for the old brokers'
     /// management APIs.
     #[inline(never)]
-    pub fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<Json>> {
+    pub fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<MoveStatus>> {
         Box::pin(async move {
             let (mut all, mut surveys) = (Vec::new(), HashMap::new());
             for each in self.moves(vhost, None) {
@@ -229,7 +233,8 @@ impl Bridges {
         let address = client.address.as_deref().unwrap_or("an unknown address");
         Some(format!(
             "the {} '{}' at {address} still uses the old broker",
-            client.role, client.name
+            client.role.name(),
+            client.name
         ))
     }
 }

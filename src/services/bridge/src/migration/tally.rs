@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use isthmus_api::migrations::{MoveChecksum, MoveTotals};
 use isthmus_broker::{Answer, Client, Unrestricted};
 use isthmus_model::{CommandError, Note};
-use serde_json::{Value as Json, json};
 
 use crate::context::Context;
 use crate::end::{Failure, Received, Source, Window, Work};
@@ -33,8 +33,8 @@ impl Sum {
         *self = Sum(self.0 + 1, self.1.wrapping_add(checksum));
     }
 
-    fn show(self) -> Json {
-        json!({ "count": self.0, "checksum": format!("{:016x}", self.1) })
+    fn show(self) -> MoveChecksum {
+        MoveChecksum { count: self.0, checksum: format!("{:016x}", self.1) }
     }
 }
 
@@ -69,8 +69,13 @@ impl Tally {
         self.taken.0
     }
 
-    pub(super) fn show(self) -> Json {
-        json!({ "taken": self.taken.show(), "stored": self.stored.show(), "marked": self.marked })
+    pub(super) fn show(self) -> MoveTotals {
+        MoveTotals {
+            taken: Some(self.taken.show()),
+            stored: Some(self.stored.show()),
+            marked: Some(self.marked),
+            ..MoveTotals::default()
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use isthmus_amqp091::codec::envelope::{Envelope, MessageId};
 use isthmus_amqp091::codec::fields::Fields;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::codec::table::{self, Entries};
+use isthmus_api::federation::LinkKind;
 use isthmus_bridge::remote::Echoes;
 use isthmus_model::federation::{HopLimit, POSSIBLE_DUPLICATE, RECEIVED_FROM, Relay};
 use isthmus_model::{Annotations, EncodingId, Encodings, RecordFlags, RecordOptions, Table, Value};
@@ -15,7 +16,6 @@ use isthmus_model::{Annotations, EncodingId, Encodings, RecordFlags, RecordOptio
 use super::bindings::{table_of, text};
 use super::plan::Plan;
 use crate::amqp::{Delivery, Server};
-use crate::status::LinkKind;
 
 /// A message that is ready to be published.
 #[derive(Clone)]

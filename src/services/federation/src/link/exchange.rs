@@ -53,7 +53,7 @@ pub(super) async fn run(
     if upstream.is_mesh {
         stop_watcher(link, &channel);
     }
-    link.meter.update(|status| status.is_consuming = true);
+    link.meter.update(|status| status.consuming = true);
     link.recover();
     let mut backlog = BacklogWatch::default();
     backlog.set(link, &channel, waiting);

@@ -139,7 +139,7 @@ impl Flow {
         let Some((credit, selectors)) = wanted else {
             if self.cancel(channel) {
                 self.paused_at = Some(now);
-                link.meter.update(|status| (status.is_consuming, status.backlog) = (false, None));
+                link.meter.update(|status| (status.consuming, status.backlog) = (false, None));
             }
             return None;
         };
@@ -206,7 +206,7 @@ impl Flow {
         arguments.0.extend(union.map(|union| (SELECTOR.to_owned(), text(union))));
         channel.consume(link.plan.remote_name(), &tag, self.window, &arguments);
         self.consumer = Some(Consumer { tag, selectors });
-        link.meter.update(|status| status.is_consuming = true);
+        link.meter.update(|status| status.consuming = true);
     }
 
     /// Returns whether there was a consumer.

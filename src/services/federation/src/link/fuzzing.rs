@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use isthmus_api::federation::LinkKind;
 use isthmus_bridge::remote::Trust;
 use isthmus_model::{Batch, Encodings, Value};
 
@@ -11,7 +12,6 @@ use super::forward::batches_of;
 use super::replies::{Address, Path};
 use super::{Object, ObjectKey, Plan};
 use crate::amqp::{Decoder, Delivery, Incoming, Server, closed};
-use crate::status::LinkKind;
 use crate::upstream::{Settings, Upstream, read_set};
 
 /// Decodes `bytes` as an upstream's frames, and converts each delivery as every kind of link does.

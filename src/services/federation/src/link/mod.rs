@@ -161,7 +161,7 @@ impl Link {
         loop {
             let began = Instant::now();
             let Err(failure) = self.attempt(&mut recent, &mut deleted_at).await else { return };
-            self.meter.update(|status| (status.is_consuming, status.backlog) = (false, None));
+            self.meter.update(|status| (status.consuming, status.backlog) = (false, None));
             self.fail(&failure);
             if self.is_stuck.load(Ordering::Relaxed) {
                 return self.stop.wait().await;

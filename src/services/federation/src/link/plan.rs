@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use isthmus_bridge::State;
+use isthmus_api::federation::{FederationLink, LinkKind, LinkState};
 use isthmus_broker::QueueEntry;
 use isthmus_model::{ExchangeDef, SettingKey, SettingKind};
 
 use super::record::PREFIX;
 use crate::service::Shared;
-use crate::status::{LinkKind, LinkStatus, Meter};
+use crate::status::Meter;
 use crate::supervisor::View;
 use crate::upstream::Upstream;
 
@@ -106,7 +106,7 @@ impl Plan {
         SettingKey::of_vhost(SettingKind::Progress, vhost, &name)
     }
 
-    /// See [`LinkStatus::id`].
+    /// See [`FederationLink::id`].
     pub(crate) fn id(&self) -> String {
         let key = self.record_key();
         let reversed: Vec<u8> = key.name.bytes().rev().collect();
@@ -117,19 +117,19 @@ impl Plan {
     pub(crate) fn meter(&self, shared: &Shared) -> Meter {
         let env = shared.options.env.clone();
         let uri = self.upstream.settings.parsed_uris().first().map(ToString::to_string);
-        let status = LinkStatus {
+        let status = FederationLink {
             id: self.id(),
             vhost: Arc::clone(&self.key.vhost),
             kind: self.key.kind,
             name: Arc::clone(&self.key.name),
             remote_name: Arc::clone(self.remote_name()),
             upstream: Arc::clone(&self.upstream.name),
-            is_mesh: self.upstream.is_mesh,
+            mesh: self.upstream.is_mesh,
             uri: uri.unwrap_or_default().into(),
-            state: State::Starting,
+            state: LinkState::Starting,
             error: None,
-            since_ms: env.now_ms(),
-            is_consuming: false,
+            since: env.now_ms(),
+            consuming: false,
             forwarded: 0,
             bytes: 0,
             repeated: 0,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isthmus_amqp091::client::method::Argument::{Bits, Name};
 use isthmus_amqp091::client::method::{self, TICKET};
+use isthmus_api::federation::LinkKind;
 use isthmus_bridge::Failure;
 use isthmus_model::internal::MESH_PREFIX;
 use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind, Table, Value};
@@ -12,7 +13,6 @@ use super::NOT_FOUND;
 use super::plan::{ObjectKey, Plan};
 use crate::amqp::Channel;
 use crate::service::Shared;
-use crate::status::LinkKind;
 use crate::supervisor::View;
 use crate::upstream::Upstream;
 

@@ -10,11 +10,12 @@
 //! | `sources`, `reading`, `buffers` | inputs; the hidden streams of topics and exchanges |
 //! | `targets` | outputs |
 //! | `store` | checkpoints and state, committed together with results |
-//! | `manage`, `trials`, `status` | what operators do and see; checks and previews |
+//! | `manage`, `trials`, `status`, `convert` | what operators do and see; checks and previews |
 
 mod board;
 mod buffers;
 mod commit;
+mod convert;
 mod error;
 mod job;
 mod manage;
@@ -41,11 +42,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub use self::error::Error;
-pub use self::manage::{Action, Change};
-pub use self::status::{InputStatus, State, Status};
+pub use self::manage::Action;
 pub use self::targets::fuzz_commit;
 use self::term::Term;
-pub use self::workers::WorkerStatus;
 
 /// How long a request waits for a new leader to start this service.
 const TERM_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::queries::PutQuery;
 use isthmus_broker::{Client, FORMAT_4, RestorePause, User};
 use isthmus_definitions::objects::query::Query as Definition;
 use isthmus_model::{CommandError, NOT_YET};
-use serde::Deserialize;
 
 use crate::board::Outcome;
 use crate::owner::Owner;
@@ -19,28 +19,11 @@ use crate::{Config, Error, Queries, detached};
 /// Queries that a broker may have.
 const QUERIES_MAX: usize = 1_000;
 
-/// A request to create or replace a query.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Change {
-    /// Its statements.
-    pub sql: String,
-    /// If left out it stays as it is; a new query has the broker's default.
-    pub memory_limit_bytes: Option<u64>,
-    /// If left out it stays as it is; a new query runs.
-    pub paused: Option<bool>,
-    /// If left out it stays as it is; a new query belongs to its author.
-    pub owner: Option<String>,
-    /// Allows changed SQL to discard the contents of windows and joins.
-    #[serde(default)]
-    pub discard_state: bool,
-}
-
 /// Something to do to a query.
 #[derive(Debug)]
 pub enum Action {
     /// Create or replace it.
-    Put(Change),
+    Put(PutQuery),
     /// Stop it until it is resumed.
     Pause,
     /// Let it run, or retry it now. If it has no owner, the user becomes its owner.
@@ -153,7 +136,7 @@ impl Request {
     }
 
     /// The query as it is, and as `change` makes it.
-    fn decide(&self, change: &Change) -> Result<(Option<Stored>, Stored), Error> {
+    fn decide(&self, change: &PutQuery) -> Result<(Option<Stored>, Stored), Error> {
         let (settings, old) = (self.term.settings(), self.current()?);
         let mut new = old.clone().unwrap_or_else(|| Stored {
             definition: Definition::default(),
@@ -172,7 +155,7 @@ impl Request {
         Ok((old, new))
     }
 
-    async fn put(&self, change: &Change) -> Result<bool, Error> {
+    async fn put(&self, change: &PutQuery) -> Result<bool, Error> {
         let (term, key, sql) = (&self.term, &self.key, &change.sql);
         if term.shared.broker.format().in_use < FORMAT_4 {
             let why = format!("queries are not available yet: {NOT_YET}");

@@ -3,100 +3,15 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_query_protocol::{Counts, Input, Output, Problem};
-use serde::Serialize;
+use isthmus_api::queries::{QueryInputStatus, QueryState, QueryStatus};
+use isthmus_query_protocol::Problem;
 
 use crate::query::Query;
 use crate::sources::Source;
 use crate::store::Checkpoint;
 use crate::stored::{Hidden, Key, Progress};
 use crate::term::Term;
-use crate::{Error, Queries, detached};
-
-/// What a query is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum State {
-    /// It has no worker yet, or is starting.
-    Waiting,
-    /// A worker runs it.
-    Running,
-    /// It is paused, has no owner, or was restored from a backup.
-    Paused,
-    /// It has failed and made no progress since. It is being retried.
-    Failed,
-    /// It has read its bounded inputs.
-    Finished,
-}
-
-impl State {
-    /// As the API writes it.
-    pub fn name(self) -> &'static str {
-        match self {
-            State::Waiting => "waiting",
-            State::Running => "running",
-            State::Paused => "paused",
-            State::Failed => "failed",
-            State::Finished => "finished",
-        }
-    }
-}
-
-/// An input, and how much of it is not committed.
-#[derive(Clone, Debug, Serialize)]
-pub struct InputStatus {
-    /// The table.
-    #[serde(flatten)]
-    pub input: Input,
-    /// `None` if its source is missing.
-    pub lag: Option<u64>,
-}
-
-/// A query at one moment.
-#[derive(Clone, Debug, Serialize)]
-pub struct Status {
-    /// Its virtual host.
-    pub vhost: String,
-    /// Its name.
-    pub name: String,
-    /// Its statements.
-    pub sql: String,
-    /// Whose permissions it has.
-    pub owner: Option<String>,
-    /// Whether it is paused, for whatever reason.
-    pub paused: bool,
-    /// The limit in effect.
-    pub memory_limit_bytes: u64,
-    /// What it is doing.
-    pub state: State,
-    /// Why it has failed, or why there is no worker.
-    pub error: Option<Problem>,
-    /// The name of its worker.
-    pub worker: Option<String>,
-    /// Jobs that have failed or lost their worker under this leader.
-    pub restarts: u64,
-    /// Records of all inputs that are not committed.
-    pub lag: u64,
-    /// The watermark of the last commit.
-    pub watermark_ms: Option<i64>,
-    /// When that was.
-    pub last_commit_ms: Option<u64>,
-    /// The size of the stored state.
-    pub state_bytes: u64,
-    /// The memory of its process at the last commit.
-    pub memory_bytes: u64,
-    /// Since it was created.
-    pub counts: Counts,
-    /// Since this node has led.
-    #[serde(skip)]
-    pub counts_of_term: Counts,
-    /// Empty until an imported query has started.
-    pub inputs: Vec<InputStatus>,
-    /// The same.
-    pub outputs: Vec<Output>,
-    /// Where its rejected records go.
-    pub rejected_stream: String,
-}
+use crate::{Error, Queries, convert, detached};
 
 impl Queries {
     /// All queries, or those with this virtual host and name, in order.
@@ -105,7 +20,7 @@ impl Queries {
         &'a self,
         vhost: Option<&'a str>,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<Status>, Error>> {
+    ) -> BoxFuture<'a, Result<Vec<QueryStatus>, Error>> {
         Box::pin(async move {
             let term = self.term().await?;
             // An import has been answered before the service has seen it.
@@ -135,7 +50,7 @@ impl Queries {
 }
 
 impl Term {
-    async fn status(&self, query: &Query) -> Option<Status> {
+    async fn status(&self, query: &Query) -> Option<QueryStatus> {
         let (key, no_worker) = (&query.key, self.why_no_worker());
         let (mut status, checkpoint) = {
             let (board, live) = (self.board.lock(), query.live.lock());
@@ -143,17 +58,17 @@ impl Term {
             let worker = live.job.as_ref().and_then(|token| board.jobs.get(token)?.1.as_ref());
             let (definition, paused) = (&stored.definition, stored.is_paused(live.restore));
             let (state, error) = match &live.error {
-                _ if live.is_finished() => (State::Finished, None),
-                _ if paused => (State::Paused, None),
-                Some(error) => (State::Failed, Some(error.clone())),
-                None if live.is_open => (State::Running, None),
+                _ if live.is_finished() => (QueryState::Finished, None),
+                _ if paused => (QueryState::Paused, None),
+                Some(error) => (QueryState::Failed, Some(error.clone())),
+                None if live.is_open => (QueryState::Running, None),
                 None => {
                     let problem = |message| Problem { message, ..Problem::default() };
-                    (State::Waiting, no_worker.map(problem))
+                    (QueryState::Waiting, no_worker.map(problem))
                 }
             };
             let default_limit = self.shared.config.memory_limit_bytes;
-            let status = Status {
+            let status = QueryStatus {
                 vhost: key.vhost.to_string(),
                 name: key.name.to_string(),
                 sql: definition.sql.clone(),
@@ -161,7 +76,7 @@ impl Term {
                 paused,
                 memory_limit_bytes: definition.memory_limit_bytes.unwrap_or(default_limit),
                 state,
-                error,
+                error: error.map(convert::problem),
                 worker: worker.and_then(|id| board.workers.get(id)).map(|it| it.name.clone()),
                 restarts: live.restarts,
                 lag: 0,
@@ -169,8 +84,8 @@ impl Term {
                 last_commit_ms: at.committed_ms,
                 state_bytes: at.state_bytes,
                 memory_bytes: if live.is_open { at.memory_bytes } else { 0 },
-                counts: at.counts,
-                counts_of_term: live.counts,
+                counts: convert::counts(at.counts),
+                counts_of_term: convert::counts(live.counts),
                 inputs: Vec::new(),
                 outputs: Vec::new(),
                 rejected_stream: key.rejected_stream().to_string(),
@@ -182,9 +97,9 @@ impl Term {
         for source in sources.unwrap_or_default() {
             let lag = self.lag(key, &source, &checkpoint).await;
             status.lag += lag.unwrap_or(0);
-            status.inputs.push(InputStatus { input: source.input, lag });
+            status.inputs.push(QueryInputStatus { input: convert::input(source.input), lag });
         }
-        status.outputs = plan.outputs;
+        status.outputs = plan.outputs.into_iter().map(convert::output).collect();
         Some(status)
     }
 

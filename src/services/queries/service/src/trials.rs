@@ -5,14 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::queries::{
+    QueryCheck, QueryPreview, QueryPreviewPage, QueryPreviewRow, QueryState,
+};
 use isthmus_broker::{Client, User};
 use isthmus_definitions::objects::query::check_sql;
 use isthmus_model::CommandError;
 use isthmus_model::stream::Offset;
 use isthmus_query_protocol::{Commit, Counts, JobKind, Plan, Problem};
 use parking_lot::Mutex;
-use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::value::RawValue;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -23,7 +25,7 @@ use crate::sources::Source;
 use crate::stored::{Hidden, Key};
 use crate::targets::{Tail, Writer};
 use crate::term::Term;
-use crate::{Error, Queries, detached, random_id};
+use crate::{Error, Queries, convert, detached, random_id};
 
 /// How long a worker may take to start and to plan the SQL.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,7 +65,7 @@ struct Shown {
     outcome: Option<Outcome>,
     counts: Counts,
     /// The last rows as JSON, and the number of all rows.
-    rows: VecDeque<String>,
+    rows: VecDeque<QueryPreviewRow<Box<RawValue>>>,
     rows_bytes: usize,
     next: u64,
     seen: Option<Instant>,
@@ -125,40 +127,37 @@ impl Trial {
             shown.next += records.len() as u64;
             for record in &records[skipped..] {
                 // The text is kept, because parsing would reorder columns and round decimals.
-                let row = str::from_utf8(record.body).ok();
-                let row = row.filter(|row| serde_json::from_str::<IgnoredAny>(row).is_ok());
-                let row = row.ok_or_else(|| Error::invalid("a preview's result is not JSON"))?;
-                let row = format!(r#"{{"output":{},"row":{row}}}"#, json!(output));
-                shown.rows_bytes += row.len();
-                shown.rows.push_back(row);
+                let row: Box<RawValue> = serde_json::from_slice(record.body)
+                    .map_err(|_| Error::invalid("a preview's result is not JSON"))?;
+                shown.rows_bytes += row.get().len();
+                shown.rows.push_back(QueryPreviewRow { output: *output, row });
                 while shown.rows.len() > ROWS_MAX || shown.rows_bytes > ROWS_BYTES_MAX {
-                    shown.rows_bytes -= shown.rows.pop_front().map_or(0, |row| row.len());
+                    shown.rows_bytes -= shown.rows.pop_front().map_or(0, |old| old.row.get().len());
                 }
             }
         }
         Ok(())
     }
 
-    /// A preview's JSON, with the rows from the number `after` on.
-    fn page(&self, after: u64) -> String {
+    /// The rows from the number `after` on.
+    fn page(&self, after: u64) -> QueryPreviewPage<Box<RawValue>> {
         let shown = &mut *self.shown.lock();
         shown.seen = Some(Instant::now());
         let lost = || Problem { message: "its worker has stopped".into(), ..Problem::default() };
         let (state, error) = match &shown.outcome {
-            None => ("running", None),
-            Some(Outcome::Stopped) => ("finished", None),
-            Some(Outcome::Lost) => ("failed", Some(lost())),
-            Some(Outcome::Failed(problem)) => ("failed", Some(problem.clone())),
+            None => (QueryState::Running, None),
+            Some(Outcome::Stopped) => (QueryState::Finished, None),
+            Some(Outcome::Lost) => (QueryState::Failed, Some(lost())),
+            Some(Outcome::Failed(problem)) => (QueryState::Failed, Some(problem.clone())),
         };
         let new = shown.next.saturating_sub(after).min(shown.rows.len() as u64) as usize;
-        let rows = Vec::from_iter(shown.rows.range(shown.rows.len() - new..).map(String::as_str));
-        format!(
-            r#"{{"state":"{state}","error":{},"counts":{},"rows":[{}],"next":{}}}"#,
-            json!(error),
-            json!(shown.counts),
-            rows.join(","),
-            shown.next
-        )
+        QueryPreviewPage {
+            state,
+            error: error.map(convert::problem),
+            counts: convert::counts(shown.counts),
+            rows: shown.rows.range(shown.rows.len() - new..).cloned().collect(),
+            next: shown.next,
+        }
     }
 }
 
@@ -299,45 +298,50 @@ impl Term {
 }
 
 impl Queries {
-    /// Has a worker plan `sql`. Beside the plan it returns a warning if a table is missing, or `user`
-    /// may not use it.
+    /// Has a worker plan `sql`.
     #[inline(never)]
     pub fn check(
         &self,
         user: Arc<dyn User>,
         vhost: Arc<str>,
         sql: String,
-    ) -> BoxFuture<'_, Result<(Plan, Option<String>), Error>> {
+    ) -> BoxFuture<'_, Result<QueryCheck, Error>> {
         Box::pin(async {
             let term = self.term().await?;
             detached(async move {
                 let plan = term.plan(&user, &vhost, &sql).await?;
                 let warning = term.check_tables(user, &vhost, &plan).await.err();
-                Ok((plan, warning.map(|error| error.to_string())))
+                Ok(QueryCheck {
+                    inputs: plan.inputs.into_iter().map(convert::input).collect(),
+                    outputs: plan.outputs.into_iter().map(convert::output).collect(),
+                    is_stateful: plan.is_stateful,
+                    warning: warning.map(|error| error.to_string()),
+                })
             })
             .await
         })
     }
 
-    /// Starts a preview with the permissions of `user`, and returns its id and plan.
+    /// Starts a preview with the permissions of `user`.
     #[inline(never)]
     pub fn start_preview(
         &self,
         user: Arc<dyn User>,
         vhost: Arc<str>,
         sql: String,
-    ) -> BoxFuture<'_, Result<(String, Plan), Error>> {
+    ) -> BoxFuture<'_, Result<QueryPreview, Error>> {
         Box::pin(async {
             let term = self.term().await?;
             detached(async move {
                 let (trial, plan) = term.try_sql(JobKind::Preview, (&user, &vhost), &sql).await?;
-                Ok((trial.id.clone(), plan))
+                let outputs = plan.outputs.into_iter().map(convert::output).collect();
+                Ok(QueryPreview { id: trial.id.clone(), outputs })
             })
             .await
         })
     }
 
-    /// The JSON of a preview of `user`, with the rows from the number `after` on.
+    /// The rows of a preview of `user`, from the number `after` on.
     ///
     /// # Errors
     /// If the user has no such preview.
@@ -347,7 +351,7 @@ impl Queries {
         vhost: &str,
         id: &str,
         after: u64,
-    ) -> Result<String, Error> {
+    ) -> Result<QueryPreviewPage<Box<RawValue>>, Error> {
         Ok(self.term().await?.preview(user, vhost, id)?.page(after))
     }
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::queries::QueryWorker;
 use isthmus_model::CommandError;
 use isthmus_query_protocol::{self as protocol, Assignment, Poll, Problem, VERSION};
-use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use crate::board::{Outcome, Worker, WorkerId};
@@ -20,23 +20,6 @@ const WORKERS_MAX: usize = 1_000;
 
 /// The longest name and id of a worker.
 const NAME_BYTES_MAX: usize = 255;
-
-/// A worker, for operators.
-#[derive(Clone, Debug, Serialize)]
-pub struct WorkerStatus {
-    /// The name that it has chosen.
-    pub name: String,
-    /// Who it has logged in as; `None` for the local worker.
-    pub user: Option<String>,
-    /// Whether the broker has started it.
-    pub is_local: bool,
-    /// The queries that it has.
-    pub queries: usize,
-    /// The most that it takes.
-    pub queries_max: u32,
-    /// When it last polled, as Unix time.
-    pub last_seen_ms: u64,
-}
 
 impl Queries {
     /// Answers the poll of a worker that has logged in as `user`; `None` is the local worker.
@@ -79,9 +62,9 @@ impl Queries {
 
     /// The connected workers, by name.
     #[inline(never)]
-    pub fn workers(&self) -> BoxFuture<'_, Result<Vec<WorkerStatus>, Error>> {
+    pub fn workers(&self) -> BoxFuture<'_, Result<Vec<QueryWorker>, Error>> {
         Box::pin(async {
-            let show = |((user, _), worker): (&WorkerId, &Worker)| WorkerStatus {
+            let show = |((user, _), worker): (&WorkerId, &Worker)| QueryWorker {
                 name: worker.name.clone(),
                 user: user.as_deref().map(str::to_owned),
                 is_local: user.is_none(),

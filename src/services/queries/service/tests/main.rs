@@ -4,11 +4,12 @@
 mod rig;
 
 use futures_util::FutureExt;
+use isthmus_api::queries::{PutQuery, QueryState};
 use isthmus_model::shards::{NewSuperStream, Shard, ShardMap, even_ranges};
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{Lifetime, Overflow, QueueDef, QueueOptions, Table, TopologyChange};
 use isthmus_queries::protocol::{Endpoint, JobKind, PART_BYTES_MAX};
-use isthmus_queries::{Action, Change, Error, State};
+use isthmus_queries::{Action, Error};
 
 use crate::rig::{MEMORY_LIMIT, Rig, plan, stream};
 
@@ -79,10 +80,13 @@ async fn a_full_or_missing_target_undoes_the_whole_commit() {
     job.stage(b"staged").await.unwrap();
     assert!(matches!(job.commit(&too_many, b"x", false).await, Err(Error::Busy(_))));
     let status = rig.status().await;
-    assert_eq!((status.state, status.state_bytes, status.counts.written), (State::Failed, 0, 0));
+    assert_eq!(
+        (status.state, status.state_bytes, status.counts.written),
+        (QueryState::Failed, 0, 0)
+    );
     assert_eq!(rig.client.describe_queue("small").await.unwrap().ready, 0);
     job.commit(&too_many[..2], b"y", false).await.unwrap();
-    assert_eq!(rig.status().await.state, State::Running);
+    assert_eq!(rig.status().await.state, QueryState::Running);
 
     rig.delete("small").await;
     let error = job.commit(&too_many, b"z", false).await.unwrap_err().to_string();
@@ -136,7 +140,7 @@ async fn changed_sql_keeps_positions_and_discards_state_only_if_allowed() {
     job.read().await.unwrap();
     job.commit(&[], b"state", false).await.unwrap();
     let change =
-        |discard_state| Change { sql: "second".into(), discard_state, ..Change::default() };
+        |discard_state| PutQuery { sql: "second".into(), discard_state, ..PutQuery::default() };
     assert!(matches!(rig.put(change(false), &plan).await, Err(Error::Conflict(_))));
     job.commit(&[], b"state", false).await.unwrap();
     assert!(rig.put(change(true), &plan).await.unwrap());
@@ -148,7 +152,7 @@ async fn changed_sql_keeps_positions_and_discards_state_only_if_allowed() {
 #[tokio::test]
 async fn a_worker_cannot_name_other_tables_than_were_checked() {
     let rig = Rig::start().await;
-    let change = Change { sql: "sql".into(), ..Change::default() };
+    let change = PutQuery { sql: "sql".into(), ..PutQuery::default() };
     rig.put(change, &plan(stream("in"), &[stream("out")])).await.unwrap();
     let job = rig.job("w", JobKind::Query).await;
     let error = job.open(&plan(stream("out"), &[stream("in")])).await.unwrap_err();
@@ -160,7 +164,7 @@ async fn a_topic_is_buffered_from_the_creation_and_cleaned_up_after_a_crash() {
     let topic = |name: &str| Endpoint::Topic { name: name.into() };
     let (rig, plan) = (Rig::start().await, plan(topic("t"), &[topic("results")]));
     rig.publish("amq.topic", "t", &["before"]).await;
-    let change = Change { sql: "sql".into(), paused: Some(true), ..Change::default() };
+    let change = PutQuery { sql: "sql".into(), paused: Some(true), ..PutQuery::default() };
     rig.put(change, &plan).await.unwrap();
     rig.publish("amq.topic", "t", &["after"]).await;
     rig.act(Action::Resume).await.unwrap();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp091::Amqp091Encoding;
+use isthmus_api::queries::{PutQuery, QueryStatus};
 use isthmus_broker::storage::SimStorage;
 use isthmus_broker::{
     Broker, BrokerOptions, Client, Combining, Environment, ServiceRunner, Unrestricted,
@@ -14,7 +15,7 @@ use isthmus_model::{
 };
 use isthmus_queries::protocol::frame::{Record, decode, encode};
 use isthmus_queries::protocol::*;
-use isthmus_queries::{Action, Change, Config, Error, Queries, Status};
+use isthmus_queries::{Action, Config, Error, Queries};
 use isthmus_test_users::{AcceptAll, broker_options};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -131,14 +132,14 @@ impl Rig {
     }
 
     /// Creates or replaces the query `q`, and answers its check with `plan`.
-    pub(crate) async fn put(&self, change: Change, plan: &Plan) -> Result<bool, Error> {
+    pub(crate) async fn put(&self, change: PutQuery, plan: &Plan) -> Result<bool, Error> {
         let answer = async { self.job("w", JobKind::Check).await.open(plan).await.unwrap() };
         tokio::join!(self.act(Action::Put(change)), answer).0
     }
 
     /// Creates the query `q`, and opens its job.
     pub(crate) async fn create(&self, plan: &Plan) -> (Script, Opened) {
-        self.put(Change { sql: "first".into(), ..Change::default() }, plan).await.unwrap();
+        self.put(PutQuery { sql: "first".into(), ..PutQuery::default() }, plan).await.unwrap();
         self.open(plan).await
     }
 
@@ -181,7 +182,7 @@ impl Rig {
         panic!("no job: {:?}", self.queries.list(None, None).await);
     }
 
-    pub(crate) async fn status(&self) -> Status {
+    pub(crate) async fn status(&self) -> QueryStatus {
         self.queries.list(Some("/"), Some("q")).await.unwrap().remove(0)
     }
 }

@@ -3,45 +3,49 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Map, Value};
+use isthmus_api::common::Unchecked;
+use isthmus_api::field;
+use isthmus_api::migrations::{MoveActionOptions, MoveStatus, StartMoveResult, StartMoves};
+use isthmus_model::CommandError;
+use serde_json::Value;
 
-use super::Wanted;
+use super::{check_listing, fields};
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::{ApiError, ApiState};
 
-pub(in crate::api) async fn get(
+pub(in crate::api) async fn list(
     State(api): ApiState,
     caller: Caller,
-    Path(wanted): Path<Wanted>,
-) -> Result<Json<Value>, ApiError> {
-    match &wanted.vhost {
-        Some(vhost) => caller.must_see(&api, vhost).await?,
-        // A node that does not lead must not answer that there are none.
-        None => api.inspect(|_| ()).await?,
-    }
-    Ok(Json(api.bridges()?.migrations(wanted.vhost.as_deref()).await.into()))
+    vhost: Option<Path<String>>,
+) -> Result<Json<Vec<MoveStatus>>, ApiError> {
+    let vhost = vhost.as_ref().map(|vhost| vhost.as_str());
+    check_listing(&api, &caller, vhost).await?;
+    Ok(Json(api.bridges()?.migrations(vhost).await))
 }
 
 pub(in crate::api) async fn start(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-    body: Body<Map<String, Value>>,
-) -> Result<Json<Value>, ApiError> {
+    body: Body<Unchecked<StartMoves>>,
+) -> Result<Json<Vec<StartMoveResult>>, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let (operator, body) = (api.operator().await?, body.0?.into());
-    Ok(Json(api.bridges()?.migrate(&*caller.user, &operator, &vhost, None, body).await?))
+    let operator = api.operator().await?;
+    let request = serde_json::from_value(fields(body)?.into())
+        .map_err(|error| CommandError::Invalid(error.to_string()))?;
+    Ok(Json(api.bridges()?.start_moves(&*caller.user, &operator, &vhost, request).await?))
 }
 
 pub(in crate::api) async fn act(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name, action)): Path<(String, String, String)>,
-    body: Body<Map<String, Value>>,
+    body: Body<Unchecked<MoveActionOptions>>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let (operator, target) = (api.operator().await?, Some((&*name, &*action)));
-    api.bridges()?.migrate(&*caller.user, &operator, &vhost, target, body.0?.into()).await?;
+    let operator = api.operator().await?;
+    let force = fields(body)?.get(field!(MoveActionOptions, force)) == Some(&Value::Bool(true));
+    api.bridges()?.act_on_move(&*caller.user, &operator, (&vhost, &name), &action, force).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -11,18 +11,23 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
+use isthmus_api::bridges::{
+    BridgeState, BridgeStatus, BridgeTestResult, ShovelRemaining, ShovelStatus, TestBridge,
+};
+use isthmus_api::common::{Object, Unchecked};
+use isthmus_api::field;
+use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves};
 use isthmus_broker::{Client, User};
 use isthmus_model::{CommandError, Value as ModelValue, json as convert};
-use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use self::summaries::BridgeRow;
-pub(super) use self::summaries::{is_failing, is_paused, source_queue, summaries};
-use super::body::Body;
+pub(super) use self::summaries::summaries;
+use super::body::{self, Body};
 use super::caller::Caller;
 use super::pages::Part;
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState, stats, vhosts};
 
@@ -41,10 +46,10 @@ pub trait Bridges: crate::BridgeSource {
         &'a self,
         vhost: Option<&'a str>,
         name: Option<&'a str>,
-    ) -> BoxFuture<'a, Vec<Value>>;
+    ) -> BoxFuture<'a, Vec<BridgeStatus>>;
 
     /// The status of all, without asking their source queues. Called on a thread that may block.
-    fn summaries(&self) -> Vec<Value>;
+    fn summaries(&self) -> Vec<BridgeStatus>;
 
     /// Does `action` for `user`, and stores it through `operator`. Returns whether the bridge existed.
     fn act<'a>(
@@ -61,20 +66,29 @@ pub trait Bridges: crate::BridgeSource {
         user: &'a dyn User,
         bridge: (&str, &str),
         value: Option<ModelValue>,
-    ) -> BoxFuture<'a, Result<Value, CommandError>>;
+    ) -> BoxFuture<'a, Result<BridgeTestResult, CommandError>>;
 
     /// The status of all moves, or of those of a virtual host. It asks the old brokers.
-    fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<Value>>;
+    fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<MoveStatus>>;
 
-    /// Starts the moves that `body` describes, or does an action to the move that `target` names.
-    fn migrate<'a>(
+    /// Starts moves, and returns the result of each.
+    fn start_moves<'a>(
         &'a self,
         user: &'a dyn User,
         operator: &'a Client,
         vhost: &'a str,
-        target: Option<(&'a str, &'a str)>,
-        body: Value,
-    ) -> BoxFuture<'a, Result<Value, CommandError>>;
+        request: StartMoves,
+    ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>>;
+
+    /// Does `action` to the move with this virtual host and name.
+    fn act_on_move<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        target: (&'a str, &'a str),
+        action: &'a str,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<(), CommandError>>;
 }
 
 impl Api {
@@ -89,96 +103,120 @@ impl Api {
     }
 }
 
-/// The names in a path.
-#[derive(Deserialize)]
-pub(super) struct Wanted {
-    vhost: Option<String>,
-    name: Option<String>,
+/// Checks that this node may list the objects of `vhost`, or of all virtual hosts, for `caller`.
+async fn check_listing(api: &Api, caller: &Caller, vhost: Option<&str>) -> Result<(), ApiError> {
+    match vhost {
+        Some(vhost) => caller.must_see(api, vhost).await,
+        // A node that does not lead must not respond that there are none.
+        None => api.inspect(|_| ()).await,
+    }
 }
 
-/// The wanted bridges that `caller` may see.
-async fn seen(api: &Api, caller: &Caller, wanted: &Wanted) -> Result<Vec<Value>, ApiError> {
-    match &wanted.vhost {
-        Some(vhost) => caller.must_see(api, vhost).await?,
-        // A node that does not lead must not answer that there are none.
-        None => api.inspect(|_| ()).await?,
-    }
-    let mut seen = Vec::new();
-    for mut bridge in api.bridges()?.list(wanted.vhost.as_deref(), wanted.name.as_deref()).await {
-        if caller.sees(bridge["vhost"].as_str().unwrap_or_default()).await {
-            bridge["node"] = api.node_name().into();
-            seen.push(bridge);
+/// The bridges that `caller` may see: all, or those with this virtual host and name.
+async fn visible(
+    api: &Api,
+    caller: &Caller,
+    vhost: Option<&str>,
+    name: Option<&str>,
+) -> Result<Vec<BridgeStatus>, ApiError> {
+    check_listing(api, caller, vhost).await?;
+    let mut visible = Vec::new();
+    for bridge in api.bridges()?.list(vhost, name).await {
+        if caller.sees(&bridge.vhost).await {
+            visible.push(BridgeStatus { node: api.node_name(), ..bridge });
         }
     }
-    Ok(seen)
+    Ok(visible)
 }
 
-fn one_or_all(mut bridges: Vec<Value>, wanted: &Wanted) -> Result<Json<Value>, ApiError> {
-    match wanted.name {
-        Some(_) => bridges.pop().map(Json).ok_or(ApiError::NotFound),
-        None => Ok(Json(bridges.into())),
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    part: Part,
+) -> Result<List<BridgeStatus>, ApiError> {
+    let vhost = vhost.as_ref().map(|vhost| vhost.as_str());
+    if !part.is_paged() {
+        return Ok(List::new(Json(visible(&api, &caller, vhost, None).await?)));
     }
+    let vhosts: HashSet<Arc<str>> = match vhost {
+        Some(vhost) => caller.must_see(&api, vhost).await.map(|()| [vhost.into()].into())?,
+        None => vhosts::seen_by(&caller, &api).await?.into_iter().collect(),
+    };
+    let (all, node) = (summaries(&api).await?, api.node_name());
+    let page = move || {
+        let visible = all.into_iter().filter(|bridge| vhosts.contains(bridge.vhost.as_str()));
+        let row = |bridge| BridgeRow(BridgeStatus { node: node.clone(), ..bridge });
+        part.of(&visible.map(row).collect::<Vec<_>>())
+    };
+    spawn_blocking(page).await?
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
-    Path(wanted): Path<Wanted>,
-    part: Part,
-) -> Result<Response, ApiError> {
-    if wanted.name.is_some() || !part.is_paged() {
-        return Ok(one_or_all(seen(&api, &caller, &wanted).await?, &wanted)?.into_response());
-    }
-    let vhosts: HashSet<Arc<str>> = match wanted.vhost {
-        Some(vhost) => caller.must_see(&api, &vhost).await.map(|()| [vhost.into()].into())?,
-        None => vhosts::seen_by(&caller, &api).await?.into_iter().collect(),
-    };
-    let (all, node) = (summaries(&api).await?, api.node_name());
-    let page = move || {
-        let is_seen = |bridge: &Value| bridge["vhost"].as_str().is_some_and(|v| vhosts.contains(v));
-        let row = |mut bridge: Value| {
-            bridge["node"] = node.as_str().into();
-            BridgeRow(bridge)
-        };
-        part.old_of(&all.into_iter().filter(is_seen).map(row).collect::<Vec<_>>())
-    };
-    spawn_blocking(page).await?
+    Path((vhost, name)): Path<(String, String)>,
+) -> Result<Json<BridgeStatus>, ApiError> {
+    let mut found = visible(&api, &caller, Some(&vhost), Some(&name)).await?;
+    found.pop().map(Json).ok_or(ApiError::NotFound)
 }
 
-pub(super) async fn get_shovels(
+pub(super) async fn list_shovels(
     State(api): ApiState,
     caller: Caller,
-    Path(wanted): Path<Wanted>,
-) -> Result<Json<Value>, ApiError> {
-    one_or_all(seen(&api, &caller, &wanted).await?.iter().map(as_shovel).collect(), &wanted)
+    vhost: Option<Path<String>>,
+) -> Result<Json<Vec<ShovelStatus>>, ApiError> {
+    let all = visible(&api, &caller, vhost.as_ref().map(|vhost| vhost.as_str()), None).await?;
+    Ok(Json(all.into_iter().map(shovel).collect()))
 }
 
-/// A bridge's status with the fields and the three states that RabbitMQ's tools know.
-fn as_shovel(bridge: &Value) -> Value {
-    let is_shared = |field: &str| {
-        matches!(field, "name" | "vhost" | "node" | "type" | "reason")
-            || field.starts_with("src_")
-            || field.starts_with("dest_")
+pub(super) async fn get_shovel(
+    api: ApiState,
+    caller: Caller,
+    path: Path<(String, String)>,
+) -> Result<Json<ShovelStatus>, ApiError> {
+    Ok(Json(shovel(get(api, caller, path).await?.0)))
+}
+
+fn shovel(bridge: BridgeStatus) -> ShovelStatus {
+    use BridgeState::*;
+    let (state, blocked_status) = match bridge.state {
+        Starting => ("starting", "running"),
+        Retrying | Refused | Unroutable | Full => ("terminated", "running"),
+        Throttled => ("running", "flow"),
+        Stalled | Blocked | Paused | Drained => ("running", "blocked"),
+        Running | Idle | Draining => ("running", "running"),
     };
-    let fields = bridge.as_object().into_iter().flatten();
-    let fields = fields.filter(|(field, value)| is_shared(field) && !value.is_null());
-    let mut shovel: Value = fields.map(|(field, value)| (field.clone(), value.clone())).collect();
-    let (state, blocked) = match bridge["state"].as_str().unwrap_or_default() {
-        "starting" => ("starting", "running"),
-        "retrying" | "refused" | "unroutable" | "full" => ("terminated", "running"),
-        "throttled" => ("running", "flow"),
-        "stalled" | "blocked" | "paused" | "drained" => ("running", "blocked"),
-        _ => ("running", "running"),
-    };
-    (shovel["state"], shovel["blocked_status"]) = (state.into(), blocked.into());
-    let since = stats::time_text(bridge["since"].as_u64().unwrap_or(0));
-    shovel["timestamp"] = since.split('.').next().map(|seconds| seconds.replace('T', " ")).into();
-    shovel["forwarded"] = bridge["counts"]["forwarded"].clone();
-    shovel["pending"] = bridge["in_flight"].clone();
-    for field in ["remaining", "remaining_unacked"] {
-        shovel[field] = bridge["remaining"].as_u64().map_or("unlimited".into(), Value::from);
+    let remaining = bridge.remaining.map_or(ShovelRemaining::Unlimited, ShovelRemaining::Messages);
+    ShovelStatus {
+        name: bridge.name,
+        vhost: bridge.vhost,
+        node: bridge.node,
+        kind: bridge.kind,
+        reason: bridge.reason,
+        ends: bridge.ends,
+        state,
+        blocked_status,
+        timestamp: timestamp(bridge.since),
+        forwarded: bridge.counts.forwarded,
+        pending: bridge.in_flight,
+        remaining,
+        remaining_unacked: remaining,
     }
-    shovel
+}
+
+/// A time in the format of RabbitMQ's shovel and federation plugins.
+pub(super) fn timestamp(unix_ms: u64) -> String {
+    stats::time_text(unix_ms).split('.').next().unwrap_or_default().replace('T', " ")
+}
+
+/// The fields of a body that must be an object.
+fn fields<T>(body: Body<Unchecked<T>>) -> Result<Object, ApiError> {
+    match body.0?.json {
+        Value::Object(fields) => Ok(fields),
+        // Fails with the same error as other routes.
+        other => body::read(other.to_string().as_bytes()),
+    }
 }
 
 /// Does `action` for a policymaker: 201 if it has created the bridge.
@@ -223,9 +261,9 @@ pub(super) async fn test(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-    body: Body<Map<String, Value>>,
-) -> Result<Json<Value>, ApiError> {
+    body: Body<Unchecked<TestBridge>>,
+) -> Result<Json<BridgeTestResult>, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let value = body.0?.remove("value").map(convert::value);
+    let value = fields(body)?.remove(field!(TestBridge, value)).map(convert::value);
     Ok(Json(api.bridges()?.test(&*caller.user, (&vhost, &name), value).await?))
 }

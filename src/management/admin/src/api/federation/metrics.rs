@@ -4,10 +4,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use isthmus_api::federation::FederationLink;
+
 use super::super::view::spawn_blocking;
 use super::super::{Api, ApiError};
 use super::buffers::{self, Buffer};
-use super::links::{self, FederationLink};
+use super::links;
 use super::summary::{Incoming, Outgoing};
 use crate::metrics::{Format, Page, Type};
 use crate::pace;
@@ -56,7 +58,7 @@ fn mesh(is_mesh: bool) -> (&'static str, &'static str) {
 /// These are gauges, because a sum of counters would drop whenever a link is deleted.
 fn write_upstreams(page: &mut Page, links: &[FederationLink]) {
     let upstreams = Incoming::group(links, |link| {
-        [("vhost", &*link.vhost), ("upstream", &*link.upstream), mesh(link.is_mesh)]
+        [("vhost", &*link.vhost), ("upstream", &*link.upstream), mesh(link.mesh)]
     });
     let name = "isthmus_upstream_links";
     page.family(name, Type::Gauge, "Federation links from an upstream or mesh member, by state");
@@ -130,7 +132,7 @@ fn write_links(page: &mut Page, links: &[FederationLink]) {
                 ("vhost", &*link.vhost),
                 ("id", &*link.id),
                 ("upstream", &*link.upstream),
-                ("type", link.kind()),
+                ("type", link.kind.name()),
                 ("name", &*link.name),
             ];
             value(link).into_iter().for_each(|value| page.sample(&name, &labels, value));

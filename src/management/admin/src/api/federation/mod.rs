@@ -9,10 +9,10 @@ pub(super) mod upstreams;
 
 use std::sync::Arc;
 
+use isthmus_api::federation::FederationLink;
 use isthmus_broker::User;
 use isthmus_model::{CommandError, Table, Value};
 
-pub use self::links::{FederationLink, LinkState};
 use super::{Api, ApiError};
 
 /// `[mesh]`, without credentials.

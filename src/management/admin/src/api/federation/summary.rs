@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use serde_json::{Value, json};
+use isthmus_api::federation::{
+    FederationDownstream, FederationLink, FederationUpstream, IncomingLinkTotals, LinkState,
+    MeshMember, MeshOverview, OutgoingLinkTotals,
+};
 
 use super::super::caller::{Caller, Tag};
 use super::super::{ApiError, ApiState, vhosts};
 use super::buffers::{self, Buffer};
-use super::links::{self, FederationLink, LinkState};
+use super::links;
 use super::upstreams;
 
 /// The links that pull from one upstream or member.
@@ -32,7 +35,7 @@ impl<'l> Incoming<'l> {
 
     /// The link that has been in the most serious state for the longest time.
     pub(in crate::api) fn worst(&self) -> Option<&'l FederationLink> {
-        self.0.iter().copied().max_by_key(|link| (link.state, std::cmp::Reverse(link.since_ms)))
+        self.0.iter().copied().max_by_key(|link| (link.state, std::cmp::Reverse(link.since)))
     }
 
     pub(in crate::api) fn states(&self) -> BTreeMap<LinkState, u64> {
@@ -52,19 +55,18 @@ impl<'l> Incoming<'l> {
         self.0.iter().filter_map(|link| link.backlog).reduce(u64::saturating_add)
     }
 
-    fn show(&self) -> Value {
+    fn totals(&self) -> IncomingLinkTotals {
         let worst = self.worst();
-        let states = self.states().into_iter().map(|(state, count)| (state.name(), count));
-        json!({
-            "links": self.0.len(),
-            "states": states.collect::<BTreeMap<_, _>>(),
-            "state": worst.map_or("unused", |link| link.state.name()),
-            "error": worst.and_then(|link| link.error.as_deref()),
-            "since": worst.map(|link| link.since_ms),
-            "rate": self.rate(),
-            "forwarded": self.0.iter().map(|link| link.forwarded).sum::<u64>(),
-            "backlog": self.backlog(),
-        })
+        IncomingLinkTotals {
+            links: self.0.len(),
+            states: self.states(),
+            state: worst.map_or("unused", |link| link.state.name()).to_owned(),
+            error: worst.and_then(|link| link.error.clone()),
+            since: worst.map(|link| link.since),
+            rate: self.rate(),
+            forwarded: self.0.iter().map(|link| link.forwarded).sum(),
+            backlog: self.backlog(),
+        }
     }
 }
 
@@ -93,15 +95,15 @@ impl<'b> Outgoing<'b> {
         self.sum(|buffer| buffer.stats.ready)
     }
 
-    fn show(&self) -> Value {
-        json!({
-            "queues": self.0.len(),
-            "consumers": self.sum(|buffer| buffer.stats.consumers.into()),
-            "queues_without_consumer": self.sum(|buffer| (buffer.stats.consumers == 0).into()),
-            "backlog": self.backlog(),
-            "backlog_bytes": self.sum(|buffer| buffer.stats.ready_bytes),
-            "rate": self.0.iter().fold(0.0, |sum, buffer| sum + buffer.rate),
-        })
+    fn totals(&self) -> OutgoingLinkTotals {
+        OutgoingLinkTotals {
+            queues: self.0.len(),
+            consumers: self.sum(|buffer| buffer.stats.consumers.into()),
+            queues_without_consumer: self.sum(|buffer| (buffer.stats.consumers == 0).into()),
+            backlog: self.backlog(),
+            backlog_bytes: self.sum(|buffer| buffer.stats.ready_bytes),
+            rate: self.0.iter().fold(0.0, |sum, buffer| sum + buffer.rate),
+        }
     }
 }
 
@@ -109,7 +111,7 @@ impl<'b> Outgoing<'b> {
 pub(in crate::api) async fn get(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<MeshOverview>, ApiError> {
     let (seen, view) = (vhosts::seen_by(&caller, &api).await?, api.view().await?);
     let seen: HashSet<Arc<str>> = seen.into_iter().collect();
     let buffers = buffers::all(&api, view.topology.clone(), Some(seen.clone())).await?;
@@ -123,7 +125,7 @@ pub(in crate::api) async fn get(
 
     // Members have no virtual host in these keys, since each spans all of the mesh's.
     let mut incoming =
-        Incoming::group(&links, |link| ((!link.is_mesh).then_some(&*link.vhost), &*link.upstream));
+        Incoming::group(&links, |link| ((!link.mesh).then_some(&*link.vhost), &*link.upstream));
     let mut outgoing = Outgoing::group(&buffers, |buffer| {
         let is_member =
             buffer.is_mesh && members.iter().any(|(name, _)| *name == buffer.downstream);
@@ -131,39 +133,40 @@ pub(in crate::api) async fn get(
     });
     let mut shown_members = Vec::new();
     for (name, uris) in members {
-        shown_members.push(json!({
-            "name": name,
-            "uris": uris,
-            "incoming": incoming.remove(&(None, name.as_str())).unwrap_or_default().show(),
-            "outgoing": outgoing.remove(&(None, name.as_str(), true)).unwrap_or_default().show(),
-        }));
+        shown_members.push(MeshMember {
+            name: name.clone(),
+            uris: uris.clone(),
+            incoming: incoming.remove(&(None, name.as_str())).unwrap_or_default().totals(),
+            outgoing: outgoing.remove(&(None, name.as_str(), true)).unwrap_or_default().totals(),
+        });
     }
     let mut shown_upstreams = Vec::new();
     for upstream in upstreams::all(&view.settings).filter(|one| seen.contains(one.vhost)) {
         let uris =
             upstream.uris().into_iter().filter_map(|uri| federation.without_credentials(uri));
         let links = incoming.remove(&(Some(&**upstream.vhost), upstream.name)).unwrap_or_default();
-        shown_upstreams.push(json!({
-            "vhost": &**upstream.vhost,
-            "name": upstream.name,
-            "uris": uris.collect::<Vec<_>>(),
-            "owner": upstream.owner(),
-            "paused": upstream.owner().is_none(),
-            "incoming": links.show(),
-        }));
+        shown_upstreams.push(FederationUpstream {
+            vhost: upstream.vhost.to_string(),
+            name: upstream.name.to_owned(),
+            uris: uris.collect(),
+            owner: upstream.owner().map(str::to_owned),
+            paused: upstream.owner().is_none(),
+            incoming: links.totals(),
+        });
     }
-    let downstreams = outgoing.iter().map(|((vhost, name, is_mesh), buffers)| {
-        json!({ "vhost": vhost, "name": name, "mesh": is_mesh, "outgoing": buffers.show() })
+    let downstreams = outgoing.iter().filter_map(|(&(vhost, name, mesh), buffers)| {
+        let (vhost, name) = (vhost?.to_owned(), name.to_owned());
+        Some(FederationDownstream { vhost, name, mesh, outgoing: buffers.totals() })
     });
     let mesh_vhosts = mesh.into_iter().flat_map(|mesh| &mesh.vhosts).filter(is_seen);
-    Ok(Json(json!({
-        "name": api.cluster_name(),
-        "enabled": mesh.is_some(),
-        "vhosts": mesh_vhosts.collect::<Vec<_>>(),
-        "queues": mesh.and_then(|mesh| mesh.queues.as_deref()),
-        "exchanges": mesh.and_then(|mesh| mesh.exchanges.as_deref()),
-        "members": shown_members,
-        "upstreams": shown_upstreams,
-        "downstreams": downstreams.collect::<Vec<_>>(),
-    })))
+    Ok(Json(MeshOverview {
+        name: api.cluster_name(),
+        enabled: mesh.is_some(),
+        vhosts: mesh_vhosts.cloned().collect(),
+        queues: mesh.and_then(|mesh| mesh.queues.clone()),
+        exchanges: mesh.and_then(|mesh| mesh.exchanges.clone()),
+        members: shown_members,
+        upstreams: shown_upstreams,
+        downstreams: downstreams.collect(),
+    }))
 }

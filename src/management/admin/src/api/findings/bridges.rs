@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use isthmus_api::bridges::{BridgeSourceType, BridgeState, BridgeStatus};
 
-use super::super::bridges::{is_failing, is_paused, source_queue};
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use super::queues::Roles;
 use super::trend::Growth;
@@ -29,30 +28,33 @@ struct Track {
     failing_since: Option<Instant>,
 }
 
-fn text<'b>(bridge: &'b Value, field: &str) -> &'b str {
-    bridge[field].as_str().unwrap_or_default()
+fn source_queue(bridge: &BridgeStatus) -> Option<Name> {
+    bridge.source_queue.as_ref().map(|queue| (queue.vhost.clone(), queue.name.clone()))
 }
 
 /// Messages in flight count too: a failing bridge holds them.
-fn backlog(bridge: &Value) -> u64 {
-    ["backlog", "in_flight"].iter().filter_map(|field| bridge[*field].as_u64()).sum()
+fn backlog(bridge: &BridgeStatus) -> u64 {
+    bridge.backlog.unwrap_or(0) + bridge.in_flight
 }
 
 impl Checks {
     pub(super) fn check(
         &mut self,
-        bridges: &[Value],
+        bridges: &[BridgeStatus],
         is_paused_after_restore: bool,
         now: Instant,
     ) -> Vec<Finding> {
         let mut before = std::mem::take(&mut self.0);
         let mut found = Vec::new();
         // The pause after a restore has its own finding.
-        for bridge in bridges.iter().filter(|one| !(is_paused_after_restore && is_paused(one))) {
-            let name: Name = (text(bridge, "vhost").into(), text(bridge, "name").into());
+        for bridge in
+            bridges.iter().filter(|one| !(is_paused_after_restore && one.state.is_paused()))
+        {
+            let name: Name = (bridge.vhost.as_str().into(), bridge.name.as_str().into());
             let mut track = before.remove(&name).unwrap_or_default();
             if let Some(finding) = track.check(bridge, About::Bridge(name.clone()), now) {
-                let is_stream = bridge["source_queue"]["type"] == "stream";
+                let kind = bridge.source_queue.as_ref().and_then(|queue| queue.kind);
+                let is_stream = kind == Some(BridgeSourceType::Stream);
                 let about = if is_stream { About::Stream } else { About::Queue };
                 let related = source_queue(bridge).map(about).into_iter().collect();
                 found.push(Finding { related, ..finding });
@@ -64,15 +66,15 @@ impl Checks {
 }
 
 impl Track {
-    fn check(&mut self, bridge: &Value, about: About, now: Instant) -> Option<Finding> {
-        let (name, backlog) = (text(bridge, "name"), backlog(bridge));
+    fn check(&mut self, bridge: &BridgeStatus, about: About, now: Instant) -> Option<Finding> {
+        let (name, backlog) = (bridge.name.as_str(), backlog(bridge));
         let growth = self.growth.of_backlog(backlog, now);
-        self.failing_since = is_failing(bridge).then(|| self.failing_since.unwrap_or(now));
+        self.failing_since = bridge.state.is_failing().then(|| self.failing_since.unwrap_or(now));
         if let Some(since) = self.failing_since {
             let is_long = now.duration_since(since) >= URGENT_AFTER;
             return Some(failure(bridge, about).graded(Severity::Urgent, is_long));
         }
-        if is_paused(bridge) {
+        if bridge.state.is_paused() {
             let finding = Finding::new(
                 Kind::BridgePaused,
                 about,
@@ -83,17 +85,19 @@ impl Track {
             return (backlog > 0).then_some(finding.after(GRACE));
         }
         // An idle bridge has a backlog only of messages that its filter leaves to others.
-        let reason = match growth.filter(|_| bridge["state"] != "idle") {
+        let reason = match growth.filter(|_| bridge.state != BridgeState::Idle) {
             Some(rate) => growing(rate, backlog),
             // Kinesis reports no backlog.
             None => {
-                let lag = Duration::try_from_secs_f64(bridge["lag_seconds"].as_f64()?).ok();
-                let lag = lag.filter(|lag| *lag >= LAG_MAX && bridge["state"] != "idle")?;
+                let lag = Duration::try_from_secs_f64(bridge.lag_seconds?).ok();
+                let lag = lag.filter(|lag| *lag >= LAG_MAX && bridge.state != BridgeState::Idle)?;
                 format!("It is {} behind its source stream.", duration(lag))
             }
         };
-        let advice = match text(bridge, "state") {
-            "throttled" => "AWS is throttling its requests. Raise the quota of the destination.",
+        let advice = match bridge.state {
+            BridgeState::Throttled => {
+                "AWS is throttling its requests. Raise the quota of the destination."
+            }
             _ => "Check the destination and the network, or raise src-prefetch-count.",
         };
         let title = format!("Bridge {name} is falling behind");
@@ -101,37 +105,37 @@ impl Track {
     }
 }
 
-fn failure(bridge: &Value, about: About) -> Finding {
-    let state = text(bridge, "state");
+fn failure(bridge: &BridgeStatus, about: About) -> Finding {
+    let state = bridge.state;
     let (what, cause, advice) = match state {
-        "refused" => (
+        BridgeState::Refused => (
             "was refused",
             "",
             "Fix its address, credentials or permissions. The bridge keeps retrying.",
         ),
-        "unroutable" => (
+        BridgeState::Unroutable => (
             "cannot route a message",
             "",
             "Bind a queue at the destination, or change the bridge's unroutable setting.",
         ),
-        "full" => (
+        BridgeState::Full => (
             "is waiting for a full queue",
             "",
             "Check the consumers of the destination queue, or raise its limit.",
         ),
-        "blocked" => (
+        BridgeState::Blocked => (
             "is blocked",
             "The destination has a memory or disk alarm.",
             "Resolve the alarm at the destination.",
         ),
-        "stalled" => (
+        BridgeState::Stalled => (
             "is stalled",
             "The destination is not confirming messages.",
             "Check the destination and the network, or restart the bridge.",
         ),
         _ => ("is failing", "", "Check that both ends are reachable. The bridge keeps retrying."),
     };
-    let mut reason = match bridge["reason"].as_str() {
+    let mut reason = match bridge.reason.as_deref() {
         Some(error) => quoted(error),
         None => cause.to_owned(),
     };
@@ -143,17 +147,17 @@ fn failure(bridge: &Value, about: About) -> Finding {
         reason += &format!(" {} waiting.", messages(backlog(bridge), "is", "are"));
     }
     let (kind, grace) = match state {
-        "refused" => (Kind::BridgeRefused, Duration::ZERO),
+        BridgeState::Refused => (Kind::BridgeRefused, Duration::ZERO),
         _ => (Kind::BridgeFailing, GRACE),
     };
-    let title = format!("Bridge {} {what}", text(bridge, "name"));
+    let title = format!("Bridge {} {what}", bridge.name);
     Finding::new(kind, about, title, reason, advice).after(grace)
 }
 
 /// The queues that bridges consume from, and those that get their dead letters.
-pub(super) fn queue_roles(bridges: &[Value]) -> Roles {
-    let dead_letter_queue = |bridge: &Value| -> Option<Name> {
-        Some((text(bridge, "vhost").into(), bridge["dead_letter_queue"].as_str()?.into()))
+pub(super) fn queue_roles(bridges: &[BridgeStatus]) -> Roles {
+    let dead_letter_queue = |bridge: &BridgeStatus| -> Option<Name> {
+        Some((bridge.vhost.as_str().into(), bridge.dead_letter_queue.as_deref()?.into()))
     };
     Roles {
         bridge_sources: bridges.iter().filter_map(source_queue).collect(),
@@ -176,17 +180,17 @@ impl Default for Totals {
 }
 
 impl Totals {
-    pub(super) fn of(bridges: &[Value]) -> Totals {
+    pub(super) fn of(bridges: &[BridgeStatus]) -> Totals {
         let ([running, paused, failing], mut totals) = (GROUPS, Totals::default());
         for bridge in bridges {
-            let group = match (is_failing(bridge), is_paused(bridge)) {
+            let group = match (bridge.state.is_failing(), bridge.state.is_paused()) {
                 (true, _) => failing,
                 (_, true) => paused,
                 _ => running,
             };
             *totals.by_state.entry(group).or_default() += 1;
             totals.backlog += backlog(bridge);
-            totals.rate += bridge["rate"].as_u64().unwrap_or(0);
+            totals.rate += bridge.rate;
         }
         totals
     }
@@ -194,15 +198,14 @@ impl Totals {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// The findings after five minutes in `state`, with a backlog that grows by `rate`.
-    fn found(state: &str, rate: u64, is_restored: bool) -> Vec<(Kind, Severity)> {
+    fn found(state: BridgeState, rate: u64, is_restored: bool) -> Vec<(Kind, Severity)> {
         let (start, mut checks) = (Instant::now(), Checks::default());
         let [.., last] = [0, 150, 300].map(|seconds| {
-            let bridge = json!({ "name": "b", "state": state, "backlog": seconds * rate });
+            let bridge =
+                BridgeStatus { state, backlog: Some(seconds * rate), ..Default::default() };
             checks.check(&[bridge], is_restored, start + Duration::from_secs(seconds))
         });
         last.iter().map(|finding| (finding.kind, finding.severity)).collect()
@@ -210,12 +213,18 @@ mod tests {
 
     #[test]
     fn each_state_has_its_finding() {
-        assert_eq!(found("running", 0, false), []);
-        assert_eq!(found("running", 2, false), [(Kind::BridgeFallsBehind, Severity::Warning)]);
-        assert_eq!(found("idle", 2, false), []);
-        assert_eq!(found("retrying", 0, false), [(Kind::BridgeFailing, Severity::Urgent)]);
-        assert_eq!(found("paused", 0, false), []);
-        assert_eq!(found("paused", 2, false), [(Kind::BridgePaused, Severity::Warning)]);
-        assert_eq!(found("paused", 2, true), []);
+        assert_eq!(found(BridgeState::Running, 0, false), []);
+        assert_eq!(
+            found(BridgeState::Running, 2, false),
+            [(Kind::BridgeFallsBehind, Severity::Warning)]
+        );
+        assert_eq!(found(BridgeState::Idle, 2, false), []);
+        assert_eq!(
+            found(BridgeState::Retrying, 0, false),
+            [(Kind::BridgeFailing, Severity::Urgent)]
+        );
+        assert_eq!(found(BridgeState::Paused, 0, false), []);
+        assert_eq!(found(BridgeState::Paused, 2, false), [(Kind::BridgePaused, Severity::Warning)]);
+        assert_eq!(found(BridgeState::Paused, 2, true), []);
     }
 }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_api::federation::{FederationLink, LinkKind, LinkState};
 use isthmus_broker::Settings;
 use isthmus_definitions::objects::parameter::{UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE};
 use isthmus_model::{SettingKey, SettingKind, Table, Value};
 
 use super::super::federation::summary::Incoming;
-use super::super::federation::{FederationLink, LinkState, upstreams};
+use super::super::federation::upstreams;
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use super::words::{counted, quoted};
 
@@ -24,7 +25,7 @@ const DIVERTED_MEMORY_MS: u64 = 300_000;
 pub(super) const RELATED_MAX: usize = 20;
 
 pub(super) fn check(links: &[FederationLink], settings: &Settings, now_ms: u64) -> Vec<Finding> {
-    let groups = Incoming::group(links, |link| (&*link.vhost, &*link.upstream, link.is_mesh));
+    let groups = Incoming::group(links, |link| (&*link.vhost, &*link.upstream, link.mesh));
     let mut found = Vec::new();
     for all in groups.values() {
         let failing = all.0.iter().copied().filter(|link| link.state.is_failing());
@@ -70,7 +71,7 @@ fn failure(failing: &Incoming<'_>, total: usize, now_ms: u64) -> Option<Finding>
         ),
     };
     let name = (Arc::clone(&worst.vhost), Arc::clone(&worst.upstream));
-    let (noun, about) = match worst.is_mesh {
+    let (noun, about) = match worst.mesh {
         true => ("mesh member", About::MeshMember(name)),
         false => ("upstream", About::Upstream(name)),
     };
@@ -79,17 +80,17 @@ fn failure(failing: &Incoming<'_>, total: usize, now_ms: u64) -> Option<Finding>
         "{} of {} affected. The link of {} '{}' reports: {}",
         failing.0.len(),
         counted(total as u64, "link"),
-        worst.kind(),
+        worst.kind.name(),
         worst.name,
         quoted(worst.error.as_deref().unwrap_or(worst.state.name())),
     );
     let object = |link: &&FederationLink| {
-        let about = if link.is_queue { About::Queue } else { About::Exchange };
+        let about = if link.kind == LinkKind::Queue { About::Queue } else { About::Exchange };
         about((Arc::clone(&link.vhost), Arc::clone(&link.name)))
     };
     let related = failing.0.iter().take(RELATED_MAX).map(object).collect();
     let finding = Finding { related, ..Finding::new(kind, about, title, reason, advice) };
-    let is_long = Duration::from_millis(now_ms.saturating_sub(worst.since_ms)) >= URGENT_AFTER;
+    let is_long = Duration::from_millis(now_ms.saturating_sub(worst.since)) >= URGENT_AFTER;
     Some(match kind {
         // A broad pattern may match a few queues that cannot be federated.
         Kind::FederationRefused => finding.graded(Severity::Warning, failing.0.len() < total),
@@ -197,16 +198,16 @@ mod tests {
         FederationLink {
             id: name.to_owned(),
             vhost: "/".into(),
-            is_queue: true,
+            kind: LinkKind::Queue,
             name: name.into(),
             remote_name: name.into(),
             upstream: "west".into(),
-            is_mesh: true,
+            mesh: true,
             uri: "amqp://west".into(),
             state,
             error: Some("connection refused".into()),
-            since_ms: 0,
-            is_consuming: false,
+            since: 0,
+            consuming: false,
             forwarded: 0,
             bytes: 0,
             repeated: 0,

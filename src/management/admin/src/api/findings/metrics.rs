@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Api, LinkState};
+use isthmus_api::federation::LinkState;
+
+use super::super::Api;
 use super::finding::Kind;
 use crate::metrics::{Page, Type};
 

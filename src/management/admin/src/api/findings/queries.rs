@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use isthmus_queries::{State, Status};
+use isthmus_api::queries::{QueryState, QueryStatus};
 
 use super::finding::{About, Finding, GRACE, Kind, Name};
 use super::trend::{Growth, Increase};
@@ -23,7 +23,7 @@ struct Trends {
 pub(super) struct Checks(HashMap<Name, Trends>);
 
 impl Checks {
-    pub(super) fn check(&mut self, all: &[Status], now: Instant) -> Vec<Finding> {
+    pub(super) fn check(&mut self, all: &[QueryStatus], now: Instant) -> Vec<Finding> {
         let (mut before, mut found) = (std::mem::take(&mut self.0), Vec::new());
         for query in all {
             let name: Name = (query.vhost.as_str().into(), query.name.as_str().into());
@@ -32,17 +32,17 @@ impl Checks {
                 let title = format!("Query {} {what}", query.name);
                 Finding::new(kind, About::Query(name.clone()), title, reason, advice)
             };
-            let lag = if query.state == State::Running { query.lag } else { 0 };
+            let lag = if query.state == QueryState::Running { query.lag } else { 0 };
             let rate = trends.lag.of_backlog(lag, now);
             let error = query.error.as_ref().map(|error| quoted(&error.to_string()));
             let lags = format!("It lags by {}.", counted(query.lag, "record"));
             found.extend(match query.state {
-                State::Failed => {
+                QueryState::Failed => {
                     let reason = format!("{lags} Last error: {}", error.unwrap_or_default());
                     let advice = "Fix the cause. The query keeps retrying from its last commit.";
                     Some(finding(Kind::QueryFailed, "is failing", reason, advice).after(GRACE))
                 }
-                State::Waiting if query.worker.is_none() => {
+                QueryState::Waiting if query.worker.is_none() => {
                     let why = error.unwrap_or_else(|| "no SQL worker has room for it.".to_owned());
                     let advice =
                         "Install isthmus-sql, start another worker, or raise sql.max_queries.";

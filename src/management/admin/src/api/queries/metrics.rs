@@ -1,12 +1,12 @@
 //! The metrics of each query. They show names, so they are on the pages that need a login.
 
-use isthmus_queries::Status;
+use isthmus_api::queries::QueryStatus;
 use serde_json::{Value, json};
 
 use crate::metrics::{Page, Type};
 
 /// A metric without further labels: the end of its name, its type, its help, and its value.
-type Metric = (&'static str, Type, &'static str, fn(&Status) -> Value);
+type Metric = (&'static str, Type, &'static str, fn(&QueryStatus) -> Value);
 
 const METRICS: [Metric; 7] = [
     ("lag_records", Type::Gauge, "Input records that are not committed", |it| json!(it.lag)),
@@ -25,11 +25,11 @@ const METRICS: [Metric; 7] = [
 ];
 
 /// Writes the metrics of `queries`, if there are any.
-pub(in crate::api) fn write(page: &mut Page, queries: &[Status]) {
+pub(in crate::api) fn write(page: &mut Page, queries: &[QueryStatus]) {
     if queries.is_empty() {
         return;
     }
-    let sample = |page: &mut Page, name: &str, query: &Status, label, value: &Value| {
+    let sample = |page: &mut Page, name: &str, query: &QueryStatus, label, value: &Value| {
         let mut labels = vec![("vhost", query.vhost.as_str()), ("query", query.name.as_str())];
         labels.extend::<Option<(&str, &str)>>(label);
         if value.is_number() {
@@ -44,9 +44,8 @@ pub(in crate::api) fn write(page: &mut Page, queries: &[Status]) {
     let name = "isthmus_query_records_total";
     page.family(name, Type::Counter, "Committed records, by outcome");
     for query in queries {
-        let counts = json!(query.counts);
-        for result in ["read", "written", "late", "unreadable", "failed", "missed"] {
-            sample(page, name, query, Some(("result", result)), &counts[result]);
+        for (result, count) in query.counts.by_result() {
+            sample(page, name, query, Some(("result", result)), &count.into());
         }
     }
     let name = "isthmus_query_state";

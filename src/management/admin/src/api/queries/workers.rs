@@ -8,10 +8,11 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
+use isthmus_api::queries::QueryWorker;
 use isthmus_broker::Peer;
 use isthmus_contract::Credentials;
+use isthmus_queries::Error;
 use isthmus_queries::protocol::{JOB_PATH, POLL_PATH, TOKEN_HEADER, WORKER_TAG, frame};
-use isthmus_queries::{Error, WorkerStatus};
 use sha2::{Digest, Sha256};
 
 use crate::api::caller::{Caller, credentials};
@@ -27,9 +28,7 @@ fn respond(frame: Vec<u8>) -> Response {
     ([(header::CONTENT_TYPE, "application/octet-stream")], frame).into_response()
 }
 
-pub(in crate::api) async fn list(
-    State(api): ApiState,
-) -> Result<Json<Vec<WorkerStatus>>, ApiError> {
+pub(in crate::api) async fn list(State(api): ApiState) -> Result<Json<Vec<QueryWorker>>, ApiError> {
     Ok(Json(api.queries()?.workers().await?))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
 use super::{Management, OldClient, OldQueue, OldSubscription, Survey, text};
@@ -76,8 +77,8 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
     let addresses = beans(&all[4])?.into_iter();
     let addresses: HashMap<_, _> =
         addresses.map(|it| (it["ClientId"].as_str(), it["RemoteAddress"].as_str())).collect();
-    let roles = consumers.iter().map(|bean| ("consumer", bean));
-    for (role, bean) in roles.chain(producers.iter().map(|bean| ("producer", bean))) {
+    let roles = consumers.iter().map(|bean| (OldClientRole::Consumer, bean));
+    for (role, bean) in roles.chain(producers.iter().map(|bean| (OldClientRole::Producer, bean))) {
         let Some(destination) = text(&bean["DestinationName"]).filter(|_| is_application(bean))
         else {
             continue;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::{Request, StatusCode, header};
+use isthmus_api::migrations::{OldClient, OldSubscription};
 use isthmus_outbound::HttpClient;
-use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
@@ -32,34 +32,6 @@ pub(super) struct OldQueue {
     pub(super) messages: u64,
     /// Whether it ends with its connection or its last consumer.
     pub(super) is_temporary: bool,
-}
-
-/// A durable JMS subscription.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OldSubscription {
-    pub(super) client_id: String,
-    pub(super) name: String,
-    pub(super) topic: String,
-    /// Empty for none. It has no default: attaching with another selector discards the backlog.
-    pub(super) selector: String,
-    #[serde(default)]
-    pub(super) no_local: bool,
-    /// Known only while its subscriber is connected.
-    #[serde(skip)]
-    pub(super) user: Option<String>,
-    #[serde(skip)]
-    pub(super) messages: u64,
-}
-
-/// A client that still uses the old broker.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct OldClient {
-    /// `consumer` or `producer`; `publisher` if the broker does not tell what it sends to.
-    pub(super) role: &'static str,
-    pub(super) name: String,
-    pub(super) user: Option<String>,
-    pub(super) address: Option<String>,
 }
 
 /// The old broker at one moment.

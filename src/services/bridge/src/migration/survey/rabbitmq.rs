@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 
+use isthmus_api::migrations::OldClientRole;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
 use super::{Management, OldClient, OldQueue, Survey, text};
 
 /// The client behind a connection; `None` for a bridge.
-fn client(role: &'static str, connection: &Json) -> Option<OldClient> {
+fn client(role: OldClientRole, connection: &Json) -> Option<OldClient> {
     let properties = &connection["client_properties"];
     let names = [&properties["connection_name"], &properties["client_id"], &properties["product"]];
     (properties["product"] != "Isthmus").then(|| OldClient {
@@ -46,13 +47,14 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
         survey.queues.extend(text(&queue["name"]).map(|name| (name, found)));
     }
     for consumer in &consumers {
-        let found = client_of("consumer", &consumer["channel_details"]["connection_name"]);
+        let found =
+            client_of(OldClientRole::Consumer, &consumer["channel_details"]["connection_name"]);
         let queue = text(&consumer["queue"]["name"]).unwrap_or_default();
         survey.clients.entry(queue).or_default().extend(found);
     }
     let publishing = channels.iter().filter(|it| it["message_stats"]["publish"].as_u64() > Some(0));
     survey.publishers = publishing
-        .filter_map(|it| client_of("publisher", &it["connection_details"]["name"]))
+        .filter_map(|it| client_of(OldClientRole::Publisher, &it["connection_details"]["name"]))
         .collect();
     Ok(survey)
 }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use isthmus_api::federation::LinkKind;
 use isthmus_bridge::Failure;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -32,7 +33,6 @@ use super::convert::Message;
 use super::{Inputs, Link, NOT_FOUND, Object, ObjectKey, Plan, Task};
 use crate::amqp::Channel;
 use crate::service::Shared;
-use crate::status::LinkKind;
 use crate::supervisor::View;
 
 /// The answer to a passive declaration of another connection's exclusive queue.

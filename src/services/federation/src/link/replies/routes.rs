@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use isthmus_api::federation::LinkKind;
 use isthmus_bridge::Failure;
 use isthmus_bridge::remote::Itself;
 use isthmus_broker::{Client, Topology};
@@ -26,7 +27,6 @@ use crate::link::record::mesh_name;
 use crate::link::{Link, Plan};
 use crate::mesh::MeshConfig;
 use crate::service::ITSELF;
-use crate::status::LinkKind;
 
 /// How long a proxy lasts after its last request.
 const PROXY_LIFETIME: Duration = Duration::from_secs(30 * 60);
