@@ -78,6 +78,10 @@ impl isthmus_admin::Federation for Managed {
         self.federation.links()
     }
 
+    fn dropped_replies(&self) -> u64 {
+        self.federation.dropped_replies()
+    }
+
     fn restart(&self, vhost: &str, id: &str) -> bool {
         self.federation.restart(vhost, id)
     }

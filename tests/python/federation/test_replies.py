@@ -263,3 +263,16 @@ def test_copies_that_the_broker_has_rewritten_pass_the_check_of_heads(mesh, requ
     expected = [b"amqp10", b"openwire", b"stomp"] * 2 + [b"annotated", b"transacted"]
     assert sorted(message.body for message in got) == sorted(expected)
     assert [each.headers["x-opt-nested"] for each in got if each.body == b"annotated"] == [nested]
+
+
+def test_an_oversized_reply_is_dropped_and_counted(tmp_path):
+    mesh = Mesh(tmp_path, ["east", "west"], queues=QUEUES)
+    east, west = mesh
+    east.settings["limits.message_bytes_max"] = 1 << 20
+    with mesh, requester(east, "") as (replies, reply_to):
+        requests = shared_queue(mesh)
+        east.publish(requests, [b"request"], reply_to=reply_to)
+        [request] = west.take(requests, 1)
+        west.publish(request.properties.reply_to, [bytes(2 << 20), b"small"])
+        assert [body for _, _, body in replies.wait_for(1)] == [b"small"]
+        assert "isthmus_mesh_replies_dropped_total 1" in east.api("GET", "/metrics").splitlines()

@@ -1,6 +1,7 @@
 //! The federation service of a broker, as the server and the management API use it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub(crate) struct Shared {
     pub(crate) pool: Pool,
     /// Set while this node leads a member of a mesh.
     pub(crate) reply_routes: Mutex<Weak<Routes>>,
+    /// Counted here, because reply links are not among the listed links.
+    pub(crate) dropped_replies: AtomicU64,
     clients: tokio::sync::Mutex<BTreeMap<ClientKey, Weak<Client>>>,
 }
 
@@ -124,6 +127,7 @@ impl Federation {
             options,
             pool: Pool::default(),
             reply_routes: Mutex::default(),
+            dropped_replies: AtomicU64::new(0),
             clients: Default::default(),
         };
         Federation { shared: Arc::new(shared), slots: Mutex::new(Some(Slots::default())) }
@@ -157,6 +161,11 @@ impl Federation {
     pub fn links(&self) -> Vec<FederationLink> {
         let meters = self.slots.lock().as_ref().map(Slots::meters).unwrap_or_default();
         meters.iter().map(|meter| meter.status()).collect()
+    }
+
+    /// Replies from mesh members that this node has dropped as malformed or oversized.
+    pub fn dropped_replies(&self) -> u64 {
+        self.shared.dropped_replies.load(Ordering::Relaxed)
     }
 
     /// Lets a link start again; false if there is none with this id.

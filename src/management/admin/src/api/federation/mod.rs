@@ -37,6 +37,9 @@ pub trait Federation: Send + Sync {
     /// All links; none where this node does not lead.
     fn links(&self) -> Vec<FederationLink>;
 
+    /// Replies from mesh members that this node has dropped as malformed or oversized.
+    fn dropped_replies(&self) -> u64;
+
     /// Restarts a link; false if there is none with this id.
     fn restart(&self, vhost: &str, id: &str) -> bool;
 

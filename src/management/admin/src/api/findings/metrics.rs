@@ -47,6 +47,10 @@ impl Api {
         page.gauge("isthmus_federation_forward_rate", help, links.rate);
         let help = "Messages that wait here for the exchange links of other brokers";
         page.gauge("isthmus_federation_buffered_messages", help, links.buffered);
+        if let Some(federation) = self.federation.get().filter(|_| self.mesh().is_some()) {
+            let help = "Replies from mesh members that were dropped as malformed or oversized";
+            page.counter("isthmus_mesh_replies_dropped_total", help, federation.dropped_replies());
+        }
 
         let (name, deliveries) = ("isthmus_delivery_streams", &report.deliveries);
         page.family(name, Type::Gauge, "Delivery streams that are running or failing");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use isthmus_bridge::Failure;
 use isthmus_model::federation::{MESH_CONSUMER, Relay};
@@ -54,6 +55,7 @@ async fn store(
     let whole = deliveries.iter().filter(|each| each.skipped_bytes.is_none());
     let readable: Vec<_> = whole.filter_map(|each| converter.convert(each).ok()).collect();
     if let count @ 1.. = deliveries.len() - readable.len() {
+        link.shared.dropped_replies.fetch_add(count as u64, Ordering::Relaxed);
         tracing::warn!(
             count,
             "dropped replies that are malformed or exceed limits.message_bytes_max"
