@@ -5,6 +5,7 @@ use std::io;
 use clap::{Args, Subcommand};
 use isthmus_api::bridges::{BridgeStatus, BridgeTestResult, TestBridge};
 use isthmus_api::common::Object;
+use isthmus_api::policies::SetParameter;
 use serde_json::{Value, json};
 
 use super::keys::ago;
@@ -94,8 +95,8 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
 }
 
 /// The request that sets a parameter to `definition`.
-pub(super) fn body(definition: &str) -> Result<Value, ManageError> {
-    Ok(json!({ "value": read(definition)? }))
+pub(super) fn body(definition: &str) -> Result<SetParameter, ManageError> {
+    Ok(SetParameter { value: read(definition)? })
 }
 
 /// Parses a definition; `-` reads it from standard input.

@@ -1,4 +1,4 @@
-use super::{Described, Erased, Handler, Route, Signature, Tag};
+use super::{Described, Erased, Handler, Route, Tag};
 use crate::api::*;
 
 pub(super) const ROUTES: &[Route] = table! {
