@@ -5,6 +5,11 @@ use std::io::{self, Read};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use isthmus_api::field;
+use isthmus_api::messages::{
+    FetchedMessage, GetMessages, MessageContent, MessagePage, PayloadEncoding, PublishMessage,
+    PublishOutcome,
+};
 use serde_json::{Value, json};
 
 use super::objects::{headers, texts};
@@ -12,7 +17,7 @@ use super::table::cell;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
-/// Bytes of all bodies in an answer of the API, if messages are looked at.
+/// Bytes of all bodies in a page of browsed messages.
 pub(super) const BODIES_BYTES_MAX: u32 = 16 << 20;
 
 #[derive(Debug, Args)]
@@ -83,17 +88,17 @@ pub(super) fn publish(broker: &Broker, args: &PublishArgs) -> Result<(), ManageE
         Ok(text) => (text, "string"),
         Err(error) => (STANDARD.encode(error.as_bytes()), "base64"),
     };
-    let message = json!({
-        "routing_key": args.key,
-        "properties": properties,
-        "payload": payload,
-        "payload_encoding": encoding,
-    });
-    let answer = broker.old_post(&path, &message)?;
+    let message = PublishMessage {
+        routing_key: args.key.clone(),
+        properties,
+        payload,
+        payload_encoding: encoding.to_owned(),
+    };
+    let outcome = broker.post_for::<PublishOutcome>(&path, &message)?;
     if broker.json {
-        say(&format!("{answer:#}"));
+        say(&format!("{:#}", outcome.json));
     }
-    if answer["routed"] == false {
+    if !outcome.routed {
         let key = &args.key;
         return Err(ManageError::Usage(format!(
             "no queue is bound for `{key}`: the message is lost"
@@ -108,42 +113,54 @@ pub(super) fn publish(broker: &Broker, args: &PublishArgs) -> Result<(), ManageE
 pub(super) fn get(broker: &Broker, args: &GetArgs) -> Result<(), ManageError> {
     let path = format!("/api/queues/{}/{}", segment(&args.vhost), segment(&args.queue));
     let count = args.count;
-    let messages = if args.take {
-        let asked = json!({ "count": count, "ackmode": "ack_requeue_false", "encoding": "auto" });
-        broker.old_post(&format!("{path}/get"), &asked)?
+    if args.take {
+        let request = GetMessages {
+            count,
+            ackmode: Some("ack_requeue_false".to_owned()),
+            requeue: None,
+            encoding: "auto".to_owned(),
+            truncate: None,
+        };
+        let messages = broker.post_for::<Vec<FetchedMessage>>(&format!("{path}/get"), &request)?;
+        print(broker, &messages.json, messages.iter().map(|message| &message.content));
     } else {
-        // As much of each body as one answer may have.
+        // As much of each body as one response may have.
         let truncate = BODIES_BYTES_MAX / count;
-        let asked = format!("{path}/messages?limit={count}&truncate={truncate}");
-        broker.old_get(&asked)?["messages"].take()
-    };
-    if broker.json {
-        say(&format!("{messages:#}"));
-        return Ok(());
-    }
-    let messages = messages.as_array().map_or(&[][..], Vec::as_slice);
-    if messages.is_empty() {
-        say("no message is ready");
-    }
-    for message in messages {
-        say(&text(message));
+        let page = broker
+            .get::<MessagePage>(&format!("{path}/messages?limit={count}&truncate={truncate}"))?;
+        let json = &page.json[field!(MessagePage, messages)];
+        print(broker, json, page.messages.iter().map(|message| &message.content));
     }
     Ok(())
 }
 
+fn print<'a>(
+    broker: &Broker,
+    json: &Value,
+    messages: impl ExactSizeIterator<Item = &'a MessageContent>,
+) {
+    if broker.json {
+        say(&format!("{json:#}"));
+    } else if messages.len() == 0 {
+        say("no message is ready");
+    } else {
+        messages.for_each(|message| say(&text(message)));
+    }
+}
+
 /// A message for people: where it came from, its properties, and its body.
-pub(super) fn text(message: &Value) -> String {
+pub(super) fn text(message: &MessageContent) -> String {
     let mut lines = vec![format!(
         "exchange `{}`, routing key `{}`{}",
-        cell(&message["exchange"]),
-        cell(&message["routing_key"]),
-        if message["redelivered"] == true { ", delivered before" } else { "" },
+        cell(&message.exchange),
+        cell(&message.routing_key),
+        if message.redelivered { ", delivered before" } else { "" },
     )];
-    for (name, value) in message["properties"].as_object().into_iter().flatten() {
+    for (name, value) in json!(message.properties).as_object().into_iter().flatten() {
         lines.push(format!("  {}: {}", cell(&name.as_str()), cell(value)));
     }
-    let payload = message["payload"].as_str().unwrap_or_default();
-    if message["payload_encoding"] == "base64" {
+    let payload = &message.payload;
+    if message.payload_encoding == PayloadEncoding::Base64 {
         lines.push(format!("  (binary, in base64) {payload}"));
     } else {
         lines.push(printable(payload));
@@ -169,12 +186,13 @@ mod tests {
     fn bodies_cannot_control_the_terminal() {
         let message = json!({
             "exchange": "", "routing_key": "jobs", "redelivered": true,
-            "properties": { "message_id": "7" },
+            "properties": { "message_id": "7", "delivery_mode": 2 }, "payload_bytes": 6,
             "payload": "a\n\u{1b}[2J", "payload_encoding": "string",
         });
         assert_eq!(
-            text(&message),
-            "exchange ``, routing key `jobs`, delivered before\n  message_id: 7\na\n\\u{1b}[2J"
+            text(&serde_json::from_value(message).expect("a message")),
+            "exchange ``, routing key `jobs`, delivered before\n  delivery_mode: 2\n  \
+             message_id: 7\na\n\\u{1b}[2J"
         );
     }
 }

@@ -3,11 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use isthmus_api::messages::{ScheduledPage, ScheduledRemoval};
+use serde_json::json;
 
 use super::objects::uptime;
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
+use crate::table::table;
 
 #[derive(Debug, Args)]
 pub struct ScheduledArgs {
@@ -34,16 +36,6 @@ enum ScheduledCommand {
     RemoveAll,
 }
 
-const COLUMNS: [(&str, &str); 7] = [
-    ("id", "id"),
-    ("destination", "destination"),
-    ("next", "next_at"),
-    ("period ms", "period"),
-    ("repeat", "repeat"),
-    ("cron", "cron"),
-    ("fired", "fired"),
-];
-
 pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageError> {
     let path = format!("/api/scheduled/{}", segment(&args.vhost));
     let only = args.destination.as_ref().map(|to| format!("destination={}", segment(to)));
@@ -52,30 +44,37 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
         None => {
             let (mut jobs, mut next) = (Vec::new(), Some(0));
             while let Some(from) = next {
-                let mut page = broker.old_get(&format!("{selected}&from={from}"))?;
-                jobs.append(page["jobs"].as_array_mut().unwrap_or(&mut Vec::new()));
-                next = page["next"].as_u64();
+                let page = broker.get::<ScheduledPage>(&format!("{selected}&from={from}"))?.body;
+                jobs.extend(page.jobs);
+                next = page.next;
             }
-            jobs.sort_by_key(|job| job["next_at"].as_u64());
-            for job in jobs.iter_mut().filter(|_| !broker.json) {
-                job["next_at"] = until(job["next_at"].as_u64().unwrap_or(0));
-            }
-            broker.old_show(&jobs.into(), &COLUMNS);
+            jobs.sort_by_key(|job| job.next_at);
+            let text = table!(jobs, |job| {
+                "id" => job.id,
+                "destination" => job.destination,
+                "next" => until(job.next_at),
+                "period ms" => job.period,
+                "repeat" => job.repeat,
+                "cron" => job.cron,
+                "fired" => job.fired,
+            });
+            broker.show(&Reply { json: json!(jobs), body: jobs }, &text);
         }
         Some(ScheduledCommand::Remove { id }) => {
             broker.delete(&format!("{path}/{}", segment(id)))?;
             say(&format!("scheduled message {id} removed"));
         }
         Some(ScheduledCommand::RemoveAll) => {
-            let answer = broker.api.ask("change", "DELETE", &selected, None)?;
-            say(&format!("scheduled messages removed: {}", answer["removed"]));
+            let response = broker.api.ask("change", "DELETE", &selected, None)?;
+            let removed = Reply::<ScheduledRemoval>::decode(&selected, response)?.removed;
+            say(&format!("scheduled messages removed: {removed}"));
         }
     }
     Ok(())
 }
 
 /// How far ahead a time in milliseconds since 1970 is.
-fn until(at_ms: u64) -> Value {
+fn until(at_ms: u64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    format!("in {}", uptime((at_ms / 1000).saturating_sub(now))).into()
+    format!("in {}", uptime((at_ms / 1000).saturating_sub(now)))
 }

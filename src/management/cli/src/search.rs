@@ -1,10 +1,11 @@
 //! `isthmus search`: finds anything by its name.
 
 use clap::Args;
-use serde_json::Value;
+use isthmus_api::search::SearchResults;
 
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::table::table;
 
 #[derive(Debug, Args)]
 pub struct SearchArgs {
@@ -17,31 +18,23 @@ pub struct SearchArgs {
     limit: usize,
 }
 
-const COLUMNS: [(&str, &str); 4] =
-    [("kind", "kind"), ("vhost", "vhost"), ("name", "name"), ("detail", "detail")];
-
 pub(super) fn run(broker: &Broker, args: &SearchArgs) -> Result<(), ManageError> {
-    let found =
-        broker.old_get(&format!("/api/search?q={}&limit={}", segment(&args.text), args.limit))?;
-    if broker.json {
-        broker.old_show(&found, &COLUMNS);
-        return Ok(());
-    }
+    let path = format!("/api/search?q={}&limit={}", segment(&args.text), args.limit);
+    let found = broker.get::<SearchResults>(&path)?;
     let (mut rows, mut total) = (Vec::new(), 0);
-    for group in found["groups"].as_array().into_iter().flatten() {
-        total += group["total"].as_u64().unwrap_or_default();
-        for mut item in group["items"].as_array().into_iter().flatten().cloned() {
-            item["kind"] = group["kind"].clone();
-            rows.push(item);
-        }
+    for group in &found.groups {
+        total += group.total;
+        rows.extend(group.items.iter().map(|item| (group.kind, item)));
     }
-    let shown = rows.len() as u64;
-    if shown == 0 {
-        say("no matches");
-        return Ok(());
-    }
-    broker.old_show(&Value::Array(rows), &COLUMNS);
-    if total > shown {
+    let text = table!(rows, |(kind, item)| {
+        "kind" => kind,
+        "vhost" => item.context.vhost,
+        "name" => item.name,
+        "detail" => item.context.detail,
+    });
+    let shown = rows.len();
+    broker.show(&found, if shown == 0 { "no matches" } else { &text });
+    if total > shown && !broker.json {
         say(&format!("{shown} of {total} matches shown; refine the text or raise --limit"));
     }
     Ok(())

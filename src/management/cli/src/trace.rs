@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::Value;
+use isthmus_api::traces::{MessageEvent, MessageEventKind as Kind, TraceEnd, TraceLine};
 
 use super::table::cell;
 use super::{Broker, ManageError, Target};
@@ -80,7 +80,7 @@ impl TraceArgs {
     }
 }
 
-/// Why an answer has ended.
+/// Why a response has ended.
 enum End {
     /// There were so many events as were asked for, or nobody reads them any more.
     Enough,
@@ -108,7 +108,7 @@ pub(super) fn follow(broker: &Broker, args: &TraceArgs) -> Result<(), ManageErro
     }
 }
 
-/// Goes on after an answer has ended; waits for another node to lead, if it must.
+/// Goes on after a response has ended; waits for another node to lead, if it must.
 fn follow_again(broker: &Broker, path: impl Fn() -> String) -> Result<Lines, ManageError> {
     let begun = Instant::now();
     loop {
@@ -123,18 +123,24 @@ fn follow_again(broker: &Broker, path: impl Fn() -> String) -> Result<Lines, Man
     }
 }
 
-/// Prints the events of an answer.
+/// Prints the events of a response.
 fn show(broker: &Broker, lines: Lines, left: &mut Option<u64>) -> End {
     for line in lines.map_while(Result::ok) {
-        let Ok(event) = serde_json::from_str::<Value>(&line) else { continue };
-        match (event["event"].as_str(), event["reason"].as_str()) {
-            (Some("end"), Some("count")) => return End::Enough,
-            (Some("end"), Some("time")) => return End::Time,
-            (Some("end"), _) => return End::Lost,
-            (Some("left_out"), _) => {}
-            _ => *left = left.map(|left| left.saturating_sub(1)),
-        }
-        let shown = if broker.json { line } else { text(&event) };
+        let text = match serde_json::from_str(&line) {
+            Ok(TraceLine::End { reason: TraceEnd::Count }) => return End::Enough,
+            Ok(TraceLine::End { reason: TraceEnd::Time }) => return End::Time,
+            Ok(TraceLine::End { .. }) => return End::Lost,
+            Ok(TraceLine::Skipped { messages }) => {
+                format!("({messages} messages skipped: the message rate is too high)")
+            }
+            Ok(TraceLine::Message(event)) => {
+                *left = left.map(|left| left.saturating_sub(1));
+                text(&event)
+            }
+            // An empty line is a heartbeat.
+            Err(_) => continue,
+        };
+        let shown = if broker.json { line } else { text };
         // An error means that the reader has closed the pipe.
         if writeln!(io::stdout(), "{shown}").is_err() {
             return End::Enough;
@@ -144,65 +150,58 @@ fn show(broker: &Broker, lines: Lines, left: &mut Option<u64>) -> End {
 }
 
 /// An event in a line for people, and the body behind it.
-fn text(event: &Value) -> String {
-    let of = |field: &str| cell(&event[field]);
-    let kind = event["event"].as_str().unwrap_or_default();
-    if kind == "left_out" {
-        return format!("({} messages skipped: the message rate is too high)", of("messages"));
-    }
-    let queue = || format!("{} #{}", of("queue"), of("sequence"));
-    let mut what = match kind {
-        "publish" => format!("{} → {}", address(event), queues(event)),
-        "refuse" => format!("{}: {}", address(event), of("reason")),
-        "deliver" => format!("{} from {}", queue(), address(event)),
-        "dead_letter" => format!("{} ({}) → {}", queue(), of("reason"), queues(event)),
-        _ => match event["messages"].as_u64() {
+fn text(event: &MessageEvent) -> String {
+    let queue = || format!("{} #{}", cell(&event.queue), cell(&event.sequence));
+    let mut what = match event.event {
+        Kind::Publish => format!("{} → {}", address(event), queues(event)),
+        Kind::Refuse => format!("{}: {}", address(event), cell(&event.reason)),
+        Kind::Deliver => format!("{} from {}", queue(), address(event)),
+        Kind::DeadLetter => format!("{} ({}) → {}", queue(), cell(&event.reason), queues(event)),
+        Kind::Ack | Kind::Requeue | Kind::Reject => match event.messages {
             Some(count) if count > 1 => format!("{} and {} after it", queue(), count - 1),
             _ => queue(),
         },
     };
-    if event["redelivered"] == true {
+    if event.redelivered == Some(true) {
         what += ", delivered before";
     }
-    if event["died"].is_object() {
-        let died = &event["died"];
-        what +=
-            &format!(", dead-lettered from {} ({})", cell(&died["queue"]), cell(&died["reason"]));
+    if let Some(died) = &event.died {
+        what += &format!(", dead-lettered from {} ({})", cell(&died.queue), cell(&died.reason));
     }
-    if event["transaction"] == true {
+    if event.transaction {
         what += ", in a transaction";
     }
-    if !event["user"].is_null() {
-        let preposition = if kind == "deliver" { "to" } else { "by" };
-        what += &format!("  {preposition} {} {}", of("user"), of("connection"));
+    if event.user.is_some() {
+        let preposition = if event.event == Kind::Deliver { "to" } else { "by" };
+        what += &format!("  {preposition} {} {}", cell(&event.user), cell(&event.connection));
     }
-    let mut line = format!("{}  {kind:<11}  {what}", time(&event["timestamp"]));
-    if let Some(payload) = event["payload"].as_str() {
+    let mut line = format!("{}  {:<11}  {what}", time(event.timestamp), cell(&event.event));
+    if let Some(payload) = event.payload.as_deref() {
         line += &format!("\n    {}", cell(&payload));
     }
     line
 }
 
 /// Where a message was published to.
-fn address(event: &Value) -> String {
-    let key = cell(&event["routing_key"]);
-    match event["exchange"].as_str() {
+fn address(event: &MessageEvent) -> String {
+    let key = cell(&event.routing_key);
+    match event.exchange.as_deref() {
         None | Some("") => key,
         Some(exchange) => format!("{}/{key}", cell(&exchange)),
     }
 }
 
-fn queues(event: &Value) -> String {
-    match event["queues"].as_array() {
-        _ if event["delayed"] == true => "held until its delay is over".to_owned(),
-        Some(queues) if !queues.is_empty() => cell(&event["queues"]),
+fn queues(event: &MessageEvent) -> String {
+    match &event.queues {
+        _ if event.delayed => "held until its delay is over".to_owned(),
+        Some(queues) if !queues.is_empty() => cell(queues),
         _ => "no queue".to_owned(),
     }
 }
 
 /// The time of the day, in UTC.
-fn time(timestamp_ms: &Value) -> String {
-    let ms = timestamp_ms.as_u64().unwrap_or(0) % 86_400_000;
+fn time(timestamp_ms: u64) -> String {
+    let ms = timestamp_ms % 86_400_000;
     let (seconds, ms) = (ms / 1000, ms % 1000);
     format!("{:02}:{:02}:{:02}.{ms:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
@@ -213,6 +212,13 @@ mod tests {
 
     use super::*;
 
+    fn decode(line: serde_json::Value) -> MessageEvent {
+        match serde_json::from_value(line) {
+            Ok(TraceLine::Message(event)) => *event,
+            other => panic!("not a message event: {other:?}"),
+        }
+    }
+
     #[test]
     fn events_are_lines_for_people() {
         let publish = json!({
@@ -221,7 +227,7 @@ mod tests {
             "connection": "[::1]:5-7", "payload": "x\ny",
         });
         assert_eq!(
-            text(&publish),
+            text(&decode(publish)),
             "00:00:01.007  publish      orders/eu\\u{1b} → a,b  by anna [::1]:5-7\n    x\\ny"
         );
         let deliver = json!({
@@ -229,15 +235,15 @@ mod tests {
             "sequence": 3, "redelivered": true, "user": "bert", "connection": "c",
         });
         assert_eq!(
-            text(&deliver),
+            text(&decode(deliver)),
             "00:00:00.000  deliver      a #3 from a, delivered before  to bert c"
         );
         let ack = json!({
             "timestamp": 0, "event": "ack", "queue": "a", "sequence": 3, "messages": 4,
             "user": "bert", "connection": "c",
         });
-        assert_eq!(text(&ack), "00:00:00.000  ack          a #3 and 3 after it  by bert c");
+        assert_eq!(text(&decode(ack)), "00:00:00.000  ack          a #3 and 3 after it  by bert c");
         let lost = json!({ "timestamp": 0, "event": "publish", "routing_key": "x", "queues": [] });
-        assert_eq!(text(&lost), "00:00:00.000  publish      x → no queue");
+        assert_eq!(text(&decode(lost)), "00:00:00.000  publish      x → no queue");
     }
 }

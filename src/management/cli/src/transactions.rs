@@ -1,11 +1,14 @@
 //! Prepared two-phase (XA) transactions.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use isthmus_api::common::Object;
+use isthmus_api::messages::XaTransaction;
+use serde_json::json;
 
 use super::keys::ago;
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
+use crate::table::table;
 
 #[derive(Debug, Args)]
 pub struct TransactionsArgs {
@@ -38,34 +41,29 @@ struct Which {
     xid: String,
 }
 
-const COLUMNS: [(&str, &str); 7] = [
-    ("vhost", "vhost"),
-    ("user", "user"),
-    ("state", "state"),
-    ("prepared", "prepared_at"),
-    ("consumed", "messages_consumed"),
-    ("published", "messages_published"),
-    ("xid", "xid"),
-];
-
 pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), ManageError> {
-    let mut rows = broker.old_get("/api/transactions")?.as_array().cloned().unwrap_or_default();
-    for (field, wanted) in [("vhost", &args.vhost), ("user", &args.owner)] {
-        rows.retain(|row| wanted.as_ref().is_none_or(|wanted| row[field] == **wanted));
-    }
+    let mut rows = broker.get::<Vec<XaTransaction>>("/api/transactions")?.body;
+    rows.retain(|row| args.vhost.as_ref().is_none_or(|vhost| row.vhost == *vhost));
+    rows.retain(|row| args.owner.as_ref().is_none_or(|user| row.user == *user));
     match &args.command {
         None => {
-            for row in rows.iter_mut().filter(|_| !broker.json) {
-                row["prepared_at"] = ago(&row["prepared_at"]);
-            }
-            broker.old_show(&rows.into(), &COLUMNS);
+            let text = table!(rows, |row| {
+                "vhost" => row.vhost,
+                "user" => row.user,
+                "state" => row.state,
+                "prepared" => ago(&row.prepared_at.into()),
+                "consumed" => row.messages_consumed,
+                "published" => row.messages_published,
+                "xid" => row.xid,
+            });
+            broker.show(&Reply { json: json!(rows), body: rows }, &text);
         }
         Some(TransactionsCommand::Commit(Which { xid })) => {
-            broker.old_post(&format!("{}/commit", path(&rows, xid)?), &json!({}))?;
+            broker.post(&format!("{}/commit", path(&rows, xid)?), &Object::new())?;
             say(&format!("transaction {xid} committed"));
         }
         Some(TransactionsCommand::Rollback(Which { xid })) => {
-            broker.old_post(&format!("{}/rollback", path(&rows, xid)?), &json!({}))?;
+            broker.post(&format!("{}/rollback", path(&rows, xid)?), &Object::new())?;
             say(&format!("transaction {xid} rolled back"));
         }
         Some(TransactionsCommand::Forget(Which { xid })) => {
@@ -77,11 +75,11 @@ pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), Manage
 }
 
 /// The path of the one transaction among `rows` that has this xid.
-fn path(rows: &[Value], xid: &str) -> Result<String, ManageError> {
-    let found: Vec<&Value> = rows.iter().filter(|row| row["xid"] == xid).collect();
+fn path(rows: &[XaTransaction], xid: &str) -> Result<String, ManageError> {
+    let found: Vec<&XaTransaction> = rows.iter().filter(|row| row.xid == xid).collect();
     let problem = match found[..] {
         [row] => {
-            let parts = ["vhost", "user", "xid"].map(|f| segment(row[f].as_str().unwrap_or("")));
+            let parts = [&*row.vhost, &row.user, xid].map(segment);
             return Ok(format!("/api/transactions/{}", parts.join("/")));
         }
         [] => format!("no transaction {xid}; `isthmus transactions` lists them"),

@@ -10,19 +10,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use isthmus_api::jobs::{
+    ActOnMessages, JobPreview, JobProgress, JobStatus, JobTask, MessageAction, SkippedMessages,
+};
 use isthmus_broker::Client;
 use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
 use isthmus_model::{
     Annotations, Candidate, CommandError, Filter, Outcome, Sequence, Settlement, SharedFilter,
 };
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use super::body::Body;
 use super::caller::Caller;
 use super::jobs::Job;
 use super::message_search::{Conditions, Place, Search, ranges};
+use super::signature::Either;
 use super::{Api, ApiError, ApiState, publish, streams};
 
 /// Messages that are taken out together.
@@ -37,39 +39,11 @@ const UNTOUCHED: Outcome = Outcome::Modify { delivery_failed: false, undeliverab
 /// Why a dead letter stays.
 const NO_WAY_BACK: &str = "they are not dead letters of another queue";
 
-/// What is asked for.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Asked {
-    #[serde(rename = "do")]
-    what: What,
-    /// The queue that gets them, for `move` and `copy`.
-    to: Option<String>,
-    sequences: Option<Vec<Sequence>>,
-    selector: Option<String>,
-    text: Option<String>,
-    /// Every message, if nothing else says which.
-    #[serde(default)]
-    all: bool,
-    /// Only tell what would be done.
-    #[serde(default)]
-    dry_run: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum What {
-    Delete,
-    Move,
-    Copy,
-    Return,
-}
-
 /// What is done to which messages.
 #[derive(Debug)]
-struct Errand {
+struct Operation {
     queue: Arc<str>,
-    what: What,
+    action: MessageAction,
     to: Option<Arc<str>>,
     conditions: Arc<Conditions>,
     /// The sequences of the messages.
@@ -87,10 +61,10 @@ pub(super) async fn act(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
-    body: Body<Asked>,
-) -> Result<Response, ApiError> {
-    let asked = body.0?;
-    let is_dry = asked.dry_run;
+    body: Body<ActOnMessages>,
+) -> Result<Either<Json<JobPreview>, (StatusCode, Json<JobStatus>)>, ApiError> {
+    let request = body.0?;
+    let is_dry = request.dry_run;
     let client = caller.client(&api, &vhost).await?;
     streams::refuse(&api, &vhost, &queue, "acting on messages").await?;
     let name: Arc<str> = queue.into();
@@ -99,42 +73,35 @@ pub(super) async fn act(
         Reply::Queue { ready, .. } => ready,
         _ => 0,
     };
-    let errand = Errand::new(&api, &vhost, Arc::clone(&name), asked).await?;
-    if let Some(to) = &errand.to {
+    let operation = Operation::new(&api, &vhost, Arc::clone(&name), request).await?;
+    if let Some(to) = &operation.to {
         let change = TopologyChange::LookUpQueue { name: Arc::clone(to) };
         client.ask(|token| Command::Topology { token, change }).await?;
     }
     if is_dry {
-        return Ok(Json(errand.preview(&client).await?).into_response());
+        return Ok(Either::Left(Json(operation.preview(&client).await?)));
     }
-    if errand.what == What::Copy {
+    if operation.action == MessageAction::Copy {
         publish::must_have_room(&api)?;
     }
-    let about = json!({
-        "do": errand.what,
-        "vhost": vhost,
-        "queue": &*name,
-        "to": errand.to.as_deref(),
-        "messages": ready,
-        "done": 0,
-    });
-    let Value::Object(about) = about else { unreachable!("an object was made") };
+    let (action, to) = (operation.action, operation.to.clone());
+    let task = JobTask { action, vhost, queue: name, to, messages: ready };
     // Its own task: a client that disconnects does not end it half-way.
     let job = api
         .jobs
-        .start(caller.user.name(), about, |job| async move { errand.run(&client, &job).await })?;
-    job.answer().await
+        .start(caller.user.name(), task, |job| async move { operation.run(&client, &job).await })?;
+    job.response().await.map(Either::Right)
 }
 
-impl Errand {
+impl Operation {
     async fn new(
         api: &Api,
         vhost: &str,
         queue: Arc<str>,
-        asked: Asked,
-    ) -> Result<Errand, ApiError> {
-        let Asked { what, to, sequences, selector, text, all, dry_run: _ } = asked;
-        let needs_target = matches!(what, What::Move | What::Copy);
+        request: ActOnMessages,
+    ) -> Result<Operation, ApiError> {
+        let ActOnMessages { action, to, sequences, selector, text, all, dry_run: _ } = request;
+        let needs_target = matches!(action, MessageAction::Move | MessageAction::Copy);
         if needs_target != to.is_some() {
             let why = if needs_target { "names no queue" } else { "goes with move and copy only" };
             return Err(ApiError::Invalid(format!("to: it {why}")));
@@ -165,15 +132,15 @@ impl Errand {
             None => std::iter::once(0..end).collect(),
         };
         let (to, conditions, closed) = (to.map(Arc::from), Arc::new(conditions), Mutex::default());
-        Ok(Errand { queue, what, to, conditions, within, closed })
+        Ok(Operation { queue, action, to, conditions, within, closed })
     }
 
     /// The queue that a message is for, with an empty name if it is deleted; `None` if nothing says.
     fn goal(&self, annotations: Option<&Annotations>) -> Option<Arc<str>> {
-        match self.what {
-            What::Delete => Some("".into()),
-            What::Move | What::Copy => self.to.clone(),
-            What::Return => {
+        match self.action {
+            MessageAction::Delete => Some("".into()),
+            MessageAction::Move | MessageAction::Copy => self.to.clone(),
+            MessageAction::Return => {
                 let mut deaths = annotations?.deaths.iter();
                 let death = deaths.find(|death| death.queue != self.queue)?;
                 Some(Arc::clone(&death.queue))
@@ -182,32 +149,32 @@ impl Errand {
     }
 
     /// What would be done, as far as that can be found out in a moment.
-    async fn preview(self, client: &Client) -> Result<Value, CommandError> {
-        let errand = Arc::new(self);
-        let look = Arc::new(Look::new(&errand, None, true));
+    async fn preview(self, client: &Client) -> Result<JobPreview, CommandError> {
+        let operation = Arc::new(self);
+        let look = Arc::new(Look::new(&operation, None, true));
         let filter = SharedFilter(Arc::<Look>::clone(&look));
-        let mut found = client.look(&errand.queue, AttachMode::Browse, 1, filter).await?;
+        let mut found = client.look(&operation.queue, AttachMode::Browse, 1, filter).await?;
         while found.next_if_any().await?.is_some() {}
         let counts = lock(&look.counts);
-        Ok(json!({
-            "messages": counts.goals.values().sum::<u64>(),
-            "to": named(&counts.goals),
-            "left": counts.left(),
-            "looked_at": look.search.looked_at(),
-            "complete": look.search.stopped().is_none(),
-        }))
+        Ok(JobPreview {
+            messages: counts.goals.values().sum(),
+            to: named(&counts.goals),
+            left: counts.skipped(),
+            looked_at: look.search.looked_at(),
+            complete: look.search.stopped().is_none(),
+        })
     }
 
     async fn run(self, client: &Client, job: &Job) -> Result<(), CommandError> {
-        let errand = Arc::new(self);
+        let operation = Arc::new(self);
         let mut progress = Progress::default();
         loop {
-            let before = (progress.done, lock(&errand.closed).len());
-            errand.pass(client, job, &mut progress).await?;
+            let before = (progress.done, lock(&operation.closed).len());
+            operation.pass(client, job, &mut progress).await?;
             // Messages can become ready out of order, behind the place of a pass. And what was put
             // back is counted by the next one.
-            let has_changed = before != (progress.done, lock(&errand.closed).len());
-            if errand.what == What::Copy || !has_changed || job.is_stopping() {
+            let has_changed = before != (progress.done, lock(&operation.closed).len());
+            if operation.action == MessageAction::Copy || !has_changed || job.is_stopping() {
                 return Ok(());
             }
         }
@@ -215,7 +182,7 @@ impl Errand {
 
     /// Goes through the queue once.
     async fn pass(
-        self: &Arc<Errand>,
+        self: &Arc<Operation>,
         client: &Client,
         job: &Job,
         progress: &mut Progress,
@@ -230,7 +197,7 @@ impl Errand {
             let result = self.carry_out(client, batch, progress).await;
             left.add(&lock(&look.counts));
             progress.looked_at += look.search.looked_at();
-            progress.tell(job, &left);
+            progress.report(job, &left);
             result?;
             from = match (look.search.stopped(), last) {
                 (Some(place), _) => Some(place),
@@ -247,7 +214,11 @@ impl Errand {
         client: &Client,
         look: &Arc<Look>,
     ) -> Result<Vec<(Arc<str>, Settlement)>, CommandError> {
-        let mode = if self.what == What::Copy { AttachMode::Browse } else { AttachMode::Consume };
+        let mode = if self.action == MessageAction::Copy {
+            AttachMode::Browse
+        } else {
+            AttachMode::Consume
+        };
         let filter = SharedFilter(Arc::<Look>::clone(look));
         let mut found = client.look(&self.queue, mode, BATCH, filter).await?;
         let mut batch = Vec::new();
@@ -272,7 +243,7 @@ impl Errand {
         }
         let mut failure = Ok(());
         for (goal, messages) in by_goal {
-            if self.what == What::Delete {
+            if self.action == MessageAction::Delete {
                 let count = messages.len() as u64;
                 let outcome = Outcome::Accept;
                 client.settle(messages.into_iter().map(|m| Settlement { outcome, ..m })).await?;
@@ -294,7 +265,7 @@ impl Errand {
         messages: Vec<Settlement>,
         progress: &mut Progress,
     ) -> Result<(), CommandError> {
-        let copies = self.what == What::Copy;
+        let copies = self.action == MessageAction::Copy;
         let mut parts = vec![messages];
         while let Some(mut part) = parts.pop() {
             let error = match client.transfer(&self.queue, to, part.clone(), copies).await {
@@ -314,7 +285,7 @@ impl Errand {
             if !copies {
                 client.settle(part.into_iter().chain(parts.into_iter().flatten())).await?;
             }
-            if self.what != What::Return {
+            if self.action != MessageAction::Return {
                 return Err(error);
             }
             // Others may return elsewhere.
@@ -328,11 +299,10 @@ impl Errand {
 /// Messages by the queue that they are for.
 type Goals = BTreeMap<Arc<str>, u64>;
 
-fn named(goals: &Goals) -> Value {
-    let named = goals.iter().filter(|(goal, _)| !goal.is_empty());
-    Value::Object(
-        named.map(|(goal, count)| (goal.to_string(), (*count).into())).collect::<Map<_, _>>(),
-    )
+fn named(goals: &Goals) -> Goals {
+    let mut named = goals.clone();
+    named.remove("");
+    named
 }
 
 /// What a look has counted.
@@ -353,12 +323,17 @@ impl Counts {
         }
     }
 
-    fn left(&self) -> Value {
+    fn skipped(&self) -> Vec<SkippedMessages> {
+        let skipped = |messages, to, reason: &str| SkippedMessages {
+            messages,
+            to,
+            reason: reason.to_owned(),
+        };
         let refused = self
             .refused
             .iter()
-            .map(|(goal, (count, why))| json!({ "messages": count, "to": &**goal, "reason": why }));
-        let lost = json!({ "messages": self.without_goal, "to": null, "reason": NO_WAY_BACK });
+            .map(|(to, (count, why))| skipped(*count, Some(Arc::clone(to)), why));
+        let lost = skipped(self.without_goal, None, NO_WAY_BACK);
         refused.chain((self.without_goal > 0).then_some(lost)).collect()
     }
 }
@@ -376,18 +351,20 @@ impl Progress {
         *self.goals.entry(Arc::clone(goal)).or_default() += count;
     }
 
-    fn tell(&self, job: &Job, left: &Counts) {
-        job.tell("done", self.done);
-        job.tell("done_to", named(&self.goals));
-        job.tell("looked_at", self.looked_at);
-        job.tell("left", left.left());
+    fn report(&self, job: &Job, left: &Counts) {
+        job.set_progress(JobProgress {
+            done: self.done,
+            done_to: Some(named(&self.goals)),
+            looked_at: Some(self.looked_at),
+            left: Some(left.skipped()),
+        });
     }
 }
 
-/// Finds what an errand is about, and counts what it cannot do.
+/// Finds what an operation is about, and counts what it cannot do.
 #[derive(Debug)]
 struct Look {
-    errand: Arc<Errand>,
+    operation: Arc<Operation>,
     search: Search,
     /// Whether it only counts.
     is_dry: bool,
@@ -395,9 +372,9 @@ struct Look {
 }
 
 impl Look {
-    fn new(errand: &Arc<Errand>, from: Option<Place>, is_dry: bool) -> Look {
-        let search = Search::new(Arc::clone(&errand.conditions), from, errand.within.clone());
-        Look { errand: Arc::clone(errand), search, is_dry, counts: Mutex::default() }
+    fn new(operation: &Arc<Operation>, from: Option<Place>, is_dry: bool) -> Look {
+        let search = Search::new(Arc::clone(&operation.conditions), from, operation.within.clone());
+        Look { operation: Arc::clone(operation), search, is_dry, counts: Mutex::default() }
     }
 }
 
@@ -406,11 +383,11 @@ impl Filter for Look {
         if !self.search.wants(candidate) {
             return false;
         }
-        let Some(goal) = self.errand.goal(candidate.annotations) else {
+        let Some(goal) = self.operation.goal(candidate.annotations) else {
             lock(&self.counts).without_goal += 1;
             return false;
         };
-        if let Some(why) = lock(&self.errand.closed).get(&goal) {
+        if let Some(why) = lock(&self.operation.closed).get(&goal) {
             let mut counts = lock(&self.counts);
             counts.refused.entry(goal).or_insert((0, why.clone())).0 += 1;
             return false;
@@ -435,6 +412,7 @@ mod tests {
     use axum::http::Method;
     use isthmus_broker::{Receive, Unrestricted};
     use isthmus_model::{Batch, BatchBuilder, EncodingId, RecordFlags};
+    use serde_json::{Value, json};
 
     use super::super::tests::{Answer, World};
     use super::*;

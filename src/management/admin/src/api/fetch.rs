@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use isthmus_api::messages::{FetchedMessage, GetMessages, MessageContent, MessageProperties};
 use isthmus_broker::Message;
 use isthmus_contract::AttachMode;
 use isthmus_model::{
-    Annotations, CommandError, Death, DeathReason, EncodingId, Encodings, Outcome, Properties,
-    RecordFlags, SharedFilter, json as convert,
+    Annotations, CommandError, Death, EncodingId, Encodings, Outcome, Properties, RecordFlags,
+    SharedFilter, json as convert,
 };
-use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::Caller;
@@ -24,76 +24,43 @@ const BYTES_MAX: u64 = 32 << 20;
 /// What a message counts beside its body: about what the rest of it takes.
 const MESSAGE_BYTES: u64 = 1024;
 
-/// The body of the request, as RabbitMQ has it.
-#[derive(Debug, Deserialize)]
-pub(super) struct FetchBody {
-    #[serde(deserialize_with = "number")]
-    count: u32,
-    ackmode: Option<String>,
-    /// What `ackmode` was before RabbitMQ 3.7.
-    requeue: Option<Value>,
-    #[serde(default = "auto")]
-    encoding: String,
-    #[serde(default, deserialize_with = "some_number")]
-    truncate: Option<u32>,
-}
-
-fn auto() -> String {
-    "auto".to_owned()
-}
-
-/// A number, or the same as text, as some clients send it.
-fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
-    let value = Value::deserialize(deserializer)?;
-    let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
-    number.and_then(|number| u32::try_from(number).ok()).ok_or_else(|| {
-        serde::de::Error::custom(format_args!("{value} is not a number from 0 to 4294967295"))
-    })
-}
-
-fn some_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
-    number(deserializer).map(Some)
-}
-
 /// What becomes of the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Then {
+enum AckMode {
     /// They stay in the queue, as they are.
     Stay,
     Settle(Outcome),
 }
 
-impl FetchBody {
-    fn then(&self) -> Result<Then, ApiError> {
-        let requeue = match &self.requeue {
-            Some(Value::Bool(requeue)) => Some(*requeue),
-            Some(Value::String(word)) => word.parse().ok(),
-            _ => None,
-        };
-        match (self.ackmode.as_deref(), requeue) {
-            (Some("ack_requeue_true" | "reject_requeue_true"), _) | (None, Some(true)) => {
-                Ok(Then::Stay)
-            }
-            (Some("ack_requeue_false"), _) | (None, Some(false)) => {
-                Ok(Then::Settle(Outcome::Accept))
-            }
-            (Some("reject_requeue_false"), _) => Ok(Then::Settle(Outcome::Reject)),
-            (other, _) => Err(ApiError::Invalid(format!(
-                "ackmode must be ack_requeue_true, ack_requeue_false, reject_requeue_true or \
-                 reject_requeue_false, not '{}'",
-                other.unwrap_or_default()
-            ))),
+fn ack_mode(request: &GetMessages) -> Result<AckMode, ApiError> {
+    let requeue = match &request.requeue {
+        Some(Value::Bool(requeue)) => Some(*requeue),
+        Some(Value::String(word)) => word.parse().ok(),
+        _ => None,
+    };
+    match (request.ackmode.as_deref(), requeue) {
+        (Some("ack_requeue_true" | "reject_requeue_true"), _) | (None, Some(true)) => {
+            Ok(AckMode::Stay)
         }
+        (Some("ack_requeue_false"), _) | (None, Some(false)) => {
+            Ok(AckMode::Settle(Outcome::Accept))
+        }
+        (Some("reject_requeue_false"), _) => Ok(AckMode::Settle(Outcome::Reject)),
+        (other, _) => Err(ApiError::Invalid(format!(
+            "ackmode must be ack_requeue_true, ack_requeue_false, reject_requeue_true or \
+             reject_requeue_false, not '{}'",
+            other.unwrap_or_default()
+        ))),
     }
+}
 
-    fn is_always_base64(&self) -> Result<bool, ApiError> {
-        match &*self.encoding {
-            "auto" => Ok(false),
-            "base64" => Ok(true),
-            other => {
-                let text = format!("encoding must be 'auto' or 'base64', not '{other}'");
-                Err(ApiError::Invalid(text))
-            }
+fn is_always_base64(request: &GetMessages) -> Result<bool, ApiError> {
+    match &*request.encoding {
+        "auto" => Ok(false),
+        "base64" => Ok(true),
+        other => {
+            let text = format!("encoding must be 'auto' or 'base64', not '{other}'");
+            Err(ApiError::Invalid(text))
         }
     }
 }
@@ -104,19 +71,19 @@ pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
-    body: Body<FetchBody>,
-) -> Result<Json<Value>, ApiError> {
+    body: Body<GetMessages>,
+) -> Result<Json<Vec<FetchedMessage>>, ApiError> {
     let body = body.0?;
-    let (then, base64) = (body.then()?, body.is_always_base64()?);
+    let (ack, base64) = (ack_mode(&body)?, is_always_base64(&body)?);
     let client = caller.client(&api, &vhost).await?;
     streams::refuse(&api, &vhost, &queue, "basic.get").await?;
-    let asked = queue.clone();
-    let status = api.inspect(move |leader| leader.dispatcher().queue_status(&vhost, &asked));
+    let name = queue.clone();
+    let status = api.inspect(move |leader| leader.dispatcher().queue_status(&vhost, &name));
     let (status, _) = status.await?.ok_or(ApiError::NotFound)?;
     if body.count == 0 {
-        return Ok(Json(json!([])));
+        return Ok(Json(Vec::new()));
     }
-    let mode = if then == Then::Stay { AttachMode::Browse } else { AttachMode::Consume };
+    let mode = if ack == AckMode::Stay { AttachMode::Browse } else { AttachMode::Consume };
     let all = Search::new(Arc::default(), None, std::iter::once(0..u64::MAX).collect());
     let mut found = client.look(&queue, mode, body.count, SharedFilter(Arc::new(all))).await?;
     let encodings = api.broker()?.encodings();
@@ -126,17 +93,18 @@ pub(super) async fn post(
         && let Some(message) = found.next_if_any().await.map_err(CommandError::from)?
     {
         bytes += message.body().len() as u64 + MESSAGE_BYTES;
-        let mut one = show(&message, encodings, base64, body.truncate);
-        one["message_count"] = status.ready.saturating_sub(shown.len() as u64 + 1).into();
-        shown.push(one);
-        if let Then::Settle(outcome) = then {
+        shown.push(FetchedMessage {
+            content: show(&message, encodings, base64, body.truncate),
+            message_count: status.ready.saturating_sub(shown.len() as u64 + 1),
+        });
+        if let AckMode::Settle(outcome) = ack {
             settled.push(message.settled(outcome));
         }
     }
     if !settled.is_empty() {
         client.settle(settled).await?;
     }
-    Ok(Json(shown.into()))
+    Ok(Json(shown))
 }
 
 /// A message in RabbitMQ's form.
@@ -145,7 +113,7 @@ pub(super) fn show(
     encodings: Encodings,
     base64: bool,
     truncate: Option<u32>,
-) -> Value {
+) -> MessageContent {
     let (batch, record) = message.record();
     let annotations = message.delivery().annotations.as_deref();
     let encoding = encodings.get(batch.encoding);
@@ -154,62 +122,53 @@ pub(super) fn show(
     let mut properties = show_properties(properties, annotations);
     // Some clients send nanoseconds, which overflow the neutral form's milliseconds.
     if batch.encoding == EncodingId::AMQP_0_9_1
-        && properties.get("timestamp").is_none()
+        && properties.timestamp.is_none()
         && let Some(text) = encoding.and_then(|e| e.property(batch.head(record), "timestamp"))
     {
-        properties["timestamp"] = text.parse::<u64>().ok().into();
+        properties.timestamp = text.parse::<u64>().ok().map(Into::into);
     }
     let moved = |of: fn(&Annotations) -> Option<&str>| annotations.and_then(of);
     let exchange = moved(|a| a.exchange.as_deref()).unwrap_or(message.exchange());
     let routing_key = moved(|a| a.routing_key.as_deref()).unwrap_or(message.routing_key());
     let body = message.body();
     let truncate = truncate.map_or(usize::MAX, |bytes| bytes as usize);
-    let (payload, encoding) = messages::payload(body, truncate, base64);
-    json!({
-        "payload_bytes": body.len(),
-        "redelivered": message.delivery().redelivered,
-        "exchange": exchange,
-        "routing_key": routing_key,
-        "properties": properties,
-        "payload": payload,
-        "payload_encoding": encoding,
-    })
+    let (payload, payload_encoding) = messages::payload(body, truncate, base64);
+    MessageContent {
+        exchange: exchange.to_owned(),
+        routing_key: routing_key.to_owned(),
+        redelivered: message.delivery().redelivered,
+        properties,
+        payload_bytes: body.len(),
+        payload,
+        payload_encoding,
+    }
 }
 
 /// The properties that are there, by the names that AMQP 0-9-1 gives them.
-fn show_properties(mut properties: Properties, annotations: Option<&Annotations>) -> Value {
+fn show_properties(
+    mut properties: Properties,
+    annotations: Option<&Annotations>,
+) -> MessageProperties {
     if let Some(annotations) = annotations {
         properties.spend(annotations);
     }
     let mut headers = convert::object(&properties.headers);
     add_deaths(&mut headers, annotations.map_or(&[][..], |annotations| &annotations.deaths));
     let has_headers = headers.as_object().is_some_and(|headers| !headers.is_empty());
-    let fields = [
-        ("type", properties.subject.map(Value::from)),
-        ("app_id", properties.app_id.map(Value::from)),
-        ("user_id", properties.user_id.map(Value::from)),
-        ("timestamp", properties.timestamp_ms.map(|ms| ms.div_euclid(1000).into())),
-        ("message_id", properties.message_id.map(|id| convert::json(&id))),
-        ("expiration", properties.expiry_ms.map(|ms| ms.to_string().into())),
-        ("reply_to", properties.reply_to.map(Value::from)),
-        ("correlation_id", properties.correlation_id.map(|id| convert::json(&id))),
-        ("priority", properties.priority.map(Value::from)),
-        ("delivery_mode", Some(if properties.durable { 2 } else { 1 }.into())),
-        ("headers", has_headers.then_some(headers)),
-        ("content_encoding", properties.content_encoding.map(Value::from)),
-        ("content_type", properties.content_type.map(Value::from)),
-    ];
-    let there = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    Value::Object(there.collect::<Map<String, Value>>())
-}
-
-/// Why a message has died, by RabbitMQ's names.
-pub(super) fn reason(death: &Death) -> &'static str {
-    match death.reason {
-        DeathReason::Rejected => "rejected",
-        DeathReason::Expired => "expired",
-        DeathReason::MaxLength => "maxlen",
-        DeathReason::DeliveryLimit => "delivery_limit",
+    MessageProperties {
+        app_id: properties.app_id,
+        content_encoding: properties.content_encoding,
+        content_type: properties.content_type,
+        correlation_id: properties.correlation_id.map(|id| convert::json(&id)),
+        delivery_mode: if properties.durable { 2 } else { 1 },
+        expiration: properties.expiry_ms.map(|ms| ms.to_string()),
+        headers: has_headers.then_some(headers),
+        message_id: properties.message_id.map(|id| convert::json(&id)),
+        priority: properties.priority,
+        reply_to: properties.reply_to,
+        timestamp: properties.timestamp_ms.map(|ms| ms.div_euclid(1000).into()),
+        kind: properties.subject,
+        user_id: properties.user_id,
     }
 }
 
@@ -219,7 +178,7 @@ fn add_deaths(headers: &mut Value, deaths: &[Death]) {
     let describe = |death: &Death| {
         json!({
             "count": death.count,
-            "reason": reason(death),
+            "reason": death.reason.name(),
             "queue": &*death.queue,
             "time": death.first_at.as_millis() / 1000,
             "exchange": &*death.exchange,
@@ -230,6 +189,6 @@ fn add_deaths(headers: &mut Value, deaths: &[Death]) {
     for (which, death) in [("first", first), ("last", last)] {
         headers[format!("x-{which}-death-exchange")] = (*death.exchange).into();
         headers[format!("x-{which}-death-queue")] = (*death.queue).into();
-        headers[format!("x-{which}-death-reason")] = reason(death).into();
+        headers[format!("x-{which}-death-reason")] = death.reason.name().into();
     }
 }

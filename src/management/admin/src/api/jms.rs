@@ -4,15 +4,16 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::sessions::JmsSubscription;
 use isthmus_broker::{QueueEntry, Topology};
 use isthmus_contract::jms::{Destination, percent_decoded};
 use isthmus_model::jms::{NO_LOCAL, SUBSCRIBED_TOPICS};
 use isthmus_model::{JMS_SUBSCRIPTION_PREFIX, Value as Argument, binding};
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{ApiError, ApiState};
 use crate::mirror::Queues;
@@ -73,7 +74,7 @@ impl Listed<'_> {
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = JmsSubscription;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.name)
@@ -87,33 +88,38 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const NAME: &str = field!(JmsSubscription, name);
+        const CLIENT_ID: &str = field!(JmsSubscription, client_id);
+        const VHOST: &str = field!(JmsSubscription, vhost);
+        const MESSAGES: &str = field!(JmsSubscription, messages);
+        const CONSUMERS: &str = field!(JmsSubscription, consumers);
         Some(match field {
-            "name" => Key::Text(self.name()),
-            "client_id" => Key::Text(Cow::Borrowed(&self.0.client_id)),
-            "vhost" => Key::Text(self.0.vhost.into()),
-            "messages" => Key::Number(self.counts().0 as f64),
-            "consumers" => Key::Number(self.counts().1.into()),
+            NAME => Key::Text(self.name()),
+            CLIENT_ID => Key::Text(Cow::Borrowed(&self.0.client_id)),
+            VHOST => Key::Text(self.0.vhost.into()),
+            MESSAGES => Key::Number(self.counts().0 as f64),
+            CONSUMERS => Key::Number(self.counts().1.into()),
             _ => return None,
         })
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> JmsSubscription {
         let (subscription, (messages, consumers)) = (&self.0, self.counts());
         let is_set =
             |name| subscription.queue.def.arguments.get(name) == Some(&Argument::Bool(true));
-        json!({
-            "name": subscription.name,
-            "client_id": Some(&subscription.client_id).filter(|id| !id.is_empty()),
-            "vhost": subscription.vhost,
-            "queue": &*subscription.queue.def.name,
-            "topics": subscription.topics(),
-            "selector": subscription.selector(),
-            "durable": subscription.is_durable,
-            "shared": is_set("x-jms-shared"),
-            "no_local": is_set(NO_LOCAL),
-            "messages": messages,
-            "consumers": consumers,
-        })
+        JmsSubscription {
+            name: subscription.name.to_string(),
+            client_id: Some(subscription.client_id.to_string()).filter(|id| !id.is_empty()),
+            vhost: subscription.vhost.to_owned(),
+            queue: Arc::clone(&subscription.queue.def.name),
+            topics: subscription.topics(),
+            selector: subscription.selector().map(str::to_owned),
+            durable: subscription.is_durable,
+            shared: is_set("x-jms-shared"),
+            no_local: is_set(NO_LOCAL),
+            messages,
+            consumers,
+        }
     }
 }
 
@@ -122,13 +128,13 @@ pub(super) async fn list(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<JmsSubscription>, ApiError> {
     let vhosts = caller.vhosts(&api, vhost).await?;
     let topology = api.view().await?.topology;
     let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     spawn_blocking(move || {
         let rows = subscriptions(&topology, &vhosts).map(|one| Listed(one, &queues));
-        part.old_of(&rows.collect::<Vec<_>>())
+        part.of(&rows.collect::<Vec<_>>())
     })
     .await?
 }

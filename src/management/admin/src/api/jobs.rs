@@ -6,15 +6,14 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use isthmus_api::jobs::{JobProgress, JobState, JobStatus, JobTask};
 use isthmus_model::CommandError;
-use serde_json::{Map, Value};
 use tokio::sync::watch;
 
 use super::caller::{Caller, Tag};
@@ -42,8 +41,10 @@ pub(super) struct Job {
     /// Its user was deleted.
     is_orphaned: AtomicBool,
     is_stopping: AtomicBool,
-    /// What is told of it.
-    stats: Mutex<Map<String, Value>>,
+    task: JobTask,
+    progress: Mutex<JobProgress>,
+    started_at: u64,
+    ended_at: OnceLock<u64>,
     ended: watch::Sender<Option<Result<(), Failure>>>,
 }
 
@@ -71,14 +72,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Jobs {
-    /// Begins `work` for a user. `about` says what it does, in the fields that the job is shown with.
+    /// Starts `work` for a user. `task` describes it.
     ///
     /// # Errors
     /// If too many jobs run already.
     pub(super) fn start<W: Future<Output = Result<(), CommandError>> + Send + 'static>(
         &self,
         user: &Arc<str>,
-        about: Map<String, Value>,
+        task: JobTask,
         work: impl FnOnce(Arc<Job>) -> W,
     ) -> Result<Arc<Job>, ApiError> {
         let mut jobs = lock(&self.0);
@@ -96,14 +97,15 @@ impl Jobs {
         }
         // By the time, so that no job has the id of one before a restart.
         let id = now_ms().max(jobs.back().map_or(0, |job| job.id + 1));
-        let mut stats = about;
-        stats.insert("started_at".to_owned(), now_ms().into());
         let job = Arc::new(Job {
             id,
             user: Arc::clone(user),
             is_orphaned: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
-            stats: Mutex::new(stats),
+            task,
+            progress: Mutex::default(),
+            started_at: now_ms(),
+            ended_at: OnceLock::new(),
             ended: watch::Sender::new(None),
         });
         let (working, work) = (Arc::clone(&job), work(Arc::clone(&job)));
@@ -115,7 +117,7 @@ impl Jobs {
                 Ok(result) => result.map_err(Failure::from),
                 Err(_) => Err(Failure::Panicked),
             };
-            working.tell("ended_at", now_ms());
+            working.ended_at.get_or_init(now_ms);
             working.ended.send_replace(Some(result));
         });
         Ok(job)
@@ -147,83 +149,91 @@ impl Job {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Tells how far it is.
-    pub(super) fn tell(&self, name: &str, value: impl Into<Value>) {
-        lock(&self.stats).insert(name.to_owned(), value.into());
+    pub(super) fn set_progress(&self, progress: JobProgress) {
+        *lock(&self.progress) = progress;
     }
 
     fn is_running(&self) -> bool {
         self.ended.borrow().is_none()
     }
 
-    fn shown(&self) -> Value {
-        let mut shown = lock(&self.stats).clone();
-        let state = match &*self.ended.borrow() {
-            None if self.is_stopping() => "stopping",
-            None => "running",
-            Some(Ok(())) if self.is_stopping() => "stopped",
-            Some(Ok(())) => "done",
-            Some(Err(error)) => {
-                shown.insert("reason".to_owned(), error.to_string().into());
-                "failed"
-            }
+    fn status(&self) -> JobStatus {
+        let (state, reason) = match &*self.ended.borrow() {
+            None if self.is_stopping() => (JobState::Stopping, None),
+            None => (JobState::Running, None),
+            Some(Ok(())) if self.is_stopping() => (JobState::Stopped, None),
+            Some(Ok(())) => (JobState::Done, None),
+            Some(Err(error)) => (JobState::Failed, Some(error.to_string())),
         };
-        shown.insert("id".to_owned(), self.id.to_string().into());
-        shown.insert("state".to_owned(), state.into());
-        shown.insert("user".to_owned(), (*self.user).into());
-        Value::Object(shown)
+        JobStatus {
+            id: self.id.to_string(),
+            state,
+            reason,
+            user: Arc::clone(&self.user),
+            started_at: self.started_at,
+            ended_at: self.ended_at.get().copied(),
+            task: self.task.clone(),
+            progress: lock(&self.progress).clone(),
+        }
     }
 
-    /// The answer to the request that began it: 200 with what has come of it or, if that takes longer,
+    /// The response to the request that started it: 200 with its result or, if that takes longer,
     /// 202 with its progress so far.
     ///
     /// # Errors
     /// Why it did nothing at all.
-    pub(super) async fn answer(&self) -> Result<Response, ApiError> {
+    pub(super) async fn response(&self) -> Result<(StatusCode, Json<JobStatus>), ApiError> {
         let mut ended = self.ended.subscribe();
         let is_over = tokio::time::timeout(WAIT, ended.wait_for(Option::is_some)).await.is_ok();
         if !is_over {
-            return Ok((StatusCode::ACCEPTED, Json(self.shown())).into_response());
+            return Ok((StatusCode::ACCEPTED, Json(self.status())));
         }
-        let has_done = lock(&self.stats).get("done").and_then(Value::as_u64).unwrap_or(0) > 0;
+        let has_done = lock(&self.progress).done > 0;
         let failure = self.ended.borrow().clone().and_then(Result::err);
         match failure {
             Some(error) if !has_done => Err(error.into()),
-            _ => Ok(Json(self.shown()).into_response()),
+            _ => Ok((StatusCode::OK, Json(self.status()))),
         }
     }
 }
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Json<Value> {
-    Json(api.jobs.seen_by(&caller).iter().map(|job| job.shown()).collect())
+pub(super) async fn list(State(api): ApiState, caller: Caller) -> Json<Vec<JobStatus>> {
+    Json(api.jobs.seen_by(&caller).iter().map(|job| job.status()).collect())
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    Ok(Json(api.jobs.find(&caller, &id)?.shown()))
+) -> Result<Json<JobStatus>, ApiError> {
+    Ok(Json(api.jobs.find(&caller, &id)?.status()))
 }
 
 pub(super) async fn stop(
     State(api): ApiState,
     caller: Caller,
     Path(id): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<JobStatus>, ApiError> {
     let job = api.jobs.find(&caller, &id)?;
     if job.is_running() {
         job.is_stopping.store(true, Ordering::Relaxed);
     }
-    Ok(Json(job.shown()))
+    Ok(Json(job.status()))
 }
 
 #[cfg(test)]
 mod tests {
+    use isthmus_api::jobs::MessageAction;
+
     use super::*;
 
+    fn task() -> JobTask {
+        let action = MessageAction::Delete;
+        JobTask { action, vhost: "/".into(), queue: "q".into(), to: None, messages: 3 }
+    }
+
     async fn fail(job: Arc<Job>, done: u64) -> Result<(), CommandError> {
-        job.tell("done", done);
+        job.set_progress(JobProgress { done, ..JobProgress::default() });
         Err(CommandError::NotLeader)
     }
 
@@ -241,19 +251,19 @@ mod tests {
             }
             Ok(())
         };
-        let start = || jobs.start(&anna, Map::new(), until_stopped);
+        let start = || jobs.start(&anna, task(), until_stopped);
         let running: Vec<_> = (0..RUNNING_MAX).map(|_| start().expect("there is room")).collect();
         assert!(matches!(start(), Err(ApiError::Broker(CommandError::Limit(_)))));
-        assert_eq!(running[0].shown()["state"], "running");
+        assert_eq!(running[0].status().state, JobState::Running);
         for job in &running {
             job.is_stopping.store(true, Ordering::Relaxed);
-            let answer = job.answer().await.expect("it did not fail");
-            assert_eq!(answer.status(), StatusCode::OK);
+            let (status, _) = job.response().await.expect("it did not fail");
+            assert_eq!(status, StatusCode::OK);
         }
-        assert_eq!(running[0].shown()["state"], "stopped");
+        assert_eq!(running[0].status().state, JobState::Stopped);
         for _ in 0..REMEMBERED_MAX {
-            let job = jobs.start(&anna, Map::new(), |_| async { Ok(()) }).expect("there is room");
-            job.answer().await.expect("it did not fail");
+            let job = jobs.start(&anna, task(), |_| async { Ok(()) }).expect("there is room");
+            assert!(job.response().await.is_ok());
         }
         let left = lock(&jobs.0);
         assert_eq!(left.len(), REMEMBERED_MAX);
@@ -264,20 +274,20 @@ mod tests {
     async fn job_that_panics_leaves_its_place_to_others() {
         let (jobs, anna) = (Jobs::default(), "anna".into());
         for _ in 0..=RUNNING_MAX {
-            let job = jobs.start(&anna, Map::new(), break_down).expect("there is room");
-            assert!(matches!(job.answer().await, Err(ApiError::Failed(_))));
-            assert_eq!(job.shown()["state"], "failed");
+            let job = jobs.start(&anna, task(), break_down).expect("there is room");
+            assert!(matches!(job.response().await, Err(ApiError::Failed(_))));
+            assert_eq!(job.status().state, JobState::Failed);
         }
     }
 
     #[tokio::test]
     async fn job_that_did_nothing_answers_with_its_failure() {
         let (jobs, anna) = (Jobs::default(), "anna".into());
-        let job = jobs.start(&anna, Map::new(), |job| fail(job, 0)).expect("there is room");
-        assert!(job.answer().await.is_err());
-        let job = jobs.start(&anna, Map::new(), |job| fail(job, 3)).expect("there is room");
-        assert!(job.answer().await.is_ok(), "half is done: the answer tells how much");
-        assert_eq!(job.shown()["state"], "failed");
-        assert_eq!(job.shown()["reason"], CommandError::NotLeader.to_string());
+        let job = jobs.start(&anna, task(), |job| fail(job, 0)).expect("there is room");
+        assert!(job.response().await.is_err());
+        let job = jobs.start(&anna, task(), |job| fail(job, 3)).expect("there is room");
+        assert!(job.response().await.is_ok(), "half is done: the response tells how much");
+        assert_eq!(job.status().state, JobState::Failed);
+        assert_eq!(job.status().reason, Some(CommandError::NotLeader.to_string()));
     }
 }

@@ -2,38 +2,10 @@
 
 use std::collections::HashSet;
 
+use isthmus_api::messages::{LossyKind as Kind, LossyValue};
 use isthmus_model::{Properties, Table, Value};
-use serde::Serialize;
 
-/// A value whose type or precision JSON does not keep.
-#[derive(Serialize)]
-pub(super) struct Lossy {
-    /// Such as `message_id` or `headers.trace`.
-    name: String,
-    kind: Kind,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Kind {
-    Binary,
-    Timestamp,
-    Decimal,
-    Float,
-    /// A double that the JSON parser rounds.
-    Double,
-    NotFinite,
-    /// Its width is unknown.
-    Integer,
-    /// 2^63 or more.
-    Unsigned,
-    Duplicate,
-    /// An ID that is not text.
-    Id,
-    Milliseconds,
-}
-
-pub(super) fn values(properties: &Properties) -> Vec<Lossy> {
+pub(super) fn values(properties: &Properties) -> Vec<LossyValue> {
     let is_typed = |id: &Option<Value>| !matches!(id, None | Some(Value::String(_)));
     let has_fraction = properties.timestamp_ms.is_some_and(|ms| ms % 1000 != 0);
     let own = [
@@ -42,9 +14,10 @@ pub(super) fn values(properties: &Properties) -> Vec<Lossy> {
         ("timestamp", Kind::Milliseconds, has_fraction),
     ];
     let own = own.into_iter().filter(|(.., is_lossy)| *is_lossy);
-    let own = own.map(|(name, kind, _)| Lossy { name: name.to_owned(), kind });
+    let own = own.map(|(name, kind, _)| LossyValue { name: name.to_owned(), kind });
     let headers = of_table(&properties.headers).into_iter();
-    own.chain(headers.map(|(name, kind)| Lossy { name: format!("headers.{name}"), kind })).collect()
+    own.chain(headers.map(|(name, kind)| LossyValue { name: format!("headers.{name}"), kind }))
+        .collect()
 }
 
 fn of_table(table: &Table) -> Vec<(&str, Kind)> {

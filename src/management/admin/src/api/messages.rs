@@ -6,29 +6,28 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_api::messages::{BrowsedMessage, MessageDeath, MessagePage, PayloadEncoding};
 use isthmus_broker::Message;
 use isthmus_contract::AttachMode;
 use isthmus_model::{CommandError, Death, EncodingId, Encodings, SharedFilter};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::message_search::{Conditions, Search, ranges};
 use super::{ApiError, ApiState, fetch, streams};
 
-/// Messages in an answer.
+/// Messages in a response.
 const LIMIT: u32 = 50;
 const LIMIT_MAX: u32 = 1000;
 
 /// Bytes of each body.
 const TRUNCATE: u32 = 4096;
 
-/// Bytes of all bodies in an answer.
+/// Bytes of all bodies in a response.
 const SHOWN_BYTES_MAX: u64 = 16 << 20;
 
-/// What is asked for.
 #[derive(Debug, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct BrowseQuery {
     after: Option<String>,
     limit: Option<u32>,
     /// Bytes of each body that are shown.
@@ -60,15 +59,15 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
-    Query(asked): Query<Asked>,
-) -> Result<Json<Value>, ApiError> {
-    let (limit, truncate) = page_size(asked.limit, asked.truncate)?;
+    Query(query): Query<BrowseQuery>,
+) -> Result<Json<MessagePage>, ApiError> {
+    let (limit, truncate) = page_size(query.limit, query.truncate)?;
     let encodings = api.broker()?.encodings();
-    let (selector, text) = (asked.selector.as_deref(), asked.text.as_deref());
+    let (selector, text) = (query.selector.as_deref(), query.text.as_deref());
     let conditions = Arc::new(Conditions::new(selector, text, encodings)?);
-    let from = asked.after.filter(|after| !after.is_empty());
+    let from = query.after.filter(|after| !after.is_empty());
     let from = from.map(|after| after.parse()).transpose()?;
-    let within = match asked.sequences.as_deref().filter(|sequences| !sequences.is_empty()) {
+    let within = match query.sequences.as_deref().filter(|sequences| !sequences.is_empty()) {
         None => std::iter::once(0..u64::MAX).collect(),
         Some(sequences) => {
             let sequences = sequences.split(',').map(|sequence| sequence.trim().parse());
@@ -89,42 +88,46 @@ pub(super) async fn list(
     while let Some(message) = found.next_if_any().await.map_err(CommandError::from)? {
         last = message.delivery().first;
         let mut one = shown(&message, encodings, truncate);
-        if let Ok(sqs) = api.sqs()
-            && let Value::Object(more) =
-                json!(sqs.describe_message(&vhost, &queue, message.delivery()))
-        {
-            more.into_iter()
-                .filter(|(_, value)| !value.is_null())
-                .for_each(|(name, value)| one[name] = value);
+        if let Ok(sqs) = api.sqs() {
+            let sqs = sqs.describe_message(&vhost, &queue, message.delivery());
+            one = BrowsedMessage {
+                sqs_message_id: sqs.sqs_message_id,
+                group_id: sqs.group_id,
+                deduplication_id: sqs.deduplication_id,
+                subject: sqs.subject,
+                sent_at: sqs.sent_at,
+                protocol: sqs.protocol.unwrap_or(one.protocol),
+                ..one
+            };
         }
         messages.push(one);
     }
     let is_full = messages.len() == limit as usize;
     let next = search.stopped().or_else(|| is_full.then(|| search.behind(last)));
-    Ok(Json(json!({
-        "messages": messages,
-        "looked_at": search.looked_at(),
-        "next": next.map(|place| place.to_string()),
-    })))
+    let next = next.map(|place| place.to_string());
+    Ok(Json(MessagePage { messages, looked_at: search.looked_at(), next }))
 }
 
 /// A message, with up to `truncate` bytes of its body.
-pub(super) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> Value {
+pub(super) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> BrowsedMessage {
     let delivery = message.delivery();
     let deaths = delivery.annotations.as_deref().map_or(&[][..], |a| &a.deaths);
-    let mut shown = fetch::show(message, encodings, false, Some(truncate));
-    shown["sequence"] = delivery.first.into();
-    shown["delivery_count"] = delivery.delivery_count.into();
-    shown["waited_ms"] = delivery.waited_ms.into();
-    shown["protocol"] = protocol(message.record().0.encoding).into();
-    shown["deaths"] = deaths.iter().map(death).collect();
     let (batch, record) = message.record();
     let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));
-    let lossy = super::lossy::values(&properties.unwrap_or_default());
-    if !lossy.is_empty() {
-        shown["lossy_values"] = json!(lossy);
+    BrowsedMessage {
+        content: fetch::show(message, encodings, false, Some(truncate)),
+        sequence: delivery.first,
+        delivery_count: delivery.delivery_count,
+        waited_ms: delivery.waited_ms,
+        protocol: protocol(batch.encoding).to_owned(),
+        deaths: deaths.iter().map(death).collect(),
+        lossy_values: super::lossy::values(&properties.unwrap_or_default()),
+        sqs_message_id: None,
+        group_id: None,
+        deduplication_id: None,
+        subject: None,
+        sent_at: None,
     }
-    shown
 }
 
 fn protocol(encoding: EncodingId) -> &'static str {
@@ -142,7 +145,7 @@ fn protocol(encoding: EncodingId) -> &'static str {
 
 /// The first `truncate` bytes of a body, and how they are written: as text if they are UTF-8 and may be
 /// text, else in Base64.
-pub(super) fn payload(body: &[u8], truncate: usize, is_base64: bool) -> (String, &'static str) {
+pub(super) fn payload(body: &[u8], truncate: usize, is_base64: bool) -> (String, PayloadEncoding) {
     let part = &body[..body.len().min(truncate)];
     let text = match std::str::from_utf8(part) {
         _ if is_base64 => None,
@@ -154,20 +157,20 @@ pub(super) fn payload(body: &[u8], truncate: usize, is_base64: bool) -> (String,
         Err(_) => None,
     };
     match text {
-        Some(text) => (text.to_owned(), "string"),
-        None => (STANDARD.encode(part), "base64"),
+        Some(text) => (text.to_owned(), PayloadEncoding::String),
+        None => (STANDARD.encode(part), PayloadEncoding::Base64),
     }
 }
 
-fn death(death: &Death) -> Value {
-    json!({
-        "queue": &*death.queue,
-        "reason": fetch::reason(death),
-        "count": death.count,
-        "first_at": death.first_at.as_millis(),
-        "exchange": &*death.exchange,
-        "routing_keys": death.routing_keys.iter().map(|key| &**key).collect::<Vec<_>>(),
-    })
+fn death(death: &Death) -> MessageDeath {
+    MessageDeath {
+        queue: Arc::clone(&death.queue),
+        reason: death.reason.name().to_owned(),
+        count: death.count,
+        first_at: death.first_at.as_millis(),
+        exchange: Arc::clone(&death.exchange),
+        routing_keys: death.routing_keys.clone(),
+    }
 }
 
 #[cfg(test)]
@@ -176,15 +179,21 @@ mod tests {
 
     #[test]
     fn bodies_are_text_where_they_can_be() {
-        assert_eq!(payload("aé€".as_bytes(), 9, false), ("aé€".to_owned(), "string"));
+        assert_eq!(
+            payload("aé€".as_bytes(), 9, false),
+            ("aé€".to_owned(), PayloadEncoding::String)
+        );
         for (truncate, text) in [(0, ""), (1, "a"), (2, "a"), (3, "aé"), (5, "aé")] {
-            assert_eq!(payload("aé€".as_bytes(), truncate, false), (text.to_owned(), "string"));
+            assert_eq!(
+                payload("aé€".as_bytes(), truncate, false),
+                (text.to_owned(), PayloadEncoding::String)
+            );
         }
-        assert_eq!(payload(b"a", 9, true), ("YQ==".to_owned(), "base64"));
-        assert_eq!(payload(&[0xff, 0], 9, false), ("/wA=".to_owned(), "base64"));
+        assert_eq!(payload(b"a", 9, true), ("YQ==".to_owned(), PayloadEncoding::Base64));
+        assert_eq!(payload(&[0xff, 0], 9, false), ("/wA=".to_owned(), PayloadEncoding::Base64));
         assert_eq!(
             payload(b"a\xe2", 9, false),
-            ("YeI=".to_owned(), "base64"),
+            ("YeI=".to_owned(), PayloadEncoding::Base64),
             "it was not cut here"
         );
     }

@@ -6,44 +6,26 @@ use axum::Json;
 use axum::extract::{Path, State};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_definitions::objects::lenient::object;
+use isthmus_api::messages::{PublishMessage, PublishOutcome};
 use isthmus_model::{
     Batch, BatchBuilder, CommandError, EncodingId, Encodings, NO_TTL, Properties, PublishRefusal,
     RecordFlags, RecordOptions, TTL_MS_MAX, TtlMs, json as convert,
 };
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::Caller;
 use super::{Api, ApiError, ApiState, exchanges};
 
-/// The body of the request, as RabbitMQ has it.
-#[derive(Debug, Deserialize)]
-pub(super) struct PublishBody {
-    routing_key: String,
-    #[serde(default, deserialize_with = "object")]
-    properties: Map<String, Value>,
-    payload: String,
-    #[serde(default = "text")]
-    payload_encoding: String,
-}
-
-fn text() -> String {
-    "string".to_owned()
-}
-
-impl PublishBody {
-    fn payload(&self) -> Result<Vec<u8>, ApiError> {
-        match &*self.payload_encoding {
-            "string" => Ok(self.payload.clone().into_bytes()),
-            "base64" => STANDARD
-                .decode(&self.payload)
-                .map_err(|error| ApiError::Invalid(format!("payload is not Base64: {error}"))),
-            other => Err(ApiError::Invalid(format!(
-                "payload_encoding must be 'string' or 'base64', not '{other}'"
-            ))),
-        }
+fn payload(request: &PublishMessage) -> Result<Vec<u8>, ApiError> {
+    match &*request.payload_encoding {
+        "string" => Ok(request.payload.clone().into_bytes()),
+        "base64" => STANDARD
+            .decode(&request.payload)
+            .map_err(|error| ApiError::Invalid(format!("payload is not Base64: {error}"))),
+        other => Err(ApiError::Invalid(format!(
+            "payload_encoding must be 'string' or 'base64', not '{other}'"
+        ))),
     }
 }
 
@@ -58,8 +40,8 @@ pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, exchange)): Path<(String, String)>,
-    body: Body<PublishBody>,
-) -> Result<Json<Value>, ApiError> {
+    body: Body<PublishMessage>,
+) -> Result<Json<PublishOutcome>, ApiError> {
     let body = body.0?;
     let client = caller.client(&api, &vhost).await?;
     let properties = properties(&body.properties)?;
@@ -71,7 +53,7 @@ pub(super) async fn post(
     }
     let exchange = exchanges::name_in_path(&exchange);
     let encodings = api.broker()?.encodings();
-    let payload = body.payload()?;
+    let payload = payload(&body)?;
     must_have_room(&api)?;
     let head = match body.properties.get("timestamp").and_then(unsigned) {
         Some(raw) if properties.timestamp_ms.is_none() => {
@@ -82,8 +64,8 @@ pub(super) async fn post(
     let batch = batch_with_head(&head, exchange, &body.routing_key, &properties, &payload)?;
     let exceptions = client.publish(Arc::new(batch)).await?;
     match exceptions.first().map(|exception| exception.refusal) {
-        None => Ok(Json(json!({ "routed": true }))),
-        Some(PublishRefusal::Unroutable) => Ok(Json(json!({ "routed": false }))),
+        None => Ok(Json(PublishOutcome { routed: true })),
+        Some(PublishRefusal::Unroutable) => Ok(Json(PublishOutcome { routed: false })),
         Some(refusal) => Err(refused(refusal, &vhost, exchange)),
     }
 }
@@ -238,6 +220,8 @@ fn batch_with_head(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn read(given: Value) -> Result<Properties, String> {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use isthmus_api::messages::{RetainedPage, RetainedSummary};
 use isthmus_model::{Properties, RecordFlags, Time};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::{ApiError, ApiState, publish};
 
-/// The most messages in one answer.
+/// The most messages in one response.
 const COUNT_MAX: usize = 1_000;
 
 /// Which part of the list is requested.
@@ -20,7 +20,7 @@ const COUNT_MAX: usize = 1_000;
 pub(super) struct PageQuery {
     /// The number of messages; [`COUNT_MAX`] if not given.
     count: Option<usize>,
-    /// The routing key after which to continue: `next` of the previous answer.
+    /// The routing key after which to continue: `next` of the previous response.
     after: Option<String>,
 }
 
@@ -31,7 +31,7 @@ pub(super) async fn list(
     caller: Caller,
     Path((vhost, exchange)): Path<(String, String)>,
     Query(page): Query<PageQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RetainedPage>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let found = api.inspect(move |shard| {
         let dispatcher = shard.dispatcher();
@@ -39,31 +39,24 @@ pub(super) async fn list(
         let kept = dispatcher.retained();
         let count = page.count.unwrap_or(COUNT_MAX).clamp(1, COUNT_MAX);
         let mut messages = kept.iter_from(&vhost, &exchange, page.after.as_deref());
-        let shown: Vec<(String, Value)> = messages
+        let retained: Vec<_> = messages
             .by_ref()
             .take(count)
-            .map(|(key, message)| {
+            .map(|(routing_key, message)| {
                 let record = &message.batch.records[0];
                 let expires_at = message.expires_at();
-                let value = json!({
-                    "routing_key": key,
-                    "payload_bytes": record.body.len,
-                    "durable": record.flags.has(RecordFlags::DURABLE),
-                    "since": message.since.as_millis(),
-                    "expires_at": (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
-                });
-                (key, value)
+                RetainedSummary {
+                    routing_key,
+                    payload_bytes: record.body.len,
+                    durable: record.flags.has(RecordFlags::DURABLE),
+                    since: message.since.as_millis(),
+                    expires_at: (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
+                }
             })
             .collect();
-        let next = messages.next().and(shown.last()).map(|(key, _)| key.clone());
+        let next = messages.next().and(retained.last()).map(|last| last.routing_key.clone());
         let size = kept.size_of_exchange(&vhost, &exchange);
-        let shown: Vec<Value> = shown.into_iter().map(|(_, value)| value).collect();
-        Some(json!({
-            "messages": size.messages,
-            "bytes": size.bytes,
-            "retained": shown,
-            "next": next,
-        }))
+        Some(RetainedPage { messages: size.messages, bytes: size.bytes, retained, next })
     });
     found.await?.map(Json).ok_or(ApiError::NotFound)
 }
@@ -97,6 +90,7 @@ pub(super) async fn delete(
 mod tests {
     use axum::http::Method;
     use isthmus_broker::Unrestricted;
+    use serde_json::Value;
 
     use super::super::tests::World;
     use super::*;

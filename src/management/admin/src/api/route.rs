@@ -6,39 +6,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use isthmus_api::routing::{RouteExplanation, RouteStep, TestRoute};
 use isthmus_broker::filtering::Routed;
 use isthmus_broker::policy::Forwarded;
 use isthmus_broker::topology::{self, Rule, Step};
-use isthmus_definitions::objects::lenient::object;
 use isthmus_model::{CommandError, Destination, Table, json as convert};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::bindings::show;
 use super::body::Body;
 use super::caller::Caller;
 use super::view::spawn_blocking;
 use super::{ApiError, ApiState, exchanges, publish};
-
-/// The message, in the fields of a request that publishes.
-#[derive(Debug, Deserialize)]
-pub(super) struct Asked {
-    #[serde(default)]
-    routing_key: String,
-    #[serde(default)]
-    properties: AskedProperties,
-    /// As text, for filters on the body.
-    #[serde(default)]
-    payload: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct AskedProperties {
-    #[serde(default, deserialize_with = "object")]
-    headers: Map<String, Value>,
-    #[serde(flatten)]
-    others: Map<String, Value>,
-}
 
 /// What routing reads of the message.
 struct Properties<'m> {
@@ -69,9 +48,9 @@ pub(super) async fn route(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, exchange)): Path<(String, String)>,
-    body: Body<Asked>,
-) -> Result<Json<Value>, ApiError> {
-    let Asked { routing_key: key, properties, payload } = body.0?;
+    body: Body<TestRoute>,
+) -> Result<Json<RouteExplanation>, ApiError> {
+    let TestRoute { routing_key: key, properties, payload } = body.0?;
     caller.must_see(&api, &vhost).await?;
     let view = api.view().await?;
     let readers = api.broker()?.readers();
@@ -85,7 +64,7 @@ pub(super) async fn route(
         let mut properties = Properties { message, headers, others: properties.others };
         let steps = view.topology.explain(&vhost, exchange, &key, &mut properties)?;
         let forwarded = forwarding::explain(&view, &vhost, &key, &steps, &mut properties);
-        Ok::<_, CommandError>(answer(&vhost, &key, &steps, &forwarded))
+        Ok::<_, CommandError>(explanation(&vhost, &key, &steps, &forwarded))
     });
     Ok(Json(explained.await??))
 }
@@ -100,37 +79,36 @@ fn queues_of(steps: &[Step]) -> Vec<Arc<str>> {
     queues.collect()
 }
 
-fn answer(vhost: &str, key: &str, steps: &[Step], forwarded: &Forwarded<Arc<str>>) -> Value {
-    let mut queues: Vec<&str> = forwarded.queues.iter().map(|(name, _)| &**name).collect();
+fn explanation(
+    vhost: &str,
+    key: &str,
+    steps: &[Step],
+    forwarded: &Forwarded<Arc<str>>,
+) -> RouteExplanation {
+    let mut queues: Vec<_> = forwarded.queues.iter().map(|(name, _)| Arc::clone(name)).collect();
     queues.sort_unstable();
     queues.dedup();
     let is_refused = steps.first().is_some_and(|step| step.exchange.internal);
-    let shown: Vec<Value> = steps
-        .iter()
-        .map(|step| {
-            let Step { exchange, .. } = step;
-            let kind = if exchange.delayed { "x-delayed-message" } else { exchange.kind.name() };
-            json!({
-                "exchange": &*exchange.name,
-                "type": kind,
-                "bindings_total": step.bindings_total,
-                "bindings": step.bindings.iter().map(|b| show(vhost, b)).collect::<Vec<_>>(),
-                "random": exchange.kind.is_random(),
-                "alternate": step.alternate.as_deref(),
-                "delay_ms": step.delay_ms,
-            })
-        })
-        .collect();
-    json!({
-        "routed": !queues.is_empty() && !is_refused,
-        "queues": queues,
-        "steps": shown,
-        "forwarding": forwarded.hops.iter().map(forwarding::show).collect::<Vec<_>>(),
-        "reason": match forwarded.hops.first().filter(|_| queues.is_empty() && !is_refused) {
-            Some(hop) => Some(format!("no target of policy '{}' accepts it", hop.policy.name)),
-            None => reason(key, steps, queues.is_empty(), is_refused),
-        },
-    })
+    let reason = match forwarded.hops.first().filter(|_| queues.is_empty() && !is_refused) {
+        Some(hop) => Some(format!("no target of policy '{}' accepts it", hop.policy.name)),
+        None => reason(key, steps, queues.is_empty(), is_refused),
+    };
+    let step = |step: &Step| RouteStep {
+        exchange: Arc::clone(&step.exchange.name),
+        kind: if step.exchange.delayed { "x-delayed-message" } else { step.exchange.kind.name() },
+        bindings_total: step.bindings_total,
+        bindings: step.bindings.iter().map(|binding| show(vhost, binding)).collect(),
+        random: step.exchange.kind.is_random(),
+        alternate: step.alternate.clone(),
+        delay_ms: step.delay_ms,
+    };
+    RouteExplanation {
+        routed: !queues.is_empty() && !is_refused,
+        queues,
+        steps: steps.iter().map(step).collect(),
+        forwarding: forwarded.hops.iter().map(forwarding::show).collect(),
+        reason,
+    }
 }
 
 /// Why the message reaches no queue; `None` if it does.
@@ -167,6 +145,7 @@ fn reason(key: &str, steps: &[Step], is_lost: bool, is_refused: bool) -> Option<
 #[cfg(test)]
 mod tests {
     use axum::http::Method;
+    use serde_json::json;
 
     use super::super::tests::World;
     use super::*;

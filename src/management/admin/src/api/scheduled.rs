@@ -5,17 +5,17 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use isthmus_api::messages::{ScheduledMessage, ScheduledPage, ScheduledRemoval};
 use isthmus_broker::{Client, JobFilter, Scheduler, Unrestricted};
 use isthmus_contract::jms::{Destination, Kind};
 use isthmus_model::jobs::Job;
 use isthmus_model::{CommandError, Sequence};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState, request};
 
-/// The most jobs in one answer.
+/// The most jobs in one response.
 const COUNT_MAX: usize = 1_000;
 
 /// Selects jobs. Unknown names are refused: a misspelt filter would remove every job.
@@ -30,7 +30,7 @@ pub(super) struct Selection {
     end: Option<u64>,
     /// For a list: how many jobs; [`COUNT_MAX`] if not given.
     count: Option<usize>,
-    /// For a list: `next` of the previous answer.
+    /// For a list: `next` of the previous response.
     from: Option<Sequence>,
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn list(
     caller: Caller,
     Path(vhost): Path<String>,
     Query(selection): Query<Selection>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ScheduledPage>, ApiError> {
     let mut scheduler = if caller.is(Tag::Monitoring) {
         caller.must_see(&api, &vhost).await?;
         Scheduler::new(api.operator().await?, Box::new(Unrestricted), vhost.into())
@@ -67,21 +67,21 @@ pub(super) async fn list(
     let count = selection.count.unwrap_or(COUNT_MAX).clamp(1, COUNT_MAX);
     let (filter, from) = (selection.filter()?, selection.from.unwrap_or(0));
     let (jobs, next) = scheduler.list(&filter, from, count).await?;
-    Ok(Json(json!({ "jobs": jobs.iter().map(show).collect::<Value>(), "next": next })))
+    Ok(Json(ScheduledPage { jobs: jobs.iter().map(show).collect(), next }))
 }
 
-fn show(job: &Job) -> Value {
-    json!({
-        "id": job.id.to_string(),
-        "destination": Destination::new(&job.exchange, &job.routing_key).to_string(),
-        "next_at": job.due.as_millis(),
-        "delay": job.schedule.delay_ms,
-        "period": job.schedule.period_ms,
-        "repeat": job.schedule.repeat,
-        "cron": job.schedule.cron,
-        "fired": job.fired,
-        "payload_bytes": job.body_bytes,
-    })
+fn show(job: &Job) -> ScheduledMessage {
+    ScheduledMessage {
+        id: job.id.to_string(),
+        destination: Destination::new(&job.exchange, &job.routing_key).to_string(),
+        next_at: job.due.as_millis(),
+        delay: job.schedule.delay_ms,
+        period: job.schedule.period_ms,
+        repeat: job.schedule.repeat,
+        cron: job.schedule.cron.clone(),
+        fired: job.fired,
+        payload_bytes: job.body_bytes,
+    }
 }
 
 pub(super) async fn remove(
@@ -103,7 +103,7 @@ pub(super) async fn remove_all(
     caller: Caller,
     Path(vhost): Path<String>,
     Query(selection): Query<Selection>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ScheduledRemoval>, ApiError> {
     if selection.count.is_some() || selection.from.is_some() {
         let text = "'count' and 'from' are for lists: select by 'destination', 'start' and 'end'";
         return Err(ApiError::Invalid(text.to_owned()));
@@ -123,7 +123,7 @@ pub(super) async fn remove_all(
         removed
     });
     let removed = removing.await.map_err(|_| ApiError::Unavailable)??;
-    Ok(Json(json!({ "removed": removed })))
+    Ok(Json(ScheduledRemoval { removed }))
 }
 
 fn audit(vhost: &str, jobs: &str, is_complete: bool) {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use isthmus_api::sessions::ClientSession;
 use isthmus_broker::clients::ClientKey;
 use isthmus_broker::{ClientStatus, Leader};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{NEVER_EXPIRES, Time};
-use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::view::spawn_blocking;
@@ -27,19 +27,19 @@ pub(super) fn sees(caller: &Caller) -> impl Fn(&Arc<str>) -> bool + Send + use<>
     move |user| only.as_ref().is_none_or(|only| only == user)
 }
 
-fn show(status: &ClientStatus) -> Value {
-    json!({
-        "client_id": &*status.key.client,
-        "vhost": &*status.key.vhost,
-        "user": &*status.user,
-        "connected": status.connection.is_some(),
-        "persistent": status.expiry_ms > 0,
-        "expiry_ms": (status.expiry_ms != NEVER_EXPIRES).then_some(status.expiry_ms),
-        "ends_at": (status.ends_at != Time::NEVER).then(|| status.ends_at.as_millis()),
-        "will": status.has_will,
-        "notes": status.notes,
-        "queues": status.queues.iter().map(|name| &**name).collect::<Vec<_>>(),
-    })
+fn show(status: &ClientStatus) -> ClientSession {
+    ClientSession {
+        client_id: Arc::clone(&status.key.client),
+        vhost: Arc::clone(&status.key.vhost),
+        user: Arc::clone(&status.user),
+        connected: status.connection.is_some(),
+        persistent: status.expiry_ms > 0,
+        expiry_ms: (status.expiry_ms != NEVER_EXPIRES).then_some(status.expiry_ms),
+        ends_at: (status.ends_at != Time::NEVER).then(|| status.ends_at.as_millis()),
+        will: status.has_will,
+        notes: status.notes,
+        queues: status.queues.clone(),
+    }
 }
 
 /// The sessions that `caller` may see, of one virtual host or of all.
@@ -47,7 +47,7 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     vhost: Option<Path<String>>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Vec<ClientSession>>, ApiError> {
     if let Some(Path(vhost)) = &vhost {
         caller.must_see(&api, vhost).await?;
     }
@@ -80,7 +80,7 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, client)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ClientSession>, ApiError> {
     let key = ClientKey { vhost: vhost.into(), client: client.into() };
     Ok(Json(show(&find(&api, &caller, key).await?)))
 }

@@ -11,19 +11,22 @@ use std::time::{Duration, SystemTime};
 use axum::body::Body;
 use axum::extract::{Path, Query, State};
 use axum::http::header;
-use axum::response::{IntoResponse, Response};
 use futures_util::stream;
+use isthmus_api::traces::{
+    DeadLetterOrigin, MessageEvent, MessageEventKind as Kind, TraceEnd, TraceLine,
+};
 use isthmus_broker::{Access, Trace, TraceEvent, Traced, TracedClient, User, decide};
 use isthmus_model::{
     Action, Batch, CommandError, Delivery, Encodings, Outcome, PublishRefusal, QueueId, Resource,
     Sequence, Settlement, unix_ms,
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::caller::{Caller, Tag};
+use super::signature::Encoded;
 use super::{ApiError, ApiState, messages};
 
 /// Requests at the same time: each keeps some megabytes of messages in memory.
@@ -48,7 +51,7 @@ const DELIVERIES_MAX: usize = 100_000;
 
 /// Which messages, and for how long.
 #[derive(Debug, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct TraceQuery {
     queue: Option<String>,
     exchange: Option<String>,
     user: Option<String>,
@@ -65,10 +68,10 @@ pub(super) async fn follow(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
-    Query(asked): Query<Asked>,
-) -> Result<Response, ApiError> {
+    Query(query): Query<TraceQuery>,
+) -> Result<Encoded<TraceLine>, ApiError> {
     caller.must_be(Tag::Monitoring)?;
-    let seconds = asked.seconds.unwrap_or(SECONDS);
+    let seconds = query.seconds.unwrap_or(SECONDS);
     if !(1..=SECONDS_MAX).contains(&seconds) {
         return Err(ApiError::Invalid(format!("seconds: must be from 1 to {SECONDS_MAX}")));
     }
@@ -76,7 +79,7 @@ pub(super) async fn follow(
     // Administrators see everything but the bodies of messages that they may not read.
     let sees_all = caller.is(Tag::Administrator);
     let vhost: Arc<str> = vhost.into();
-    let access = match sees_all && !asked.payload {
+    let access = match sees_all && !query.payload {
         true => None,
         false => Some(api.broker()?.restrict(caller.user.enter(&vhost).await?)),
     };
@@ -90,8 +93,8 @@ pub(super) async fn follow(
         leads: broker.leads(),
         encodings: broker.encodings(),
         vhost,
-        left: asked.count.unwrap_or(u64::MAX),
-        asked,
+        left: query.count.unwrap_or(u64::MAX),
+        query,
         reader: Reader { access, sees_all },
         user: caller.user,
         checked: Instant::now(),
@@ -109,7 +112,7 @@ pub(super) async fn follow(
     });
     let headers =
         [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
-    Ok((headers, Body::from_stream(lines)).into_response())
+    Ok(Encoded::new((headers, Body::from_stream(lines))))
 }
 
 /// What the user of the request may read.
@@ -158,7 +161,7 @@ struct Following {
     leads: watch::Receiver<bool>,
     encodings: Encodings,
     vhost: Arc<str>,
-    asked: Asked,
+    query: TraceQuery,
     reader: Reader,
     user: Arc<dyn User>,
     /// When the user's rights were checked last.
@@ -176,7 +179,7 @@ struct Following {
 
 impl Following {
     /// Sends lines to the client, until the end or until it has gone. One that reads nothing any more
-    /// does not keep its place for longer than it asked for.
+    /// does not keep its place for longer than it requested.
     async fn run(mut self, client: mpsc::Sender<String>) {
         loop {
             let lines = tokio::select! {
@@ -201,10 +204,10 @@ impl Following {
             let deadline = self.until.min(self.checked + CHECKED_EVERY);
             let (events, end) = tokio::select! {
                 biased;
-                () = deposed(&mut self.leads) => (None, Some("not_leader")),
+                () = deposed(&mut self.leads) => (None, Some(TraceEnd::NotLeader)),
                 events = timeout_at(deadline, self.trace.next()) => match events {
                     Ok(Some(events)) => (Some(events), None),
-                    Ok(None) => (None, Some("stopped")),
+                    Ok(None) => (None, Some(TraceEnd::Stopped)),
                     Err(_) => (None, None),
                 },
             };
@@ -212,21 +215,21 @@ impl Following {
             let mut end = end;
             if begun >= self.checked + CHECKED_EVERY {
                 self.checked = begun;
-                end = end.or_else(|| (!self.is_still_allowed()).then_some("not_allowed"));
+                end = end.or_else(|| (!self.is_still_allowed()).then_some(TraceEnd::NotAllowed));
             }
             if end.is_none() {
                 for event in events.iter().flatten() {
                     self.add(event, &mut lines).await;
                 }
             }
-            let end = end.or_else(|| (self.left == 0).then_some("count"));
-            let end = end.or_else(|| (begun >= self.until).then_some("time"));
+            let end = end.or_else(|| (self.left == 0).then_some(TraceEnd::Count));
+            let end = end.or_else(|| (begun >= self.until).then_some(TraceEnd::Time));
             match self.trace.take_skipped() {
                 0 => {}
-                skipped => write(&mut lines, &json!({ "event": "left_out", "messages": skipped })),
+                messages => write(&mut lines, &TraceLine::Skipped { messages }),
             }
             if let Some(reason) = end {
-                write(&mut lines, &json!({ "event": "end", "reason": reason }));
+                write(&mut lines, &TraceLine::End { reason });
                 self.is_over = true;
             } else if lines.is_empty() && begun >= self.spoken + SILENCE {
                 lines.push('\n');
@@ -259,7 +262,7 @@ impl Following {
                     return;
                 }
                 let key = batch.routing_key(&batch.records[*first as usize]);
-                let reads = self.asked.payload || !self.reader.sees_all;
+                let reads = self.query.payload || !self.reader.sees_all;
                 let reads = reads && self.reader.may_read_any(queues).await;
                 let sees = self.reader.sees_all
                     || reads
@@ -268,15 +271,11 @@ impl Following {
                     return;
                 }
                 for record in *first..first + len {
-                    let mut shown = self.show(traced, "publish", Some((batch, record)), reads);
-                    shown["queues"] = names(queues);
-                    if *is_delayed {
-                        shown["delayed"] = true.into();
-                    }
-                    if *in_transaction {
-                        shown["transaction"] = true.into();
-                    }
-                    if !self.write(&shown, lines) {
+                    let mut shown = self.show(traced, Kind::Publish, Some((batch, record)), reads);
+                    shown.queues = Some(queues.to_vec());
+                    shown.delayed = *is_delayed;
+                    shown.transaction = *in_transaction;
+                    if !self.write(shown, lines) {
                         return;
                     }
                 }
@@ -285,15 +284,15 @@ impl Following {
                 let refused = &batch.records[*record as usize];
                 let (exchange, key) = (batch.exchange(refused), batch.routing_key(refused));
                 // It is in no queue.
-                if !self.is_of_exchange(exchange) || self.asked.queue.is_some() {
+                if !self.is_of_exchange(exchange) || self.query.queue.is_some() {
                     return;
                 }
                 if !(self.reader.sees_all || self.reader.may_read_exchange(exchange, key).await) {
                     return;
                 }
-                let mut shown = self.show(traced, "refuse", Some((batch, *record)), false);
-                shown["reason"] = reason(*refusal).into();
-                self.write(&shown, lines);
+                let mut shown = self.show(traced, Kind::Refuse, Some((batch, *record)), false);
+                shown.reason = Some(reason(*refusal).to_owned());
+                self.write(shown, lines);
             }
             TraceEvent::Delivered { queue, delivery } => {
                 self.add_delivery(traced, queue, delivery, lines).await;
@@ -306,18 +305,16 @@ impl Following {
                     return;
                 }
                 let event = match settlement.outcome {
-                    Outcome::Accept => "ack",
-                    Outcome::Requeue | Outcome::Modify { .. } => "requeue",
-                    Outcome::Reject | Outcome::DeadLetter(_) => "reject",
+                    Outcome::Accept => Kind::Ack,
+                    Outcome::Requeue | Outcome::Modify { .. } => Kind::Requeue,
+                    Outcome::Reject | Outcome::DeadLetter(_) => Kind::Reject,
                 };
                 let mut shown = self.show(traced, event, None, false);
-                shown["queue"] = (&**queue).into();
-                shown["sequence"] = settlement.first.into();
-                shown["messages"] = settlement.len.into();
-                if *in_transaction {
-                    shown["transaction"] = true.into();
-                }
-                self.write(&shown, lines);
+                shown.queue = Some(Arc::clone(queue));
+                shown.sequence = Some(settlement.first);
+                shown.messages = Some(settlement.len);
+                shown.transaction = *in_transaction;
+                self.write(shown, lines);
             }
             TraceEvent::DeadLettered { queue, sequence, reason, to, message } => {
                 let message = message.as_ref().map(|(batch, record)| (batch, *record));
@@ -326,7 +323,7 @@ impl Following {
                     Some((batch, at)) => {
                         self.is_of_exchange(batch.exchange(&batch.records[at as usize]))
                     }
-                    None => self.asked.exchange.is_none(),
+                    None => self.query.exchange.is_none(),
                 };
                 if !(self.is_of_queue(queue) || self.is_of_any(to))
                     || !is_of_exchange
@@ -334,13 +331,13 @@ impl Following {
                 {
                     return;
                 }
-                let reads = self.asked.payload && self.reader.may_read_queue(queue).await;
-                let mut shown = self.show(traced, "dead_letter", message, reads);
-                shown["queue"] = (&**queue).into();
-                shown["sequence"] = (*sequence).into();
-                shown["reason"] = reason.name().into();
-                shown["queues"] = names(to);
-                self.write(&shown, lines);
+                let reads = self.query.payload && self.reader.may_read_queue(queue).await;
+                let mut shown = self.show(traced, Kind::DeadLetter, message, reads);
+                shown.queue = Some(Arc::clone(queue));
+                shown.sequence = Some(*sequence);
+                shown.reason = Some(reason.name().to_owned());
+                shown.queues = Some(to.to_vec());
+                self.write(shown, lines);
             }
             TraceEvent::Answered { .. } => {}
         }
@@ -356,27 +353,28 @@ impl Following {
         if !self.is_of_queue(queue) || !self.sees_queue(queue).await {
             return;
         }
-        let reads = self.asked.payload && self.reader.may_read_queue(queue).await;
+        let reads = self.query.payload && self.reader.may_read_queue(queue).await;
         let batch = &delivery.batch;
         for at in 0..delivery.len {
             let record = delivery.record + at;
             if !self.is_of_exchange(batch.exchange(&batch.records[record as usize])) {
                 continue;
             }
-            let mut shown = self.show(traced, "deliver", Some((batch, record)), reads);
+            let mut shown = self.show(traced, Kind::Deliver, Some((batch, record)), reads);
             let sequence = delivery.first + u64::from(at);
-            shown["queue"] = (&**queue).into();
-            shown["sequence"] = sequence.into();
-            shown["redelivered"] = delivery.redelivered.into();
-            shown["waited_ms"] = delivery.waited_ms.into();
+            shown.queue = Some(Arc::clone(queue));
+            shown.sequence = Some(sequence);
+            shown.redelivered = Some(delivery.redelivered);
+            shown.waited_ms = Some(delivery.waited_ms);
             let death = delivery.annotations.as_deref().and_then(|a| a.deaths.first());
-            if let Some(death) = death {
-                shown["died"] = json!({ "queue": &*death.queue, "reason": death.reason.name() });
-            }
-            if !self.write(&shown, lines) {
+            shown.died = death.map(|death| DeadLetterOrigin {
+                queue: Arc::clone(&death.queue),
+                reason: death.reason.name().to_owned(),
+            });
+            if !self.write(shown, lines) {
                 return;
             }
-            if self.asked.exchange.is_some() {
+            if self.query.exchange.is_some() {
                 if self.deliveries.len() >= DELIVERIES_MAX {
                     self.deliveries.pop_first();
                 }
@@ -389,44 +387,40 @@ impl Following {
     fn show(
         &self,
         traced: &Traced,
-        event: &str,
+        event: Kind,
         message: Option<(&Arc<Batch>, u32)>,
         reads: bool,
-    ) -> Value {
-        let mut shown = json!({ "timestamp": unix_ms(traced.at), "event": event });
+    ) -> MessageEvent {
+        let mut shown =
+            MessageEvent { event, timestamp: unix_ms(traced.at), ..MessageEvent::default() };
         if let Some(client) = &traced.client {
-            shown["user"] = (&*client.user).into();
-            shown["protocol"] = client.protocol.into();
-            if let Some(name) = connection_name(client) {
-                shown["connection"] = name.into();
-            }
+            shown.user = Some(Arc::clone(&client.user));
+            shown.protocol = Some(client.protocol.to_owned());
+            shown.connection = connection_name(client);
         }
         if let Some((batch, record)) = message {
             let record = &batch.records[record as usize];
-            shown["exchange"] = batch.exchange(record).into();
-            shown["routing_key"] = batch.routing_key(record).into();
-            shown["payload_bytes"] = record.body.len.into();
+            shown.exchange = Some(batch.exchange(record).to_owned());
+            shown.routing_key = Some(batch.routing_key(record).to_owned());
+            shown.payload_bytes = Some(record.body.len);
             let encoding = self.encodings.get(batch.encoding);
-            let id = encoding.and_then(|e| e.property(batch.head(record), "message_id"));
-            if let Some(id) = id {
-                shown["message_id"] = id.into();
-            }
-            if reads && self.asked.payload {
+            shown.message_id = encoding.and_then(|e| e.property(batch.head(record), "message_id"));
+            if reads && self.query.payload {
                 let (payload, encoding) =
                     messages::payload(batch.body(record), PAYLOAD_BYTES_MAX, false);
-                shown["payload"] = payload.into();
-                shown["payload_encoding"] = encoding.into();
+                shown.payload = Some(payload);
+                shown.payload_encoding = Some(encoding);
             }
         }
         shown
     }
 
-    /// Writes an event, unless as many were written as were asked for; returns whether it did.
-    fn write(&mut self, shown: &Value, lines: &mut String) -> bool {
+    /// Writes an event, unless as many were written as were requested; returns whether it did.
+    fn write(&mut self, event: MessageEvent, lines: &mut String) -> bool {
         let is_written = self.left > 0;
         if is_written {
             self.left -= 1;
-            write(lines, shown);
+            write(lines, &TraceLine::Message(Box::new(event)));
         }
         is_written
     }
@@ -436,29 +430,29 @@ impl Following {
     }
 
     fn is_of_client(&self, client: Option<&TracedClient>) -> bool {
-        let Asked { user, connection, .. } = &self.asked;
+        let TraceQuery { user, connection, .. } = &self.query;
         let is_user = |user: &String| client.is_some_and(|client| *client.user == **user);
         let is_name = |name: &String| client.and_then(connection_name).as_ref() == Some(name);
         user.as_ref().is_none_or(is_user) && connection.as_ref().is_none_or(is_name)
     }
 
     fn is_of_exchange(&self, exchange: &str) -> bool {
-        let wanted = self.asked.exchange.as_deref();
+        let wanted = self.query.exchange.as_deref();
         wanted.is_none_or(|wanted| super::exchanges::name_in_path(wanted) == exchange)
     }
 
     fn is_of_queue(&self, queue: &str) -> bool {
-        self.asked.queue.as_deref().is_none_or(|wanted| wanted == queue)
+        self.query.queue.as_deref().is_none_or(|wanted| wanted == queue)
     }
 
     fn is_of_any(&self, queues: &[Arc<str>]) -> bool {
-        self.asked.queue.is_none() || queues.iter().any(|queue| self.is_of_queue(queue))
+        self.query.queue.is_none() || queues.iter().any(|queue| self.is_of_queue(queue))
     }
 
     /// Whether a settlement is of messages whose delivery was shown. Only the exchange that they
     /// came through cannot be told by the settlement itself.
     fn has_shown(&mut self, settlement: &Settlement) -> bool {
-        if self.asked.exchange.is_none() {
+        if self.query.exchange.is_none() {
             return true;
         }
         let Settlement { queue, first, len, .. } = *settlement;
@@ -476,13 +470,9 @@ async fn deposed(leads: &mut watch::Receiver<bool>) {
     leads.wait_for(|leads| !*leads).await.ok();
 }
 
-fn write(lines: &mut String, shown: &Value) {
-    lines.push_str(&shown.to_string());
+fn write(lines: &mut String, line: &TraceLine) {
+    lines.push_str(&json!(line).to_string());
     lines.push('\n');
-}
-
-fn names(queues: &[Arc<str>]) -> Value {
-    queues.iter().map(|queue| &**queue).collect()
 }
 
 /// The name of a client in the list of connections; `None` for the broker itself.
@@ -509,6 +499,7 @@ mod tests {
     use hyper::service::Service;
     use hyper_util::service::TowerToHyperService;
     use isthmus_broker::Peer;
+    use serde_json::Value;
 
     use super::super::router;
     use super::super::tests::World;

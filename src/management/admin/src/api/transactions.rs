@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::messages::{XaConsumed, XaPublished, XaState, XaTransaction};
 use isthmus_broker::Topology;
 use isthmus_broker::branches::{Branch, Branches};
 use isthmus_model::{BranchKey, BranchState, Command, IdMap, ManageOp, QueueId, Resolution};
-use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part, Row};
+use super::signature::List;
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
 
@@ -27,7 +28,7 @@ struct Listed<'a> {
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = XaTransaction;
 
     fn name(&self) -> Cow<'_, str> {
         self.key.xid.to_string().into()
@@ -38,15 +39,18 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const XID: &str = field!(XaTransaction, xid);
+        const USER: &str = field!(XaTransaction, user);
+        const PREPARED_AT: &str = field!(XaTransaction, prepared_at);
         Some(match field {
-            "xid" => Key::Text(self.name()),
-            "user" => Key::Text(Cow::Borrowed(&self.key.user)),
-            "prepared_at" => Key::Number(self.branch.prepared_at.as_millis() as f64),
+            XID => Key::Text(self.name()),
+            USER => Key::Text(Cow::Borrowed(&self.key.user)),
+            PREPARED_AT => Key::Number(self.branch.prepared_at.as_millis() as f64),
             _ => return None,
         })
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> XaTransaction {
         show(self.key, self.branch, self.names)
     }
 }
@@ -56,7 +60,7 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<XaTransaction>, ApiError> {
     let (branches, topology) = api
         .inspect(|leader| (leader.ledger().branches().clone(), leader.ledger().topology().clone()))
         .await?;
@@ -64,9 +68,9 @@ pub(super) async fn list(
     spawn_blocking(move || {
         let names = queue_names(&branches, &topology);
         let seen = branches.iter().filter(|(key, _)| only.as_ref().is_none_or(|u| *u == key.user));
-        part.old_of(
-            &seen.map(|(key, branch)| Listed { key, branch, names: &names }).collect::<Vec<_>>(),
-        )
+        part.of(&seen
+            .map(|(key, branch)| Listed { key, branch, names: &names })
+            .collect::<Vec<_>>())
     })
     .await?
 }
@@ -78,7 +82,7 @@ fn queue_names<'t>(branches: &Branches, topology: &'t Topology) -> IdMap<QueueId
     queues.map(|queue| (queue.id, &*queue.def.name)).collect()
 }
 
-fn show(key: &BranchKey, branch: &Branch, names: &IdMap<QueueId, &str>) -> Value {
+fn show(key: &BranchKey, branch: &Branch, names: &IdMap<QueueId, &str>) -> XaTransaction {
     let mut published = BTreeMap::<(&str, &str), u64>::new();
     for batch in &branch.batches {
         for record in &batch.records {
@@ -91,26 +95,29 @@ fn show(key: &BranchKey, branch: &Branch, names: &IdMap<QueueId, &str>) -> Value
             *consumed.entry(name).or_default() += run.len;
         }
     }
-    let to = published.iter().map(|((exchange, key), count)| {
-        json!({ "exchange": exchange, "routing_key": key, "messages": count })
+    let to = published.iter().map(|(&(exchange, key), &messages)| XaPublished {
+        exchange: exchange.to_owned(),
+        routing_key: key.to_owned(),
+        messages,
     });
-    let from = consumed.iter().map(|(queue, count)| json!({ "queue": queue, "messages": count }));
+    let from =
+        consumed.iter().map(|(&queue, &messages)| XaConsumed { queue: queue.to_owned(), messages });
     let state = match branch.state {
-        BranchState::CommittedByOperator => "committed",
-        BranchState::RolledBackByOperator => "rolled back",
-        _ => "prepared",
+        BranchState::CommittedByOperator => XaState::Committed,
+        BranchState::RolledBackByOperator => XaState::RolledBack,
+        _ => XaState::Prepared,
     };
-    json!({
-        "vhost": &*key.vhost,
-        "user": &*key.user,
-        "xid": key.xid.to_string(),
-        "state": state,
-        "prepared_at": branch.prepared_at.as_millis(),
-        "messages_published": published.values().sum::<u64>(),
-        "messages_consumed": consumed.values().sum::<u64>(),
-        "published": to.collect::<Value>(),
-        "consumed": from.collect::<Value>(),
-    })
+    XaTransaction {
+        vhost: key.vhost.to_string(),
+        user: key.user.to_string(),
+        xid: key.xid.to_string(),
+        state,
+        prepared_at: branch.prepared_at.as_millis(),
+        messages_published: published.values().sum(),
+        messages_consumed: consumed.values().sum(),
+        published: to.collect(),
+        consumed: from.collect(),
+    }
 }
 
 pub(super) async fn commit(

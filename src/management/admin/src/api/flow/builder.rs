@@ -5,6 +5,7 @@ mod aws_streams;
 use std::sync::Arc;
 
 use isthmus_api::aws::TopicSource;
+use isthmus_api::flow::{FlowNode, FlowNodeKind as Kind};
 use isthmus_broker::Stop;
 use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
 use isthmus_model::federation::{self, FEDERATION, MESH};
@@ -14,7 +15,7 @@ use isthmus_model::{
 };
 
 use super::clients::{Clients, Role, anonymous};
-use super::graph::{CONSUMERS, Focus, Graph, Node, PRODUCERS, QUEUES, ROUTERS, Selection};
+use super::graph::{CONSUMERS, Focus, Graph, PRODUCERS, QUEUES, ROUTERS, Selection};
 use crate::api::aws_streams::Usage;
 use crate::api::view::View;
 use crate::mirror::{Bridge, Routing, Used};
@@ -104,9 +105,10 @@ impl<'a> Builder<'a> {
         if federation::purpose(&def.arguments).is_some() {
             return None;
         }
-        let new = || {
-            let node = Node::new("exchange", ROUTERS, name).with("type", def.kind.name());
-            if def.is_super_stream() { node.with("super_stream", true) } else { node }
+        let new = || FlowNode {
+            exchange_type: Some(def.kind.name()),
+            super_stream: def.is_super_stream(),
+            ..FlowNode::new(Kind::Exchange, ROUTERS, name)
         };
         (!name.is_empty()).then(|| self.graph.node(format!("exchange:{name}"), new))
     }
@@ -114,7 +116,7 @@ impl<'a> Builder<'a> {
     fn topic(&mut self, name: &str) -> Option<usize> {
         let key = SettingKey::of_vhost(SettingKind::Topic, &self.facts.vhost, name);
         self.facts.view.settings.get(&key)?;
-        Some(self.graph.node(format!("topic:{name}"), || Node::new("topic", ROUTERS, name)))
+        Some(self.graph.node(format!("topic:{name}"), || FlowNode::new(Kind::Topic, ROUTERS, name)))
     }
 
     fn queue(&mut self, id: QueueId) -> Option<usize> {
@@ -133,7 +135,7 @@ impl<'a> Builder<'a> {
         };
         if let Some(node) = at.filter(|_| def.is_stream()).map(|at| &mut self.graph.nodes[at]) {
             // What a stream keeps is no backlog.
-            node.details.insert("stream_messages".to_owned(), (*messages).into());
+            node.stream_messages = Some(*messages);
         }
         self.stand_for(id, at, if def.is_stream() { 0 } else { *messages });
         at
@@ -143,14 +145,16 @@ impl<'a> Builder<'a> {
         self.queues.insert(queue, at);
         if let Some(node) = at.map(|at| &mut self.graph.nodes[at]) {
             node.messages += messages;
-            node.is_active |= messages > 0;
+            node.active |= messages > 0;
         }
     }
 
     fn plain_queue(&mut self, id: QueueId, name: &str) -> usize {
         let count = self.consumers.get(&id).map_or(0, Vec::len) as u64;
-        self.graph
-            .node(format!("queue:{name}"), || Node { count, ..Node::new("queue", QUEUES, name) })
+        self.graph.node(format!("queue:{name}"), || FlowNode {
+            count,
+            ..FlowNode::new(Kind::Queue, QUEUES, name)
+        })
     }
 
     /// The application that a subscription's queue belongs to; `None` if there is not exactly one.
@@ -161,7 +165,10 @@ impl<'a> Builder<'a> {
                 return None;
             }
             let protocol = protocol.unwrap_or("jms");
-            let new = || Node::new("offline", CONSUMERS, "").with("protocol", protocol);
+            let new = || FlowNode {
+                protocol: Some(protocol),
+                ..FlowNode::new(Kind::Offline, CONSUMERS, "")
+            };
             let at = self.graph.node(format!("offline:{protocol}"), new);
             self.graph.nodes[at].count += 1;
             return Some(at);
@@ -183,15 +190,14 @@ impl<'a> Builder<'a> {
             return self.queue(queue);
         }
         let (topic, protocol) = (subscriber.topic, subscriber.protocol);
-        let at = self.graph.node(format!("subscription:{protocol}:{topic}"), || {
-            let node = Node::new("subscription", CONSUMERS, &topic).with("protocol", "sns");
-            node.with("endpoint", protocol).with("subscription", id)
+        let at = self.graph.node(format!("subscription:{protocol}:{topic}"), || FlowNode {
+            protocol: Some("sns"),
+            endpoint: Some(protocol),
+            ..FlowNode::new(Kind::Subscription, CONSUMERS, &topic)
         });
         let node = &mut self.graph.nodes[at];
         node.count += 1;
-        if node.count > 1 {
-            node.details.remove("subscription");
-        }
+        node.subscription = (node.count == 1).then(|| id.to_owned());
         Some(at)
     }
 
@@ -286,11 +292,14 @@ impl<'a> Builder<'a> {
             let place = near.local.as_ref().filter(|(vhost, _)| **vhost == *self.facts.vhost);
             let Some((_, place)) = place else { continue };
             let id = format!("bridge:{column}:{:?}:{}", reading.vhost, reading.name);
-            let at = self.graph.node(id, || {
-                let remote = far.local.is_none().then_some(far.protocol.as_str());
-                let node = Node::new("bridge", column, &reading.name).with("protocol", "bridge");
-                let node = node.with("vhost", &*reading.vhost).with("state", reading.state.clone());
-                Node { rate: Some(rate), is_active: true, ..node.with("remote", remote) }
+            let at = self.graph.node(id, || FlowNode {
+                rate: Some(rate),
+                active: true,
+                protocol: Some("bridge"),
+                vhost: Some(reading.vhost.to_string()),
+                state: Some(reading.state.name().to_owned()),
+                remote: Some(far.local.is_none().then(|| far.protocol.clone())),
+                ..FlowNode::new(Kind::Bridge, column, &reading.name)
             });
             let other = match place {
                 Destination::Exchange(name) => self.exchange(name),
@@ -358,11 +367,11 @@ impl<'a> Builder<'a> {
     }
 
     fn add_consumers(&mut self, queue: QueueId, from: usize) {
-        let Node { column: QUEUES, is_active, .. } = self.graph.nodes[from] else { return };
+        let FlowNode { column: QUEUES, active, .. } = self.graph.nodes[from] else { return };
         for session in pace::each(self.consumers.get(&queue).into_iter().flatten()) {
             if let Some(to) = self.clients.node(&mut self.graph, (*session, Role::Consumer), None) {
                 self.graph.connect(from, to, Some(0.0));
-                self.graph.nodes[to].is_active |= is_active;
+                self.graph.nodes[to].active |= active;
             }
         }
     }
@@ -395,9 +404,9 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn select_named(&mut self, kind: &str, name: &str) {
+    fn select_named(&mut self, kind: Kind, name: &str) {
         let nodes = self.graph.nodes.iter_mut().filter(|node| node.kind == kind);
-        nodes.for_each(|node| node.is_selected = node.name == name);
+        nodes.for_each(|node| node.selected = node.name == name);
     }
 
     fn select(&mut self, focus: &Focus) {
@@ -405,11 +414,11 @@ impl<'a> Builder<'a> {
             Focus::Queue(name) => self.facts.queue_id(name).and_then(|id| self.queue(id)),
             Focus::Exchange(name) => self.exchange(name),
             Focus::Topic(name) => self.topic(name),
-            Focus::Bridge(name) => return self.select_named("bridge", name),
-            Focus::DeliveryStream(name) => return self.select_named("delivery_stream", name),
+            Focus::Bridge(name) => return self.select_named(Kind::Bridge, name),
+            Focus::DeliveryStream(name) => return self.select_named(Kind::DeliveryStream, name),
         };
         if let Some(at) = at {
-            self.graph.nodes[at].is_selected = true;
+            self.graph.nodes[at].selected = true;
         }
     }
 }

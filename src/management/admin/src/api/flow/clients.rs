@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_api::aws::ShardReader;
+use isthmus_api::flow::{FlowNode, FlowNodeKind as Kind};
 use isthmus_model::{IdMap, SessionId};
 
-use super::graph::{CONSUMERS, Graph, Node, PRODUCERS};
+use super::graph::{CONSUMERS, Graph, PRODUCERS};
 use crate::mirror::{Member, Used};
 use crate::pace;
 use crate::traffic::family;
@@ -129,11 +130,7 @@ impl<'a> Clients<'a> {
         }
         if let Some(member) = member {
             node.count += 1;
-            match node.count {
-                1 => drop(node.details.insert("connection".into(), (&*member.name).into())),
-                2 => drop(node.details.remove("connection")),
-                _ => {}
-            }
+            node.connection = (node.count == 1).then(|| member.name.to_string());
         }
         self.nodes.insert(key, at);
         Some(at)
@@ -167,18 +164,24 @@ pub(super) fn anonymous(graph: &mut Graph, role: Role, protocol: &'static str) -
 }
 
 fn group(graph: &mut Graph, role: Role, protocol: &'static str, label: Label<'_>) -> usize {
-    let (kind, column) = match role {
-        Role::Consumer => ("consumer", CONSUMERS),
-        Role::Publisher | Role::Sender | Role::KinesisProducer => ("producer", PRODUCERS),
+    let (kind, prefix, column) = match role {
+        Role::Consumer => (Kind::Consumer, "consumer", CONSUMERS),
+        Role::Publisher | Role::Sender | Role::KinesisProducer => {
+            (Kind::Producer, "producer", PRODUCERS)
+        }
     };
     let (by, text) = match label {
         Label::Application(stem) => ("application", stem),
         Label::User(user) => ("user", user),
         Label::None => ("protocol", ""),
     };
-    graph.node(format!("{kind}:{protocol}:{by}:{text}"), || {
+    graph.node(format!("{prefix}:{protocol}:{by}:{text}"), || {
         let name = if by == "user" { text } else { "" };
-        Node::new(kind, column, name).with("protocol", protocol).with("grouped_by", by)
+        FlowNode {
+            protocol: Some(protocol),
+            grouped_by: Some(by),
+            ..FlowNode::new(kind, column, name)
+        }
     })
 }
 

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use isthmus_api::flow::{FlowEdge, FlowNode, FlowNodeKind as Kind};
 use isthmus_model::IdMap;
-use serde::Serialize;
-use serde_json::{Map, Value, json};
 
 use crate::pace;
 
@@ -56,40 +55,6 @@ impl Selection {
     }
 }
 
-#[derive(Debug, Default, Serialize)]
-pub(super) struct Node {
-    /// The same in every answer.
-    pub(super) id: String,
-    pub(super) kind: &'static str,
-    pub(super) column: usize,
-    /// Empty for a group without a common name.
-    pub(super) name: String,
-    /// Messages per second; `None` if it is not measured.
-    pub(super) rate: Option<f64>,
-    /// Messages that wait in it, or in the internal queues that it stands for.
-    pub(super) messages: u64,
-    /// The open connections, sessions, subscriptions or omitted nodes that it stands for.
-    pub(super) count: u64,
-    #[serde(rename = "active")]
-    pub(super) is_active: bool,
-    #[serde(rename = "selected")]
-    pub(super) is_selected: bool,
-    /// The fields of its kind.
-    #[serde(flatten)]
-    pub(super) details: Map<String, Value>,
-}
-
-impl Node {
-    pub(super) fn new(kind: &'static str, column: usize, name: &str) -> Node {
-        Node { kind, column, name: name.to_owned(), ..Node::default() }
-    }
-
-    pub(super) fn with(mut self, field: &str, value: impl Into<Value>) -> Node {
-        self.details.insert(field.to_owned(), value.into());
-        self
-    }
-}
-
 /// The sum of the rates that are known.
 fn sum(one: Option<f64>, other: Option<f64>) -> Option<f64> {
     one.zip(other).map(|(one, other)| one + other).or(one).or(other)
@@ -98,7 +63,7 @@ fn sum(one: Option<f64>, other: Option<f64>) -> Option<f64> {
 /// Edges between two queues are for dead letters.
 #[derive(Debug, Default)]
 pub(super) struct Graph {
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<FlowNode>,
     places: HashMap<String, usize>,
     /// Rates, by the places of both ends.
     edges: IdMap<(usize, usize), Option<f64>>,
@@ -106,9 +71,9 @@ pub(super) struct Graph {
 
 impl Graph {
     /// The place of the node with this id, which `new` describes if it is not there yet.
-    pub(super) fn node(&mut self, id: String, new: impl FnOnce() -> Node) -> usize {
+    pub(super) fn node(&mut self, id: String, new: impl FnOnce() -> FlowNode) -> usize {
         *self.places.entry(id).or_insert_with_key(|id| {
-            self.nodes.push(Node { id: id.clone(), ..new() });
+            self.nodes.push(FlowNode { id: id.clone(), ..new() });
             self.nodes.len() - 1
         })
     }
@@ -122,8 +87,8 @@ impl Graph {
     /// Adds an edge that was used recently.
     pub(super) fn add_flow(&mut self, from: usize, to: usize, rate: Option<f64>) {
         self.connect(from, to, rate);
-        self.nodes[from].is_active = true;
-        self.nodes[to].is_active = true;
+        self.nodes[from].active = true;
+        self.nodes[to].active = true;
     }
 
     /// Messages may pass through exchanges at which nothing is measured: those between two active ones.
@@ -132,11 +97,11 @@ impl Graph {
         let between = self.edges.keys().filter(|(from, to)| is_router(*from) && is_router(*to));
         let mut sides = vec![[false; 2]; self.nodes.len()];
         for &(from, to) in pace::each(between) {
-            sides[to][0] |= self.nodes[from].is_active;
-            sides[from][1] |= self.nodes[to].is_active;
+            sides[to][0] |= self.nodes[from].active;
+            sides[from][1] |= self.nodes[to].active;
         }
         for (node, [is_fed, feeds]) in self.nodes.iter_mut().zip(sides) {
-            node.is_active |= is_fed && feeds;
+            node.active |= is_fed && feeds;
         }
     }
 
@@ -159,7 +124,7 @@ impl Graph {
 
     /// The selected nodes, and those of `allowed` upstream and downstream of them.
     fn neighbourhood(&self, allowed: &[bool]) -> Vec<bool> {
-        let selected: Vec<bool> = self.nodes.iter().map(|node| node.is_selected).collect();
+        let selected: Vec<bool> = self.nodes.iter().map(|node| node.selected).collect();
         let mut found = selected.clone();
         for is_upstream in [false, true] {
             let mut steps: Vec<(usize, usize)> = pace::each(self.edges.keys())
@@ -189,18 +154,18 @@ impl Graph {
         if selection.focus.is_some() {
             fits = self.neighbourhood(&fits);
         } else if !selection.shows_idle {
-            fits = self.nodes.iter().map(|node| node.is_active).collect();
+            fits = self.nodes.iter().map(|node| node.active).collect();
         }
         let Some(name) = &selection.name else { return fits };
         for (node, fits) in pace::each(self.nodes.iter_mut().zip(&fits)) {
             let matches = node.name.to_lowercase().contains(name);
-            node.is_selected = (*fits || selection.focus.is_none()) && matches;
+            node.selected = (*fits || selection.focus.is_none()) && matches;
         }
         self.neighbourhood(&fits)
     }
 
-    /// The answer: the busiest nodes of each column, and one node for the others.
-    pub(super) fn show(mut self, selection: &Selection) -> Value {
+    /// The busiest nodes of each column, and one node for the others.
+    pub(super) fn show(mut self, selection: &Selection) -> (Vec<FlowNode>, Vec<FlowEdge>) {
         self.add_rates();
         let fits = self.candidates(selection);
         let mut shown_as: Vec<Option<usize>> = vec![None; fits.len()];
@@ -230,28 +195,33 @@ impl Graph {
                 *known = sum(*known, *rate);
             }
         }
-        let edge = |((from, to), rate)| json!({ "from": from, "to": to, "rate": rate });
-        let mut nodes: Vec<&Node> = shown.into_iter().map(|at| &self.nodes[at]).collect();
+        let edges = edges.into_iter().map(|((from, to), rate)| FlowEdge {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            rate,
+        });
+        let mut nodes: Vec<&FlowNode> = shown.into_iter().map(|at| &self.nodes[at]).collect();
         nodes.sort_unstable_by_key(|node| (node.column, &node.id));
-        json!({ "nodes": nodes, "edges": edges.into_iter().map(edge).collect::<Value>() })
+        (nodes.into_iter().cloned().collect(), edges.collect())
     }
 
     fn summarise(&mut self, column: usize, omitted: &[usize]) -> usize {
-        let mut more = Node { count: omitted.len() as u64, ..Node::new("more", column, "") };
+        let mut more =
+            FlowNode { count: omitted.len() as u64, ..FlowNode::new(Kind::More, column, "") };
         for node in omitted.iter().map(|at| &self.nodes[*at]) {
             more.rate = sum(more.rate, node.rate);
             more.messages += node.messages;
-            more.is_active |= node.is_active;
+            more.active |= node.active;
         }
         self.node(format!("more:{column}"), || more)
     }
 }
 
 /// Rates count by their magnitude, so that similar nodes do not swap places with every refresh.
-fn busier_first(one: &Node, other: &Node) -> std::cmp::Ordering {
-    let rank = |node: &Node| {
+fn busier_first(one: &FlowNode, other: &FlowNode) -> std::cmp::Ordering {
+    let rank = |node: &FlowNode| {
         let rate = (node.rate.unwrap_or(0.0) * 10.0) as u64;
-        (node.is_selected, rate.checked_ilog2(), node.messages.checked_ilog2(), node.is_active)
+        (node.selected, rate.checked_ilog2(), node.messages.checked_ilog2(), node.active)
     };
     rank(other).cmp(&rank(one)).then_with(|| one.id.cmp(&other.id))
 }

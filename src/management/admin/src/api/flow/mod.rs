@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use isthmus_api::flow::FlowMap;
 use isthmus_broker::Leader;
 use isthmus_model::{AttachMode, IdMap, QueueId, SessionId};
 use serde::Deserialize;
-use serde_json::Value;
 
 use self::builder::{Builder, DeadLetterTarget, Facts};
 use self::clients::Clients;
@@ -61,7 +61,7 @@ pub(super) async fn get(
     caller: Caller,
     Path(vhost): Path<String>,
     Query(parameters): Query<Parameters>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<FlowMap>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let selection = parameters.read()?;
     let viewer = (!caller.is(Tag::Monitoring)).then(|| Arc::clone(caller.user.name()));
@@ -70,14 +70,12 @@ pub(super) async fn get(
     with_roster(&api, caller, true, move |members| {
         let clients = Clients::new(&facts.vhost, members, viewer);
         let mut routing = routing.blocking_lock();
-        let (window, is_partial) = (routing.links.window(), routing.links.is_partial());
+        let (window, partial) = (routing.links.window(), routing.links.is_partial());
         let mut builder = Builder::new(&facts, clients);
         builder.add_traffic(&mut routing);
         drop(routing);
-        let mut map = builder.finish(&selection).show(&selection);
-        map["window_s"] = window.seconds.round().into();
-        map["partial"] = is_partial.into();
-        Json(map)
+        let (nodes, edges) = builder.finish(&selection).show(&selection);
+        Json(FlowMap { nodes, edges, window_s: window.seconds.round(), partial })
     })
     .await
 }

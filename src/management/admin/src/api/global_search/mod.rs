@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
+use isthmus_api::search::{SearchKind, SearchResults};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use self::ranking::{Group, Wanted};
+use self::ranking::Wanted;
 use self::sources::Sources;
 use super::caller::{Caller, Tag};
 use super::connections::with_roster;
@@ -80,7 +80,7 @@ pub(super) async fn search(
     State(api): ApiState,
     caller: Caller,
     Query(parameters): Query<Parameters>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<SearchResults>, ApiError> {
     let wanted = parameters.wanted()?;
     // The work holds the lock, since it goes on if the client disconnects.
     let turn = Arc::new(Arc::clone(&api.searching).lock_owned().await);
@@ -97,9 +97,9 @@ pub(super) async fn search(
     spawn_blocking(move || {
         let _turn = turn;
         let mut groups = vec![
-            sources.queues("queue"),
+            sources.queues(SearchKind::Queue),
             sources.data_streams(),
-            sources.queues("stream"),
+            sources.queues(SearchKind::Stream),
             sources.delivery_streams(),
             sources.exchanges(),
             sns::topics(&sources),
@@ -114,9 +114,9 @@ pub(super) async fn search(
             sources.vhosts(),
             sources.policies(),
         ];
-        groups.retain(|group| group.best().is_some());
-        groups.sort_by_key(Group::best);
-        Json(json!({ "groups": groups.into_iter().map(Group::show).collect::<Value>() }))
+        groups.retain(|group| !group.items.is_empty());
+        groups.sort_by_key(|group| group.items[0].rank);
+        Json(SearchResults { groups })
     })
     .await
 }

@@ -1,30 +1,9 @@
 //! Which matches are the best.
 
-use serde_json::{Value, json};
+use isthmus_api::search::{MatchContext, SearchGroup, SearchKind, SearchMatch, SearchRank};
 
 use crate::api::pages::lower_case;
 use crate::pace;
-
-/// How well a text matches, best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
-    Exact,
-    Prefix,
-    Substring,
-    /// Not by its own name, but by its user or its address, say.
-    Related,
-}
-
-impl Rank {
-    fn name(self) -> &'static str {
-        match self {
-            Rank::Exact => "exact",
-            Rank::Prefix => "prefix",
-            Rank::Substring => "substring",
-            Rank::Related => "related",
-        }
-    }
-}
 
 /// What is searched for.
 pub(super) struct Wanted {
@@ -40,35 +19,35 @@ impl Wanted {
     }
 
     /// How well a name matches, ignoring case.
-    pub(super) fn rank(&self, name: &str) -> Option<Rank> {
+    pub(super) fn rank(&self, name: &str) -> Option<SearchRank> {
         let name = lower_case(name);
         match name.strip_prefix(&*self.text) {
-            Some("") => Some(Rank::Exact),
-            Some(_) => Some(Rank::Prefix),
-            None => name.contains(&*self.text).then_some(Rank::Substring),
+            Some("") => Some(SearchRank::Exact),
+            Some(_) => Some(SearchRank::Prefix),
+            None => name.contains(&*self.text).then_some(SearchRank::Substring),
         }
     }
 
-    /// [`Rank::Related`] if `text` matches.
-    pub(super) fn related(&self, text: &str) -> Option<Rank> {
-        self.rank(text).map(|_| Rank::Related)
+    /// [`SearchRank::Related`] if `text` matches.
+    pub(super) fn related(&self, text: &str) -> Option<SearchRank> {
+        self.rank(text).map(|_| SearchRank::Related)
     }
 
     /// ARNs have so much in common that they are compared only with what starts like one.
-    pub(super) fn rank_arn(&self, arn: &str) -> Option<Rank> {
+    pub(super) fn rank_arn(&self, arn: &str) -> Option<SearchRank> {
         if self.text.starts_with("arn:") { self.rank(arn) } else { None }
     }
 
     /// The best matches among `all`: by rank, then the shortest name, then by name.
     pub(super) fn group<T>(
         &self,
-        kind: &'static str,
+        kind: SearchKind,
         all: impl IntoIterator<Item = T>,
         name: impl Fn(&T) -> &str,
-        rank: impl Fn(&T) -> Option<Rank>,
-        show: impl Fn(&T) -> Value,
-    ) -> Group {
-        let (mut best, mut total) = (Vec::<(Rank, T)>::new(), 0);
+        rank: impl Fn(&T) -> Option<SearchRank>,
+        show: impl Fn(&T) -> MatchContext,
+    ) -> SearchGroup {
+        let (mut best, mut total) = (Vec::<(SearchRank, T)>::new(), 0);
         for one in pace::each(all) {
             let Some(rank) = rank(&one) else { continue };
             total += 1;
@@ -80,33 +59,12 @@ impl Wanted {
                 best.truncate(self.limit);
             }
         }
-        let item = |(rank, one): &(Rank, T)| {
-            let mut shown = show(one);
-            shown["name"] = name(one).into();
-            shown["match"] = rank.name().into();
-            (*rank, shown)
+        let item = |(rank, one): &(SearchRank, T)| SearchMatch {
+            name: name(one).to_owned(),
+            rank: *rank,
+            context: show(one),
         };
-        Group { kind, total, items: best.iter().map(item).collect() }
-    }
-}
-
-/// The matches of one kind.
-pub(super) struct Group {
-    kind: &'static str,
-    /// Including those that are not returned.
-    total: usize,
-    items: Vec<(Rank, Value)>,
-}
-
-impl Group {
-    /// The rank of its best match; `None` if it has none.
-    pub(super) fn best(&self) -> Option<Rank> {
-        self.items.first().map(|(rank, _)| *rank)
-    }
-
-    pub(super) fn show(self) -> Value {
-        let items: Value = self.items.into_iter().map(|(_, item)| item).collect();
-        json!({ "kind": self.kind, "total": self.total, "items": items })
+        SearchGroup { kind, total, items: best.iter().map(item).collect() }
     }
 }
 
@@ -119,10 +77,15 @@ mod tests {
         let wanted = Wanted::new("Sensor-1", 4);
         let names = ["a-sensor-1", "sensor-100", "other", "sensor-11", "SENSOR-1", "sensor-10"];
         let names = names.map(str::to_owned);
-        let group = wanted.group("queue", names, |n| n, |n| wanted.rank(n), |_| json!({})).show();
-        let items = group["items"].as_array().expect("a list");
-        let found: Vec<_> = items.iter().filter_map(|item| item["name"].as_str()).collect();
+        let group = wanted.group(
+            SearchKind::Queue,
+            names,
+            |n| n,
+            |n| wanted.rank(n),
+            |_| MatchContext::default(),
+        );
+        let found: Vec<_> = group.items.iter().map(|item| &*item.name).collect();
         assert_eq!(found, ["SENSOR-1", "sensor-10", "sensor-11", "sensor-100"]);
-        assert_eq!((&group["total"], &items[0]["match"]), (&json!(5), &json!("exact")));
+        assert_eq!((group.total, group.items[0].rank), (5, SearchRank::Exact));
     }
 }

@@ -4,12 +4,11 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isthmus_api::search::{MatchContext, SearchGroup, SearchKind, SearchRank};
 use isthmus_broker::{Access, Denied, decide};
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::{Action, Resource, SettingKey, SettingKind, Table};
-use serde_json::json;
 
-use super::ranking::{Group, Rank};
 use super::sources::Sources;
 use crate::api::ApiError;
 use crate::api::caller::Caller;
@@ -30,14 +29,14 @@ fn text<'t>(table: &'t Table, name: &str) -> &'t str {
 }
 
 /// By name or ARN.
-pub(super) fn topics(sources: &Sources) -> Group {
+pub(super) fn topics(sources: &Sources) -> SearchGroup {
     let wanted = &sources.wanted;
     wanted.group(
-        "topic",
+        SearchKind::Topic,
         sources.settings(SettingKind::Topic),
         |(key, _)| &key.name,
         |(key, table)| wanted.rank(&key.name).or_else(|| wanted.rank_arn(text(table, "arn"))),
-        |(key, table)| json!({ "vhost": &*key.vhost, "detail": text(table, "arn") }),
+        |(key, table)| MatchContext::in_vhost(&key.vhost, text(table, "arn")),
     )
 }
 
@@ -59,7 +58,7 @@ impl<'a> Subscription<'a> {
     }
 
     /// By endpoint, ID or ARN.
-    fn rank(&self, sources: &Sources) -> Option<Rank> {
+    fn rank(&self, sources: &Sources) -> Option<SearchRank> {
         let wanted = &sources.wanted;
         let by_endpoint = match self.endpoint.strip_prefix("arn:") {
             Some(rest) => {
@@ -67,7 +66,7 @@ impl<'a> Subscription<'a> {
             }
             None => wanted.rank(&self.endpoint),
         };
-        let by_id = || wanted.rank(self.id).filter(|rank| *rank <= Rank::Prefix);
+        let by_id = || wanted.rank(self.id).filter(|rank| *rank <= SearchRank::Prefix);
         by_endpoint
             .or_else(|| by_id().filter(|_| wanted.text.len() >= ID_PREFIX_BYTES_MIN))
             .or_else(|| wanted.rank_arn(text(self.table, "arn")))
@@ -89,18 +88,22 @@ fn all(sources: &Sources) -> impl Iterator<Item = Subscription<'_>> {
 }
 
 /// Only those of the `readable` topics, if that is given.
-pub(super) fn subscriptions(sources: &Sources, readable: Option<&TopicSet>) -> Group {
+pub(super) fn subscriptions(sources: &Sources, readable: Option<&TopicSet>) -> SearchGroup {
     let is_readable = |one: &Subscription<'_>| {
         readable.is_none_or(|set| set.contains(&(Arc::clone(one.vhost), one.topic.to_owned())))
     };
     sources.wanted.group(
-        "subscription",
+        SearchKind::Subscription,
         all(sources),
         |one| &one.endpoint,
         |one| one.rank(sources).filter(|_| is_readable(one)),
         |one| {
             let detail = format!("{}, topic {}", text(one.table, "protocol"), one.topic);
-            json!({ "vhost": &**one.vhost, "topic": one.topic, "id": one.id, "detail": detail })
+            MatchContext {
+                topic: Some(one.topic.to_owned()),
+                id: Some(one.id.to_owned()),
+                ..MatchContext::in_vhost(one.vhost, detail)
+            }
         },
     )
 }

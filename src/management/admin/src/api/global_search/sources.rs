@@ -1,17 +1,15 @@
 //! What is searched, and what each kind is found by.
-//!
-//! Every match has `name` and `detail`, which tells it from others of that name, and what else
-//! identifies it in the API.
 
 use std::sync::Arc;
 
+use isthmus_api::bridges::BridgeStatus;
+use isthmus_api::search::{MatchContext, SearchGroup, SearchKind, SearchRank};
 use isthmus_auth::Directory;
 use isthmus_broker::clients::Clients;
 use isthmus_broker::retained::Retained;
 use isthmus_model::{ExchangeDef, QueueDef, SettingKey, SettingKind, Table, federation};
-use serde_json::{Value, json};
 
-use super::ranking::{Group, Rank, Wanted};
+use super::ranking::Wanted;
 use crate::api::jms;
 use crate::api::mqtt::MqttMapping;
 use crate::api::mqtt::clients::devices;
@@ -27,7 +25,7 @@ pub(super) struct Sources {
     pub(super) view: View,
     pub(super) sessions: Clients,
     pub(super) retained: Retained,
-    pub(super) bridges: Vec<Value>,
+    pub(super) bridges: Vec<BridgeStatus>,
     pub(super) directory: Arc<Directory>,
     pub(super) mqtt: Option<MqttMapping>,
     pub(super) is_administrator: bool,
@@ -50,7 +48,7 @@ impl Sources {
 
     /// Those of the kind `queue` or `stream`: by name, or by an SQS queue's URL or ARN. Internal
     /// queues are left out.
-    pub(super) fn queues(&self, kind: &'static str) -> Group {
+    pub(super) fn queues(&self, kind: SearchKind) -> SearchGroup {
         let text = &self.wanted.text;
         let is_address =
             ["arn:aws:sqs:", "http://", "https://"].iter().any(|s| text.starts_with(s));
@@ -62,9 +60,9 @@ impl Sources {
         let rank = |def: &QueueDef| {
             let name = &*def.name;
             let is_addressed = addressed.is_some_and(|last| name.eq_ignore_ascii_case(last));
-            let rank = if is_addressed { Some(Rank::Exact) } else { self.wanted.rank(name) };
+            let rank = if is_addressed { Some(SearchRank::Exact) } else { self.wanted.rank(name) };
             rank.filter(|_| {
-                internal::purpose(def).is_none() && def.is_stream() == (kind == "stream")
+                internal::purpose(def).is_none() && def.is_stream() == (kind == SearchKind::Stream)
             })
         };
         self.wanted.group(
@@ -72,15 +70,15 @@ impl Sources {
             all,
             |(_, def)| &def.name,
             |(_, def)| rank(def),
-            |(vhost, _)| json!({ "vhost": &***vhost, "detail": "" }),
+            |(vhost, _)| MatchContext::in_vhost(vhost, ""),
         )
     }
 
     /// By its name, or by an ARN of `service` that ends in it.
-    fn rank_stream(&self, service: &str, name: &str) -> Option<Rank> {
+    fn rank_stream(&self, service: &str, name: &str) -> Option<SearchRank> {
         let arn = self.wanted.text.strip_prefix("arn:aws:").filter(|arn| arn.starts_with(service));
         match arn.and_then(|arn| arn.split('/').nth(1)) {
-            Some(addressed) => name.eq_ignore_ascii_case(addressed).then_some(Rank::Exact),
+            Some(addressed) => name.eq_ignore_ascii_case(addressed).then_some(SearchRank::Exact),
             None => self.wanted.rank(name),
         }
     }
@@ -92,41 +90,41 @@ impl Sources {
         })
     }
 
-    pub(super) fn data_streams(&self) -> Group {
+    pub(super) fn data_streams(&self) -> SearchGroup {
         self.wanted.group(
-            "data_stream",
+            SearchKind::DataStream,
             self.all_exchanges().filter(|(_, exchange)| exchange.is_super_stream()),
             |(_, exchange)| &exchange.name,
             |(_, exchange)| self.rank_stream("kinesis:", &exchange.name),
-            |(vhost, _)| json!({ "vhost": &***vhost, "detail": "" }),
+            |(vhost, _)| MatchContext::in_vhost(vhost, ""),
         )
     }
 
-    pub(super) fn delivery_streams(&self) -> Group {
+    pub(super) fn delivery_streams(&self) -> SearchGroup {
         self.wanted.group(
-            "delivery_stream",
+            SearchKind::DeliveryStream,
             self.settings(SettingKind::DeliveryStream),
             |(key, _)| &key.name,
             |(key, _)| self.rank_stream("firehose:", &key.name),
-            |(key, _)| json!({ "vhost": &*key.vhost, "detail": "" }),
+            |(key, _)| MatchContext::in_vhost(&key.vhost, ""),
         )
     }
 
-    pub(super) fn exchanges(&self) -> Group {
+    pub(super) fn exchanges(&self) -> SearchGroup {
         self.wanted.group(
-            "exchange",
+            SearchKind::Exchange,
             self.all_exchanges().filter(|(_, def)| federation::purpose(&def.arguments).is_none()),
             |(_, exchange)| &exchange.name,
             |(_, exchange)| self.wanted.rank(&exchange.name),
-            |(vhost, exchange)| json!({ "vhost": &***vhost, "detail": exchange.kind.name() }),
+            |(vhost, exchange)| MatchContext::in_vhost(vhost, exchange.kind.name()),
         )
     }
 
     /// By client ID or connection name, address or user.
-    pub(super) fn connections(&self, members: &[&Member]) -> Group {
+    pub(super) fn connections(&self, members: &[&Member]) -> SearchGroup {
         let wanted = &self.wanted;
         self.wanted.group(
-            "connection",
+            SearchKind::Connection,
             members,
             |member| member.client(),
             |member| {
@@ -135,11 +133,12 @@ impl Sources {
             },
             |member| {
                 let user = member.user.as_deref().unwrap_or("not logged in");
-                json!({
-                    "vhost": member.vhost.as_deref(),
-                    "connection": &*member.name,
-                    "detail": format!("{}, {user}, {}", member.protocol, member.host),
-                })
+                MatchContext {
+                    vhost: Some(member.vhost.as_deref().map(str::to_owned)),
+                    connection: Some(member.name.to_string()),
+                    detail: format!("{}, {user}, {}", member.protocol, member.host),
+                    ..MatchContext::default()
+                }
             },
         )
     }
@@ -149,107 +148,106 @@ impl Sources {
         &self,
         members: &[&Member],
         sees: impl Fn(&Arc<str>) -> bool,
-    ) -> Group {
+    ) -> SearchGroup {
         self.wanted.group(
-            "mqtt_client",
+            SearchKind::MqttClient,
             devices(&self.sessions, members, sees),
             |device| device.id,
             |device| self.wanted.rank(device.id),
             |device| {
                 let state = if device.connection.is_some() { "connected" } else { "offline" };
-                json!({ "vhost": device.vhost, "detail": format!("{state}, {}", device.user) })
+                MatchContext::in_vhost(device.vhost, format!("{state}, {}", device.user))
             },
         )
     }
 
     /// The broker's own `$SYS` topics only if the text starts with `$`.
-    pub(super) fn retained_topics(&self) -> Group {
+    pub(super) fn retained_topics(&self) -> SearchGroup {
         let with_system = self.wanted.text.starts_with('$');
         let all =
             self.mqtt.iter().flat_map(|m| m.topics(&self.retained, &self.vhosts, with_system));
         self.wanted.group(
-            "retained_topic",
+            SearchKind::RetainedTopic,
             all,
             |topic| &topic.name,
             |topic| self.wanted.rank(&topic.name),
-            |topic| {
-                json!({ "vhost": &**topic.vhost, "detail": format!("{} B", topic.payload_bytes()) })
-            },
+            |topic| MatchContext::in_vhost(topic.vhost, format!("{} B", topic.payload_bytes())),
         )
     }
 
     /// By name or client ID.
-    pub(super) fn jms_subscriptions(&self) -> Group {
+    pub(super) fn jms_subscriptions(&self) -> SearchGroup {
         self.wanted.group(
-            "jms_subscription",
+            SearchKind::JmsSubscription,
             jms::subscriptions(&self.view.topology, &self.vhosts),
             |one| &one.name,
             |one| self.wanted.rank(&one.name).or_else(|| self.wanted.related(&one.client_id)),
             |one| {
                 let client = Some(&one.client_id).filter(|id| !id.is_empty());
                 let client = client.map(|id| format!(", client {id}")).unwrap_or_default();
-                json!({
-                    "vhost": one.vhost,
-                    "queue": &*one.queue.def.name,
-                    "detail": format!("topic {}{client}", one.topics().join(", ")),
-                })
+                let detail = format!("topic {}{client}", one.topics().join(", "));
+                MatchContext {
+                    queue: Some(one.queue.def.name.to_string()),
+                    ..MatchContext::in_vhost(one.vhost, detail)
+                }
             },
         )
     }
 
-    pub(super) fn bridges(&self) -> Group {
-        let named = self.bridges.iter().filter_map(|bridge| {
-            Some((bridge["vhost"].as_str()?, bridge["name"].as_str()?, &bridge["state"]))
-        });
+    pub(super) fn bridges(&self) -> SearchGroup {
         self.wanted.group(
-            "bridge",
-            named.filter(|(vhost, ..)| self.sees(vhost)),
-            |(_, name, _)| name,
-            |(_, name, _)| self.wanted.rank(name),
-            |(vhost, _, state)| json!({ "vhost": vhost, "detail": state }),
+            SearchKind::Bridge,
+            self.bridges.iter().filter(|bridge| self.sees(&bridge.vhost)),
+            |bridge| &bridge.name,
+            |bridge| self.wanted.rank(&bridge.name),
+            |bridge| MatchContext::in_vhost(&bridge.vhost, bridge.state.name()),
         )
     }
 
-    pub(super) fn users(&self) -> Group {
+    pub(super) fn users(&self) -> SearchGroup {
         let all = self.is_administrator.then(|| self.view.settings.of_kind(SettingKind::User));
         self.wanted.group(
-            "user",
+            SearchKind::User,
             all.into_iter().flatten(),
             |(key, _)| &key.name,
             |(key, _)| self.wanted.rank(&key.name),
-            |_| json!({ "detail": "" }),
+            |_| MatchContext::default(),
         )
     }
 
     /// By their IDs.
-    pub(super) fn access_keys(&self) -> Group {
+    pub(super) fn access_keys(&self) -> SearchGroup {
         let seen = self.directory.access_keys().filter(|(_, key)| {
             let is_own = self.internal_user.as_ref() == Some(key.user());
             !key.is_revoked() && (self.is_administrator || is_own)
         });
         self.wanted.group(
-            "access_key",
+            SearchKind::AccessKey,
             seen,
             |(id, _)| id,
             |(id, _)| self.wanted.rank(id),
-            |(_, key)| json!({ "user": &**key.user(), "detail": format!("user {}", key.user()) }),
+            |(_, key)| MatchContext {
+                user: Some(key.user().to_string()),
+                detail: format!("user {}", key.user()),
+                ..MatchContext::default()
+            },
         )
     }
 
-    pub(super) fn vhosts(&self) -> Group {
+    pub(super) fn vhosts(&self) -> SearchGroup {
         self.wanted.group(
-            "vhost",
+            SearchKind::Vhost,
             &self.vhosts,
             |name| name,
             |name| self.wanted.rank(name),
-            |_| json!({ "detail": "" }),
+            |_| MatchContext::default(),
         )
     }
 
-    pub(super) fn policies(&self) -> Group {
+    pub(super) fn policies(&self) -> SearchGroup {
         let kinds = [SettingKind::Policy, SettingKind::OperatorPolicy];
         self.wanted.group(
-            "policy",
+            SearchKind::Policy,
             kinds.into_iter().flat_map(|kind| self.settings(kind)),
             |(key, _)| &key.name,
             |(key, _)| self.wanted.rank(&key.name),
@@ -258,7 +256,10 @@ impl Sources {
                 let pattern = table.get("pattern").and_then(|v| v.as_str()).unwrap_or_default();
                 let kind = if is_operator { "operator policy, " } else { "" };
                 let detail = format!("{kind}pattern {pattern}");
-                json!({ "vhost": &*key.vhost, "operator": is_operator, "detail": detail })
+                MatchContext {
+                    operator: Some(is_operator),
+                    ..MatchContext::in_vhost(&key.vhost, detail)
+                }
             },
         )
     }

@@ -9,17 +9,20 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::sessions::{
+    MqttClient, MqttClientConnection, MqttClientQueue, MqttShareGroup, MqttSubscription, MqttWill,
+};
 use isthmus_broker::Topology;
 use isthmus_broker::clients::{Client as Stored, ClientKey, Clients, Presence};
 use isthmus_contract::{SubscriptionDescription, jms};
 use isthmus_model::{BRIDGE_CLIENT_PREFIX, NEVER_EXPIRES, SessionId, Time, unix_ms};
-use serde_json::{Value, json};
 
 use super::MqttMapping;
 use crate::api::caller::Caller;
 use crate::api::connections::{speaks, with_roster};
 use crate::api::pages::{Key, Part, Row};
+use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, sessions};
 use crate::mirror::{Member, Queues};
@@ -87,19 +90,19 @@ struct Listed<'a> {
 }
 
 impl Listed<'_> {
-    /// Its private queues, each with its ready and unacknowledged messages.
-    fn queues(&self) -> impl Iterator<Item = (Arc<str>, u64, u64)> {
+    /// Its private queues.
+    fn queues(&self) -> impl Iterator<Item = MqttClientQueue> {
         let Context { mqtt, topology, queues } = self.context;
         (mqtt.own_queues)(self.device.id).into_iter().filter_map(move |name| {
             let known = queues.get(topology.queue(self.device.vhost, &name).ok()?.id);
             let counts = known.map(|known| (known.stats.ready, known.stats.unacked));
             let (ready, unacked) = counts.unwrap_or_default();
-            Some((name, ready, unacked))
+            Some(MqttClientQueue { name, messages_ready: ready, messages_unacknowledged: unacked })
         })
     }
 
     fn messages(&self) -> u64 {
-        self.queues().map(|(_, ready, unacked)| ready + unacked).sum()
+        self.queues().map(|queue| queue.messages_ready + queue.messages_unacknowledged).sum()
     }
 
     /// Where its subscriptions are known.
@@ -122,7 +125,7 @@ enum Subscriptions {
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = MqttClient;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.device.id)
@@ -134,19 +137,25 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const CLIENT_ID: &str = field!(MqttClient, client_id);
+        const VHOST: &str = field!(MqttClient, vhost);
+        const USER: &str = field!(MqttClient, user);
+        const CONNECTED: &str = field!(MqttClient, connected);
+        const PERSISTENT: &str = field!(MqttClient, persistent);
+        const MESSAGES: &str = field!(MqttClient, messages);
         let device = &self.device;
         Some(match field {
-            "client_id" => Key::Text(device.id.into()),
-            "vhost" => Key::Text(device.vhost.into()),
-            "user" => Key::Text(device.user.into()),
-            "connected" => Key::Other(device.connection.is_some().into()),
-            "persistent" => Key::Other(device.persistent().is_some().into()),
-            "messages" => Key::Number(self.messages() as f64),
+            CLIENT_ID => Key::Text(device.id.into()),
+            VHOST => Key::Text(device.vhost.into()),
+            USER => Key::Text(device.user.into()),
+            CONNECTED => Key::Other(device.connection.is_some().into()),
+            PERSISTENT => Key::Other(device.persistent().is_some().into()),
+            MESSAGES => Key::Number(self.messages() as f64),
             _ => return None,
         })
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> MqttClient {
         let Device { vhost, id, user, connection, stored } = self.device;
         let expiry_ms = stored.map_or(0, |stored| stored.expiry_ms);
         let ends_at = stored.map(Stored::ends_at).filter(|at| *at != Time::NEVER);
@@ -156,30 +165,28 @@ impl Row for Listed<'_> {
         });
         let will = stored.and_then(|stored| stored.will.as_ref()).map(|will| {
             let key = will.batch.routing_key(&will.batch.records[0]);
-            json!({ "topic": (self.context.mqtt.swap)(key), "delay_ms": will.delay_ms })
+            MqttWill { topic: (self.context.mqtt.swap)(key), delay_ms: will.delay_ms }
         });
-        let queues = self.queues().map(|(name, ready, unacked)| {
-            json!({ "name": &*name, "messages_ready": ready, "messages_unacknowledged": unacked })
-        });
-        json!({
-            "client_id": id,
-            "vhost": vhost,
-            "user": user,
-            "connected": connection.is_some(),
-            "persistent": expiry_ms > 0,
-            "expiry_ms": (expiry_ms != NEVER_EXPIRES).then_some(expiry_ms),
-            "ends_at": ends_at.map(|at| at.as_millis()),
-            "disconnected_at": disconnected_at,
-            "connection": connection.map(|member| json!({
-                "name": &*member.name,
-                "protocol": member.protocol,
-                "peer_host": &*member.host,
-                "connected_at": unix_ms(member.since),
-            })),
-            "will": will,
-            "messages": self.messages(),
-            "queues": queues.collect::<Value>(),
-        })
+        MqttClient {
+            client_id: id.to_owned(),
+            vhost: vhost.to_owned(),
+            user: user.to_owned(),
+            connected: connection.is_some(),
+            persistent: expiry_ms > 0,
+            expiry_ms: (expiry_ms != NEVER_EXPIRES).then_some(expiry_ms),
+            ends_at: ends_at.map(|at| at.as_millis()),
+            disconnected_at,
+            connection: connection.map(|member| MqttClientConnection {
+                name: member.name.to_string(),
+                protocol: member.protocol,
+                peer_host: member.host.to_string(),
+                connected_at: unix_ms(member.since),
+            }),
+            will,
+            messages: self.messages(),
+            queues: self.queues().collect(),
+            subscriptions: None,
+        }
     }
 }
 
@@ -228,7 +235,10 @@ fn one<'a>(
 }
 
 /// The rows with their number of subscriptions, which is null if a connection does not answer.
-async fn counted(api: &Api, rows: Vec<(Value, Subscriptions)>) -> Result<Vec<Value>, ApiError> {
+async fn counted(
+    api: &Api,
+    rows: Vec<(MqttClient, Subscriptions)>,
+) -> Result<Vec<MqttClient>, ApiError> {
     let unknown = rows.iter().filter_map(|(_, subscriptions)| match subscriptions {
         Subscriptions::OfConnection(id) => Some(*id),
         Subscriptions::Stored(_) => None,
@@ -236,14 +246,13 @@ async fn counted(api: &Api, rows: Vec<(Value, Subscriptions)>) -> Result<Vec<Val
     let unknown: Vec<SessionId> = unknown.collect();
     let described: HashMap<_, _> = api.broker()?.describe(&unknown).await.into_iter().collect();
     spawn_blocking(move || {
-        let count = |(mut row, subscriptions): (Value, Subscriptions)| {
-            row["subscriptions"] = match subscriptions {
+        let count = |(mut row, subscriptions): (MqttClient, Subscriptions)| {
+            row.subscriptions = match subscriptions {
                 Subscriptions::Stored(all) => Some(all.len()),
                 Subscriptions::OfConnection(id) => {
                     described.get(&id).map(|d| d.subscriptions.len())
                 }
-            }
-            .into();
+            };
             row
         };
         pace::each(rows).map(count).collect()
@@ -256,12 +265,12 @@ pub(in crate::api) async fn list(
     caller: Caller,
     vhost: Option<Path<String>>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<MqttClient>, ApiError> {
     let vhost = vhost.map(|Path(vhost)| vhost);
     if let Some(vhost) = &vhost {
         caller.must_see(&api, vhost).await?;
     }
-    if part.looks_at(&["subscriptions"]) {
+    if part.looks_at(&[field!(MqttClient, subscriptions)]) {
         let text = "MQTT clients cannot be sorted or filtered by 'subscriptions'";
         return Err(ApiError::Invalid(text.to_owned()));
     }
@@ -274,14 +283,14 @@ pub(in crate::api) async fn list(
     });
     let (part, chosen, shown) = chosen.await??;
     let rows = counted(&api, shown).await?;
-    spawn_blocking(move || part.old_answer(&chosen, rows.into_iter())).await
+    spawn_blocking(move || part.answer_shown(&chosen, rows.into_iter())).await
 }
 
 async fn find(
     api: &Api,
     caller: Caller,
     (vhost, id): (String, String),
-) -> Result<(Value, Subscriptions), ApiError> {
+) -> Result<(MqttClient, Subscriptions), ApiError> {
     let found = with_clients(api, caller, (Some(vhost), Some(id)), |all| {
         all.first().map(|client| (client.show(), client.subscriptions()))
     });
@@ -292,7 +301,7 @@ pub(in crate::api) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(names): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<MqttClient>, ApiError> {
     let found = find(&api, caller, names).await?;
     counted(&api, vec![found]).await?.pop().map(Json).ok_or(ApiError::NotFound)
 }
@@ -301,32 +310,34 @@ pub(in crate::api) async fn get(
 struct Subscription<'a>(&'a SubscriptionDescription, &'a MqttMapping);
 
 impl Row for Subscription<'_> {
-    type Shown = Value;
+    type Shown = MqttSubscription;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.0.filter)
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const FILTER: &str = field!(MqttSubscription, filter);
+        const QOS: &str = field!(MqttSubscription, qos);
         match field {
-            "filter" => Some(Key::Text(self.name())),
-            "qos" => Some(Key::Number(self.0.qos.into())),
+            FILTER => Some(Key::Text(self.name())),
+            QOS => Some(Key::Number(self.0.qos.into())),
             _ => None,
         }
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> MqttSubscription {
         let Subscription(subscription, mqtt) = self;
         let shared = (mqtt.shared_queue)(&subscription.filter);
-        json!({
-            "filter": &*subscription.filter,
-            "qos": subscription.qos,
-            "no_local": subscription.no_local,
-            "retain_as_published": subscription.retain_as_published,
-            "retain_handling": subscription.retain_handling,
-            "subscription_id": subscription.id,
-            "shared": shared.map(|(group, queue)| json!({ "group": group, "queue": &*queue })),
-        })
+        MqttSubscription {
+            filter: subscription.filter.to_string(),
+            qos: subscription.qos,
+            no_local: subscription.no_local,
+            retain_as_published: subscription.retain_as_published,
+            retain_handling: subscription.retain_handling,
+            subscription_id: subscription.id,
+            shared: shared.map(|(group, queue)| MqttShareGroup { group: group.to_owned(), queue }),
+        }
     }
 }
 
@@ -335,7 +346,7 @@ pub(in crate::api) async fn subscriptions(
     caller: Caller,
     Path(names): Path<(String, String)>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<MqttSubscription>, ApiError> {
     let all = match find(&api, caller, names).await?.1 {
         Subscriptions::Stored(all) => all,
         Subscriptions::OfConnection(id) => {
@@ -345,7 +356,7 @@ pub(in crate::api) async fn subscriptions(
     };
     let mqtt = api.mqtt()?;
     spawn_blocking(move || {
-        part.old_of(&all.iter().map(|one| Subscription(one, &mqtt)).collect::<Vec<_>>())
+        part.of(&all.iter().map(|one| Subscription(one, &mqtt)).collect::<Vec<_>>())
     })
     .await?
 }

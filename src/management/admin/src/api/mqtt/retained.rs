@@ -7,16 +7,17 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use isthmus_api::field;
+use isthmus_api::messages::{RetainedTopic, RetainedTopicDetails};
 use isthmus_broker::retained::{Retained, RetainedMessage};
 use isthmus_broker::{Access, decide};
 use isthmus_model::{Action, CommandError, Resource, Time};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::MqttMapping;
 use crate::api::caller::Caller;
 use crate::api::pages::{Key, Part, Row};
+use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState, messages, retained};
 use crate::pace;
@@ -60,26 +61,26 @@ impl Topic<'_> {
     }
 
     /// Without its payload, which needs a permission.
-    fn show(&self, mqtt: &MqttMapping) -> Value {
+    fn show(&self, mqtt: &MqttMapping) -> RetainedTopic {
         let expires_at = self.message.expires_at();
-        json!({
-            "topic": self.name,
-            "vhost": &**self.vhost,
-            "qos": (mqtt.qos)(&self.message.batch),
-            "payload_bytes": self.payload_bytes(),
-            "since": self.message.since.as_millis(),
-            "expires_at": (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
-            "payload": null,
-            "payload_encoding": null,
-        })
+        RetainedTopic {
+            topic: self.name.clone(),
+            vhost: Arc::clone(self.vhost),
+            qos: (mqtt.qos)(&self.message.batch),
+            payload_bytes: self.payload_bytes(),
+            since: self.message.since.as_millis(),
+            expires_at: (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
+            payload: None,
+            payload_encoding: None,
+        }
     }
 }
 
-fn add_payload(row: &mut Value, message: &RetainedMessage, truncate: usize) {
+fn add_payload(row: &mut RetainedTopic, message: &RetainedMessage, truncate: usize) {
     let body = message.batch.body(&message.batch.records[0]);
     let (payload, encoding) = messages::payload(body, truncate, false);
-    row["payload"] = payload.into();
-    row["payload_encoding"] = encoding.into();
+    row.payload = Some(payload);
+    row.payload_encoding = Some(encoding);
 }
 
 /// Reading a payload needs the permissions of a subscriber to its topic.
@@ -105,7 +106,7 @@ struct Listed<'a> {
 }
 
 impl Row for Listed<'_> {
-    type Shown = Value;
+    type Shown = RetainedTopic;
 
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.topic.name)
@@ -119,18 +120,23 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
+        const TOPIC: &str = field!(RetainedTopic, topic);
+        const VHOST: &str = field!(RetainedTopic, vhost);
+        const QOS: &str = field!(RetainedTopic, qos);
+        const PAYLOAD_BYTES: &str = field!(RetainedTopic, payload_bytes);
+        const SINCE: &str = field!(RetainedTopic, since);
         let Topic { vhost, message, .. } = self.topic;
         Some(match field {
-            "topic" => Key::Text(self.name()),
-            "vhost" => Key::Text(Cow::Borrowed(vhost)),
-            "qos" => Key::Number((self.mqtt.qos)(&message.batch).into()),
-            "payload_bytes" => Key::Number(self.topic.payload_bytes().into()),
-            "since" => Key::Number(message.since.as_millis() as f64),
+            TOPIC => Key::Text(self.name()),
+            VHOST => Key::Text(Cow::Borrowed(vhost)),
+            QOS => Key::Number((self.mqtt.qos)(&message.batch).into()),
+            PAYLOAD_BYTES => Key::Number(self.topic.payload_bytes().into()),
+            SINCE => Key::Number(message.since.as_millis() as f64),
             _ => return None,
         })
     }
 
-    fn show(&self) -> Value {
+    fn show(&self) -> RetainedTopic {
         self.topic.show(self.mqtt)
     }
 }
@@ -151,7 +157,7 @@ pub(in crate::api) async fn list(
     vhost: Option<Path<String>>,
     Query(filters): Query<Filters>,
     part: Part,
-) -> Result<Response, ApiError> {
+) -> Result<List<RetainedTopic>, ApiError> {
     let vhosts = caller.vhosts(&api, vhost).await?;
     let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
     let mqtt = api.mqtt()?;
@@ -161,28 +167,27 @@ pub(in crate::api) async fn list(
         let topics = mqtt.topics(&retained, &vhosts, filters.system != Some(false));
         let rows: Vec<_> = topics.map(|topic| Listed { topic, mqtt: &mqtt, pattern }).collect();
         let chosen = part.choose(&rows)?;
-        let shown = pace::each(&chosen.places).map(|at| {
-            let Topic { vhost, name, message } = &rows[*at].topic;
-            (rows[*at].show(), Arc::clone(vhost), name.clone(), RetainedMessage::clone(message))
-        });
+        let shown = pace::each(&chosen.places)
+            .map(|at| (rows[*at].show(), rows[*at].topic.message.clone()));
         let shown: Vec<_> = shown.collect();
         Ok::<_, ApiError>((part, chosen, shown))
     });
     let (part, chosen, mut shown) = chosen.await??;
     let (mqtt, mut accesses) = (api.mqtt()?, HashMap::new());
-    for (row, vhost, topic, message) in &mut shown {
+    for (row, message) in &mut shown {
+        let vhost = &row.vhost;
         if !accesses.contains_key(vhost) {
             let access = caller.user.enter(vhost).await.ok();
             accesses.insert(Arc::clone(vhost), access);
         }
         if let Some(Some(access)) = accesses.get_mut(vhost)
-            && check_read(&mut **access, &mqtt, topic).await.is_ok()
+            && check_read(&mut **access, &mqtt, &row.topic).await.is_ok()
         {
             add_payload(row, message, PREVIEW_BYTES);
         }
         tokio::task::consume_budget().await;
     }
-    spawn_blocking(move || part.old_answer(&chosen, shown.into_iter().map(|(row, ..)| row))).await
+    spawn_blocking(move || part.answer_shown(&chosen, shown.into_iter().map(|(row, _)| row))).await
 }
 
 #[derive(Deserialize)]
@@ -196,7 +201,7 @@ pub(in crate::api) async fn get(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(Reading { truncate }): Query<Reading>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RetainedTopicDetails>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let (mqtt, vhost): (_, Arc<str>) = (api.mqtt()?, vhost.into());
     let mut access = caller.user.enter(&vhost).await?;
@@ -210,8 +215,8 @@ pub(in crate::api) async fn get(
         add_payload(&mut shown, message, truncate.unwrap_or(usize::MAX));
         let head = message.batch.head(&message.batch.records[0]);
         let properties = encodings.get(message.batch.encoding).map(|its| its.properties(head));
-        shown["content_type"] = properties.and_then(|all| all.content_type).into();
-        Ok(Json(shown))
+        let content_type = properties.and_then(|all| all.content_type);
+        Ok(Json(RetainedTopicDetails { topic: shown, content_type }))
     })
     .await?
 }

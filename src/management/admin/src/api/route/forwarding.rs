@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use isthmus_api::routing::{ForwardingStep, ForwardingTarget};
 use isthmus_broker::policy::{Destinations, ForwardTarget, Forwarded, Hop, NamedPolicy, forward};
 use isthmus_broker::topology::Step;
 use isthmus_model::jms::TOPIC_EXCHANGE;
-use serde_json::{Value, json};
 
 use super::super::view::View;
 use super::{Properties, queues_of};
@@ -62,14 +62,15 @@ pub(super) fn explain(
 }
 
 /// One policy's part, with the targets whose selectors match.
-pub(super) fn show(hop: &Hop) -> Value {
-    let target = |target: &Arc<ForwardTarget>| {
-        let kind = if target.is_topic { "topic" } else { "queue" };
-        json!({ "type": kind, "name": &*target.name, "selector": target.selector })
+pub(super) fn show(hop: &Hop) -> ForwardingStep {
+    let target = |target: &Arc<ForwardTarget>| ForwardingTarget {
+        kind: if target.is_topic { "topic" } else { "queue" },
+        name: Arc::clone(&target.name),
+        selector: target.selector.clone(),
     };
-    json!({
-        "policy": &*hop.policy.name,
-        "mode": hop.policy.policy.definition().forward_mode.unwrap_or_default().name(),
-        "targets": hop.targets.iter().map(target).collect::<Vec<_>>(),
-    })
+    ForwardingStep {
+        policy: hop.policy.name.to_string(),
+        mode: hop.policy.policy.definition().forward_mode.unwrap_or_default().name(),
+        targets: hop.targets.iter().map(target).collect(),
+    }
 }

@@ -2,10 +2,10 @@
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use isthmus_api::messages::{StreamMessage, StreamMessagePage};
 use isthmus_model::CommandError;
 use isthmus_model::stream::{Start, offset_of};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::api::caller::Caller;
 use crate::api::{ApiError, ApiState, messages};
@@ -14,7 +14,7 @@ use crate::api::{ApiError, ApiState, messages};
 const READ_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug, Deserialize)]
-pub(in crate::api) struct Asked {
+pub(in crate::api) struct BrowseQuery {
     /// One of [`Start::FORMS`].
     from: Option<String>,
     limit: Option<u32>,
@@ -32,10 +32,10 @@ pub(in crate::api) async fn list(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
-    Query(asked): Query<Asked>,
-) -> Result<Json<Value>, ApiError> {
-    let (limit, truncate) = messages::page_size(asked.limit, asked.truncate)?;
-    let from = asked.from.filter(|from| !from.is_empty());
+    Query(query): Query<BrowseQuery>,
+) -> Result<Json<StreamMessagePage>, ApiError> {
+    let (limit, truncate) = messages::page_size(query.limit, query.truncate)?;
+    let from = query.from.filter(|from| !from.is_empty());
     let start = from.map_or(Ok(Start::First), |from| position("from", &from))?;
     let client = caller.client(&api, &vhost).await?;
     let before = super::status(&api, &caller, &vhost, &name).await?.description;
@@ -47,12 +47,13 @@ pub(in crate::api) async fn list(
     {
         let (delivery, (batch, record)) = (message.delivery(), message.record());
         let offset = offset_of(delivery.first);
-        let mut one = messages::shown(&message, encodings, truncate);
-        one["offset"] = offset.into();
-        one["appended_at"] = delivery.appended_at.map(|at| at.as_millis()).into();
-        shown.push(one);
+        shown.push(StreamMessage {
+            message: messages::shown(&message, encodings, truncate),
+            offset,
+            appended_at: delivery.appended_at.map(|at| at.as_millis()),
+        });
         bytes += batch.head(record).len() + message.body().len();
         next = Some(offset + 1);
     }
-    Ok(Json(json!({ "messages": shown, "next": next.filter(|next| *next < before.next) })))
+    Ok(Json(StreamMessagePage { messages: shown, next: next.filter(|next| *next < before.next) }))
 }

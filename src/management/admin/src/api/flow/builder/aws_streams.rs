@@ -3,11 +3,12 @@
 
 use isthmus_api::aws::ShardUsage;
 use isthmus_api::firehose::DeliveryReading;
+use isthmus_api::flow::{FlowNode, FlowNodeKind as Kind};
 use isthmus_model::QueueId;
 
 use super::Builder;
 use crate::api::flow::clients::{Role, anonymous};
-use crate::api::flow::graph::{CONSUMERS, Node};
+use crate::api::flow::graph::CONSUMERS;
 use crate::api::streams::super_streams;
 use crate::mirror::{ACTIVE_MS, StreamHistories};
 use crate::pace;
@@ -44,11 +45,14 @@ impl Builder<'_> {
     }
 
     fn add_delivery_stream(&mut self, delivery: &DeliveryReading, rate: f64) {
-        let at = self.graph.node(format!("delivery_stream:{}", delivery.name), || {
-            let node = Node::new("delivery_stream", CONSUMERS, &delivery.name);
-            let node = node.with("protocol", "firehose").with("state", delivery.state.name());
-            let node = node.with("destination", &*delivery.destination);
-            Node { rate: Some(rate), messages: delivery.lag, is_active: true, ..node }
+        let at = self.graph.node(format!("delivery_stream:{}", delivery.name), || FlowNode {
+            rate: Some(rate),
+            messages: delivery.lag,
+            active: true,
+            protocol: Some("firehose"),
+            state: Some(delivery.state.name().to_owned()),
+            destination: Some(delivery.destination.clone()),
+            ..FlowNode::new(Kind::DeliveryStream, CONSUMERS, &delivery.name)
         });
         let from = match &delivery.source {
             Some(source) => self.exchange(source),
