@@ -3,6 +3,7 @@
 # make sql-release  isthmus-sql, the worker for SQL queries, beside the release broker
 # make check        read-only gate: format, clippy (fuzz targets too), licences, tsc for the console,
 #                   ruff, mypy and the links of the manual
+# make generate     the example configuration, its reference and the console's types; `check` verifies them
 # make fix          fixes what a tool can fix of that
 # make check-macos  clippy for macOS on Apple silicon; tools/build/check-macos says what it needs
 # make audit        known vulnerabilities in dependencies; needs the network
@@ -46,14 +47,14 @@ SQL := --manifest-path src/services/queries/worker/Cargo.toml --locked --target-
 
 ifndef ISTHMUS_BIN
 export ISTHMUS_BIN := $(TARGET)/release/isthmus
-test-rust test-quick: export ISTHMUS_BIN := $(TARGET)/debug/isthmus
-test-rust test-quick: build-debug
+test-rust test-quick check generate: export ISTHMUS_BIN := $(TARGET)/debug/isthmus
+test-rust test-quick check generate: build-debug
 endif
 export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
 
 TEST_REST := $(addprefix test-,rust-slow doc sql clients aws bridges)
 .PHONY: test test-all test-rest test-rust test-quick $(TEST_REST)
-.PHONY: build build-debug sql sql-release tools check fix audit pictures
+.PHONY: build build-debug sql sql-release tools check generate fix audit pictures
 .PHONY: check-macos bench soak sim fuzz optimised dist deb
 
 test: test-rust test-quick
@@ -176,7 +177,11 @@ peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_{peers,tinyproxy}.py \
 	  --junitxml $(RESULTS)/bridges-peers.xml
 
+generate: $(NODE_MODULES)
+	tools/build/generate $(ISTHMUS_BIN)
+
 check: tools
+	tools/build/generate $(ISTHMUS_BIN) --check
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path src/services/queries/worker/Cargo.toml --package isthmus-sql --package isthmus-sql-fuzz --check

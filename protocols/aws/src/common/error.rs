@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use isthmus_model::{CommandError, NOT_YET};
+use isthmus_model::CommandError;
 
 /// For two sections of definitions: the index of each entry that was not imported, and why.
 pub type ImportErrors = [Vec<(usize, CommandError)>; 2];
@@ -202,13 +202,15 @@ impl Code {
 pub(crate) struct Error {
     pub(crate) code: Code,
     pub(crate) message: Cow<'static, str>,
+    /// Whether it succeeds once every member of the cluster runs this release.
+    pub(crate) needs_upgrade: bool,
 }
 
 // `cold` makes the compiler move the code of refusals out of the way of requests that succeed.
 impl Error {
     #[cold]
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Error {
-        Error { code, message: message.into() }
+        Error { code, message: message.into(), needs_upgrade: false }
     }
 
     /// A parameter whose value is wrong.
@@ -321,14 +323,12 @@ impl From<CommandError> for Error {
             CommandError::Refused(why) | CommandError::Locked(why) => {
                 Error::new(Code::AccessDenied, why)
             }
-            CommandError::NotImplemented(why) | CommandError::Precondition(why)
-                if why.ends_with(NOT_YET) =>
-            {
-                Error::new(Code::ServiceUnavailable, why)
+            CommandError::DefinitionNeedsUpgrade(why) | CommandError::FeatureNeedsUpgrade(why) => {
+                Error { needs_upgrade: true, ..Error::new(Code::ServiceUnavailable, why) }
             }
-            CommandError::Precondition(why) | CommandError::Invalid(why) => {
-                Error::new(Code::InvalidParameterValue, why)
-            }
+            CommandError::Precondition(why)
+            | CommandError::Inequivalent(why)
+            | CommandError::Invalid(why) => Error::new(Code::InvalidParameterValue, why),
             CommandError::NotImplemented(why) => Error::new(Code::UnsupportedOperation, why),
             CommandError::Limit(why) => Error::new(Code::RequestThrottled, why),
             CommandError::Unavailable(why) => Error::new(Code::ServiceUnavailable, why),

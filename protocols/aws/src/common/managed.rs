@@ -8,7 +8,7 @@ use isthmus_api::common::Object;
 use isthmus_api::kinesis::RecordEncoding;
 use isthmus_api::sqs::TagChanges;
 use isthmus_broker::Client;
-use isthmus_model::{CommandError, NOT_YET};
+use isthmus_model::CommandError;
 use serde_json::Value;
 
 use crate::common::blob;
@@ -97,7 +97,7 @@ fn command_error(error: Error) -> CommandError {
     match error.code.row().shape {
         "ResourceNotFoundException" => CommandError::NotFound(why),
         shape if shape.starts_with("AccessDenied") => CommandError::Refused(why),
-        _ if is_temporary && !why.ends_with(NOT_YET) => CommandError::Unavailable(why),
+        _ if is_temporary && !error.needs_upgrade => CommandError::Unavailable(why),
         _ => CommandError::Invalid(why),
     }
 }

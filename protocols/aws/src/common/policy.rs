@@ -40,7 +40,8 @@ pub(crate) fn check_format(broker: &Broker, policy: &Policy) -> Result<(), Error
     if !policy.needs_format_4() || broker.format().in_use >= FORMAT_4 {
         return Ok(());
     }
-    Err(CommandError::Precondition(format!("this policy cannot be used yet: {NOT_YET}")).into())
+    Err(CommandError::DefinitionNeedsUpgrade(format!("this policy cannot be used yet: {NOT_YET}"))
+        .into())
 }
 
 /// Adds a permission to the policy of the queue `arn`, which may have none yet.

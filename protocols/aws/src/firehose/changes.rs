@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use isthmus_broker::Author;
-use isthmus_broker::topology::firehose_buffer;
 use isthmus_contract::Command;
+use isthmus_model::internal::firehose_buffer;
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{CommandError, QueueDef, SettingKey, Table, TopologyChange};
 use tokio::sync::OwnedRwLockWriteGuard;
@@ -170,7 +170,7 @@ impl Change {
             let none = shards.into_iter().flatten().map(|shard| (shard.stream, None)).collect();
             match set_offsets(&client, &offset_name(&key.name), none).await {
                 // A client consumes under the same name, so the offset is that client's now.
-                Err(CommandError::Precondition(_)) => {}
+                Err(CommandError::Precondition(_) | CommandError::DefinitionNeedsUpgrade(_)) => {}
                 removed => removed.map_err(refusal)?,
             }
         } else {

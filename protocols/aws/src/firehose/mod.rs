@@ -108,8 +108,8 @@ fn command_error(error: Error) -> CommandError {
     match error.code {
         Code::ResourceNotFound => CommandError::NotFound(why),
         Code::AccessDenied => CommandError::Refused(why),
-        Code::ServiceUnavailable if why.ends_with(isthmus_model::NOT_YET) => {
-            CommandError::Precondition(why)
+        Code::ServiceUnavailable if error.needs_upgrade => {
+            CommandError::DefinitionNeedsUpgrade(why)
         }
         Code::ServiceUnavailable => CommandError::NotLeader,
         _ => CommandError::Invalid(why),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_broker::Client;
-use isthmus_broker::topology::firehose_buffer;
+use isthmus_model::internal::firehose_buffer;
 use isthmus_model::stream::{Offset, StreamOp};
 use isthmus_model::{
     Action, Batch, BatchBuilder, CommandError, EncodingId, RecordAddress, RecordFlags, Reply,

@@ -65,7 +65,7 @@ impl<'c> Change<'c> {
                 settings.iter().find_map(|(key, table)| of_format_4(key, table.as_ref()?))
         {
             let why = format!("{what} cannot be used yet: {NOT_YET}");
-            return Err(CommandError::Precondition(why).into());
+            return Err(CommandError::DefinitionNeedsUpgrade(why).into());
         }
         let operator = self.shared.broker.operator().await?;
         if let Some(author) = self.author {

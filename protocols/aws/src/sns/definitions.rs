@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_broker::{Author, Environment};
-use isthmus_model::{CommandError, NOT_YET, SettingKey, Table};
+use isthmus_model::{CommandError, SettingKey, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -109,8 +109,9 @@ pub(crate) async fn import(
             let mut slice: [Vec<Value>; 2] = Default::default();
             slice[section] = entries.to_vec();
             let refused = match import_slice(shared, author.clone(), slice).await {
-                Err(error) if error.message.ends_with(NOT_YET) => {
-                    let refused = |at| (at, CommandError::Precondition(error.message.to_string()));
+                Err(error) if error.needs_upgrade => {
+                    let refused =
+                        |at| (at, CommandError::DefinitionNeedsUpgrade(error.message.to_string()));
                     (0..entries.len()).map(refused).collect()
                 }
                 imported => std::mem::take(&mut imported.map_err(command_error)?[section]),

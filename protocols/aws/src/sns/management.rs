@@ -186,12 +186,11 @@ pub(super) fn pending<'a, T>(
 pub(super) fn command_error(error: Error) -> CommandError {
     let why = error.message.trim_start_matches(INVALID).trim_start_matches("Attributes Reason: ");
     let why = why.replacen(" Reason:", ":", 1);
-    match error.for_sns().code {
+    let error = error.for_sns();
+    match error.code {
         Code::NOT_FOUND => CommandError::NotFound(why),
         Code::AUTHORIZATION_ERROR => CommandError::Refused(why),
-        Code::ServiceUnavailable if !why.ends_with(isthmus_model::NOT_YET) => {
-            CommandError::NotLeader
-        }
+        Code::ServiceUnavailable if !error.needs_upgrade => CommandError::NotLeader,
         _ => CommandError::Invalid(why),
     }
 }

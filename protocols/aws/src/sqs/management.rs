@@ -6,9 +6,7 @@ use isthmus_api::sqs::{
     AcceptedMessage, DeleteSqsMessage, ReceiveSqsMessages, SendSqsMessage, SqsMessage,
     SqsMessageAttribute, SqsMessages, SqsSettings,
 };
-use isthmus_model::{
-    CommandError, NOT_YET, QueueDef, Table, Value as Stored, attributes as stored,
-};
+use isthmus_model::{CommandError, QueueDef, Table, Value as Stored, attributes as stored};
 use serde_json::{Value, json};
 
 use super::{manage, reroute, tags};
@@ -91,7 +89,7 @@ fn command_error(error: Error) -> CommandError {
     match error.code {
         Code::QueueDoesNotExist => CommandError::NotFound(why),
         Code::AccessDenied => CommandError::Refused(why),
-        Code::ServiceUnavailable | Code::InternalFailure if !why.ends_with(NOT_YET) => {
+        Code::ServiceUnavailable | Code::InternalFailure if !error.needs_upgrade => {
             CommandError::Unavailable(why)
         }
         _ => CommandError::Invalid(why),

@@ -20,8 +20,8 @@ mod traffic;
 
 pub use api::{
     Api, ApiError, BridgeAction, Bridges, EncryptionFailure, EncryptionOperation,
-    EncryptionRequest, EncryptionRequests, EncryptionResult, Federation,
-    KeyProblems, Mesh, MqttMapping, OtherNodes, RequestedFor, local_worker_router,
+    EncryptionRequest, EncryptionRequests, EncryptionResult, Federation, KeyProblems, Mesh,
+    MqttMapping, OtherNodes, RequestedFor, local_worker_router, openapi,
 };
 pub use axum::Router;
 pub use console::Console;

@@ -184,7 +184,7 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
     }
     let stream = &reply.reading;
     let size = ByteSize::rounded(stream.buffer_bytes);
-    let time = |ms: Option<u64>| time_text(&ms.into());
+    let time = |ms: Option<u64>| ms.map(time_text);
     show_field("name", &stream.name);
     show_field("virtual host", &stream.vhost);
     show_field("ARN", &stream.arn);

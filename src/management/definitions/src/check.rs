@@ -15,7 +15,9 @@ use serde_json::{Map, Value, json};
 
 use crate::left_out::{CORRECT, refused};
 use crate::objects::queue::{self, QueueBody};
-use crate::objects::{behaviour, binding, exchange, parameter, permission, policy, query, user, vhost};
+use crate::objects::{
+    behaviour, binding, exchange, parameter, permission, policy, query, user, vhost,
+};
 use crate::ownership::RESERVED_ACTION;
 use crate::plan::{Change, Job, Plan, Stage};
 use crate::{AwsSections, Document, LeftOut, LeftOutCode, RESERVED_PREFIX, unsupported};

@@ -1,7 +1,7 @@
 //! Maps the broker's errors to entries of the import report.
 
 use isthmus_api::definitions::{LeftOut, LeftOutCode};
-use isthmus_model::{CommandError, NOT_YET};
+use isthmus_model::CommandError;
 use serde_json::Value;
 
 /// What to do about most mistakes.
@@ -11,20 +11,15 @@ pub(crate) const CORRECT: &str = "fix it in the definitions and import them agai
 pub(crate) fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
     let reason = error.to_string();
     let (code, action) = match error {
-        // RabbitMQ's words, by which clients recognise this case as well.
-        CommandError::Precondition(why) if why.starts_with("inequivalent arg") => (
+        CommandError::Inequivalent(_) => (
             LeftOutCode::Exists,
             "the existing object is unchanged; to replace it, delete it and import the \
                  definitions again",
         ),
-        CommandError::Precondition(why) | CommandError::NotImplemented(why)
-            if why.ends_with(NOT_YET) =>
-        {
-            (
-                LeftOutCode::NotYet,
-                "upgrade the other nodes of the cluster and import the definitions again",
-            )
-        }
+        CommandError::DefinitionNeedsUpgrade(_) | CommandError::FeatureNeedsUpgrade(_) => (
+            LeftOutCode::NotYet,
+            "upgrade the other nodes of the cluster and import the definitions again",
+        ),
         CommandError::Locked(_) => (
             LeftOutCode::Exists,
             "import the definitions again once the connection that owns it is closed",

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isthmus_broker::topology::firehose_buffer;
 use isthmus_broker::{Client, Leader};
+use isthmus_model::internal::firehose_buffer;
 use isthmus_model::shards::Shard;
 use isthmus_model::stream::{Offset, StreamCommand, StreamOp, offset_of};
 use isthmus_model::{Command, CommandError, QueueId, SettingKey};

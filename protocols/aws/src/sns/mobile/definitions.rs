@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_broker::{Author, Environment, Settings};
-use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, Table};
+use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -129,8 +129,9 @@ pub(crate) async fn import(
     });
     let (planned, errors) = planning.await.ok_or(CommandError::NotLeader)?;
     match change.write(planned.into_iter().collect()).await {
-        Err(error) if error.message.ends_with(NOT_YET) => {
-            let refused = |at| (at, CommandError::Precondition(error.message.to_string()));
+        Err(error) if error.needs_upgrade => {
+            let refused =
+                |at| (at, CommandError::DefinitionNeedsUpgrade(error.message.to_string()));
             Ok(counts.map(|count| (0..count).map(refused).collect()))
         }
         written => written.map(|()| errors).map_err(command_error),
@@ -145,7 +146,7 @@ pub fn preview_mobile_definitions(
 ) -> MobileErrors {
     let (env, accounts) =
         (Environment::system(), Accounts::new(options.default_vhost, options.accounts));
-    Planner::new(&env, Settings::default(), &accounts, None).plan(sections).1
+    Planner::new(&env, Settings::default(), &accounts, sns, None).plan(sections).1
 }
 
 /// The settings that change. The order of the keys puts applications before their endpoints.

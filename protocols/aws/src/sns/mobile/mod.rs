@@ -139,7 +139,7 @@ fn require_format_4(shared: &Shared) -> Result<(), Error> {
         return Ok(());
     }
     let text = format!("SMS, mobile push and capture are not available yet: {NOT_YET}");
-    Err(CommandError::Precondition(text).into())
+    Err(CommandError::DefinitionNeedsUpgrade(text).into())
 }
 
 /// The settings of the kind and the virtual host of `prefix` whose names begin with its name.

@@ -1,58 +1,61 @@
 //! The OpenAPI document of the API (<https://spec.openapis.org/oas/v3.1.0>), made from the table of
-//! routes and from the request bodies in `bodies.json`.
-
-use std::sync::LazyLock;
+//! routes and the signatures of their handlers.
 
 use axum::Json;
 use axum::extract::State;
+use isthmus_api::common::ErrorResponse;
+use schemars::generate::SchemaSettings;
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::ApiState;
 use super::routes::{self, Route};
+use super::view::spawn_blocking;
+use super::{ApiError, ApiState};
 
 /// The field with the tag that a user needs.
 pub(super) const TAG_FIELD: &str = "x-user-tag";
 
-/// `schemas` by name, and `routes`: the schema for each PUT and POST, or null if it takes no body.
-static BODIES: LazyLock<Value> = LazyLock::new(|| {
-    serde_json::from_str(include_str!("bodies.json")).expect("a test reads bodies.json")
-});
+/// The suffix of a request's schema, if responses use the same type with other required fields.
+const INPUT: &str = "Input";
 
-pub(super) async fn document(State(api): ApiState) -> Json<Value> {
+pub(super) async fn document(State(api): ApiState) -> Result<Json<Value>, ApiError> {
+    spawn_blocking(move || Json(openapi(api.status.version()))).await
+}
+
+/// The OpenAPI document of the management API.
+pub fn openapi(version: &str) -> Value {
+    let mut schemas = Schemas::new();
+    let error = schemas.responses.subschema_for::<ErrorResponse>();
     let mut paths = Map::new();
     for route in routes::all() {
         let path = route.path.strip_prefix("/api").unwrap_or(route.path);
         let methods = paths.entry(path).or_insert_with(|| json!({ "parameters": names_in(path) }));
-        methods[route.method] = operation(route);
+        methods[route.method] = operation(route, &mut schemas);
     }
-    Json(json!({
+    let mut paths = Value::Object(paths);
+    let schemas = schemas.merge(&mut paths);
+    json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Isthmus management API",
             "description": "Names in paths are percent-encoded: the virtual host / is %2F.",
-            "version": api.status.version(),
+            "version": version,
         },
         // Relative to this document, because a proxy may serve it under another path.
         "servers": [{ "url": "../api" }],
         "security": [{ "basic": [] }],
         "components": {
-            "schemas": BODIES["schemas"],
+            "schemas": schemas,
             "securitySchemes": { "basic": { "type": "http", "scheme": "basic" } },
             "responses": {
                 "Refused": {
                     "description": "Refused or failed; the body says why",
-                    "content": { "application/json": { "schema": {
-                        "type": "object",
-                        "properties": {
-                            "error": { "type": "string" },
-                            "reason": { "type": "string" },
-                        },
-                    } } },
+                    "content": { "application/json": { "schema": error } },
                 },
             },
         },
         "paths": paths,
-    }))
+    })
 }
 
 /// The parameters in a path.
@@ -62,7 +65,7 @@ fn names_in(path: &str) -> Vec<Value> {
     names.map(parameter).collect()
 }
 
-fn operation(route: &Route) -> Value {
+fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let section = route.path.split('/').nth(2).unwrap_or_default();
     let mut operation = json!({
         "summary": route.about,
@@ -72,12 +75,17 @@ fn operation(route: &Route) -> Value {
             "default": { "$ref": "#/components/responses/Refused" },
         },
     });
-    if let Some(name) = BODIES["routes"][key(route)].as_str() {
-        let schema = json!({ "$ref": format!("#/components/schemas/{name}") });
+    let signature = (route.signature)();
+    if let Some(schema) = (signature.request)(&mut schemas.requests) {
+        let (schema, is_required) = schemas.request_body(&schema);
         operation["requestBody"] = json!({
-            "required": BODIES["schemas"][name]["required"].is_array(),
+            "required": is_required,
             "content": { "application/json": { "schema": schema } },
         });
+    }
+    if let Some(schema) = (signature.response)(&mut schemas.responses) {
+        let media = if section == "trace" { "application/x-ndjson" } else { "application/json" };
+        operation["responses"]["2XX"]["content"] = json!({ media: { "schema": schema } });
     }
     match route.tag {
         Some(tag) => operation[TAG_FIELD] = tag.name().into(),
@@ -86,23 +94,83 @@ fn operation(route: &Route) -> Value {
     operation
 }
 
-fn key(route: &Route) -> String {
-    format!("{} {}", route.method, route.path)
+/// Requests are described as they are read, and responses as they are written.
+struct Schemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+}
+
+impl Schemas {
+    const PUBLISHED: &str = "#/components/schemas/";
+    /// Where requests refer to until [`Schemas::merge`].
+    const UNMERGED: &str = "#/requests/";
+
+    fn new() -> Schemas {
+        let at = |path: &'static str| {
+            SchemaSettings::draft2020_12().with(|it| it.definitions_path = path.into())
+        };
+        Schemas {
+            requests: at(Self::UNMERGED).for_deserialize().into_generator(),
+            responses: at(Self::PUBLISHED).for_serialize().into_generator(),
+        }
+    }
+
+    /// The schema without the alternative `null`, and whether it has required fields.
+    fn request_body<'s>(&self, schema: &'s Schema) -> (&'s Value, bool) {
+        let schema = schema.pointer("/anyOf/0").unwrap_or(schema.as_value());
+        let name = schema["$ref"].as_str().and_then(|path| path.strip_prefix(Self::UNMERGED));
+        let definition = name.and_then(|name| self.requests.definitions().get(name));
+        (schema, definition.is_some_and(|it| it["required"].is_array()))
+    }
+
+    /// All schemas by name. Updates the references to requests, also in `paths`.
+    fn merge(mut self, paths: &mut Value) -> Map<String, Value> {
+        let mut all = self.responses.take_definitions(true);
+        let requests = self.requests.take_definitions(true);
+        let published = |name: &str| match all.get(name) {
+            Some(response) if *response != requests[name] => format!("{name}{INPUT}"),
+            _ => name.to_owned(),
+        };
+        Self::redirect(paths, &published);
+        let requests = Vec::from_iter(requests.clone().into_iter().map(|(name, mut schema)| {
+            Self::redirect(&mut schema, &published);
+            (published(&name), schema)
+        }));
+        all.extend(requests);
+        all
+    }
+
+    fn redirect(value: &mut Value, published: &dyn Fn(&str) -> String) {
+        match value {
+            Value::Array(all) => all.iter_mut().for_each(|one| Self::redirect(one, published)),
+            Value::Object(all) => all.values_mut().for_each(|one| Self::redirect(one, published)),
+            Value::String(text) => {
+                if let Some(name) = text.strip_prefix(Self::UNMERGED) {
+                    *text = [Self::PUBLISHED, &published(name)].concat();
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
-    fn every_put_and_post_names_its_body() {
-        let described = BODIES["routes"].as_object().expect("an object");
-        let changing = routes::all().filter(|route| ["put", "post"].contains(&route.method));
-        assert_eq!(described.keys().cloned().collect::<BTreeSet<_>>(), changing.map(key).collect());
-        for name in described.values().filter_map(Value::as_str) {
-            assert!(BODIES["schemas"][name].is_object(), "{name}");
+    fn every_get_has_a_schema_and_every_reference_resolves() {
+        let document = openapi("1");
+        for (path, methods) in document["paths"].as_object().expect("an object") {
+            let get = methods.get("get");
+            assert!(get.is_none_or(|get| get["responses"]["2XX"]["content"].is_object()), "{path}");
+        }
+        for rest in document.to_string().split(r##""$ref":"#"##).skip(1) {
+            let (pointer, _) = rest.split_once('"').expect("a string");
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+            // schemars appends a number to the second type of a name.
+            let twin = pointer.strip_suffix('2').and_then(|first| document.pointer(first));
+            assert!(twin.is_none(), "{pointer} needs a unique name");
         }
     }
 }

@@ -49,19 +49,17 @@ impl Handler<(), Arc<Api>> for Erased {
 }
 
 macro_rules! table {
-    ($($method:ident $([$old:ident])? $path:literal $tag:ident $($handler:ident)::+ $about:literal;)*) => {
+    ($($method:ident $path:literal $tag:ident $($handler:ident)::+ $about:literal;)*) => {
         &[$(Route {
             method: stringify!($method),
             path: $path,
             tag: table!(@tag $tag),
             about: $about,
-            signature: || table!(@signature [$($old)?] $($handler)::+),
+            signature: || Described::signature(&$($handler)::+),
             on: axum::routing::$method,
             handler: Erased(|request, api| Handler::call($($handler)::+, request, api)),
         }),*]
     };
-    (@signature [old] $handler:path) => { Signature { request: |_| None, response: |_| None } };
-    (@signature [] $handler:path) => { Described::signature(&$handler) };
     (@tag open) => { None };
     (@tag management) => { Some(Tag::Management) };
     (@tag policymaker) => { Some(Tag::Policymaker) };

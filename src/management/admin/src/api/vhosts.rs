@@ -10,7 +10,7 @@ use isthmus_api::common::Object;
 use isthmus_api::vhosts::{PutVhost, Vhost};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::vhost;
-use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, VHOST_PROTECTED};
+use isthmus_model::{CommandError, SettingKey, SettingKind, VHOST_PROTECTED};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
@@ -118,7 +118,7 @@ pub(super) async fn put(
 /// before. That one ignores them as well, and creates the virtual host.
 fn or_later(vhost: &str, described: Result<(), ApiError>) -> Result<(), ApiError> {
     match described {
-        Err(ApiError::Broker(CommandError::Precondition(why))) if why.ends_with(NOT_YET) => {
+        Err(ApiError::Broker(CommandError::DefinitionNeedsUpgrade(why))) => {
             tracing::warn!(vhost, "the virtual host exists, but {why}");
             Ok(())
         }
@@ -203,7 +203,7 @@ mod tests {
         let refused = |why: String| Err(ApiError::Broker(CommandError::Precondition(why)));
         assert!(or_later("v", Ok(())).is_ok());
         assert!(
-            or_later("v", refused(format!("properties cannot be stored yet: {NOT_YET}"))).is_ok()
+            or_later("v", Err(CommandError::DefinitionNeedsUpgrade(String::new()).into())).is_ok()
         );
         assert!(or_later("v", refused("something else".to_owned())).is_err());
         assert!(or_later("v", Err(ApiError::Unavailable)).is_err());

@@ -1,6 +1,5 @@
 //! What the bridges report for history and for the flow map.
 
-
 use isthmus_api::bridges::BridgeReading;
 use isthmus_model::Destination;
 

@@ -159,7 +159,7 @@ impl Request {
         let (term, key, sql) = (&self.term, &self.key, &change.sql);
         if term.shared.broker.format().in_use < FORMAT_4 {
             let why = format!("queries are not available yet: {NOT_YET}");
-            return Err(CommandError::Precondition(why).into());
+            return Err(CommandError::DefinitionNeedsUpgrade(why).into());
         }
         let query = term.query(key);
         self.decide(change)?;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_broker::topology::firehose_buffer;
 use isthmus_broker::{Access, Client, Denied, decide};
+use isthmus_model::internal::firehose_buffer;
 use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::{
     Action, Batch, BatchBuilder, CommandError, EncodingId, Properties, PublishException,
