@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Object;
+use crate::lenient::null_as_empty;
 use crate::stats::RateDetails;
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -12,11 +13,15 @@ pub struct Connection {
     /// The client ID or the name that the client has provided, or else `name`.
     #[serde(default)]
     pub client: String,
+    #[serde(default)]
     pub node: String,
     /// `network`, or `direct` within the broker.
+    #[serde(default)]
     pub r#type: String,
     /// Empty until the client has logged in.
+    #[serde(deserialize_with = "null_as_empty")]
     pub user: String,
+    #[serde(deserialize_with = "null_as_empty")]
     pub vhost: String,
     pub protocol: String,
     /// `opening` or `running`.
@@ -30,14 +35,18 @@ pub struct Connection {
     /// In milliseconds since 1970.
     pub connected_at: u64,
     pub recv_oct: u64,
+    #[serde(default)]
     pub recv_oct_details: RateDetails,
     pub send_oct: u64,
+    #[serde(default)]
     pub send_oct_details: RateDetails,
     pub ssl: bool,
     pub ssl_protocol: Option<String>,
     pub ssl_cipher: Option<String>,
     pub peer_cert_subject: Option<String>,
+    #[serde(default)]
     pub client_properties: Object,
+    #[serde(default)]
     pub channels: usize,
     /// The heartbeat timeout in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]

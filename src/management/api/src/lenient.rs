@@ -1,4 +1,4 @@
-//! Deserializers for the several ways in which RabbitMQ's tools write a field.
+//! Deserializers for the several ways in which RabbitMQ's tools and earlier releases write a field.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -28,6 +28,18 @@ pub fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error
         Value::String(word) if word == "false" => Ok(false),
         other => Err(D::Error::custom(format_args!("{other} is neither true nor false"))),
     }
+}
+
+/// Distinguishes null from an absent field.
+pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+/// A string that the first release sent as null instead of empty.
+pub(crate) fn null_as_empty<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
 /// The default of a flag that is on unless it is given.

@@ -21,6 +21,8 @@ pub mod encryption;
 pub mod exchanges;
 pub mod federation;
 pub mod firehose;
+#[cfg(test)]
+mod first_release_tests;
 pub mod flow;
 pub mod health;
 pub mod iam;

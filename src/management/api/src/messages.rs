@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Number, Value, json};
 
 use crate::common::Object;
-use crate::lenient::object;
+use crate::lenient::{object, present};
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = json!({
@@ -106,7 +106,7 @@ pub struct MessageProperties {
     pub content_encoding: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub correlation_id: Option<Value>,
     /// 1 for transient, 2 for persistent.
     pub delivery_mode: u8,
@@ -116,7 +116,7 @@ pub struct MessageProperties {
     #[schemars(with = "Option<Object>")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub message_id: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,

@@ -1,9 +1,10 @@
 //! Nodes, and what RabbitMQ's tools request about them.
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::encryption::EncryptionSummary;
+use crate::lenient::present;
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeDetails {
@@ -78,11 +79,6 @@ pub struct NodeUsage {
     pub cpu_seconds: Option<Option<f64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_size: Option<u64>,
-}
-
-/// Distinguishes null from a field that an earlier release does not send.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(from).map(Some)
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -18,22 +18,32 @@ pub struct Overview {
     pub product_name: String,
     pub product_version: String,
     /// The RabbitMQ release that this API is compatible with.
+    #[serde(default)]
     pub rabbitmq_version: String,
+    #[serde(default)]
     pub management_version: String,
+    #[serde(default)]
     pub cluster_name: String,
+    #[serde(default)]
     pub node: String,
     /// Whether a restore or promotion has paused bridges and outgoing deliveries.
     #[serde(default)]
     pub paused_after_restore: bool,
+    #[serde(default)]
     pub rates_mode: String,
+    #[serde(default)]
     pub disable_stats: bool,
+    #[serde(default)]
     pub enable_queue_totals: bool,
+    #[serde(default)]
     pub statistics_db_event_queue: u64,
+    #[serde(default)]
     pub exchange_types: Vec<ExchangeTypeInfo>,
     pub object_totals: ObjectTotals,
     pub queue_totals: QueueLengths,
     #[serde(default)]
     pub stream_totals: StoredStreamTotals,
+    #[serde(default)]
     pub churn_rates: ChurnRates,
     pub message_stats: MessageTotals,
     /// Requires the tag `monitoring`.
@@ -46,6 +56,7 @@ pub struct Overview {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectTotals {
+    #[serde(default)]
     pub channels: u64,
     pub connections: usize,
     pub consumers: usize,
@@ -61,7 +72,7 @@ pub struct StoredStreamTotals {
 }
 
 /// Counters, although RabbitMQ calls them rates.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChurnRates {
     pub connection_created: u64,
     pub connection_closed: u64,
@@ -79,7 +90,9 @@ pub struct MessageTotals {
     pub drop_unroutable: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drop_unroutable_details: Option<RateDetails>,
+    #[serde(default)]
     pub return_unroutable: u64,
+    #[serde(default)]
     pub confirm: u64,
 }
 

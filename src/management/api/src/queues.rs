@@ -26,11 +26,13 @@ pub struct Queue {
     pub fifo: bool,
     pub arguments: Object,
     pub state: String,
+    #[serde(default)]
     pub node: String,
     /// The purpose of a queue that a protocol or service uses internally, such as `mqtt-session`.
     pub internal: Option<String>,
     pub policy: Option<String>,
     pub operator_policy: Option<String>,
+    #[serde(default)]
     pub effective_policy_definition: Object,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery_limit: Option<DeliveryLimit>,
@@ -110,6 +112,7 @@ pub struct QueueDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner_pid_details: Option<QueueOwner>,
     pub exclusive_consumer_tag: Option<String>,
+    #[serde(default)]
     pub consumer_details: Vec<Consumer>,
 }
 

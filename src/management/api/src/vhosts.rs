@@ -28,15 +28,20 @@ pub struct Vhost {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct VhostDefinition {
     pub name: String,
+    #[serde(default)]
     pub description: String,
+    #[serde(default)]
     pub tags: Vec<String>,
+    #[serde(default)]
     pub default_queue_type: String,
+    #[serde(default)]
     pub protected_from_deletion: bool,
+    #[serde(default)]
     pub metadata: VhostMetadata,
 }
 
 /// Repeats some properties, as RabbitMQ does.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct VhostMetadata {
     pub description: String,
     pub tags: Vec<String>,

@@ -9,10 +9,13 @@ use std::time::Duration;
 use base64::Engine;
 use bytes::Bytes;
 use hyper::Request;
+use isthmus_api::common::ErrorResponse;
+use isthmus_api::field;
 use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 /// The variable that can have the password.
@@ -121,6 +124,20 @@ impl<T: DeserializeOwned> Reply<T> {
             Ok(body) => Ok(Reply { body, json }),
             Err(error) => Err(ApiError::Unexpected { path: path.to_owned(), error }),
         }
+    }
+}
+
+impl<T> Reply<T> {
+    /// Pairs decoded rows with the items of their JSON array, for filtering and sorting.
+    pub(crate) fn rows(rows: Vec<T>, array: &Value) -> Vec<Self> {
+        let items = array.as_array().into_iter().flatten().cloned();
+        rows.into_iter().zip(items).map(|(body, json)| Reply { body, json }).collect()
+    }
+}
+
+impl<T> Serialize for Reply<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.json.serialize(serializer)
     }
 }
 
@@ -276,9 +293,10 @@ impl ApiClient {
     }
 }
 
-/// The refusal in an answer.
-pub fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
-    let reason = answer["reason"].as_str().or(answer["error"].as_str());
+/// The error in a response. One from a proxy or from RabbitMQ may lack either field.
+pub fn refused(what: &'static str, status: u16, response: &Value) -> ApiError {
+    let fields = [field!(ErrorResponse, reason), field!(ErrorResponse, error)];
+    let reason = fields.into_iter().find_map(|field| response[field].as_str());
     let reason = reason.unwrap_or("no reason given").to_owned();
     ApiError::Refused { what, status, reason }
 }
@@ -408,6 +426,13 @@ fn typed(line: &[u8], signals: [u8; 3]) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rows_keep_unknown_fields() {
+        let sent = serde_json::json!([{ "error": "a", "reason": "b", "added_later": 1 }]);
+        let list = Reply::<Vec<ErrorResponse>>::decode("/", sent.clone()).expect("a list");
+        assert_eq!(serde_json::json!(Reply::rows(list.body, &list.json)), sent);
+    }
 
     #[test]
     fn segments_are_encoded() {

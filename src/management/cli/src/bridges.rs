@@ -8,7 +8,7 @@ use isthmus_api::common::Object;
 use isthmus_api::policies::SetParameter;
 use serde_json::{Value, json};
 
-use super::keys::ago;
+use super::keys::time_ago;
 use super::objects::uptime;
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
@@ -118,7 +118,7 @@ fn oldest(bridge: &BridgeStatus) -> Option<String> {
 
 fn last_error(bridge: &BridgeStatus) -> Option<String> {
     match (&bridge.reason, &bridge.last_error) {
-        (None, Some(last)) => Some(format!("{}, {}", last.text, cell(&ago(&json!(last.at))))),
+        (None, Some(last)) => Some(format!("{}, {}", last.text, cell(&time_ago(last.at)))),
         (reason, _) => reason.clone(),
     }
 }

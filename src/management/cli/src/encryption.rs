@@ -11,16 +11,17 @@ use isthmus_api::encryption::{
     DataKeyUsage, EncryptionReport, EncryptionRotation, EncryptionState, NodeEncryption,
     NodeKeyRotation, RotateEncryptionKey,
 };
+use isthmus_api::field;
 use isthmus_api::nodes::NodeDetails;
 use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Secret};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::keys::ago;
+use super::keys::time_ago;
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::Host;
-use crate::api_client::{ApiError, refused};
+use crate::api_client::{ApiError, Reply, refused};
 use crate::complain;
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -147,8 +148,11 @@ fn status(
     let fetch = || {
         let mut response = broker.get::<EncryptionReport>("/api/encryption")?;
         if let Some(only) = only {
-            response.body.nodes.retain(|node| only.iter().any(|one| one.name == node.name));
-            response.json = json!(response.body);
+            let json = &mut response.json[field!(EncryptionReport, nodes)];
+            let mut nodes = Reply::rows(response.body.nodes, json);
+            nodes.retain(|node| only.iter().any(|one| one.name == node.name));
+            *json = json!(nodes);
+            response.body.nodes = nodes.into_iter().map(|node| node.body).collect();
         }
         Ok::<_, ManageError>(response)
     };
@@ -263,7 +267,7 @@ fn show_keys(nodes: &[NodeEncryption]) {
         "node" => node.name,
         "data key" => key.id,
         "active" => key.active,
-        "created" => ago(&key.created_at.into()),
+        "created" => time_ago(key.created_at),
         "files" => key.files,
         "size" => size(key.bytes),
         "master key" => key.master_key,

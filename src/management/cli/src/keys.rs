@@ -1,13 +1,12 @@
 //! Access keys of users, and the key ring of the broker.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use isthmus_api::users::{
     AccessKey, CreateAccessKey, CreatedAccessKey, KeyRingStatus, RotateKeyRing, UpdateAccessKey,
 };
-use serde_json::Value;
+use isthmus_model::now_ms;
 
 use super::objects::uptime;
 use super::table::{cell, table};
@@ -74,13 +73,8 @@ enum KeysCommand {
 /// How long ago a time in milliseconds since 1970 was.
 pub(super) fn time_ago(at_ms: impl TryInto<u64>) -> Option<String> {
     let at_ms: u64 = at_ms.try_into().ok()?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = now_ms() / 1000;
     Some(format!("{} ago", uptime(now.saturating_sub(at_ms / 1000))))
-}
-
-/// The same for a JSON number.
-pub(super) fn ago(at: &Value) -> Value {
-    at.as_u64().and_then(time_ago).into()
 }
 
 pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), ManageError> {

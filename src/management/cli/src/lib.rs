@@ -44,7 +44,7 @@ use isthmus_migrate::Plan;
 use isthmus_outbound::Network;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub use self::address::Address;
 pub use self::migrate::setting_keys;
@@ -294,6 +294,11 @@ impl Broker {
         Ok(Reply::decode(path, self.api.ask("request", "GET", path, None)?)?)
     }
 
+    fn get_rows<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<Reply<T>>, ManageError> {
+        let list = self.get(path)?;
+        Ok(Reply::rows(list.body, &list.json))
+    }
+
     /// Ignores the body of the response.
     fn put(&self, path: &str, body: &impl Serialize) -> Result<(), ManageError> {
         self.put_for::<IgnoredAny>(path, body).map(drop)
@@ -325,29 +330,9 @@ impl Broker {
         if self.json { say(&format!("{:#}", reply.json)) } else { say(text.trim_end()) }
     }
 
-    fn old_get(&self, path: &str) -> Result<Value, ManageError> {
-        Ok(self.api.ask("request", "GET", path, None)?)
-    }
-
-    fn old_put(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
-        Ok(self.api.ask("change", "PUT", path, Some(body))?)
-    }
-
-    fn old_post(&self, path: &str, body: &Value) -> Result<Value, ManageError> {
-        Ok(self.api.ask("request", "POST", path, Some(body))?)
-    }
-
     fn delete(&self, path: &str) -> Result<(), ManageError> {
         self.api.ask("change", "DELETE", path, None)?;
         Ok(())
-    }
-
-    /// Prints a list: as a table with `columns` (heading and field), or as JSON.
-    fn old_show(&self, list: &Value, columns: &[(&str, &str)]) {
-        if self.json {
-            return say(&format!("{list:#}"));
-        }
-        say(table::text(list.as_array().map_or(&[], Vec::as_slice), columns).trim_end());
     }
 }
 

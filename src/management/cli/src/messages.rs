@@ -183,6 +183,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn null_ids_are_shown() {
+        let message = json!({
+            "exchange": "", "routing_key": "", "redelivered": false,
+            "properties": { "message_id": null, "correlation_id": null }, "payload_bytes": 0,
+            "payload": "", "payload_encoding": "string",
+        });
+        let shown = text(&serde_json::from_value(message).expect("a message"));
+        assert!(shown.ends_with("  correlation_id: -\n  message_id: -\n"), "{shown}");
+    }
+
+    #[test]
     fn bodies_cannot_control_the_terminal() {
         let message = json!({
             "exchange": "", "routing_key": "jobs", "redelivered": true,

@@ -13,7 +13,7 @@ use isthmus_api::units::ByteSize;
 use serde_json::{Value, json};
 
 use super::json_file::read_text;
-use super::keys::ago;
+use super::keys::time_ago;
 use super::table::{cell, printable, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
@@ -186,8 +186,8 @@ fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     line("restarts", cell(&query.restarts));
     line("lag", cell(&query.lag));
     line("error", cell(&query.error.as_ref().map(|error| &error.message)));
-    line("watermark", cell(&ago(&json!(query.watermark_ms))));
-    line("last commit", cell(&ago(&json!(query.last_commit_ms))));
+    line("watermark", cell(&query.watermark_ms.and_then(time_ago)));
+    line("last commit", cell(&query.last_commit_ms.and_then(time_ago)));
     line("state size", ByteSize::rounded(query.state_bytes));
     line("memory", ByteSize::rounded(query.memory_bytes));
     line("memory limit", ByteSize::rounded(query.memory_limit_bytes));

@@ -1,9 +1,9 @@
 //! Scheduled messages.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use clap::{Args, Subcommand};
+use isthmus_api::field;
 use isthmus_api::messages::{ScheduledPage, ScheduledRemoval};
+use isthmus_model::now_ms;
 use serde_json::json;
 
 use super::objects::uptime;
@@ -44,9 +44,9 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
         None => {
             let (mut jobs, mut next) = (Vec::new(), Some(0));
             while let Some(from) = next {
-                let page = broker.get::<ScheduledPage>(&format!("{selected}&from={from}"))?.body;
-                jobs.extend(page.jobs);
+                let page = broker.get::<ScheduledPage>(&format!("{selected}&from={from}"))?;
                 next = page.next;
+                jobs.extend(Reply::rows(page.body.jobs, &page.json[field!(ScheduledPage, jobs)]));
             }
             jobs.sort_by_key(|job| job.next_at);
             let text = table!(jobs, |job| {
@@ -75,6 +75,6 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
 
 /// How far ahead a time in milliseconds since 1970 is.
 fn until(at_ms: u64) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = now_ms() / 1000;
     format!("in {}", uptime((at_ms / 1000).saturating_sub(now)))
 }

@@ -15,12 +15,6 @@ macro_rules! table {
 }
 pub(super) use table;
 
-// OLD
-pub(super) fn text(rows: &[Value], columns: &[(&str, &str)]) -> String {
-    let rows = rows.iter().map(|row| columns.iter().map(|c| at(row, c.1).clone()).collect());
-    render(&Vec::from_iter(columns.iter().map(|c| c.0)), &Vec::from_iter(rows))
-}
-
 /// A table with these column headings. Numbers are right-aligned.
 pub(super) fn render(columns: &[&str], rows: &[Vec<Value>]) -> String {
     let cells: Vec<Vec<String>> =
@@ -44,10 +38,6 @@ pub(super) fn render(columns: &[&str], rows: &[Vec<Value>]) -> String {
         out.push('\n');
     }
     out
-}
-
-fn at<'v>(row: &'v Value, field: &str) -> &'v Value {
-    field.split('.').fold(row, |value, name| &value[name])
 }
 
 /// A value in one line. Users choose names and bodies: control characters, with which terminals can

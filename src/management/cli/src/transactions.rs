@@ -5,7 +5,7 @@ use isthmus_api::common::Object;
 use isthmus_api::messages::XaTransaction;
 use serde_json::json;
 
-use super::keys::ago;
+use super::keys::time_ago;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
 use crate::table::table;
@@ -42,7 +42,7 @@ struct Which {
 }
 
 pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), ManageError> {
-    let mut rows = broker.get::<Vec<XaTransaction>>("/api/transactions")?.body;
+    let mut rows = broker.get_rows::<XaTransaction>("/api/transactions")?;
     rows.retain(|row| args.vhost.as_ref().is_none_or(|vhost| row.vhost == *vhost));
     rows.retain(|row| args.owner.as_ref().is_none_or(|user| row.user == *user));
     match &args.command {
@@ -51,7 +51,7 @@ pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), Manage
                 "vhost" => row.vhost,
                 "user" => row.user,
                 "state" => row.state,
-                "prepared" => ago(&row.prepared_at.into()),
+                "prepared" => time_ago(row.prepared_at),
                 "consumed" => row.messages_consumed,
                 "published" => row.messages_published,
                 "xid" => row.xid,
@@ -75,8 +75,8 @@ pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), Manage
 }
 
 /// The path of the one transaction among `rows` that has this xid.
-fn path(rows: &[XaTransaction], xid: &str) -> Result<String, ManageError> {
-    let found: Vec<&XaTransaction> = rows.iter().filter(|row| row.xid == xid).collect();
+fn path(rows: &[Reply<XaTransaction>], xid: &str) -> Result<String, ManageError> {
+    let found: Vec<_> = rows.iter().filter(|row| row.xid == xid).collect();
     let problem = match found[..] {
         [row] => {
             let parts = [&*row.vhost, &row.user, xid].map(segment);

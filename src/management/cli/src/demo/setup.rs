@@ -5,7 +5,17 @@
 
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
+use isthmus_api::common::Object;
+use isthmus_api::connections::Connection;
+use isthmus_api::exchanges::{CreateBinding, DeclareExchange};
+use isthmus_api::overview::{Listener, Overview};
+use isthmus_api::policies::{PutPolicy, SetParameter};
+use isthmus_api::queues::DeclareQueue;
+use isthmus_api::users::{
+    AccessKey, CreateAccessKey, CreatedAccessKey, PutUser, SetPermission, TagList, User,
+};
+use isthmus_api::vhosts::{PutVhost, Vhost};
+use serde_json::{from_value, json};
 use tokio::runtime::Runtime;
 
 use super::Outcome;
@@ -22,26 +32,20 @@ pub(crate) struct Site {
     /// Of all the demo's users. It is random, and changes with each run.
     pub(super) password: String,
     /// `None` if the listener `aws` is off.
-    pub(super) access_key: Option<AccessKey>,
-}
-
-pub(super) struct AccessKey {
-    pub(super) id: String,
-    pub(super) secret: String,
+    pub(super) access_key: Option<CreatedAccessKey>,
 }
 
 /// The broker's open listeners.
 pub(super) struct Listeners {
     /// The host of the management API.
     host: String,
-    open: Vec<Value>,
+    open: Vec<Listener>,
 }
 
 impl Listeners {
     fn bound(&self, protocol: Protocol) -> Option<(IpAddr, u16)> {
-        let listener = self.open.iter().find(|one| one["protocol"] == protocol.listener())?;
-        let port = listener["port"].as_u64()?.try_into().ok()?;
-        Some((listener["ip_address"].as_str()?.parse().ok()?, port))
+        let listener = self.open.iter().find(|one| one.protocol == protocol.listener())?;
+        Some((listener.ip_address.parse().ok()?, listener.port))
     }
 
     /// `HOST:PORT` as seen from this machine.
@@ -67,7 +71,7 @@ fn authority(host: &str, port: u16) -> String {
 
 /// Creates what is missing, and gives the users new credentials.
 pub(super) fn create(broker: &Broker, host: &str, runtime: &Runtime) -> Outcome<Site> {
-    let open = list(broker.old_get("/api/overview")?["listeners"].take());
+    let open = broker.get::<Overview>("/api/overview")?.body.listeners.unwrap_or_default();
     let listeners = Listeners { host: host.to_owned(), open };
     if existing(broker)?.contains(&vhost_path()) && is_running(broker)? {
         return Err("another `isthmus demo` is running on this broker".into());
@@ -97,21 +101,21 @@ fn vhost_path() -> String {
     format!("/api/vhosts/{VHOST}")
 }
 
-fn list(value: Value) -> Vec<Value> {
-    if let Value::Array(items) = value { items } else { Vec::new() }
-}
-
 /// The API paths of the virtual host and the users that an earlier run has created. Fails if one of
 /// their names is used by something else.
 fn existing(broker: &Broker) -> Outcome<Vec<String>> {
     let users = USERS.map(|user| ("user", user, format!("/api/users/{user}")));
     let mut paths = Vec::new();
     for (kind, name, path) in [("virtual host", VHOST, vhost_path())].into_iter().chain(users) {
-        let mut found = match broker.old_get(&path) {
-            Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => continue,
-            found => found?,
+        let tags = match path == vhost_path() {
+            true => broker.get::<Vhost>(&path).map(|vhost| vhost.body.definition.tags),
+            false => broker.get::<User>(&path).map(|user| user.body.tags),
         };
-        if !list(found["tags"].take()).contains(&TAG.into()) {
+        let tags = match tags {
+            Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => continue,
+            tags => tags?,
+        };
+        if !tags.iter().any(|tag| tag == TAG) {
             return Err(format!(
                 "the {kind} '{name}' exists and was not created by `isthmus demo`; nothing was \
                  changed. Run the demo on another broker"
@@ -125,33 +129,46 @@ fn existing(broker: &Broker) -> Outcome<Vec<String>> {
 
 /// Two runs would take over each other's MQTT sessions.
 fn is_running(broker: &Broker) -> Outcome<bool> {
-    let connections = list(broker.old_get(&format!("{}/connections", vhost_path()))?);
+    let connections = broker.get::<Vec<Connection>>(&format!("{}/connections", vhost_path()))?;
     let users = [Protocol::Amqp091, Protocol::Mqtt].map(Protocol::user);
-    Ok(connections.iter().any(|one| users.iter().any(|user| one["user"] == *user)))
+    Ok(connections.iter().any(|one| users.contains(&one.user.as_str())))
 }
 
 fn create_users(broker: &Broker, password: &str) -> Outcome {
-    let description = "Sample applications, created by isthmus demo";
-    broker.old_put(&vhost_path(), &json!({ "description": description, "tags": [TAG] }))?;
-    let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
+    let vhost = PutVhost {
+        description: Some("Sample applications, created by isthmus demo".to_owned()),
+        tags: Some(TagList::List(vec![TAG.to_owned()])),
+        default_queue_type: None,
+        protected_from_deletion: None,
+    };
+    broker.put(&vhost_path(), &vhost)?;
+    let login = PutUser {
+        password: Some(password.to_owned()),
+        tags: Some(vec![TAG.to_owned()]),
+        ..PutUser::default()
+    };
+    let everything =
+        SetPermission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
     for user in USERS {
-        broker.old_put(
-            &format!("/api/users/{user}"),
-            &json!({ "password": password, "tags": TAG }),
-        )?;
-        broker.old_put(&format!("/api/permissions/{VHOST}/{user}"), &everything)?;
+        broker.put(&format!("/api/users/{user}"), &login)?;
+        broker.put(&format!("/api/permissions/{VHOST}/{user}"), &everything)?;
     }
     Ok(())
 }
 
-fn rotate_access_key(broker: &Broker) -> Outcome<AccessKey> {
+fn rotate_access_key(broker: &Broker) -> Outcome<CreatedAccessKey> {
     let user = Protocol::Sqs.user();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for old in list(broker.old_get("/api/access-keys")?).iter().filter(|key| key["user"] == user) {
-        broker.delete(&format!("/api/access-keys/{}", segment(&text(&old["id"]))))?;
+    let keys = broker.get::<Vec<AccessKey>>("/api/access-keys")?;
+    for old in keys.iter().filter(|key| key.user == user) {
+        broker.delete(&format!("/api/access-keys/{}", segment(&old.id)))?;
     }
-    let key = broker.old_post("/api/access-keys", &json!({ "user": user }))?;
-    Ok(AccessKey { id: text(&key["id"]), secret: text(&key["secret"]) })
+    let request = CreateAccessKey { user: Some(user.to_owned()), id: None, secret: None };
+    Ok(broker.post_for("/api/access-keys", &request)?.body)
+}
+
+fn bind(broker: &Broker, exchange: &str, queue: &str, routing_key: &str) -> Outcome {
+    let binding = CreateBinding { routing_key: routing_key.to_owned(), arguments: Object::new() };
+    Ok(broker.post(&format!("/api/bindings/{VHOST}/e/{exchange}/q/{queue}"), &binding)?)
 }
 
 fn create_queues(broker: &Broker, has_aws: bool) -> Outcome {
@@ -161,29 +178,37 @@ fn create_queues(broker: &Broker, has_aws: bool) -> Outcome {
     for (name, pattern, priority, definition) in
         [("length-limit", ".*", 0, limits), ("order-dead-letters", "^orders$", 1, orders)]
     {
-        let policy = json!({
-            "pattern": pattern, "apply-to": "queues", "priority": priority, "definition": definition,
-        });
-        broker.old_put(&format!("/api/policies/{VHOST}/{name}"), &policy)?;
+        let policy = PutPolicy {
+            pattern: pattern.to_owned(),
+            definition: from_value(definition)?,
+            apply_to: Some("queues".to_owned()),
+            priority,
+        };
+        broker.put(&format!("/api/policies/{VHOST}/{name}"), &policy)?;
     }
     for (name, kind) in [("shop", "topic"), ("dead-letters", "fanout")] {
-        let exchange = json!({ "type": kind, "durable": true });
-        broker.old_put(&format!("/api/exchanges/{VHOST}/{name}"), &exchange)?;
+        let exchange = DeclareExchange {
+            kind: kind.to_owned(),
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: Object::new(),
+        };
+        broker.put(&format!("/api/exchanges/{VHOST}/{name}"), &exchange)?;
     }
     // Without SQS there is no bridge to empty the export queue.
     for (queue, binding) in QUEUES.iter().filter(|(name, _)| has_aws || *name != "orders.export") {
-        broker.old_put(&format!("/api/queues/{VHOST}/{queue}"), &json!({ "durable": true }))?;
+        broker
+            .put(&format!("/api/queues/{VHOST}/{queue}"), &DeclareQueue::durable(Object::new()))?;
         if let Some((exchange, key)) = binding {
-            let path = format!("/api/bindings/{VHOST}/e/{exchange}/q/{queue}");
-            broker.old_post(&path, &json!({ "routing_key": key }))?;
+            bind(broker, exchange, queue, key)?;
         }
     }
     let arguments =
         json!({ "x-queue-type": "stream", "x-max-age": "1h", "x-max-length-bytes": 50 << 20 });
-    broker.old_put(&format!("/api/queues/{VHOST}/{STREAM}"), &json!({ "arguments": arguments }))?;
-    let path = format!("/api/bindings/{VHOST}/e/shop/q/{STREAM}");
-    broker.old_post(&path, &json!({ "routing_key": "order.#" }))?;
-    Ok(())
+    let stream = DeclareQueue::durable(from_value(arguments)?);
+    broker.put(&format!("/api/queues/{VHOST}/{STREAM}"), &stream)?;
+    bind(broker, "shop", STREAM, "order.#")
 }
 
 /// Creates the SQS queues, the SNS topic and the Kinesis stream as an AWS application would, and a
@@ -219,6 +244,6 @@ fn create_aws_objects(broker: &Broker, site: &Site, runtime: &Runtime) -> Outcom
         "aws-secret-access-key": key.secret,
     });
     let path = format!("/api/parameters/shovel/{VHOST}/orders-to-sqs");
-    broker.old_put(&path, &json!({ "value": bridge }))?;
+    broker.put(&path, &SetParameter { value: bridge })?;
     Ok(())
 }

@@ -3,6 +3,7 @@
 use clap::Args;
 use isthmus_api::definitions::{ImportReport, LeftOutCode};
 use isthmus_api::field;
+use isthmus_api::overview::{CurrentUser, Overview};
 use isthmus_api::users::User;
 use isthmus_definitions::paused_kind;
 use isthmus_migrate::Plan;
@@ -46,21 +47,22 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     };
     let broker = Broker::new(target, host)?;
     // RabbitMQ has the same port, default user and import.
-    if broker.old_get("/api/overview")?["product_name"] != "Isthmus" {
+    let overview = broker.get::<IgnoredAny>("/api/overview")?.json;
+    if overview[field!(Overview, product_name)] != "Isthmus" {
         let text = "the broker at this address is not Isthmus; give Isthmus's address with --url";
         return Err(ManageError::Usage(text.to_owned()));
     }
-    let whoami = broker.old_get("/api/whoami")?;
-    let operator = whoami["name"].as_str().unwrap_or(target.user());
+    let operator = broker.get::<CurrentUser>("/api/whoami")?.body.name;
     let before = broker.get::<IgnoredAny>(PATH)?.json;
     aws::check_accounts(&broker, &plan, &before)?;
-    let selection = existing::select(&plan.definitions, &before, operator, args.overwrite);
+    let selection = existing::select(&plan.definitions, &before, &operator, args.overwrite);
     let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
     let after = broker.get::<IgnoredAny>(PATH)?.json;
     let created = existing::created(&before, &after);
     let response = Reply::<Option<ImportReport>>::decode(PATH, response)?;
-    let listed = response.iter().flat_map(|report| &report.left_out);
-    let listed = listed.filter(|one| one.code != LeftOutCode::Reserved);
+    let listed = response.body.map(|report| report.left_out).unwrap_or_default();
+    let listed = Reply::rows(listed, &response.json[field!(ImportReport, left_out)]);
+    let listed = listed.iter().filter(|one| one.code != LeftOutCode::Reserved);
     let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
     let (settings, open_items) = (setting_keys(&plan.settings), report::open_items(&plan));
     let extra_guest = has_extra_guest(&plan, &after);
@@ -88,6 +90,8 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
             say(&printable(&format!("Already there: {}.", report::counted(&selection.existing))));
         }
         say_kept(&selection.kept);
+        let [paused, refused] =
+            [&paused, &refused].map(|rows| Vec::from_iter(rows.iter().map(|row| &row.body)));
         definitions::report(&paused, &refused);
         if !settings.is_empty() {
             say(&printable(&format!(

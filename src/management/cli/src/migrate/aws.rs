@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use hyper::Request;
+use isthmus_api::common::Object;
+use isthmus_api::queues::{DeclareQueue, QueueDetails};
 use isthmus_migrate::aws::{self, Client, Options};
 use isthmus_migrate::{Error, Origin, Plan};
 use isthmus_outbound::aws::{CredentialSource, Service, ServiceSettings};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::Host;
@@ -131,11 +133,11 @@ fn account(broker: &Broker, vhost: &str, exported: &Value) -> Result<Option<Stri
     let name = existing.and_then(|queue| queue["name"].as_str()).unwrap_or(PROBE_QUEUE);
     let path = format!("/api/queues/{}/{}", segment(vhost), segment(name));
     if existing.is_none() {
-        broker.old_put(&path, &json!({ "durable": true }))?;
+        broker.put(&path, &DeclareQueue::durable(Object::new()))?;
     }
-    let queue = broker.old_get(&path);
+    let queue = broker.get::<QueueDetails>(&path);
     if existing.is_none() {
         broker.delete(&path)?;
     }
-    Ok(queue?["sqs"]["arn"].as_str().and_then(|arn| arn.split(':').nth(4)).map(str::to_owned))
+    Ok(queue?.body.sqs.and_then(|sqs| sqs.arn.split(':').nth(4).map(str::to_owned)))
 }

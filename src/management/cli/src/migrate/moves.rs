@@ -6,17 +6,18 @@ use clap::Args;
 use isthmus_api::migrations::{
     MoveActionOptions, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
 };
+use isthmus_api::overview::Overview;
 use serde_json::{Value, json};
 
 use super::running::source_password;
 use super::{progress, status};
-use crate::api_client::{ApiError, segment};
+use crate::api_client::{ApiError, Reply, segment};
 use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
 
 const MANAGEMENT_PASSWORD_VARIABLE: &str = "ISTHMUS_MANAGEMENT_PASSWORD";
 
-const USUAL_PORTS: [(&str, u64); 6] = [
+const USUAL_PORTS: [(&str, u16); 6] = [
     ("amqp", 5672),
     ("amqps", 5671),
     ("mqtt", 1883),
@@ -150,7 +151,8 @@ impl Chosen {
     fn act(&self, broker: &Broker, action: &str, force: bool) -> Result<Results, ManageError> {
         let mut names = self.names.clone();
         if self.all {
-            names = status::list(broker, &self.path())?.into_iter().map(|one| one.name).collect();
+            names =
+                status::list(broker, &self.path())?.into_iter().map(|one| one.body.name).collect();
         }
         if names.is_empty() {
             let text = if self.all { "there are no moves" } else { "name a queue, or use --all" };
@@ -209,12 +211,11 @@ fn report(results: &Results) -> Result<(), ManageError> {
 
 /// With both brokers on one machine, a forgotten port would make the queue feed itself.
 fn refuse_own_listeners(broker: &Broker, uris: &[String]) -> Result<(), ManageError> {
-    let overview = broker.old_get("/api/overview")?;
-    let listeners = overview["listeners"].as_array().into_iter().flatten();
-    let own = listeners.filter(|it| {
-        matches!(it["ip_address"].as_str(), Some("127.0.0.1" | "::1" | "0.0.0.0" | "::"))
-    });
-    let ports: Vec<u64> = own.filter_map(|listener| listener["port"].as_u64()).collect();
+    let overview = broker.get::<Overview>("/api/overview")?;
+    let listeners = overview.listeners.iter().flatten();
+    let own =
+        listeners.filter(|it| matches!(&*it.ip_address, "127.0.0.1" | "::1" | "0.0.0.0" | "::"));
+    let ports: Vec<u16> = own.map(|listener| listener.port).collect();
     match uris.iter().filter_map(|uri| loopback_port(uri)).find(|port| ports.contains(port)) {
         Some(port) => Err(ManageError::Usage(format!(
             "port {port} on the broker's machine is Isthmus itself; give the old broker's port"
@@ -224,7 +225,7 @@ fn refuse_own_listeners(broker: &Broker, uris: &[String]) -> Result<(), ManageEr
 }
 
 /// The port of a URI that names a loopback address.
-fn loopback_port(uri: &str) -> Option<u64> {
+fn loopback_port(uri: &str) -> Option<u16> {
     let (scheme, rest) = uri.split_once("://")?;
     let server = rest.split(['/', '?']).next()?.rsplit('@').next()?;
     let port = ["localhost", "127.0.0.1", "[::1]"].iter().find_map(|it| server.strip_prefix(it))?;
@@ -252,7 +253,7 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
     // Finishing deletes the counts.
     let before = status::list(broker, &args.chosen.path())?;
     let results = args.chosen.act(broker, "finish", args.force)?;
-    let is_finished = |one: &&MoveStatus| results.contains(&(one.name.clone(), None));
+    let is_finished = |one: &&Reply<MoveStatus>| results.contains(&(one.name.clone(), None));
     let finished: Vec<_> = before.iter().filter(is_finished).collect();
     if broker.json {
         say(&format!("{:#}", json!(finished)));

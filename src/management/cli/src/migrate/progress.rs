@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use isthmus_api::migrations::{MoveDirection, MoveState, MoveStatus};
 
 use super::status;
+use crate::api_client::Reply;
 use crate::objects::uptime;
 use crate::table::printable;
 use crate::{Broker, ManageError};
@@ -42,7 +43,7 @@ struct Bar {
 }
 
 impl Bar {
-    fn line(&mut self, moves: &[MoveStatus]) -> String {
+    fn line(&mut self, moves: &[&MoveStatus]) -> String {
         let moved: u64 = moves.iter().map(|one| counts(one).0).sum();
         let moved = moved.saturating_sub(*self.moved_before.get_or_insert(moved));
         let rate: u64 = moves.iter().map(|one| one.rate).sum();
@@ -93,24 +94,25 @@ pub(super) fn wait(
     broker: &Broker,
     path: &str,
     names: &[&str],
-) -> Result<Vec<MoveStatus>, ManageError> {
+) -> Result<Vec<Reply<MoveStatus>>, ManageError> {
     let (mut display, mut bar, mut worked_at) = (Display::new(), Bar::default(), Instant::now());
     // Under live load, many moves are never all caught up at the same moment.
     let mut waiting: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     loop {
         let mut timeout = OUTAGE_MAX;
         let problem = match status::of(broker, path, names) {
-            Ok(moves) => {
+            Ok(rows) => {
+                let moves: Vec<&MoveStatus> = rows.iter().map(|row| &row.body).collect();
                 let is_busy = |one: &&MoveStatus| {
                     matches!(
                         one.state,
                         MoveState::Moving | MoveState::RollingBack | MoveState::Failing
                     )
                 };
-                let busy: Vec<&MoveStatus> = moves.iter().filter(is_busy).collect();
+                let busy: Vec<&MoveStatus> = moves.iter().copied().filter(is_busy).collect();
                 waiting.retain(|name| busy.iter().any(|one| one.name == *name));
                 if waiting.is_empty() {
-                    return Ok(moves);
+                    return Ok(rows);
                 }
                 if busy.iter().all(|one| one.refused) {
                     timeout = REFUSAL_MAX;
@@ -164,9 +166,9 @@ mod tests {
             ]
         };
         let mut bar = Bar::default();
-        bar.line(&moves(100, 950));
+        bar.line(&moves(100, 950).each_ref());
         let expected = "[######------------------] 250 of 1000, 10 messages/s, 1 min 15 s left";
-        assert_eq!(bar.line(&moves(350, 950)), expected);
-        assert_eq!(Bar::default().line(&[at_rate(3)]), "0 moved, 3 messages/s");
+        assert_eq!(bar.line(&moves(350, 950).each_ref()), expected);
+        assert_eq!(Bar::default().line(&[&at_rate(3)]), "0 moved, 3 messages/s");
     }
 }

@@ -6,6 +6,7 @@ use clap::Args;
 use isthmus_api::migrations::{MoveKind, MoveState, MoveStatus, MoveTotals, OldClient};
 use serde_json::json;
 
+use crate::api_client::Reply;
 use crate::objects::list_path;
 use crate::table::{cell, printable, table};
 use crate::{Broker, ManageError, say};
@@ -20,8 +21,8 @@ pub(super) struct StatusArgs {
     vhost: Option<String>,
 }
 
-pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<MoveStatus>, ManageError> {
-    Ok(broker.get(path)?.body)
+pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<Reply<MoveStatus>>, ManageError> {
+    broker.get_rows(path)
 }
 
 /// The status of the moves with these names.
@@ -29,7 +30,7 @@ pub(super) fn of(
     broker: &Broker,
     path: &str,
     names: &[&str],
-) -> Result<Vec<MoveStatus>, ManageError> {
+) -> Result<Vec<Reply<MoveStatus>>, ManageError> {
     let (mut moves, names) = (list(broker, path)?, names.iter().collect::<HashSet<_>>());
     moves.retain(|one| names.contains(&one.name.as_str()));
     Ok(moves)
@@ -93,7 +94,7 @@ fn remarks(one: &MoveStatus) -> Vec<String> {
     lines
 }
 
-pub(super) fn print(broker: &Broker, moves: &[MoveStatus]) {
+pub(super) fn print(broker: &Broker, moves: &[Reply<MoveStatus>]) {
     if broker.json {
         return say(&format!("{:#}", json!(moves)));
     }
