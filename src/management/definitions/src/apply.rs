@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::stream::{StreamCommand, StreamOp};
-use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange, Value};
+use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange};
 
 use crate::plan::{Change, Job, Stage};
+use crate::policy_refusal::PolicyRefusal;
 use crate::{Definitions, Error, LeftOut, LeftOutCode, left_out};
 
 /// Changes in one input of the broker. They share a turn, during which everybody else waits, and a sync
@@ -166,55 +167,20 @@ async fn refused(
     mut error: CommandError,
 ) -> Result<Vec<LeftOut>, Error> {
     let Job { section, entry, change } = job;
+    let Change::Policy(key, mut table) = change else {
+        return Ok(vec![left_out::refused(section, &entry, &error)]);
+    };
     let mut left_out = Vec::new();
-    if let Change::Policy(key, mut table) = change {
-        while let Some(setting) = remove_refused(&mut table, &error) {
-            let field = format!("definition.{setting}");
-            left_out.push(left_out::refused(section, &entry, &error).field(field));
-            let op = set(&key, &table);
-            match target.operator().await?.ask(|token| Command::Manage { token, op }).await {
-                Ok(_) => return Ok(left_out),
-                Err(CommandError::NotLeader) => return Err(Error::Unavailable),
-                Err(next) => error = next,
-            }
+    loop {
+        let refusal = PolicyRefusal::from_broker(key.kind, &table, error);
+        let report = refusal.report(section, &entry);
+        let Some(setting) = refusal.remove_setting(&mut table) else { return Ok(vec![report]) };
+        left_out.push(report.field(format!("definition.{setting}")));
+        let op = set(&key, &table);
+        match target.operator().await?.ask(|token| Command::Manage { token, op }).await {
+            Ok(_) => return Ok(left_out),
+            Err(CommandError::NotLeader) => return Err(Error::Unavailable),
+            Err(next) => error = next,
         }
-    }
-    // Nothing of it is imported then.
-    Ok(vec![left_out::refused(section, &entry, &error)])
-}
-
-/// Removes the setting that `error` names from the definition of a policy, unless it is the only one.
-pub(crate) fn remove_refused(policy: &mut Table, error: &CommandError) -> Option<String> {
-    let CommandError::Invalid(why) = error else { return None };
-    let (named, _) = why.strip_prefix('\'')?.split_once('\'')?;
-    let definition = policy.0.iter_mut().find(|(field, _)| field == "definition");
-    let Some((_, Value::Map(definition))) = definition else { return None };
-    let at = definition.0.iter().position(|(setting, _)| setting == named)?;
-    (definition.0.len() > 1).then(|| definition.0.remove(at).0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn policy(settings: &[&str]) -> Table {
-        let settings = settings.iter().map(|name| ((*name).to_owned(), Value::Int(1)));
-        let definition = Value::Map(Table(settings.collect()));
-        Table(vec![("definition".to_owned(), definition)])
-    }
-
-    #[test]
-    fn refused_settings_are_removed_until_none_is_left() {
-        let error = |text: &str| CommandError::Invalid(text.to_owned());
-        let mut table = policy(&["ttl", "federation", "x"]);
-        let refused = error("'federation' is not implemented");
-        assert_eq!(remove_refused(&mut table, &refused).as_deref(), Some("federation"));
-        assert_eq!(table, policy(&["ttl", "x"]));
-        assert_eq!(remove_refused(&mut table, &refused), None);
-        assert_eq!(remove_refused(&mut table, &error("'pattern' must be text")), None);
-        assert_eq!(remove_refused(&mut table, &error("pattern: unclosed group")), None);
-        assert_eq!(remove_refused(&mut table, &error("'x' is unknown")).as_deref(), Some("x"));
-        assert_eq!(remove_refused(&mut table, &error("'ttl' is unknown")), None);
-        assert_eq!(table, policy(&["ttl"]));
     }
 }

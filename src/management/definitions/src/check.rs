@@ -542,8 +542,12 @@ impl Checker {
     fn exchange(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let name = Checker::object_name("exchanges", entry)?;
         let body = fields("exchanges", entry)?;
-        let def = exchange::definition(name.into(), body)
-            .map_err(|error| refused("exchanges", entry, &error))?;
+        let def = exchange::definition(name.into(), body).map_err(|error| match error {
+            CommandError::Invalid(unknown_type) => {
+                LeftOut::new("exchanges", entry, LeftOutCode::Unsupported, unknown_type, CORRECT)
+            }
+            error => refused("exchanges", entry, &error),
+        })?;
         Ok(Some(topology(entry, TopologyChange::DeclareExchange(def))))
     }
 

@@ -31,13 +31,6 @@ pub(crate) fn refused(section: &str, entry: &Value, error: &CommandError) -> Lef
             (LeftOutCode::Reserved, "nothing: the broker creates it when needed")
         }
         CommandError::NotImplemented(_) => (LeftOutCode::Unsupported, CORRECT),
-        CommandError::Invalid(why) if why.starts_with("unknown exchange type") => {
-            (LeftOutCode::Unsupported, CORRECT)
-        }
-        // A setting of a policy.
-        CommandError::Invalid(why) if why.ends_with("is not implemented") => {
-            (LeftOutCode::Unsupported, "nothing, if you can do without it")
-        }
         CommandError::Limit(_) => {
             (LeftOutCode::Limit, "raise the limit and import the definitions again")
         }

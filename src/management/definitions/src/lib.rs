@@ -45,6 +45,7 @@ mod left_out;
 pub mod objects;
 mod ownership;
 mod plan;
+mod policy_refusal;
 mod preview;
 mod redirections;
 mod restore;

@@ -4,13 +4,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use isthmus_auth::{Directory, HashCost, Hashing};
-use isthmus_broker::Policy;
-use isthmus_model::CommandError;
 
-use crate::apply::remove_refused;
 use crate::check::{Existing, check};
-use crate::left_out::refused;
 use crate::plan::{Change, Job, Plan};
+use crate::policy_refusal::{PolicyRefusal, validate};
 use crate::{AwsErrors, AwsSections, Document, Error, LeftOut, aws};
 
 /// The cheapest hashes: they are thrown away.
@@ -47,15 +44,10 @@ pub fn preview(
 fn refused_policy(Job { section, entry, change }: Job) -> Vec<LeftOut> {
     let Change::Policy(key, mut table) = change else { return Vec::new() };
     let mut left_out = Vec::new();
-    while let Err(error) =
-        Policy::check_stream_keys(&table).and_then(|()| Policy::parse(key.kind, &table))
-    {
-        let error = CommandError::Invalid(error.to_string());
-        let Some(setting) = remove_refused(&mut table, &error) else {
-            return vec![refused(section, &entry, &error)];
-        };
-        let field = format!("definition.{setting}");
-        left_out.push(refused(section, &entry, &error).field(field));
+    while let Err(refusal) = validate(key.kind, &table).map_err(PolicyRefusal::Parse) {
+        let report = refusal.report(section, &entry);
+        let Some(setting) = refusal.remove_setting(&mut table) else { return vec![report] };
+        left_out.push(report.field(format!("definition.{setting}")));
     }
     left_out
 }

@@ -7,9 +7,9 @@ use isthmus_broker::{Access, Denied, Policy, Settings, User, decide};
 use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::{Action, Behaviour, CommandError, Resource, SettingKey, Table, Value};
 
-use crate::apply::remove_refused;
 use crate::objects::parameter::{OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE};
 use crate::plan::{Change, Stage};
+use crate::policy_refusal::PolicyRefusal;
 use crate::{Definitions, LeftOut, LeftOutCode};
 
 impl Definitions {
@@ -161,11 +161,11 @@ fn is_administrator(user: &dyn User) -> bool {
 /// A policy without its invalid keys, as an import stores it.
 fn valid_part(key: &SettingKey, mut table: Table) -> Option<Policy> {
     loop {
-        let error = match Policy::parse(key.kind, &table) {
+        let refusal = match Policy::parse(key.kind, &table) {
             Ok(policy) => return Some(policy),
-            Err(error) => CommandError::Invalid(error.to_string()),
+            Err(error) => PolicyRefusal::Parse(error),
         };
-        remove_refused(&mut table, &error)?;
+        refusal.remove_setting(&mut table)?;
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// The exchange that `body` describes.
 ///
 /// # Errors
-/// If the name is empty, or the type is unknown.
+/// If the name is empty or the type is invalid. Only an unknown type is [`CommandError::Invalid`].
 pub fn definition(name: Arc<str>, body: DeclareExchange) -> Result<ExchangeDef, CommandError> {
     if name.is_empty() {
         let text = "operation not permitted on the default exchange";
