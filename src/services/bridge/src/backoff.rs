@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use isthmus_broker::Environment;
+use isthmus_model::backoff;
 
 use crate::end::Failure;
 use crate::meter::State;
@@ -31,7 +32,7 @@ impl Backoff {
     ) -> Duration {
         let usual = if failure.state == State::Refused { FIRST_AFTER_REFUSAL } else { FIRST };
         let first = first.unwrap_or(usual);
-        let span = first.saturating_mul(1 << self.failures.min(16)).min(LONGEST.max(first));
+        let span = backoff(first, self.failures, LONGEST.max(first));
         self.failures = self.failures.saturating_add(1);
         span.mul_f64(
             0.5 + 0.5 * (f64::from(u32::from_le_bytes(env.random())) / f64::from(u32::MAX)),

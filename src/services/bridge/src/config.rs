@@ -12,7 +12,7 @@ use crate::definition::{Credentials, Definition, EndKinds, Password, Service, Sp
 use crate::message::matches_any;
 use crate::remote::Trust;
 
-/// See the module's documentation.
+/// The bridge settings of the configuration file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     /// `[[bridges]]`

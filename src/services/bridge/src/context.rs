@@ -20,7 +20,7 @@ use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Shared;
 use crate::wire::Wire;
 
-/// See the module's documentation.
+/// The state that a running bridge's source, pump and destination share.
 pub(crate) struct Context {
     pub(crate) shared: Arc<Shared>,
     pub(crate) vhost: Arc<str>,

@@ -39,7 +39,7 @@ pub(crate) struct LastError {
     pub(crate) retry_at: Instant,
 }
 
-/// See the module's documentation.
+/// A bridge's current state and counters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stats {
     /// The state, unless a part has failed.

@@ -19,7 +19,7 @@ use crate::message::{Id, Message, Receipt, hash, text_of};
 /// After a crash, up to this many prefetch windows beyond the last delivery count as redelivered.
 pub(crate) const WINDOWS_IN_DOUBT: u8 = 4;
 
-/// See the module's documentation.
+/// The stored offset at which reading resumes.
 pub(crate) struct Position {
     client: Client,
     /// Names the stream and the configured start: a change of either starts anew.

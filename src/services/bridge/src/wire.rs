@@ -24,7 +24,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a destination may take for its next confirmation.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// See the module's documentation. Nothing happens unless [`Wire::exchange`] is awaited.
+/// A buffered connection. Nothing happens unless [`Wire::exchange`] is awaited.
 pub struct Wire {
     stream: Stream,
     /// What has arrived. The protocol removes what it has decoded.

@@ -27,7 +27,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// The time allowed for cleaning up at a source.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module's documentation.
+/// Runs one bridge, and restarts it after failures.
 pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
     pub(crate) key: Key,

@@ -79,7 +79,7 @@ impl Inputs {
     }
 }
 
-/// See the module's documentation.
+/// The rules that assign upstreams to queues and exchanges.
 #[derive(Default)]
 pub(crate) struct Rules {
     /// This cluster's name; empty until it has one.

@@ -12,7 +12,7 @@ use crate::definition::Consuming;
 use crate::end::Window;
 use crate::stream::{OFFSET, Position};
 
-/// See the module's documentation.
+/// The source's consumer and its prefetch window.
 #[derive(Default)]
 pub(super) struct Consumer {
     /// Its tag, and the window that it was created for.

@@ -32,7 +32,7 @@ enum Phase {
     },
 }
 
-/// See the module's documentation.
+/// A round trip that confirms earlier settlements.
 #[derive(Default)]
 pub(super) struct Probe {
     phase: Phase,

@@ -18,7 +18,7 @@ enum Piece {
     Header(String),
 }
 
-/// See the module's documentation.
+/// A parsed text with placeholders.
 #[derive(Clone, Debug)]
 pub(crate) struct Template {
     pieces: Vec<Piece>,

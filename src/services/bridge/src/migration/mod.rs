@@ -43,7 +43,7 @@ struct Leg {
     meter: Arc<Meter>,
 }
 
-/// See the module's documentation.
+/// A forward bridge, and its rollback bridge if there is one.
 struct Move {
     name: String,
     forward: Leg,

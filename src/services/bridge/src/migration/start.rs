@@ -7,6 +7,7 @@ use isthmus_contract::Command;
 use isthmus_contract::jms::{
     Destination, Setup, Step, Subscription, SubscriptionName, virtual_topic,
 };
+use isthmus_model::internal::STOMP_SUBSCRIPTION_PREFIX;
 use isthmus_model::{
     CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, TopologyChange, Value,
 };
@@ -245,7 +246,7 @@ impl Starting<'_> {
         topic: &str,
     ) -> Result<Option<String>, CommandError> {
         let identity = jms_queue.strip_prefix(JMS_SUBSCRIPTION_PREFIX).unwrap_or(jms_queue);
-        let stomp_queue = format!("stomp-subscription-{identity}:/topic/{topic}");
+        let stomp_queue = format!("{STOMP_SUBSCRIPTION_PREFIX}{identity}:/topic/{topic}");
         for name in [stomp_queue, jms_queue.to_owned()] {
             let Ok(queue) = self.client.describe_queue(&name).await else { continue };
             let found = queue.arguments.get(JMS_SUBSCRIPTION_OWNER).and_then(Value::as_str);

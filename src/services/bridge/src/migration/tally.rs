@@ -38,7 +38,7 @@ impl Sum {
     }
 }
 
-/// See the module's documentation.
+/// The totals of one direction of a move.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     /// Acknowledged at the source.

@@ -9,7 +9,7 @@ use super::Pump;
 use crate::end::Window;
 use crate::meter::Part;
 
-/// See the module's documentation.
+/// Flow control for a remote source.
 #[derive(Default)]
 pub(super) struct Intake {
     /// Whether messages are taken one at a time until one is settled.

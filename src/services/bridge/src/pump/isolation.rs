@@ -66,7 +66,7 @@ pub(super) enum Step {
     Pause(Failure),
 }
 
-/// See the module's documentation.
+/// The state of a search for the message that a destination rejects.
 #[derive(Default)]
 pub(super) struct Isolation {
     records: BTreeMap<u64, Record>,

@@ -80,7 +80,7 @@ struct Held {
     waited_ms: u64,
 }
 
-/// See the module's documentation.
+/// The transfer loop for one open source.
 pub(crate) struct Pump<'g> {
     cx: Arc<Context>,
     /// The pump ends when it reaches the first of these: that of the definition, and that of a drain.

@@ -20,7 +20,7 @@ const FIELD: &str = "checkpoint";
 /// The oldest records of a stream are always about to expire. A new bridge has this long to read them.
 const START_GRACE_MS: u64 = 300_000;
 
-/// See the module's documentation.
+/// The stored read position of each shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Checkpoint {

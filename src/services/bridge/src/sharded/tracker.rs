@@ -81,7 +81,7 @@ pub(super) struct Covered {
     finished: Vec<Arc<str>>,
 }
 
-/// See the module's documentation.
+/// Tracks the progress of each shard between checkpoints.
 pub(crate) struct Tracker {
     /// The parts of the checkpoint that are not about single shards.
     base: Checkpoint,

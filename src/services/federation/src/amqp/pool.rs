@@ -31,7 +31,7 @@ struct Entry {
     failed: Option<(Failure, Instant)>,
 }
 
-/// See the module's documentation.
+/// The shared connections to upstreams.
 #[derive(Default)]
 pub(crate) struct Pool {
     entries: Mutex<BTreeMap<Key, Arc<tokio::sync::Mutex<Entry>>>>,

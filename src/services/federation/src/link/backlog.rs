@@ -9,7 +9,7 @@ use crate::amqp::Channel;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// Schedules the next measurement of the upstream backlog.
 #[derive(Default)]
 pub(super) struct BacklogWatch {
     due: Option<Instant>,

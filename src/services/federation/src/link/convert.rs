@@ -32,7 +32,7 @@ pub(super) struct Message<'d> {
     pub(super) redelivered: bool,
 }
 
-/// See the module's documentation.
+/// Converts one link's deliveries to local messages.
 pub(super) struct Converter {
     pub(super) relay: Relay,
     kind: LinkKind,

@@ -1,7 +1,7 @@
 //! The link of an exchange: a durable queue upstream collects what is bound here.
 
 use isthmus_bridge::Failure;
-use isthmus_model::federation::MESH_CONSUMER;
+use isthmus_model::federation::{LINK_TAG, MESH_CONSUMER};
 use isthmus_model::{ExchangeDef, ExchangeKind, Table, Value};
 
 use super::backlog::BacklogWatch;
@@ -43,7 +43,7 @@ pub(super) async fn run(
         .settings
         .consumer_tag
         .as_deref()
-        .map_or_else(|| format!("federation-link-{}", link.plan.cluster), str::to_owned);
+        .map_or_else(|| format!("{LINK_TAG}-{}", link.plan.cluster), str::to_owned);
     let arguments = if upstream.is_mesh {
         table_of([(MESH_CONSUMER, Value::Bool(true))])
     } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isthmus_model::Value;
 use isthmus_model::binding::SELECTOR;
-use isthmus_model::federation::{Demand, MESH_CONSUMER, MESH_WATCHER};
+use isthmus_model::federation::{Demand, LINK_TAG, MESH_CONSUMER, MESH_WATCHER};
 use isthmus_selector::Selector;
 use tokio::time::Instant;
 
@@ -33,7 +33,7 @@ struct Consumer {
     selectors: Selectors,
 }
 
-/// See the module's documentation.
+/// The consumer and prefetch window of a queue link.
 #[derive(Default)]
 pub(super) struct Flow {
     consumer: Option<Consumer>,
@@ -62,7 +62,7 @@ fn covers(own: &Selectors, other: &Selectors) -> bool {
 }
 
 fn watcher_tag(link: &Link) -> String {
-    format!("federation-link-watcher-{}", link.plan.cluster)
+    format!("{LINK_TAG}-watcher-{}", link.plan.cluster)
 }
 
 /// Starts a consumer that gets no messages. The other member cancels it if it recreates an exchange,
@@ -195,7 +195,7 @@ impl Flow {
                 format!("{}-{}", &tag[..tag.floor_char_boundary(230)], self.consumers_started)
             }
             None => {
-                format!("federation-link-{}-{:.200}", self.consumers_started, link.plan.cluster)
+                format!("{LINK_TAG}-{}-{:.200}", self.consumers_started, link.plan.cluster)
             }
         };
         let mut arguments = table_of([("x-priority", Value::Int(-1))]);

@@ -25,7 +25,7 @@ const FULL_AT_PAUSE: Duration = Duration::from_millis(300);
 /// Diverted copies are logged again after this many milliseconds without any.
 const DIVERTED_QUIET_MS: u64 = 60_000;
 
-/// See the module's documentation.
+/// Publishes a link's deliveries locally.
 pub(super) struct Forwarder<'l> {
     link: &'l Link,
     client: Arc<Client>,

@@ -35,7 +35,7 @@ pub(crate) enum Object {
     Replies,
 }
 
-/// See the module's documentation.
+/// A link's local object, upstream and settings.
 pub(crate) struct Plan {
     pub(crate) key: ObjectKey,
     pub(crate) object: Object,

@@ -8,7 +8,7 @@ use isthmus_amqp091::codec::envelope::MessageId;
 /// Runs of consecutive ids that are remembered. An older duplicate is stored, and marked.
 const RUNS_MAX: usize = 4_096;
 
-/// See the module's documentation.
+/// Recently stored message IDs, for deduplication.
 #[derive(Default)]
 pub(super) struct Recent {
     /// The first id of each run, and the run's last sequence.

@@ -6,7 +6,7 @@ use isthmus_amqp091::client::method::Argument::{Bits, Name};
 use isthmus_amqp091::client::method::{self, TICKET};
 use isthmus_api::federation::LinkKind;
 use isthmus_bridge::Failure;
-use isthmus_model::internal::MESH_PREFIX;
+use isthmus_model::internal::{FEDERATION_PREFIX, MESH_PREFIX};
 use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind, Table, Value};
 
 use super::NOT_FOUND;
@@ -22,7 +22,7 @@ pub(super) const PREFIX: &str = "federation link: ";
 /// The longest name that leaves room for a letter.
 const NAME_BYTES_MAX: usize = 253;
 
-/// See the module's documentation.
+/// The persistent record of a link's upstream objects.
 #[derive(Clone)]
 pub(crate) struct Record {
     pub(crate) key: SettingKey,
@@ -70,10 +70,12 @@ impl Record {
         let name = match uris.first() {
             _ if upstream.is_mesh => mesh_name(*kind, name, cluster),
             Some(uri) if upstream.remote_vhost(uri) != &**vhost => {
-                fitted(&format!("federation: {remote} -> {cluster}:{vhost}:{name}"))
+                fitted(&format!("{FEDERATION_PREFIX}{remote} -> {cluster}:{vhost}:{name}"))
             }
-            _ if remote != name => fitted(&format!("federation: {remote} -> {cluster}:{name}")),
-            _ => fitted(&format!("federation: {remote} -> {cluster}")),
+            _ if remote != name => {
+                fitted(&format!("{FEDERATION_PREFIX}{remote} -> {cluster}:{name}"))
+            }
+            _ => fitted(&format!("{FEDERATION_PREFIX}{remote} -> {cluster}")),
         };
         Record {
             key: plan.record_key(),

@@ -32,7 +32,7 @@ pub(crate) enum Subject {
     Trial(Arc<Trial>),
 }
 
-/// See the module's documentation.
+/// A run of a query, check or preview.
 pub(crate) struct Job {
     pub(crate) token: String,
     pub(crate) subject: Subject,

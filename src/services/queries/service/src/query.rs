@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Client, RestorePause};
-use isthmus_model::{CommandError, Table};
+use isthmus_model::{CommandError, Table, backoff};
 use isthmus_query_protocol::{Counts, Plan, Problem};
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
@@ -55,7 +55,7 @@ pub(crate) struct Live {
 impl Live {
     /// Delays the next attempt, exponentially.
     pub(crate) fn back_off(&mut self) {
-        let pause = RETRY_AFTER.saturating_mul(1 << self.failures.min(8)).min(RETRY_AFTER_MAX);
+        let pause = backoff(RETRY_AFTER, self.failures, RETRY_AFTER_MAX);
         (self.failures, self.retry_at) = (self.failures + 1, Some(Instant::now() + pause));
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct Checkpoint {
     pub(crate) is_finished: bool,
 }
 
-/// See the module's documentation. After any error but [`Error::Busy`] it must be loaded again.
+/// One query's stored state. After any error but [`Error::Busy`] it must be loaded again.
 pub(crate) struct Store {
     pub(crate) client: Client,
     name: Arc<str>,

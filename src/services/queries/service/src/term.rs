@@ -18,7 +18,7 @@ use crate::{Error, Shared, buffers};
 /// How often timeouts and retries are checked while there are queries or workers.
 const TICK: Duration = Duration::from_millis(250);
 
-/// See the module's documentation.
+/// The state that lasts while this node is the leader.
 pub(crate) struct Term {
     pub(crate) shared: Arc<Shared>,
     pub(crate) began: Instant,

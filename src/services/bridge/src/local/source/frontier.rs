@@ -17,7 +17,7 @@ use crate::message::Message;
 
 const KEY: &[u8] = b"frontier";
 
-/// See the module's documentation.
+/// A stored upper bound on the messages that may have been forwarded.
 pub(crate) struct Frontier {
     client: Client,
     queue: u64,

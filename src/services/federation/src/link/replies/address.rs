@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use isthmus_contract::jms::Destination;
 use isthmus_model::advisory::{TEMPORARY_TOPIC_PREFIX, TOPIC_EXCHANGE};
+use isthmus_model::internal::GENERATED_PREFIX;
 use isthmus_model::{EncodingId, Encodings, REPLY_QUEUE_PREFIX};
 
 use crate::link::convert::Message;
 
 /// The prefixes of queues that the broker names.
-const TEMPORARY_QUEUES: [&str; 2] = [REPLY_QUEUE_PREFIX, "amq.gen-"];
+const TEMPORARY_QUEUES: [&str; 2] = [REPLY_QUEUE_PREFIX, GENERATED_PREFIX];
 
 const TEMPORARY_TOPICS: [&str; 2] = [TEMPORARY_TOPIC_PREFIX, "stomp-temp-topic."];
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// Beyond this many entries, those with the earliest deadlines expire at once.
 const ENTRIES_MAX: usize = 10_000;
 
-/// See the module's documentation. Entries stay until [`Expiring::pop`] returns them.
+/// A bounded map with deadlines. Entries stay until [`Expiring::pop`] returns them.
 pub(super) struct Expiring<K, V> {
     entries: BTreeMap<K, (Instant, V)>,
     deadlines: BTreeSet<(Instant, K)>,

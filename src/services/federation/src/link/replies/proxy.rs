@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isthmus_broker::{Client, Consume, Consumer};
 use isthmus_contract::{Command, declare};
 use isthmus_model::federation::{MESH, PURPOSE, Relay, purpose};
-use isthmus_model::internal::MESH_PREFIX;
+use isthmus_model::internal::{GENERATED_PREFIX, MESH_PREFIX};
 use isthmus_model::{
     Annotations, AttachMode, Batch, BindingDef, CommandError, Destination, Lifetime, NO_TTL,
     QueueDef, RecordFlags, RecordOptions, Reply, Table, TopologyChange, TtlMs, Value,
@@ -88,7 +88,7 @@ impl Proxy {
         };
         let declaration = match address.is_queue() {
             true => TopologyChange::DeclareOwnQueue(def),
-            false => TopologyChange::MakeQueue { prefix: "amq.gen-".into(), def },
+            false => TopologyChange::MakeQueue { prefix: GENERATED_PREFIX.into(), def },
         };
         let Reply::Queue { name, .. } = change(client, declaration).await? else {
             return Err(CommandError::NotFound("the proxy was not declared".to_owned()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use isthmus_bridge::Failure;
-use isthmus_model::federation::{MESH_CONSUMER, Relay};
+use isthmus_model::federation::{LINK_TAG, MESH_CONSUMER, Relay};
 use isthmus_model::{RecordFlags, Value};
 
 use super::address::{Address, Path};
@@ -30,7 +30,7 @@ pub(in crate::link) async fn run(link: &Link, recent: &mut Recent) -> Result<(),
     let converter =
         Converter::new(plan, channel.server(), link.shared.options.broker.encodings(), None);
     let arguments = table_of([(MESH_CONSUMER, Value::Bool(true))]);
-    let tag = format!("federation-link-{}", plan.cluster);
+    let tag = format!("{LINK_TAG}-{}", plan.cluster);
     channel.consume(queue, &tag, plan.upstream.settings.prefetch, &arguments);
     link.recover();
     while link.unless_stopped(channel.ready()).await?.is_some() {

@@ -61,7 +61,7 @@ pub(super) enum Answer {
     Missing,
 }
 
-/// See the module's documentation.
+/// The reply routes of each virtual host.
 pub(crate) struct Routes {
     mesh_exchanges: Option<Arc<Pattern>>,
     vhosts: Mutex<BTreeMap<Arc<str>, VhostRoutes>>,
