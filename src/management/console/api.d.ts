@@ -43,12 +43,11 @@ export type FlowNodeKind =
   | ('producer' | 'exchange' | 'topic' | 'queue' | 'consumer' | 'subscription' | 'bridge' | 'delivery_stream')
   | 'offline'
   | 'more'
-export type HealthCheck = HealthCheck1 & {
+export type HealthCheck = {
   reason?: string | null
   /** `ok`, or `failed` with the HTTP status 503. */
   status: string
-}
-export type HealthCheck1 =
+} & (
   | {}
   | {
       alarms: NodeAlarm[]
@@ -77,6 +76,7 @@ export type HealthCheck1 =
   | {
       expired: ExpiringCertificate[]
     }
+)
 /** Why something was left out. */
 export type LeftOutCode =
   'unsupported' | 'exists' | 'reserved' | 'not_found' | 'invalid' | 'forbidden' | 'limit' | 'not_yet'
@@ -207,9 +207,7 @@ export interface BehaviourFlag {
   name: string
 }
 export interface Binding {
-  arguments: {
-    [k: string]: unknown
-  }
+  arguments: Record<string, unknown>
   destination: string
   /** `queue` or `exchange`. */
   destination_type: string
@@ -257,7 +255,7 @@ export interface BridgeError {
 }
 export interface BridgeRequestDurations {
   /** Upper bounds in seconds, each with its cumulative count. */
-  buckets: [unknown, unknown][]
+  buckets: [number, number][]
   sum: number
 }
 /** A source that is a queue or stream of this broker. */
@@ -328,9 +326,7 @@ export interface BridgeStatus {
 export interface BridgeTestResult {
   destination: BridgeEndTest
   /** The first message of a local source in the destination's format, or `not_sent` with a reason. */
-  message: {
-    [k: string]: unknown
-  }
+  message: unknown
   ok: boolean
   source: BridgeEndTest
 }
@@ -382,9 +378,7 @@ export interface MessageProperties {
   delivery_mode: number
   /** The TTL in milliseconds. */
   expiration?: string | null
-  headers?: {
-    [k: string]: unknown
-  } | null
+  headers?: Record<string, unknown> | null
   message_id?: unknown
   priority?: number | null
   reply_to?: string | null
@@ -394,9 +388,7 @@ export interface MessageProperties {
   user_id?: string | null
 }
 export interface CapturedMessage {
-  attributes: {
-    [k: string]: unknown
-  }
+  attributes: Record<string, unknown>
   /** `sms`, `push` or `mail`. */
   channel: string
   message_id: string
@@ -468,9 +460,7 @@ export interface Connection {
   channels: number
   /** The client ID or the name that the client has provided, or else `name`. */
   client: string
-  client_properties: {
-    [k: string]: unknown
-  }
+  client_properties: Record<string, unknown>
   /** In milliseconds since 1970. */
   connected_at: number
   frame_max?: number | null
@@ -532,9 +522,7 @@ export interface Consumer {
   ack_required: boolean
   active: boolean
   activity_status: ConsumerActivity
-  arguments: {
-    [k: string]: unknown
-  }
+  arguments: Record<string, unknown>
   channel_details: ConsumerChannel
   /** Streams only: the name that its offset is stored under. */
   consumer_name?: string | null
@@ -581,9 +569,7 @@ export interface CreateBackup {
 }
 export interface CreateBinding {
   /** Optional arguments, such as x-match. */
-  arguments?: {
-    [k: string]: unknown
-  }
+  arguments?: Record<string, unknown>
   /** The routing key or pattern. */
   routing_key?: string
 }
@@ -597,26 +583,20 @@ export interface CreateDataStream {
   /** The number of shards; 1 by default, and not given with ON_DEMAND. */
   shards?: number | null
   /** Tags to set; null removes one. */
-  tags?: {
-    [k: string]: string | null
-  }
+  tags?: Record<string, string | null>
 }
 /** The input of Firehose's CreateDeliveryStream, with any of its members. */
 export interface CreateDeliveryStream {
   /** DirectPut or KinesisStreamAsSource. */
   DeliveryStreamType?: string | null
   /** The destination, or another member that ends in DestinationConfiguration. */
-  ExtendedS3DestinationConfiguration?: {
-    [k: string]: unknown
-  } | null
+  ExtendedS3DestinationConfiguration?: Record<string, unknown> | null
   /** The name of a data stream to read; short for KinesisStreamSourceConfiguration. */
   source?: string | null
 }
 export interface CreateSuperStream {
   /** The arguments of each partition, with or without the prefix x-. */
-  arguments?: {
-    [k: string]: unknown
-  }
+  arguments?: Record<string, unknown>
   /**
    * Instead of partitions: keys, separated by commas or as a list; each gets a partition
    * NAME-KEY.
@@ -685,9 +665,7 @@ export interface DataStreamDetails {
   ranges: ShardRange[]
   registered_consumers: FanOutConsumer[]
   retention_seconds: number | null
-  tags: {
-    [k: string]: string
-  }
+  tags: Record<string, string>
   throttled_reads: number
   throttled_records: number
   vhost: string
@@ -763,9 +741,7 @@ export interface DeadLetterOrigin {
 }
 export interface DeclareExchange {
   /** Optional arguments, such as alternate-exchange. */
-  arguments?: {
-    [k: string]: unknown
-  }
+  arguments?: Record<string, unknown>
   /** Delete it when its last binding is removed. */
   auto_delete?: boolean
   /** It survives a restart. */
@@ -777,92 +753,42 @@ export interface DeclareExchange {
 }
 export interface DeclareQueue {
   /** Optional arguments, such as x-max-length. */
-  arguments?: {
-    [k: string]: unknown
-  }
+  arguments?: Record<string, unknown>
   /** SQS attributes, such as VisibilityTimeout. */
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   /** Delete it when its last consumer leaves. */
   auto_delete?: boolean
   /** It survives a restart. */
   durable?: boolean
   /** SQS tags. */
-  tags?: {
-    [k: string]: unknown
-  }
+  tags?: Record<string, unknown>
 }
 /** Definitions in RabbitMQ's format. */
 export interface DefinitionsDocument {
-  behaviours?: {
-    [k: string]: unknown
-  }[]
-  bindings?: {
-    [k: string]: unknown
-  }[]
-  data_streams?: {
-    [k: string]: unknown
-  }[]
-  delivery_streams?: {
-    [k: string]: unknown
-  }[]
-  exchanges?: {
-    [k: string]: unknown
-  }[]
-  global_parameters?: {
-    [k: string]: unknown
-  }[]
-  iam_roles?: {
-    [k: string]: unknown
-  }[]
-  iam_users?: {
-    [k: string]: unknown
-  }[]
-  kinesis_settings?: {
-    [k: string]: unknown
-  }[]
-  parameters?: {
-    [k: string]: unknown
-  }[]
-  permissions?: {
-    [k: string]: unknown
-  }[]
-  platform_applications?: {
-    [k: string]: unknown
-  }[]
-  platform_endpoints?: {
-    [k: string]: unknown
-  }[]
-  policies?: {
-    [k: string]: unknown
-  }[]
+  behaviours?: Record<string, unknown>[]
+  bindings?: Record<string, unknown>[]
+  data_streams?: Record<string, unknown>[]
+  delivery_streams?: Record<string, unknown>[]
+  exchanges?: Record<string, unknown>[]
+  global_parameters?: Record<string, unknown>[]
+  iam_roles?: Record<string, unknown>[]
+  iam_users?: Record<string, unknown>[]
+  kinesis_settings?: Record<string, unknown>[]
+  parameters?: Record<string, unknown>[]
+  permissions?: Record<string, unknown>[]
+  platform_applications?: Record<string, unknown>[]
+  platform_endpoints?: Record<string, unknown>[]
+  policies?: Record<string, unknown>[]
   product_name?: string
   product_version?: string
-  queues?: {
-    [k: string]: unknown
-  }[]
-  sms?: {
-    [k: string]: unknown
-  }[]
-  subscriptions?: {
-    [k: string]: unknown
-  }[]
-  table_schemas?: {
-    [k: string]: unknown
-  }[]
-  topic_permissions?: {
-    [k: string]: unknown
-  }[]
-  topics?: {
-    [k: string]: unknown
-  }[]
-  users?: {
-    [k: string]: unknown
-  }[]
-  vhosts?: {
-    [k: string]: unknown
-  }[]
+  queues?: Record<string, unknown>[]
+  sms?: Record<string, unknown>[]
+  subscriptions?: Record<string, unknown>[]
+  table_schemas?: Record<string, unknown>[]
+  topic_permissions?: Record<string, unknown>[]
+  topics?: Record<string, unknown>[]
+  users?: Record<string, unknown>[]
+  vhosts?: Record<string, unknown>[]
 }
 export interface DeleteSqsMessage {
   /** As the receive has returned it. */
@@ -985,9 +911,7 @@ export interface ErrorResponse {
   reason: string
 }
 export interface Exchange {
-  arguments: {
-    [k: string]: unknown
-  }
+  arguments: Record<string, unknown>
   auto_delete: boolean
   durable: boolean
   internal: boolean
@@ -1107,9 +1031,7 @@ export interface IncomingLinkTotals {
   since: number | null
   /** The most serious state of a link, or `unused`. */
   state: string
-  states: {
-    [k: string]: number
-  }
+  states: Record<string, number>
 }
 /** A message in RabbitMQ's format. */
 export interface FetchedMessage {
@@ -1237,9 +1159,7 @@ export interface GetMessages {
   /** `auto` returns UTF-8 bodies as text. */
   encoding?: 'auto' | 'base64'
   /** What `ackmode` was before RabbitMQ 3.7. */
-  requeue?: {
-    [k: string]: unknown
-  }
+  requeue?: unknown
   /** The maximum bytes of each body. */
   truncate?: number | null
 }
@@ -1263,9 +1183,7 @@ export interface NodeAlarm {
 /** A policy document. A string with its text is accepted too. */
 export interface IamPolicy {
   /** One or more statements. */
-  Statement: {
-    [k: string]: unknown
-  }
+  Statement: unknown
   /** 2012-10-17 */
   Version?: string | null
 }
@@ -1274,12 +1192,8 @@ export interface IamRole {
   max_session_duration: number | null
   name: string
   /** Policy documents by name. */
-  policies: {
-    [k: string]: unknown
-  }
-  tags?: {
-    [k: string]: string
-  }
+  policies: Record<string, unknown>
+  tags?: Record<string, string>
   trust_policy: unknown
   /** The user whose permissions its sessions have. */
   user: string | null
@@ -1288,12 +1202,8 @@ export interface IamRole {
 export interface IamUser {
   name: string
   /** Policy documents by name. */
-  policies: {
-    [k: string]: unknown
-  }
-  tags?: {
-    [k: string]: string
-  }
+  policies: Record<string, unknown>
+  tags?: Record<string, string>
   vhost: string | null
 }
 /** The response to an import or an undo that has skipped something. */
@@ -1308,9 +1218,7 @@ export interface LeftOut {
   /** The field that was left out, if the rest of the object was imported. */
   field: string | null
   /** The fields that identify the object, as in the document; empty for a whole section. */
-  object: {
-    [k: string]: unknown
-  }
+  object: Record<string, unknown>
   /** Why, for people. */
   reason: string
   /** The section of the document, such as `queues`. */
@@ -1339,9 +1247,7 @@ export interface JobPreview {
   looked_at: number
   messages: number
   /** Messages by destination queue. */
-  to: {
-    [k: string]: number
-  }
+  to: Record<string, number>
 }
 /** Selected messages that stay in their queue. */
 export interface SkippedMessages {
@@ -1355,9 +1261,7 @@ export interface JobStatus {
   do: MessageAction
   done: number
   /** Messages by destination queue. */
-  done_to?: {
-    [k: string]: number
-  } | null
+  done_to?: Record<string, number> | null
   ended_at?: number | null
   id: string
   left?: SkippedMessages[] | null
@@ -1761,9 +1665,7 @@ export interface Overview {
   cluster_name: string
   /** Always empty. Requires the tag `monitoring`. */
   contexts?:
-    | {
-        [k: string]: unknown
-      }[]
+    | Record<string, unknown>[]
     | null
   disable_stats: boolean
   enable_queue_totals: boolean
@@ -1823,9 +1725,7 @@ export interface PermissionCheck {
 }
 export interface PlatformApplication {
   arn: string
-  attributes: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
   name: string
   platform: string
   /** Why its credentials do not work. */
@@ -1835,16 +1735,12 @@ export interface PlatformApplication {
 }
 export interface PlatformEndpoint {
   arn: string
-  attributes: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
   id: string
 }
 export interface Policy {
   'apply-to': string
-  definition: {
-    [k: string]: unknown
-  }
+  definition: Record<string, unknown>
   name: string
   pattern: string
   priority: number
@@ -1885,9 +1781,7 @@ export interface PublishMessage {
   payload: string
   payload_encoding?: 'string' | 'base64'
   /** AMQP 0-9-1 properties, such as `content_type`, `delivery_mode` and `headers`. */
-  properties?: {
-    [k: string]: unknown
-  }
+  properties?: Record<string, unknown>
   routing_key: string
 }
 export interface PublishOutcome {
@@ -1899,18 +1793,14 @@ export interface PublishToTopic {
    * Message attributes: strings, numbers, lists, or objects with DataType and StringValue or
    * BinaryValue.
    */
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   /** For FIFO topics; optional with content-based deduplication. */
   deduplication_id?: string | null
   /** The message group; required for FIFO topics. */
   group_id?: string | null
   message: string
   /** Other bodies by protocol or push platform, such as sqs, email or GCM. */
-  protocol_messages?: {
-    [k: string]: string
-  }
+  protocol_messages?: Record<string, string>
   /** Up to 100 characters. */
   subject?: string | null
 }
@@ -1922,28 +1812,18 @@ export interface PutIamRole {
   /** In seconds. */
   max_session_duration?: number | null
   /** Policy documents by name. */
-  policies: {
-    [k: string]: unknown
-  }
-  tags?: {
-    [k: string]: string
-  }
+  policies: Record<string, unknown>
+  tags?: Record<string, string>
   /** Who may assume the role. */
-  trust_policy: {
-    [k: string]: unknown
-  }
+  trust_policy: unknown
   /** The user whose permissions its sessions have. */
   user?: string | null
 }
 export interface PutIamUser {
   /** Policy documents by name. */
-  policies: {
-    [k: string]: unknown
-  }
+  policies: Record<string, unknown>
   /** For `aws:PrincipalTag`. */
-  tags?: {
-    [k: string]: string
-  }
+  tags?: Record<string, string>
   /** The virtual host that they apply to. */
   vhost?: string | null
 }
@@ -1957,9 +1837,7 @@ export interface PutKinesisRecord {
 }
 export interface PutPlatformApplication {
   /** SNS platform application attributes. */
-  attributes: {
-    [k: string]: unknown
-  }
+  attributes: Record<string, unknown>
   /** The region in the ARN of a new application. */
   region?: string | null
 }
@@ -1967,9 +1845,7 @@ export interface PutPolicy {
   /** all (the default), queues, exchanges, topics, or a queue type such as `quorum_queues`. */
   'apply-to'?: string | null
   /** The settings, such as `max-length`. */
-  definition: {
-    [k: string]: unknown
-  }
+  definition: Record<string, unknown>
   /** A regular expression for the names that it applies to. */
   pattern: string
   /** Of several matching policies, the one with the highest priority applies. */
@@ -1994,25 +1870,19 @@ export interface PutTableSchema {
 }
 export interface PutTopic {
   /** SNS topic attributes, such as DisplayName, FifoTopic and Policy. */
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   /** Refuse to change a topic that exists. */
   create_only?: boolean
   /** The region in the ARN of a new topic. */
   region?: string | null
   /** Tags to set; null removes one. */
-  tags?: {
-    [k: string]: string | null
-  }
+  tags?: Record<string, string | null>
 }
 /** RabbitMQ's fields, and `loopback_only`. */
 export interface PutUser {
   /** Of `password_hash`, such as `rabbit_password_hashing_sha256`. */
   hashing_algorithm?: string | null
-  limits?: {
-    [k: string]: unknown
-  }
+  limits?: Record<string, unknown>
   /**
    * The user may log in only from the broker's machine. Unchanged if absent, because RabbitMQ
    * does not export it.
@@ -2173,9 +2043,7 @@ export interface QueryWorker {
 }
 /** The messages in one queue, or in all queues and streams. */
 export interface Queue {
-  arguments: {
-    [k: string]: unknown
-  }
+  arguments: Record<string, unknown>
   auto_delete: boolean
   consumers: number
   dead_letter_exchange: string | null
@@ -2184,9 +2052,7 @@ export interface Queue {
   dead_letter_target: boolean
   delivery_limit?: DeliveryLimit | null
   durable: boolean
-  effective_policy_definition: {
-    [k: string]: unknown
-  }
+  effective_policy_definition: Record<string, unknown>
   exclusive: boolean
   fifo: boolean
   /** In RFC 3339 format. */
@@ -2213,9 +2079,7 @@ export interface Queue {
   operator_policy: string | null
   policy: string | null
   /** Streams only: the number of consumers by node. */
-  readers?: {
-    [k: string]: number
-  } | null
+  readers?: Record<string, number> | null
   /** Streams only. */
   segments?: number | null
   state: string
@@ -2225,13 +2089,9 @@ export interface Queue {
 }
 /** The messages in one queue, or in all queues and streams. */
 export interface QueueDetails {
-  arguments: {
-    [k: string]: unknown
-  }
+  arguments: Record<string, unknown>
   /** As stored. Absent for exclusive queues. */
-  attributes?: {
-    [k: string]: unknown
-  } | null
+  attributes?: Record<string, unknown> | null
   auto_delete: boolean
   /** Absent for streams. */
   backlog_per_consumer?: number | null
@@ -2246,9 +2106,7 @@ export interface QueueDetails {
   dead_letter_target: boolean
   delivery_limit?: DeliveryLimit | null
   durable: boolean
-  effective_policy_definition: {
-    [k: string]: unknown
-  }
+  effective_policy_definition: Record<string, unknown>
   exclusive: boolean
   exclusive_consumer_tag: string | null
   fifo: boolean
@@ -2287,9 +2145,7 @@ export interface QueueDetails {
   /** Absent for streams. */
   pollers?: number | null
   /** Streams only: the number of consumers by node. */
-  readers?: {
-    [k: string]: number
-  } | null
+  readers?: Record<string, number> | null
   /** Streams only. */
   segments?: number | null
   /** Absent for streams and exclusive queues. */
@@ -2309,12 +2165,8 @@ export interface QueueOwner {
 export interface SqsQueue {
   arn: string
   /** The attributes in effect, by their names in SQS. */
-  attributes: {
-    [k: string]: string
-  }
-  tags: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
+  tags: Record<string, string>
   url: string
 }
 export interface ReceiveSqsMessages {
@@ -2468,9 +2320,7 @@ export interface SearchResults {
 }
 export interface SendSqsMessage {
   /** Message attributes: strings, numbers, or objects with type and value. */
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   body: string
   /** For FIFO queues. */
   deduplication_id?: string | null
@@ -2489,9 +2339,7 @@ export interface SetClusterName {
 /** Creates or updates a platform endpoint. */
 export interface SetEndpoint {
   /** Token, Enabled and CustomUserData. */
-  attributes: {
-    [k: string]: unknown
-  }
+  attributes: Record<string, unknown>
 }
 export interface SetLimit {
   /** Negative for no limit. */
@@ -2499,9 +2347,7 @@ export interface SetLimit {
 }
 export interface SetParameter {
   /** Any JSON; for the component `shovel`, the definition of a bridge. */
-  value: {
-    [k: string]: unknown
-  }
+  value: unknown
 }
 export interface SetPermission {
   /** A regular expression for the queues and exchanges that the user may declare and delete. */
@@ -2513,9 +2359,7 @@ export interface SetPermission {
 }
 export interface SetSmsAttributes {
   /** SNS SMS attributes. */
-  attributes: {
-    [k: string]: unknown
-  }
+  attributes: Record<string, unknown>
 }
 export interface SetSmsOptOut {
   /** `false` removes the opt-out. */
@@ -2582,9 +2426,7 @@ export interface SmsOptOut {
   phone_number: string
 }
 export interface SmsStatus {
-  attributes: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
   /** The rate limit. */
   messages_per_minute: number
   /** Messages that were published directly and are not delivered yet. */
@@ -2597,9 +2439,7 @@ export interface SplitShard {
   shard: string | number
 }
 export interface SqsMessage {
-  attributes: {
-    [k: string]: SqsMessageAttribute
-  }
+  attributes: Record<string, SqsMessageAttribute>
   body: string
   deduplication_id: string | null
   group_id: string | null
@@ -2623,13 +2463,9 @@ export interface SqsSettings {
    * SQS attributes such as VisibilityTimeout; null resets one. Redrive policies take a queue's
    * name in place of its ARN.
    */
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   /** Tags to set; null removes one. */
-  tags?: {
-    [k: string]: string | null
-  }
+  tags?: Record<string, string | null>
 }
 export interface StartMoveResult {
   /** Why the move was refused. */
@@ -2648,9 +2484,7 @@ export interface StartMoves {
   /** Queues, MQTT topic filters, `topic://NAME`, `client://CLIENT_ID` or `scheduler://`. */
   names?: string[]
   /** More keys for the bridges. */
-  options?: {
-    [k: string]: unknown
-  }
+  options?: Record<string, unknown>
   /** The user that durable subscribers log in as. */
   owner?: string | null
   /** For URIs with a user and no password. */
@@ -2662,9 +2496,7 @@ export interface StartMoves {
 export interface StatsHistory {
   interval_s: number
   /** Each series has one value per timestamp. */
-  series: {
-    [k: string]: number[]
-  }
+  series: Record<string, number[]>
   /** In milliseconds since 1970, oldest first. */
   timestamps: number[]
 }
@@ -2684,9 +2516,7 @@ export interface StoredTableSchema {
   vhost: string
 }
 export interface Stream {
-  arguments: {
-    [k: string]: unknown
-  }
+  arguments: Record<string, unknown>
   bytes: number
   /** Whether it is a closed Kinesis shard. */
   closed?: boolean
@@ -2780,28 +2610,20 @@ export interface StreamSubscription {
   credits: number
   offset: number
   offset_lag: number
-  properties: {
-    [k: string]: unknown
-  }
+  properties: Record<string, unknown>
   queue: QueueRef
   subscription_id: number
 }
 /** Stored offsets and publishing ids in RabbitMQ's form. */
 export interface StreamTracking {
   /** The last processed offset, by consumer name. */
-  offsets: {
-    [k: string]: number
-  }
+  offsets: Record<string, number>
   /** The highest publishing id, by publisher name. */
-  writers: {
-    [k: string]: number
-  }
+  writers: Record<string, number>
 }
 export interface SubscribeToTopic {
   /** SNS subscription attributes, such as FilterPolicy. */
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   /** An ARN, URL, email address or phone number. */
   endpoint: string
   /** sqs, http, https, email, email-json, lambda, firehose, sms or application. */
@@ -2818,26 +2640,18 @@ export interface SuperStreamPartition {
 }
 export interface TagDeliveryStream {
   /** Tags to set; null removes one. */
-  tags: {
-    [k: string]: string | null
-  }
+  tags: Record<string, string | null>
 }
 export interface TestBridge {
   /** A definition to test instead of the stored one. */
-  value?: {
-    [k: string]: unknown
-  }
+  value?: unknown
 }
 /** A message that is compared with filter policies, and not published. */
 export interface TestFilterPolicies {
-  attributes?: {
-    [k: string]: unknown
-  }
+  attributes?: Record<string, unknown>
   body?: string
   /** A filter policy to test instead of the stored ones: an object or its text. */
-  policy?: {
-    [k: string]: unknown
-  }
+  policy?: unknown
   /** What `policy` is applied to: MessageAttributes or MessageBody. */
   scope?: string | null
 }
@@ -2849,9 +2663,7 @@ export interface TestRoute {
 }
 /** Properties and headers, for headers exchanges and selectors. */
 export interface TestRouteProperties {
-  headers?: {
-    [k: string]: unknown
-  }
+  headers?: Record<string, unknown>
   [k: string]: unknown
 }
 export interface TopicArchive {
@@ -2864,9 +2676,7 @@ export interface TopicArchive {
 export interface TopicDetails {
   archive: TopicArchive | null
   arn: string
-  attributes: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
   dead_lettered: number
   display_name: string | null
   dropped: number
@@ -2879,16 +2689,12 @@ export interface TopicDetails {
   subscriptions_confirmed: number
   subscriptions_failing: number
   subscriptions_pending: number
-  tags: {
-    [k: string]: string
-  }
+  tags: Record<string, string>
   vhost: string
 }
 export interface TopicSubscription {
   arn: string
-  attributes: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
   /** Why no delivery can succeed at present. */
   blocked: string | null
   dead_lettered: number
@@ -2928,9 +2734,7 @@ export interface TopicPermission {
 }
 export interface TopicSubscriptionDetails {
   arn: string
-  attributes: {
-    [k: string]: string
-  }
+  attributes: Record<string, string>
   /** Why no delivery can succeed at present. */
   blocked: string | null
   dead_lettered: number
@@ -2985,35 +2789,25 @@ export interface UpdateDataStream {
   /** The capacity mode: PROVISIONED or ON_DEMAND. */
   mode?: string | null
   /** The resource policy, as an object or its text; an empty string removes it. */
-  policy?: {
-    [k: string]: unknown
-  }
+  policy?: unknown
   /** How long records are kept: 24 to 8760 hours. */
   retention_hours?: number | null
   /** Tags to set; null removes one. */
-  tags?: {
-    [k: string]: string | null
-  }
+  tags?: Record<string, string | null>
 }
 /** The input of Firehose's UpdateDestination; the version and DestinationId are optional. */
 export interface UpdateDeliveryDestination {
   CurrentDeliveryStreamVersionId?: string | null
   /** The changes, or another member that ends in DestinationUpdate. */
-  ExtendedS3DestinationUpdate?: {
-    [k: string]: unknown
-  } | null
+  ExtendedS3DestinationUpdate?: Record<string, unknown> | null
 }
 export interface UpdateSubscription {
   /** The SNS subscription attributes to set. */
-  attributes: {
-    [k: string]: unknown
-  }
+  attributes: Record<string, unknown>
 }
 export interface User {
   hashing_algorithm: string
-  limits: {
-    [k: string]: unknown
-  }
+  limits: Record<string, unknown>
   /** The user may log in only from the broker's machine. */
   loopback_only: boolean
   name: string
@@ -3025,15 +2819,11 @@ export interface User {
 }
 export interface UserLimits {
   user: string
-  value: {
-    [k: string]: unknown
-  }
+  value: Record<string, unknown>
 }
 export interface Vhost {
   /** `running`, for each node. */
-  cluster_state: {
-    [k: string]: string
-  }
+  cluster_state: Record<string, string>
   default_queue_type: string
   description: string
   messages: number
@@ -3055,9 +2845,7 @@ export interface VhostMetadata {
   tags: string[]
 }
 export interface VhostLimits {
-  value: {
-    [k: string]: unknown
-  }
+  value: Record<string, unknown>
   vhost: string
 }
 export interface XaConsumed {
@@ -3080,4 +2868,15 @@ export interface XaTransaction {
   user: string
   vhost: string
   xid: string
+}
+/** A list that was requested with the parameter `page`. */
+export interface Page<Row> {
+  filtered_count: number
+  item_count: number
+  items: Row[]
+  /** Counted from 1. */
+  page: number
+  page_count: number
+  page_size: number
+  total_count: number
 }

@@ -23,14 +23,19 @@ const RENEW_EVERY_MS = 900_000
 /** Importing large definitions and starting many moves take minutes. */
 const LONG_TIMEOUT_MS = 600_000
 
-/** @typedef {{ name: string, tags: string[] }} User */
+/**
+ * `T` where the fields `Key` are known to be set.
+ * @template T
+ * @template {keyof T} Key
+ * @typedef {T & { [K in Key]-?: NonNullable<T[K]> }} With
+ */
 
 /** Why a request failed, in the broker's own words. */
 export class ApiError extends Error {
   /**
    * @param {number} status 0 if no answer came
    * @param {string} reason
-   * @param {any} [body]
+   * @param {unknown} [body]
    */
   constructor(status, reason, body) {
     super(reason)
@@ -60,10 +65,11 @@ export function path(parts, ...names) {
  * Logs in and returns who that is.
  * @param {string} name
  * @param {string} password
- * @returns {Promise<User>}
+ * @returns {Promise<Api.CurrentUser>}
  */
 export async function logIn(name, password) {
-  const user = await send('POST', 'login', { username: name, password })
+  /** @type {Api.LoggedInUser} */
+  const user = await send('POST', 'login', /** @satisfies {Api.Login} */ ({ username: name, password }))
   localStorage.setItem(HAS_LOGIN, 'yes')
   localStorage.removeItem(REFRESH_AT)
   return user
@@ -71,19 +77,21 @@ export async function logIn(name, password) {
 
 /**
  * How users can log in. If the broker cannot say, the password form will report why.
- * @returns {Promise<{ oauth_enabled?: boolean, provider_name?: string, password_login?: boolean, logout_url?: string }>}
+ * @returns {Promise<Partial<Api.LoginMethods>>}
  */
-export const loginSettings = () => send('GET', 'auth').catch(() => ({}))
+export const loginSettings = () => /** @type {Promise<Api.LoginMethods>} */ (send('GET', 'auth')).catch(() => ({}))
 
 /** @param {string} redirectUri @returns {Promise<string>} the provider's login page */
 export async function startSingleSignOn(redirectUri) {
   const reauthenticate = localStorage.getItem(REAUTHENTICATE) !== null
-  return (await send('POST', 'oidc-login', { redirect_uri: redirectUri, reauthenticate })).url
+  return /** @type {Api.OidcRedirect} */ (await send('POST', 'oidc-login',
+    /** @satisfies {Api.OidcLogin} */ ({ redirect_uri: redirectUri, reauthenticate }))).url
 }
 
-/** @param {Record<string, string>} response the provider's @returns {Promise<User>} */
+/** @param {Record<string, string>} response the provider's @returns {Promise<Api.CurrentUser>} */
 export async function finishSingleSignOn(response) {
   localStorage.setItem(REAUTHENTICATE, 'yes')
+  /** @type {Api.OidcSession} */
   const session = await send('POST', 'oidc-callback', response)
   localStorage.removeItem(REAUTHENTICATE)
   localStorage.setItem(HAS_LOGIN, SINGLE_SIGN_ON)
@@ -91,7 +99,7 @@ export async function finishSingleSignOn(response) {
   return session
 }
 
-/** @param {{ can_refresh: boolean, expires_in: number }} session */
+/** @param {Api.OidcSession} session */
 function scheduleRefresh({ can_refresh: canRefresh, expires_in: seconds }) {
   if (canRefresh) localStorage.setItem(REFRESH_AT, String(Date.now() + Math.max(1, seconds * 0.75) * 1_000))
   else localStorage.removeItem(REFRESH_AT)
@@ -103,7 +111,7 @@ let refreshing = null
 /** Extends a single sign-on session that is about to expire, or has expired while no tab was open. */
 async function refreshIfDue() {
   if (Date.now() < Number(localStorage.getItem(REFRESH_AT) ?? Infinity)) return
-  await (refreshing ??= send('POST', 'oidc-refresh').then(scheduleRefresh, (error) => {
+  await (refreshing ??= /** @type {Promise<Api.OidcSession>} */ (send('POST', 'oidc-refresh')).then(scheduleRefresh, (error) => {
     if ([401, 403].includes(error.status)) localStorage.removeItem(REFRESH_AT)
     else localStorage.setItem(REFRESH_AT, String(Date.now() + REFRESH_RETRY_MS))
   }).finally(() => { refreshing = null }))
@@ -123,27 +131,29 @@ export async function logOut() {
   if (next) await new Promise(() => location.assign(next))
 }
 
-/** Who is logged in; `null` if nobody is. @returns {Promise<User | null>} */
+/** Who is logged in; `null` if nobody is. @returns {Promise<Api.CurrentUser | null>} */
 export async function whoIs() {
   if (!localStorage.getItem(HAS_LOGIN)) return null
   await refreshIfDue()
-  return send('GET', 'whoami').catch((error) => {
+  return /** @type {Promise<Api.CurrentUser>} */ (send('GET', 'whoami')).catch((error) => {
     if (error.status === 401) localStorage.removeItem(HAS_LOGIN)
     return null
   })
 }
 
 /**
+ * @template [T=unknown] the response, inferred from the caller's annotation
  * @param {string} target a path below `api/`, with its query
- * @returns {Promise<any>}
+ * @returns {Promise<T>}
  */
 export const get = (target) => ask('GET', target)
 
 /**
+ * @template [T=unknown]
  * @param {'POST' | 'PUT' | 'DELETE'} method
  * @param {string} target
  * @param {unknown} [body]
- * @returns {Promise<any>}
+ * @returns {Promise<T>}
  */
 export const change = (method, target, body) => ask(method, target, body)
 
@@ -168,7 +178,13 @@ export function safe(target) {
 
 let renewedAt = Date.now()
 
-/** @param {string} method @param {string} target @param {unknown} [body] */
+/**
+ * @template [T=unknown]
+ * @param {string} method
+ * @param {string} target
+ * @param {unknown} [body]
+ * @returns {Promise<T>}
+ */
 async function ask(method, target, body) {
   await refreshIfDue()
   if (Date.now() - renewedAt > RENEW_EVERY_MS) {
@@ -184,10 +200,11 @@ async function ask(method, target, body) {
 }
 
 /**
+ * @template [T=unknown]
  * @param {string} method
  * @param {string} target
  * @param {unknown} [body]
- * @returns {Promise<any>}
+ * @returns {Promise<T>}
  */
 async function send(method, target, body) {
   /** @type {Record<string, string>} */
@@ -199,6 +216,7 @@ async function send(method, target, body) {
     signal: AbortSignal.timeout(isLong ? LONG_TIMEOUT_MS : TIMEOUT_MS),
   })
   const text = await answer.text()
+  /** @type {T & (Api.ErrorResponse | null)} */
   const json = parsed(text, USER_DATA.test(target))
   if (answer.ok) return json
   // What is refused before the API sees it is refused in plain text.
@@ -228,6 +246,9 @@ async function reach(url, options) {
   }
 }
 
+/** @returns {Promise<Pick<Api.Vhost, 'name'>[]>} */
+export const vhostNames = () => get('vhosts?columns=name')
+
 /**
  * What publishers are held back for want of: `memory`, `disk`.
  * @returns {Promise<string[]>}
@@ -237,7 +258,8 @@ export async function alarms() {
     await get('health/checks/alarms')
     return []
   } catch (error) {
-    const found = error instanceof ApiError ? error.body?.alarms : null
+    const found = error instanceof ApiError
+      ? /** @type {Extract<Api.HealthCheck, { alarms: unknown }> | null} */ (error.body)?.alarms : null
     if (!Array.isArray(found)) throw error
     return found.map((alarm) => alarm.resource)
   }

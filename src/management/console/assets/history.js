@@ -9,7 +9,6 @@ const MINUTE_MS = 60_000
 const MINUTES_10_MS = 600_000
 
 /** @typedef {{ at: number, values: number[] }} Point */
-/** @typedef {{ interval_s: number, timestamps: number[], series: Record<string, number[]> }} Answer */
 
 /** Some series of the broker or of one object. */
 export class History {
@@ -39,8 +38,9 @@ export class History {
     // The broker's default is 10 minutes, which does not depend on the browser's clock.
     const from = last !== undefined ? `&from=${last + 1}`
       : this.spanMs === MINUTES_10_MS ? '' : `&from=${Date.now() - this.spanMs}`
-    /** @type {Answer} */
-    const { timestamps, series } = await get(`${this.path}?series=${this.names.join(',')}${from}`)
+    /** @type {Omit<Api.StatsHistory, 'interval_s'>} */
+    const { timestamps, series } = await /** @type {Promise<Api.StatsHistory>} */ (
+      get(`${this.path}?series=${this.names.join(',')}${from}`))
       .catch((error) => {
         // While nodes are upgraded one by one, an older one may lead, which keeps no history.
         if (error.status === 404) return { timestamps: [], series: {} }

@@ -26,7 +26,7 @@ function open() {
   show(page.refresh ?? null)
 }
 
-/** @param {import('./api.js').User} user */
+/** @param {Api.CurrentUser} user */
 function enter(user) {
   setUser(user)
   showFrame()

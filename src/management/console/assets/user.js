@@ -2,10 +2,10 @@
 
 /** @typedef {'management' | 'policymaker' | 'monitoring' | 'administrator'} Tag */
 
-/** @type {import('./api.js').User} */
+/** @type {Api.CurrentUser} */
 let user = { name: '', tags: [] }
 
-/** @param {import('./api.js').User} next */
+/** @param {Api.CurrentUser} next */
 export function setUser(next) {
   user = next
 }

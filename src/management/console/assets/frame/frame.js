@@ -55,7 +55,9 @@ export function showFrame() {
   fill(document.body, skip, header, sidebar, el('div', { class: 'page' }, stale, main), tabBar, announcements)
   listenToKeys(search.focus)
   // The pages report a broker that does not answer.
-  get('cluster-name').then(({ name }) => setClusterName(name), () => {})
+  /** @type {Promise<Api.ClusterName>} */
+  const cluster = get('cluster-name')
+  cluster.then(({ name }) => setClusterName(name), () => {})
 }
 
 /** @param {import('../routes.js').Route} route @param {import('../routes.js').Page} page */

@@ -12,16 +12,13 @@ const PAGES_MAX = 4
 /** @typedef {import('../ui/icons.js').IconName} IconName */
 /** @typedef {{ name: string, detail: string, href: string, icon: IconName }} Result */
 /** @typedef {{ label: string, total: number, results: Result[] }} Group */
-/**
- * A match of `GET /api/search`. Which fields it has depends on its kind.
- * @typedef {{ name: string, detail: string | null, match: string, vhost: string, connection: string, queue: string,
- *   topic: string, id: string, operator: boolean }} Match
- */
 
 /** @param {string} page @param {Record<string, string>} query */
 const filtered = (page, query) => `${link(page)}?${new URLSearchParams(query)}`
 
-/** @type {Record<string, [label: string, icon: IconName, href: (match: Match) => string]>} */
+/** @typedef {import('../api.js').With<Api.SearchMatch, keyof Api.SearchMatch>} Match each kind reads only its own fields */
+
+/** @type {Record<Api.SearchKind, [label: string, icon: IconName, href: (match: Match) => string]>} */
 const KINDS = {
   queue: ['Queues', 'queue', (m) => link('queues', m.vhost, m.name)],
   stream: ['Streams', 'stream', (m) => link('streams', m.vhost, m.name)],
@@ -46,11 +43,12 @@ const KINDS = {
 /** @param {string} text @returns {Promise<{ groups: Group[], problem?: string }>} */
 async function fromBroker(text) {
   try {
-    /** @type {{ groups: { kind: string, total: number, items: Match[] }[] }} */
+    /** @type {Api.SearchResults} */
     const { groups } = await get(`search?${new URLSearchParams({ q: text })}`)
     return { groups: groups.filter(({ kind }) => kind in KINDS).map(({ kind, total, items }) => {
       const [label, shape, href] = KINDS[kind]
-      return { label, total, results: items.map((match) => ({ name: match.name, icon: shape, href: href(match),
+      return { label, total, results: items.map((match) => ({ name: match.name, icon: shape,
+        href: href(/** @type {Match} */ (match)),
         detail: [match.detail, match.vhost && match.vhost !== '/' && `in ${match.vhost}`].filter(Boolean).join(' · ') })) }
     }) }
   } catch (error) {

@@ -10,24 +10,9 @@ import { serverList } from '../ui/list.js'
 import { rowsOf } from '../ui/table.js'
 import { may } from '../user.js'
 
-/** @typedef {{ action: 'created' | 'changed' | 'deleted' | 'restarted', kind: string, vhost: string, name: string }} Change */
-
-/**
- * The changes of one request.
- * @typedef {object} Entry
- * @property {number} id
- * @property {number} timestamp
- * @property {string} user
- * @property {string} address
- * @property {string} protocol
- * @property {Change[]} changes the first of them
- * @property {number} changes_count
- * @property {boolean} can_undo
- */
-
 const TITLE = 'Audit log'
 
-/** @type {Record<Change['action'], [string, import('../ui/badge.js').Tone]>} */
+/** @type {Record<Api.AuditChange['action'], [string, import('../ui/badge.js').Tone]>} */
 const ACTIONS = { created: ['Created', 'ok'], changed: ['Changed', 'info'], deleted: ['Deleted', 'danger'],
   restarted: ['Restarted', 'info'] }
 
@@ -43,16 +28,16 @@ const KINDS = {
 const COMPONENTS = [{ prefix: 'shovel: ', label: 'Bridge' }, { prefix: 'federation-upstream: ', label: 'Upstream' },
   { prefix: 'federation-upstream-set: ', label: 'Upstream set' }]
 
-/** @param {Change} change */
+/** @param {Api.AuditChange} change */
 const componentOf = ({ kind, name }) => COMPONENTS.find(({ prefix }) => kind === 'parameter' && name.startsWith(prefix))
 
-/** @param {Change} change */
+/** @param {Api.AuditChange} change */
 function kindOf(change) {
   const { kind } = change
   return componentOf(change)?.label ?? KINDS[kind] ?? kind[0].toUpperCase() + kind.slice(1).replaceAll('_', ' ')
 }
 
-/** @param {Change} change */
+/** @param {Api.AuditChange} change */
 function nameOf(change) {
   const component = componentOf(change)
   if (component) return change.name.slice(component.prefix.length)
@@ -60,11 +45,11 @@ function nameOf(change) {
   return change.name || change.vhost || kindOf(change)
 }
 
-/** @param {Change} change */
+/** @param {Api.AuditChange} change */
 const placeOf = (change) => change.vhost && change.name && change.kind !== 'vhost'
   ? `${kindOf(change)} in ${change.vhost}` : kindOf(change)
 
-/** @param {Change} change */
+/** @param {Api.AuditChange} change */
 const actionOf = ({ action }) => badge(...ACTIONS[action])
 
 /** @returns {import('../routes.js').Page} */
@@ -77,7 +62,7 @@ export function auditLog() {
     what: 'changes', path: () => 'activity', sort: 'id', isReverse: true,
     placeholder: 'Filter by name, user or address',
     kinds: [{ name: 'restorable', label: 'Restorable', query: 'having=can_undo' }],
-    key: (/** @type {Entry} */ entry) => `${entry.id} ${entry.changes_count} ${entry.can_undo}`,
+    key: (/** @type {Api.AuditEntry} */ entry) => `${entry.id} ${entry.changes_count} ${entry.can_undo}`,
     columns: [
       { label: 'Time', text: (e) => date(e.timestamp), note: (e) => ago(e.timestamp), sort: 'id', isWide: true },
       { label: 'Action', content: (e) => actionOf(e.changes[0]) },
@@ -97,10 +82,10 @@ export function auditLog() {
     'The last 1,000 changes since this node became the leader. The broker’s log has all of them.' }
 }
 
-/** @param {Entry} entry */
+/** @param {Api.AuditEntry} entry */
 function changesOf({ changes, changes_count: all }) {
   const rows = rowsOf({
-    caption: 'Changes', key: (/** @type {Change} */ change) => JSON.stringify(change),
+    caption: 'Changes', key: (/** @type {Api.AuditChange} */ change) => JSON.stringify(change),
     columns: [{ label: 'Action', content: actionOf }, { label: 'Resource', text: nameOf, note: placeOf }],
   })
   rows.update(changes)
@@ -108,7 +93,7 @@ function changesOf({ changes, changes_count: all }) {
     el('p', { class: 'muted' }, `The first ${count(changes.length)} of ${count(all)} changes.`)]
 }
 
-/** @param {Entry} entry */
+/** @param {Api.AuditEntry} entry */
 function details(entry) {
   const { timestamp, user, address, protocol } = entry
   inform({ title: 'Change details', content: [
@@ -116,14 +101,14 @@ function details(entry) {
     ...changesOf(entry)] })
 }
 
-/** @param {Entry} entry */
+/** @param {Api.AuditEntry} entry */
 function restore(entry) {
   ask({
     title: 'Restore deleted definitions', action: 'Restore', done: 'Restored.',
     content: [...changesOf(entry),
       notice('info', 'Definitions and bindings are restored as they were. Messages are not restored.')],
     requests: () => [{ method: 'POST', path: `activity/${entry.id}/undo` }],
-    check: ([answer]) => answer?.left_out?.length
+    check: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => answer?.left_out?.length
       ? `${counted(answer.left_out.length, 'definition')} could not be restored: ${answer.left_out[0].reason}`
       : null,
   })

@@ -1,6 +1,6 @@
 // Export and import of definitions.
 
-import { get, path } from '../api.js'
+import { get, path, vhostNames } from '../api.js'
 import { el, field, fill, select } from '../dom.js'
 import { count, counted } from '../format.js'
 import { stringifyJson } from '../json.js'
@@ -9,17 +9,6 @@ import { actions, button } from '../ui/button.js'
 import { card, grid, notice, properties } from '../ui/card.js'
 import { ask } from '../ui/dialog.js'
 import { localList } from '../ui/list.js'
-
-/**
- * What the broker left out of an import.
- * @typedef {object} LeftOut
- * @property {string} section
- * @property {Record<string, unknown>} object
- * @property {string | null} field
- * @property {string} code
- * @property {string} reason
- * @property {string} action
- */
 
 /** @type {Record<string, string>} those whose name in the document is not the label */
 const SECTIONS = { vhosts: 'Virtual hosts', topics: 'SNS topics', subscriptions: 'SNS subscriptions',
@@ -43,7 +32,7 @@ const labelOf = (section) => Object.hasOwn(SECTIONS, section) ? SECTIONS[section
 export function definitions() {
   const result = outcome()
   const [from, to] = [scope('Export from'), scope('Import into')]
-  get('vhosts?columns=name').then((all) => [from, to].forEach((one) => one.offer(all)), () => {})
+  vhostNames().then((all) => [from, to].forEach((one) => one.offer(all)), () => {})
   const file = el('input', { type: 'file', accept: '.json,application/json' })
   const error = el('p', { class: 'error', role: 'alert' })
 
@@ -106,7 +95,7 @@ async function read(file) {
  * @param {{ text: string, document: Record<string, unknown> }} content
  * @param {string} name
  * @param {string} target
- * @param {(leftOut: LeftOut[]) => void} show
+ * @param {(leftOut: Api.LeftOut[]) => void} show
  */
 function confirm({ text, document }, name, target, show) {
   /** @type {[string, string][]} */
@@ -121,18 +110,18 @@ function confirm({ text, document }, name, target, show) {
         'Existing queues and exchanges are not changed.')],
     // The text as it is: JavaScript would round large integers.
     requests: () => [{ method: 'POST', path: target, body: text, file: name }],
-    then: ([answer]) => show(answer?.left_out ?? []),
+    then: (/** @type {(Api.ImportReport | null)[]} */ [answer]) => show(answer?.left_out ?? []),
   })
 }
 
 /** The result of the last import. */
 function outcome() {
   const node = el('section', { class: 'slot stack', tabindex: '-1' })
-  /** @type {LeftOut[]} */
+  /** @type {Api.LeftOut[]} */
   let entries = []
   const list = localList({
     what: 'skipped definitions', title: 'Skipped definitions', load: () => entries, sort: 'section',
-    placeholder: 'Filter', key: (/** @type {LeftOut} */ entry) => JSON.stringify(entry), empty: el('div'),
+    placeholder: 'Filter', key: (/** @type {Api.LeftOut} */ entry) => JSON.stringify(entry), empty: el('div'),
     columns: [
       { label: 'Definition', text: (e) => [...Object.values(e.object), e.field].filter(Boolean).join(' · '),
         note: (e) => labelOf(e.section), sort: 'section' },
@@ -140,10 +129,10 @@ function outcome() {
     ],
   })
 
-  /** @param {LeftOut[]} leftOut */
+  /** @param {Api.LeftOut[]} leftOut */
   function show(leftOut) {
     // The API also lists what it has imported and paused.
-    const isPaused = (/** @type {LeftOut} */ { object, code, field }) =>
+    const isPaused = (/** @type {Api.LeftOut} */ { object, code, field }) =>
       PAUSED.some(({ component }) => component === object.component) && code === 'unsupported' && field === 'value'
     entries = leftOut.filter((entry) => !isPaused(entry))
     const paused = PAUSED.map(({ component, what, advice }) => {

@@ -12,22 +12,7 @@ import { rowsOf } from '../ui/table.js'
 import { may } from '../user.js'
 import { ENCRYPTION_FINDINGS, findingNotices, getFindings } from './overview/findings.js'
 
-/** @typedef {{ id: string, created_at: number, master_key: string, active: boolean, files: number, bytes: number }} Key */
-/** @typedef {{ key: Key | null, files: number, bytes: number }} Row without a key, the files that are not encrypted */
-
-/**
- * A node that is unreachable, or runs an earlier release, has no keys and no sizes.
- * @typedef {object} Node
- * @property {string} name
- * @property {keyof typeof STATES} state
- * @property {string | null} error
- * @property {Key[]} [keys]
- * @property {number} [plain_files]
- * @property {number} [plain_bytes]
- * @property {number} [encrypted_bytes]
- * @property {number} [remaining_bytes]
- * @property {number} [percent_done]
- */
+/** @typedef {{ key: Api.DataKeyUsage | null, files: number, bytes: number }} Row without a key, the files that are not encrypted */
 
 const TITLE = 'Encryption'
 const ABOUT = { kind: 'node' }
@@ -41,13 +26,13 @@ const STATES = /** @type {const} */ ({
   unreachable: ['Unreachable', 'danger'],
 })
 
-/** @param {Node} node */
+/** @param {Api.NodeEncryption} node */
 const isConverting = ({ state }) => state.endsWith('crypting')
 
-/** @param {Node} node */
+/** @param {Api.NodeEncryption} node */
 const hasActiveKey = ({ keys = [] }) => keys.some((key) => key.active)
 
-/** @param {Node['state']} state */
+/** @param {Api.NodeEncryption['state']} state */
 const stateBadge = (state) => status(STATES[state][0], STATES[state][1])
 
 /** @returns {import('../routes.js').Page} */
@@ -59,7 +44,7 @@ export function encryption() {
   const [notices, body, numbers, cards, setup] = [slot(), slot(), stats(), stack(), setupCard()]
   /** @type {Map<string, ReturnType<typeof nodeCard>>} */
   const shown = new Map()
-  /** @type {Node[]} */
+  /** @type {Api.NodeEncryption[]} */
   let nodes = []
   const rotations = [
     button('Rotate master key', () => rotateMasterKey(nodes), { tag: 'administrator', icon: 'key' }),
@@ -93,8 +78,9 @@ export function encryption() {
   }
 }
 
-/** @returns {Promise<{ nodes: Node[] } | null>} `null` if the leader runs an earlier release */
-const getStatus = () => get('encryption').catch((error) => error.status === 404 ? null : Promise.reject(error))
+/** @returns {Promise<Api.EncryptionReport | null>} `null` if the leader runs an earlier release */
+const getStatus = () => /** @type {Promise<Api.EncryptionReport>} */ (get('encryption'))
+  .catch((error) => error.status === 404 ? null : Promise.reject(error))
 
 function setupCard() {
   const step = (/** @type {string} */ text, /** @type {import('../dom.js').Child} */ code = null) =>
@@ -111,7 +97,7 @@ function setupCard() {
       step('Restart the nodes one by one. Existing data is encrypted in the background.')))
 }
 
-/** @param {Node[]} nodes @returns {import('../ui/card.js').Stat[]} */
+/** @param {Api.NodeEncryption[]} nodes @returns {import('../ui/card.js').Stat[]} */
 function summary(nodes) {
   const sum = (/** @type {'encrypted_bytes' | 'plain_bytes'} */ name) =>
     nodes.reduce((total, node) => total + (node[name] ?? 0), 0)
@@ -145,7 +131,7 @@ function nodeCard(name) {
 
   keys.node.classList.add('data-keys')
 
-  /** @param {Node} node */
+  /** @param {Api.NodeEncryption} node */
   function update(node) {
     const { plain_files: files = 0, plain_bytes: size = 0, error } = node
     patch(state, stateBadge(node.state))
@@ -160,7 +146,7 @@ function nodeCard(name) {
   return { node: card({ title: name, actions: [state], isFlush: true }, messages, keys.node), update }
 }
 
-/** @param {Node} node */
+/** @param {Api.NodeEncryption} node */
 function progress({ state, percent_done: percent = 0, remaining_bytes: left = 0 }) {
   const label = `${STATES[state][0]} existing files`
   return el('div', { class: 'meter ok' }, el('span', {}, label),
@@ -168,18 +154,18 @@ function progress({ state, percent_done: percent = 0, remaining_bytes: left = 0 
     el('progress', { 'aria-label': label, max: 100, value: percent }))
 }
 
-/** @param {Node[]} nodes */
+/** @param {Api.NodeEncryption[]} nodes */
 const rotateDataKey = (nodes) => rotate(nodes, 'data',
   el('p', {}, 'New data is encrypted with a new key at once. Existing files are re-encrypted in the background, ',
     'and the old key is then deleted. Clients are not interrupted.'))
 
-/** @param {Node[]} nodes */
+/** @param {Api.NodeEncryption[]} nodes */
 const rotateMasterKey = (nodes) => rotate(nodes, 'master',
   el('p', {}, 'The data keys are re-encrypted with the current master key: the first line of the key file, or the latest ',
     'version in the key service. Put the new key there first. No data is rewritten.'),
   notice('info', 'Keep the previous master key as long as you keep backups that were made with it.'))
 
-/** @param {Node[]} nodes @param {'data' | 'master'} kind @param {...import('../dom.js').Child} explanation */
+/** @param {Api.NodeEncryption[]} nodes @param {'data' | 'master'} kind @param {...import('../dom.js').Child} explanation */
 function rotate(nodes, kind, ...explanation) {
   const target = select({}, [['', `All ${counted(nodes.length, 'node')}`], ...nodes.filter(hasActiveKey).map((node) => node.name)])
   ask({

@@ -2,7 +2,7 @@
 //
 // They are stored like the messages of a queue, so the API pages by a cursor and does not count or sort them.
 
-import { get, path } from '../api.js'
+import { get, path, vhostNames } from '../api.js'
 import { el, fill, select, setText } from '../dom.js'
 import { bytes, count, counted, date, duration } from '../format.js'
 import { refreshNow } from '../poll.js'
@@ -12,21 +12,9 @@ import { ask } from '../ui/dialog.js'
 import { icon } from '../ui/icons.js'
 import { rowsOf } from '../ui/table.js'
 
-/**
- * @typedef {object} Job
- * @property {string} id
- * @property {string} destination
- * @property {number} next_at
- * @property {number} period
- * @property {number} repeat
- * @property {string | null} cron
- * @property {number} fired
- * @property {number} payload_bytes
- */
-
 const PAGE_SIZE = 100
 
-/** @param {Job} job */
+/** @param {Api.ScheduledMessage} job */
 function schedule({ cron, period, repeat }) {
   const every = period < 1000 ? `${period} ms` : duration(period / 1000)
   const repeats = repeat === 0 ? null : repeat < 0 ? `Every ${every}` : `${count(repeat + 1)} times, every ${every}`
@@ -35,14 +23,14 @@ function schedule({ cron, period, repeat }) {
 
 /** @param {() => string} vhost */
 function jobRows(vhost) {
-  /** @param {Job} job */
+  /** @param {Api.ScheduledMessage} job */
   const remove = (job) => ask({
     title: 'Delete this scheduled message?', action: 'Delete', isDangerous: true, done: 'Scheduled message deleted.',
     content: [el('p', {}, `It will no longer be delivered to ${job.destination}.`)],
     requests: () => [{ method: 'DELETE', path: path`scheduled/${vhost()}/${job.id}` }],
   })
   return rowsOf({
-    caption: 'Scheduled messages', key: (/** @type {Job} */ job) => job.id,
+    caption: 'Scheduled messages', key: (/** @type {Api.ScheduledMessage} */ job) => job.id,
     empty: emptyState({ icon: 'clock', title: 'No scheduled messages',
       text: 'JMS, STOMP and AMQP 1.0 clients schedule messages with a delay, a period or a cron expression.' }),
     columns: [
@@ -105,8 +93,7 @@ export function scheduled() {
 
   async function refresh() {
     if (vhost.options.length === 0) {
-      /** @type {{ name: string }[]} */
-      const all = await get('vhosts?columns=name')
+      const all = await vhostNames()
       fill(vhost, ...all.map(({ name }) => el('option', { value: name, selected: name === '/' }, name)))
       vhost.hidden = all.length < 2
       if (all.length === 0) return rows.update([], emptyState({ icon: 'lock', title: 'You have no virtual hosts' }))
@@ -114,7 +101,7 @@ export function scheduled() {
     const asked = starts
     const words = new URLSearchParams({ count: String(PAGE_SIZE), from: String(asked.at(-1)),
       ...destination && { destination } })
-    /** @type {{ jobs: Job[], next: number | null }} */
+    /** @type {Api.ScheduledPage} */
     const page = await get(`${path`scheduled/${vhost.value}`}?${words}`)
     if (asked !== starts) return
     if (page.jobs.length === 0 && starts.length > 1) return turn([0])

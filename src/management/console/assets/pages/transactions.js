@@ -9,20 +9,7 @@ import { emptyState } from '../ui/card.js'
 import { ask } from '../ui/dialog.js'
 import { serverList } from '../ui/list.js'
 
-/**
- * @typedef {object} Transaction
- * @property {string} vhost
- * @property {string} user
- * @property {string} xid
- * @property {'prepared' | 'committed' | 'rolled back'} state
- * @property {number} prepared_at
- * @property {number} messages_published
- * @property {number} messages_consumed
- * @property {{ routing_key: string, messages: number }[]} published
- * @property {{ queue: string, messages: number }[]} consumed
- */
-
-/** @param {Transaction} transaction */
+/** @param {Api.XaTransaction} transaction */
 const statusOf = ({ state }) => state === 'prepared' ? status('Prepared', 'warning')
   : status(state === 'committed' ? 'Committed' : 'Rolled back', 'neutral')
 
@@ -31,7 +18,7 @@ export function transactions() {
   const { content, refresh } = serverList({
     // The oldest come first: those are the abandoned ones.
     path: () => 'transactions', what: 'transactions', sort: 'prepared_at', placeholder: 'Filter by XID or user',
-    key: (/** @type {Transaction} */ t) => JSON.stringify([t.vhost, t.user, t.xid, t.state]),
+    key: (/** @type {Api.XaTransaction} */ t) => JSON.stringify([t.vhost, t.user, t.xid, t.state]),
     columns: [
       { label: 'XID', content: (t) => el('code', { class: 'condition' }, t.xid), sort: 'xid' },
       { label: 'Status', content: statusOf },
@@ -50,7 +37,7 @@ export function transactions() {
     description: 'Prepared XA transactions. Complete one here only if its coordinator will not return.' }
 }
 
-/** @param {Transaction} t */
+/** @param {Api.XaTransaction} t */
 function outcomes(t) {
   const own = path`transactions/${t.vhost}/${t.user}/${t.xid}`
   /** @param {string} action @param {string} effect @param {string} done @param {string} [step] */

@@ -17,6 +17,7 @@ import { announce } from './toast.js'
  */
 
 /**
+ * @template T the response to each request
  * @typedef {object} Question
  * @property {string} title
  * @property {import('../dom.js').Child[]} content what will happen, and fields
@@ -29,9 +30,9 @@ import { announce } from './toast.js'
  * @property {boolean} [isBatch] the requests are independent: a refusal becomes an answer, as an `ApiError`,
  *   and closing the dialog skips the rest
  * @property {string} done what is said afterwards; nothing if it is empty
- * @property {(answers: any[]) => string | null} [check] why it did not do what it was for, though the
+ * @property {(answers: T[]) => string | null} [check] why it did not do what it was for, though the
  *   broker refused nothing
- * @property {(answers: any[]) => void} [then] opens another page, say; without it this one is refreshed
+ * @property {(answers: T[]) => void} [then] opens another page, say; without it this one is refreshed
  */
 
 /**
@@ -72,7 +73,11 @@ function present(content, isWide) {
   return dialog
 }
 
-/** A dialog that makes a change. @param {Question} question */
+/**
+ * A dialog that makes a change.
+ * @template [T=unknown]
+ * @param {Question<T>} question
+ */
 export function ask(question) {
   const { title, content, action, isDangerous, isWide, isBatch, typed, requests, done, check, then } = question
   const typing = el('input', { autocomplete: 'off', spellcheck: 'false', required: true })
@@ -107,13 +112,14 @@ export function ask(question) {
     fill(error)
     /** @type {Request[]} */
     let all = []
+    /** @type {T[]} */
     const answers = []
     try {
       all = requests()
       for (const { method, path, body } of all) {
         if (isBatch && !dialog.open) break
         if (isBatch && all.length > 1) setText(submit, `${answers.length} of ${all.length} done`)
-        answers.push(await change(method, path, body).catch((failure) => {
+        answers.push(await /** @type {Promise<T>} */ (change(method, path, body)).catch((failure) => {
           if (isBatch && [400, 404].includes(failure.status)) return failure
           // One of several may be gone, by an earlier try or by others. The rest is still to be deleted.
           if (all.length > 1 && method === 'DELETE' && failure.status === 404) return null

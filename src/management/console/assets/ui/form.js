@@ -1,6 +1,6 @@
 // Inputs for dialogs. Each has a `node` and a `value()`, which throws an error that names the field.
 
-import { get } from '../api.js'
+import { get, vhostNames } from '../api.js'
 import { el, field, fill, select } from '../dom.js'
 import { exactNumber, isLarge, parseJson, stringifyJson, typeOf } from '../json.js'
 import { icon } from './icons.js'
@@ -244,9 +244,10 @@ export function picker(label, path, { value, hint, placeholder, isRequired } = {
   async function suggest() {
     const name = input.value
     const words = new URLSearchParams({ page: '1', page_size: '20', name, columns: 'name' })
-    const answer = await get(`${path()}${path().includes('?') ? '&' : '?'}${words}`).catch(() => [])
-    /** @type {{ name: string }[]} parameters are not paged */
-    const items = answer.items ?? answer
+    /** @type {Promise<Api.Page<{ name: string }> | Api.Parameter[]>} parameters are not paged */
+    const request = get(`${path()}${path().includes('?') ? '&' : '?'}${words}`)
+    const answer = await request.catch(() => [])
+    const items = Array.isArray(answer) ? answer : answer.items
     if (name === input.value) fill(suggestions, ...items.map(({ name }) => name && el('option', { value: name })))
   }
   const node = field(label, input, hint)
@@ -256,8 +257,7 @@ export function picker(label, path, { value, hint, placeholder, isRequired } = {
 
 /** The virtual host of something new. Hidden if there is only one. @param {string} [initial] */
 export async function vhostField(initial) {
-  /** @type {{ name: string }[]} */
-  const all = await get('vhosts?columns=name')
+  const all = await vhostNames()
   if (all.length === 0) throw new Error('You have no permissions in any virtual host.')
   const input = select({}, all.map(({ name }) => name), initial || '/')
   const node = field('Virtual host', input)

@@ -9,28 +9,13 @@ import { announce } from './toast.js'
 
 const INTERVAL_MS = 500
 
-/**
- * @typedef {object} Job
- * @property {string} id
- * @property {'running' | 'stopping' | 'stopped' | 'done' | 'failed'} state
- * @property {'delete' | 'move' | 'copy' | 'return'} do
- * @property {number} messages in the queue when it began
- * @property {number} done
- * @property {Record<string, number>} [done_to]
- * @property {number} [looked_at]
- * @property {Left[]} [left]
- * @property {string} [reason]
- *
- * @typedef {{ messages: number, to: string | null, reason: string }} Left
- */
-
 const TITLES = { delete: 'Delete messages', move: 'Move messages', copy: 'Copy messages', return: 'Redrive messages' }
 const DONE = { delete: 'Deleted', move: 'Moved', copy: 'Copied', return: 'Redrove' }
 
-/** @param {Job} job */
+/** @param {Api.JobStatus} job */
 const isOver = ({ state }) => state !== 'running' && state !== 'stopping'
 
-/** @param {Job} job */
+/** @param {Api.JobStatus} job */
 function result(job) {
   const targets = Object.entries(job.done_to ?? {})
   const where = targets.length > 1 ? `: ${targets.map(([queue, n]) => `${count(n)} to ${queue}`).join(', ')}`
@@ -40,13 +25,13 @@ function result(job) {
   return `${DONE[job.do]} ${counted(job.done, 'message')}${where}.${end}`
 }
 
-/** The messages that a job leaves where they are, and why. @param {Left[]} left */
+/** The messages that a job leaves where they are, and why. @param {Api.SkippedMessages[]} left */
 export const skipped = (left) => left.length === 0 ? null : el('ul', {}, ...left.map(
   ({ messages, to, reason }) => el('li', {}, `${counted(messages, 'message')}${to ? ` for ${to}` : ''} skipped: ${reason}.`)))
 
 /**
  * Shows a job until it is over. One that has succeeded at once is only announced.
- * @param {Job} job
+ * @param {Api.JobStatus} job
  * @param {() => void} onChange called now, and again when a running job ends or its dialog is closed
  */
 export function follow(job, onChange) {
@@ -61,7 +46,7 @@ export function follow(job, onChange) {
   const dialog = inform({ title: TITLES[job.do], content: [bar, words, left] })
   dialog.querySelector('.buttons')?.prepend(stop)
 
-  /** @param {Job} now */
+  /** @param {Api.JobStatus} now */
   function show(now) {
     bar.hidden = stop.hidden = isOver(now)
     bar.max = Math.max(1, now.messages)
@@ -76,8 +61,9 @@ export function follow(job, onChange) {
     while (!isOver(now) && dialog.isConnected) {
       await new Promise((resolve) => setTimeout(resolve, INTERVAL_MS))
       // A job survives a missed answer, but not the node that runs it.
-      now = await get(path`jobs/${job.id}`).catch((error) => error.status !== 404 ? now : { ...now,
-        state: /** @type {const} */ ('failed'), reason: 'the node has stopped or is no longer the leader' })
+      now = await /** @type {Promise<Api.JobStatus>} */ (get(path`jobs/${job.id}`))
+        .catch((error) => error.status !== 404 ? now : { ...now,
+          state: /** @type {const} */ ('failed'), reason: 'the node has stopped or is no longer the leader' })
       show(now)
     }
     onChange()

@@ -1,7 +1,7 @@
 // Tables with a filter, sorting and paging. The broker does that work, or the browser for short lists.
 
 import { query, setQuery } from '../address.js'
-import { get } from '../api.js'
+import { get, vhostNames } from '../api.js'
 import { el, select, setText } from '../dom.js'
 import { count } from '../format.js'
 import { refreshNow } from '../poll.js'
@@ -37,7 +37,7 @@ const TYPING_MS = 150
 /**
  * One page, as the API answers it.
  * @template Row
- * @typedef {{ items: Row[], total_count: number, filtered_count: number, page_count: number, matches?: Row[] }} Paged
+ * @typedef {Pick<Api.Page<Row>, 'items' | 'total_count' | 'filtered_count' | 'page_count'> & { matches?: Row[] }} Paged
  */
 
 /**
@@ -46,7 +46,7 @@ const TYPING_MS = 150
  * @property {string} what the rows, in the plural: "queues"
  * @property {(import('./table.js').Column<Row> | false)[]} columns
  * @property {(row: Row) => string} key
- * @property {string} sort
+ * @property {import('./table.js').Field<Row>} sort
  * @property {boolean} [isReverse]
  * @property {HTMLElement} empty shown if there are no rows at all; see `emptyState`
  * @property {string} [title] of the card, if the page or the tab does not say it
@@ -64,7 +64,7 @@ const TYPING_MS = 150
 
 /**
  * A list that the broker filters, sorts and pages, by the parameters of RabbitMQ's API.
- * @template Row
+ * @template [Row=unknown]
  * @param {Options<Row> & { path: (vhost: string) => string }} options `path` may have a query
  */
 export function serverList(options) {
@@ -78,6 +78,7 @@ export function serverList(options) {
     const merged = new URLSearchParams(all.filter(Boolean).join('&'))
     // The API takes each of these once, with commas.
     for (const key of ['having', 'without']) if (merged.has(key)) merged.set(key, merged.getAll(key).join())
+    /** @type {Api.Page<Row> | Row[]} */
     const answer = await get(`${path}?${merged}`)
     // An older leader does not page every list.
     return Array.isArray(answer) ? pageOf(answer, options, selection) : answer
@@ -86,7 +87,7 @@ export function serverList(options) {
 
 /**
  * A list whose rows come all at once. Only for what cannot grow to many thousands.
- * @template Row
+ * @template [Row=unknown]
  * @param {Options<Row> & { load: (selection: Selection) => Row[] | Promise<Row[]> }} options
  */
 export function localList(options) {
@@ -174,7 +175,7 @@ function list(options, fetchPage) {
   return { node, content: [node], refresh, selection: /** @type {Readonly<Selection>} */ (selection) }
 }
 
-/** What the address asks for. @param {Options<any>} options @returns {Selection} */
+/** What the address asks for. @template Row @param {Options<Row>} options @returns {Selection} */
 function selected({ sort, isReverse = false, prefix = '' }) {
   const all = query()
   const read = (/** @type {string} */ name) => all.get(prefix + name) ?? ''
@@ -185,7 +186,7 @@ function selected({ sort, isReverse = false, prefix = '' }) {
   }
 }
 
-/** @param {Options<any>} options @param {Selection} initial @param {(changes: Partial<Selection>) => void} change */
+/** @template Row @param {Options<Row>} options @param {Selection} initial @param {(changes: Partial<Selection>) => void} change */
 function toolbar({ what, placeholder, hasVhosts, kinds = [], toggle, actions = [] }, initial, change) {
   /** @type {number | undefined} */
   let typing
@@ -234,7 +235,7 @@ export function segments(label, choices, initial, onChoice) {
 function vhostFilter(chosen, onChoice) {
   const node = select({ 'aria-label': 'Virtual host', hidden: !chosen, onchange: () => onChoice(node.value) },
     [['', 'All virtual hosts'], ...(chosen ? [chosen] : [])], chosen)
-  get('vhosts?columns=name').then((/** @type {{ name: string }[]} */ all) => {
+  vhostNames().then((all) => {
     const others = all.filter(({ name }) => name !== chosen)
     for (const { name } of others) node.append(el('option', { value: name }, name))
     node.hidden = all.length < 2 && !chosen

@@ -33,7 +33,7 @@ export function explained({ content, refresh }) {
 
 /**
  * The actions, badges and content of a page, which appear once its object is loaded.
- * @template T
+ * @template [T=unknown]
  * @param {object} options
  * @param {string} options.what in sentence case: "Topic"
  * @param {string} options.path below `api/`

@@ -6,8 +6,16 @@ import { card, emptyState } from './card.js'
 /** @typedef {import('../dom.js').Child} Child */
 
 /**
+ * The name of a field of `Row`; nested fields are separated by dots.
+ * @template Row
+ * @typedef {{ [Key in keyof Row & string]: Key | (NonNullable<Row[Key]> extends string | number | boolean | unknown[]
+ *   ? never : `${Key}.${Field<NonNullable<Row[Key]>>}`) }[keyof Row & string]} Field
+ */
+
+/**
  * A column has one of `text`, `content` and `control`.
  * @template Row
+ * @template {string} [Sort=NoInfer<Field<Row>>] a parameter, so that the column also fits rows with more fields
  * @typedef {object} Column
  * @property {string} label
  * @property {(row: Row) => string} [text]
@@ -20,7 +28,7 @@ import { card, emptyState } from './card.js'
  * @property {string} [isFor] what a screen reader calls a column without a label
  * @property {boolean} [isTick]
  * @property {boolean} [isWide] left out on phones
- * @property {string} [sort] the field that the column is sorted by; nested fields are separated by dots
+ * @property {Sort} [sort]
  */
 
 /**
@@ -107,12 +115,12 @@ export function table({ description, actions, hasHeading = true, ...options }) {
   return { node: card({ title, description, actions, isFlush: true }, rows.node), update: rows.update }
 }
 
-/** @param {Column<any>} column */
+/** @template Row @param {Column<Row>} column */
 const classes = ({ label, isNumber, isWide, isTick }) =>
   [isNumber && 'number', isWide && 'wide', isTick ? 'tick' : !label && 'row-actions']
     .filter(Boolean).join(' ') || null
 
-/** @param {Column<any>} column @param {((field: string) => void) | undefined} onSort */
+/** @template Row @param {Column<Row>} column @param {((field: string) => void) | undefined} onSort */
 function heading(column, onSort) {
   const { label, sort } = column
   const content = sort && onSort
@@ -121,7 +129,7 @@ function heading(column, onSort) {
   return el('th', { scope: 'col', class: classes(column) }, content)
 }
 
-/** @param {Column<any>} column @param {any} row @param {HTMLElement} td */
+/** @template Row @param {Column<Row>} column @param {Row} row @param {HTMLElement} td */
 function write({ text, href, note, content, draw }, row, td) {
   draw?.(row, td)
   if (content) patch(td, content(row))

@@ -12,17 +12,6 @@ import { ask, inform } from '../../ui/dialog.js'
 import { picker } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 
-/**
- * @typedef {object} AccessKey
- * @property {string} id
- * @property {string} user
- * @property {boolean} active
- * @property {boolean} usable
- * @property {number | null} created_at
- * @property {number | null} last_used_at
- * @property {boolean} [loopback_only] the built-in key for development
- */
-
 /** @param {string} [user] only this user's keys @returns {import('../../ui/tabs.js').View} */
 export function accessKeys(user) {
   const isForAll = user === undefined
@@ -30,7 +19,7 @@ export function accessKeys(user) {
     what: 'access keys', sort: isForAll ? 'user' : 'id', placeholder: isForAll ? 'Filter by ID or user' : 'Filter by ID',
     path: () => isForAll ? 'access-keys' : path`access-keys?user=${user}`,
     // The buttons of a row are built once, and depend on its state.
-    key: (/** @type {AccessKey} */ key) => JSON.stringify([key.id, key.user, key.active]),
+    key: (/** @type {Api.AccessKey} */ key) => JSON.stringify([key.id, key.user, key.active]),
     kinds: isForAll ? [{ name: 'disabled', label: 'Disabled', query: 'without=active' }] : [],
     actions: [button('Create access key', () => create(user), { icon: 'key' })],
     empty: emptyState({ icon: 'key', title: 'No access keys',
@@ -55,7 +44,7 @@ export function accessKeys(user) {
   })
 }
 
-/** @param {AccessKey} key */
+/** @param {Api.AccessKey} key */
 function identify({ id, active, usable, loopback_only: isBuiltIn }) {
   const note = isBuiltIn ? 'Built in, localhost only' : active && !usable && 'Cannot be decrypted, or its user cannot log in'
   return el('div', {}, el('code', { class: 'key-id' }, id), note && el('small', { class: 'cell' }, note))
@@ -68,15 +57,16 @@ function create(owner) {
     title: 'Create access key', action: 'Create access key', done: 'Access key created.',
     content: [el('p', {}, `Requests that are signed with the key have the permissions of ${owner ?? 'its user'}.`),
       owner === undefined && user.node],
-    requests: () => [{ method: 'POST', path: 'access-keys', body: { user: owner ?? user.value() } }],
-    then: ([key]) => {
+    requests: () => [{ method: 'POST', path: 'access-keys',
+      body: /** @satisfies {Api.CreateAccessKey} */ ({ user: owner ?? user.value() }) }],
+    then: (/** @type {Api.CreatedAccessKey[]} */ [key]) => {
       showSecret(key)
       refreshNow()
     },
   })
 }
 
-/** @param {{ id: string, secret: string, user: string }} key */
+/** @param {Api.CreatedAccessKey} key */
 function showSecret({ id, secret, user }) {
   inform({ title: `New access key of ${user}`, isWide: true, content: [
     notice('warning', 'Copy the secret now. It is not shown again.'),
@@ -85,18 +75,19 @@ function showSecret({ id, secret, user }) {
     codeBlock(`export AWS_ACCESS_KEY_ID=${id}\nexport AWS_SECRET_ACCESS_KEY=${secret}`, 'environment variables')] })
 }
 
-/** @param {AccessKey} key */
+/** @param {Api.AccessKey} key */
 function setActive({ id, user, active }) {
   const action = active ? 'Disable' : 'Enable'
   ask({
     title: `${action} access key ${id}?`, action, done: `Access key ${action.toLowerCase()}d.`,
     content: [el('p', {}, `Requests that ${user} signs with it are `,
       active ? 'refused until it is enabled again.' : 'accepted again.')],
-    requests: () => [{ method: 'PUT', path: path`access-keys/${id}`, body: { active: !active } }],
+    requests: () => [{ method: 'PUT', path: path`access-keys/${id}`,
+      body: /** @satisfies {Api.UpdateAccessKey} */ ({ active: !active }) }],
   })
 }
 
-/** @param {AccessKey} key */
+/** @param {Api.AccessKey} key */
 function revoke({ id, user }) {
   ask({
     title: `Revoke access key ${id}?`, action: 'Revoke', isDangerous: true, done: 'Access key revoked.',

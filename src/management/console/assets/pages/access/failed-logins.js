@@ -9,10 +9,7 @@ import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { localList } from '../../ui/list.js'
 
-/**
- * @typedef {{ username: string, remote_address: string, protocol: string, auth_attempts_failed: number,
- *   auth_attempts_succeeded: number, last_failed: number }} Source
- */
+/** @typedef {import('../../api.js').With<Api.LoginAttemptsBySource, 'last_failed'>} Failure */
 
 /** The leader answers for any node name. */
 const PATH = 'auth/attempts/leader/source'
@@ -21,8 +18,8 @@ const PATH = 'auth/attempts/leader/source'
 export function failedLogins() {
   return localList({
     what: 'failed logins', sort: 'last_failed', isReverse: true, placeholder: 'Filter by user or address',
-    load: () => get(PATH),
-    key: (/** @type {Source} */ one) => JSON.stringify([one.username, one.remote_address, one.protocol]),
+    load: () => /** @type {Promise<Failure[]>} */ (get(PATH)),
+    key: (/** @type {Failure} */ one) => JSON.stringify([one.username, one.remote_address, one.protocol]),
     actions: [button('Reset counters', reset, { icon: 'eraser', tag: 'administrator' })],
     empty: emptyState({ icon: 'shield', title: 'No failed logins', text: 'Counted since the leader started.' }),
     columns: [

@@ -7,32 +7,19 @@ import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { jsonField, pairsField, picker, row, secondsField, vhostField } from '../../ui/form.js'
 
-/**
- * A user with IAM policies, or a role.
- * @typedef {object} Principal
- * @property {string} name
- * @property {string | null} vhost
- * @property {Record<string, object>} policies
- * @property {Record<string, string>} [tags]
- */
-/**
- * @typedef {Principal & { vhost: string, user: string | null, trust_policy: object,
- *   max_session_duration: number }} Role
- */
-
 /** @param {object} statement */
 const example = (statement) => ({ Version: '2012-10-17', Statement: [{ Effect: 'Allow', ...statement }] })
 const POLICY = example({ Action: ['sqs:GetQueueUrl', 'sqs:SendMessage'], Resource: 'arn:aws:sqs:*:*:QUEUE' })
 const TRUST = example({ Action: 'sts:AssumeRole', Principal: { AWS: 'arn:aws:iam::000000000000:user/USER' } })
 
-/** @param {Principal | Role} owner */
-const pathOf = (owner) => 'trust_policy' in owner
+/** @param {Api.IamUser | Api.IamRole} owner */
+const pathOf = (owner) => /** @satisfies {keyof Api.IamRole} */ ('trust_policy') in owner
   ? path`iam/roles/${owner.vhost}/${owner.name}` : path`iam/users/${owner.name}`
 
-/** @param {Role} role */
+/** @param {Api.IamRole} role */
 export const roleLink = ({ vhost, name }) => link('users', 'roles', vhost, name)
 
-/** @param {string} label @param {object} policy @param {string} hint */
+/** @param {string} label @param {unknown} policy @param {string} hint */
 function editor(label, policy, hint) {
   const json = jsonField(label, { value: stringifyJson(policy, null, 2), rows: 14, hint })
   json.input.required = true
@@ -45,7 +32,7 @@ const nameInput = (name) => el('input', { value: name, disabled: Boolean(name), 
   autocapitalize: 'none', spellcheck: 'false' })
 
 /**
- * @param {Principal | Role} [owner] without one, the dialog asks for a user
+ * @param {Api.IamUser | Api.IamRole} [owner] without one, the dialog asks for a user
  * @param {string} [existing] the name of the policy to edit
  */
 export function editPolicy(owner, existing) {
@@ -66,7 +53,7 @@ export function editPolicy(owner, existing) {
   })
 }
 
-/** @param {Principal | Role} owner @param {string} name */
+/** @param {Api.IamUser | Api.IamRole} owner @param {string} name */
 export function removePolicy(owner, name) {
   ask({
     title: `Remove policy ${name}?`, action: 'Remove', isDangerous: true, done: 'Policy removed.',
@@ -75,7 +62,7 @@ export function removePolicy(owner, name) {
   })
 }
 
-/** @param {Principal | Role} owner @param {boolean} isNew whether IAM does not restrict this user yet */
+/** @param {Api.IamUser | Api.IamRole} owner @param {boolean} isNew whether IAM does not restrict this user yet */
 export function editIamTags(owner, isNew) {
   const tags = pairsField('tag', Object.entries(owner.tags ?? {}).map(([name, value]) => ({ name, value })))
   ask({
@@ -83,11 +70,12 @@ export function editIamTags(owner, isNew) {
     content: [isNew && notice('warning', 'Once it has IAM tags, this user’s access keys can do only what policies allow.'),
       el('p', { class: 'muted' }, 'Policies refer to them as ', el('code', {}, 'aws:PrincipalTag/NAME'), '.'), tags.node],
     requests: () => isNew && tags.value().length === 0 ? [] : [{ method: 'PUT', path: pathOf(owner),
-      body: { ...owner, tags: Object.fromEntries(tags.value().map(({ name, value }) => [name, value])) } }],
+      body: /** @satisfies {Api.PutIamUser} */ ({
+        ...owner, tags: Object.fromEntries(tags.value().map(({ name, value }) => [name, value])) }) }],
   })
 }
 
-/** @param {Principal} user */
+/** @param {Api.IamUser} user */
 export function clearPolicies(user) {
   ask({
     title: `Remove all IAM policies of ${user.name}?`, action: 'Remove all', isDangerous: true, done: 'Policies removed.',
@@ -97,10 +85,10 @@ export function clearPolicies(user) {
   })
 }
 
-/** @param {Role} [role] the one to edit */
+/** @param {Api.IamRole} [role] the one to edit */
 export async function editRole(role) {
   const vhost = role ? { node: null, value: () => role.vhost } : await vhostField()
-  /** @type {Role[]} */
+  /** @type {Api.IamRole[]} */
   const taken = role ? [] : await get('iam/roles?columns=name,vhost')
   const name = nameInput(role?.name)
   const user = picker('Acts as user', () => 'users', { value: role?.user ?? '', placeholder: 'The caller',
@@ -115,14 +103,15 @@ export async function editRole(role) {
       if (taken.some((other) => other.name === name.value && other.vhost === vhost.value())) {
         throw new Error(`The role “${name.value}” already exists.`)
       }
-      return [{ method: 'PUT', path: path`iam/roles/${vhost.value()}/${name.value}`, body: { trust_policy: trust.value(),
-        policies: role?.policies, tags: role?.tags, user: user.value() || null, max_session_duration: seconds.value() } }]
+      return [{ method: 'PUT', path: path`iam/roles/${vhost.value()}/${name.value}`,
+        body: /** @satisfies {Partial<Api.PutIamRole>} */ ({ trust_policy: trust.value(),
+          policies: role?.policies, tags: role?.tags, user: user.value() || null, max_session_duration: seconds.value() }) }]
     },
     then: role ? undefined : () => { location.hash = link('users', 'roles', vhost.value(), name.value) },
   })
 }
 
-/** @param {Role} role */
+/** @param {Api.IamRole} role */
 export function deleteRole(role) {
   ask({
     title: `Delete role ${role.name}?`, action: 'Delete', isDangerous: true, done: 'Role deleted.',

@@ -13,13 +13,10 @@ import { rowsOf, table } from '../../ui/table.js'
 import { clearPolicies, deleteRole, editIamTags, editPolicy, editRole, removePolicy, roleLink } from './iam-dialogs.js'
 import { existing, find } from './lookup.js'
 
-/** @typedef {import('./iam-dialogs.js').Principal} Principal */
-/** @typedef {import('./iam-dialogs.js').Role} Role */
-
 /** @param {string[]} texts */
 const listed = (texts) => texts.length > 0 ? badges(...texts.map((text) => badge(text))) : el('span', { class: 'muted' }, '–')
 
-/** @type {import('../../ui/table.js').Column<Principal>[]} */
+/** @type {import('../../ui/table.js').Column<Api.IamUser | Api.IamRole>[]} */
 const COLUMNS = [
   { label: 'Policies', content: ({ policies }) => listed(Object.keys(policies)) },
   { label: 'Tags', isWide: true, text: ({ tags = {} }) => Object.entries(tags).map((tag) => tag.join('=')).join(', ') || '–' },
@@ -30,7 +27,7 @@ export function iamLists() {
   const users = serverList({
     what: 'users with IAM policies', title: 'User policies', sort: 'name', path: () => 'iam/users',
     description: 'IAM policies narrow what a user’s access keys can do in SQS and SNS.',
-    key: (/** @type {Principal} */ { name }) => name,
+    key: (/** @type {Api.IamUser} */ { name }) => name,
     actions: [button('Add policy', () => editPolicy(), { icon: 'plus' })],
     empty: emptyState({ title: 'No IAM policies', text: 'Access keys can do what their users’ permissions allow.' }),
     columns: [{ label: 'User', sort: 'name', text: ({ name }) => name, href: ({ name }) => `${link('users', name)}?tab=iam` },
@@ -39,7 +36,7 @@ export function iamLists() {
   const roles = serverList({
     what: 'roles', title: 'Roles', sort: 'name', prefix: 'role-', path: () => 'iam/roles',
     description: 'Applications assume a role through STS to get temporary credentials.',
-    key: (/** @type {Role} */ { vhost, name }) => JSON.stringify([vhost, name]),
+    key: (/** @type {Api.IamRole} */ { vhost, name }) => JSON.stringify([vhost, name]),
     actions: [button('Create role', () => editRole(), { icon: 'plus' })],
     empty: emptyState({ title: 'No roles', text: 'A role has its own policies, and a trust policy that says who can assume it.' }),
     columns: [{ label: 'Name', sort: 'name', text: ({ name }) => name, href: roleLink },
@@ -57,7 +54,7 @@ function summary(policy) {
 
 /**
  * The policies and tags of a user or role.
- * @param {() => Principal | Role} owner
+ * @param {() => Api.IamUser | Api.IamRole} owner
  * @param {() => boolean} isUnrestricted
  * @param {...HTMLElement} more actions for the policies
  */
@@ -65,7 +62,7 @@ function principalCards(owner, isUnrestricted, ...more) {
   const none = emptyState({ icon: 'shield', title: 'No IAM policies',
     text: 'The user’s access keys can do everything that the user’s permissions allow.' })
   const policies = rowsOf({
-    caption: 'IAM policies', key: (/** @type {[string, object]} */ [name]) => name,
+    caption: 'IAM policies', key: (/** @type {[string, unknown]} */ [name]) => name,
     empty: emptyState({ icon: 'shield', title: 'No IAM policies',
       text: 'Only what the access policies of queues and topics allow is permitted.' }),
     columns: [{ label: 'Name', text: ([name]) => name }, { label: 'Actions', isWide: true, text: ([, policy]) => summary(policy) },
@@ -89,7 +86,7 @@ function principalCards(owner, isUnrestricted, ...more) {
 
 /** @param {string} name @returns {import('../../ui/tabs.js').View} */
 export function userPolicies(name) {
-  /** @type {Principal | undefined} */
+  /** @type {Api.IamUser | undefined} */
   let stored
   const owner = () => stored ?? { name, vhost: null, policies: {} }
   const clear = button('Remove all', () => clearPolicies(owner()), { kind: 'danger' })
@@ -98,8 +95,9 @@ export function userPolicies(name) {
   async function refresh() {
     // Most users have none, and the list says so without a 404.
     const exact = `^${name.replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')}$`
+    /** @type {Api.Page<Api.IamUser>} */
     const answer = await get(path`iam/users?page=1&use_regex=true&name=${exact}`)
-    stored = (answer.items ?? answer).find((/** @type {Principal} */ user) => user.name === name)
+    stored = (answer.items ?? answer).find((/** @type {Api.IamUser} */ user) => user.name === name)
     clear.hidden = !stored
     cards.update()
   }
@@ -108,7 +106,7 @@ export function userPolicies(name) {
 
 /** @param {string} vhost @param {string} name @returns {import('../../routes.js').Page} */
 export function role(vhost, name) {
-  /** @type {Role} */
+  /** @type {Api.IamRole} */
   let stored
   const details = properties()
   const cards = principalCards(() => stored, () => false)
@@ -117,13 +115,14 @@ export function role(vhost, name) {
   const page = existing({ icon: 'shield', title: 'Role not found', text: 'It may have been deleted.',
     back: ['View all users', 'users'] }, buttons, card({ title: 'Details' }, details.node), ...cards.nodes)
   async function refresh() {
+    /** @type {Api.IamRole | null} */
     const found = await find(path`iam/roles/${vhost}/${name}`)
     page.update(found !== null)
     if (!found) return
     stored = found
     details.update([['Virtual host', el('a', { href: link('vhosts', vhost) }, vhost)],
       ['Acts as', stored.user ? el('a', { href: link('users', stored.user) }, stored.user) : 'The caller'],
-      ['Maximum session duration', duration(stored.max_session_duration)],
+      ['Maximum session duration', duration(/** @type {number} */ (stored.max_session_duration))],
       ['Trust policy', codeBlock(stringifyJson(stored.trust_policy, null, 2), 'trust policy')]])
     cards.update()
   }

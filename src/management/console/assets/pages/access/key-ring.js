@@ -9,8 +9,7 @@ import { notice, slot } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { table } from '../../ui/table.js'
 
-/** @typedef {{ number: number, created_at: number, isCurrent?: boolean }} Key */
-/** @typedef {{ state: 'open' | 'locked' | 'missing', reason: string | null, keys: Key[] }} Ring */
+/** @typedef {Api.KeyRingKey & { isCurrent?: boolean }} Key */
 
 /** @returns {import('../../ui/tabs.js').View} */
 export function keyRing() {
@@ -27,7 +26,7 @@ export function keyRing() {
       { label: 'Created', text: (key) => date(key.created_at) }],
   })
   async function refresh() {
-    /** @type {Ring} */
+    /** @type {Api.KeyRingStatus} */
     const ring = await get('keys')
     notices.update(ring.reason && notice('danger', `Access keys do not work: ${ring.reason}.`))
     keys.update(ring.keys.map((key, i) => ({ ...key, isCurrent: i === 0 })))
@@ -51,6 +50,7 @@ function discard() {
     title: 'Discard the key ring?', action: 'Discard', isDangerous: true, typed: 'discard', done: 'New key ring created.',
     content: [el('p', {}, 'Access keys that cannot be decrypted now will never work again, even if the secret is ',
       'found. Create new ones, and revoke the old ones.')],
-    requests: () => [{ method: 'POST', path: 'keys/rotate', body: { discard: true } }],
+    requests: () => [{ method: 'POST', path: 'keys/rotate',
+      body: /** @satisfies {Api.RotateKeyRing} */ ({ discard: true }) }],
   })
 }

@@ -63,7 +63,8 @@ function edit(kind, owner, rows) {
     content: fields.map(({ input }) => input.node),
     requests: () => fields.filter(({ input, max }) => String(input.value()) !== String(max)).map(({ input, name }) => {
       const [value, at] = [input.value(), path`${kind}-limits/${owner}/${name}`]
-      return value === null ? { method: 'DELETE', path: at } : { method: 'PUT', path: at, body: { value } }
+      return value === null ? { method: 'DELETE', path: at } : { method: 'PUT', path: at,
+        body: /** @satisfies {Api.SetLimit} */ ({ value }) }
     }),
   })
 }

@@ -5,17 +5,23 @@ import { el, link } from '../../dom.js'
 import { linkButton } from '../../ui/button.js'
 import { card, emptyState, stack } from '../../ui/card.js'
 
-/** The object at `path`; `null` if there is none. @param {string} path @returns {Promise<any>} */
-export const find = (path) => get(path).catch((error) => {
+/**
+ * The object at `path`; `null` if there is none.
+ * @template [T=unknown]
+ * @param {string} path
+ * @returns {Promise<T | null>}
+ */
+export const find = (path) => /** @type {Promise<T>} */ (get(path)).catch((error) => {
   if (error instanceof ApiError && error.status === 404) return null
   throw error
 })
 
 /** The length of a list, without loading it. @param {string} path @returns {Promise<number>} */
 export async function total(path) {
+  /** @type {Api.Page<unknown> | unknown[]} */
   const answer = await get(`${path}${path.includes('?') ? '&' : '?'}page=1&page_size=1`)
   // An older leader does not page every list.
-  return answer.total_count ?? answer.length
+  return Array.isArray(answer) ? answer.length : answer.total_count
 }
 
 /**

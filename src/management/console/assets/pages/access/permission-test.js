@@ -30,6 +30,7 @@ export function permissionTest(fixed) {
     const words = new URLSearchParams({ vhost: vhost.value(), what: operation.value, name: name.value,
       ...hasKey() && { key: key.value } })
     try {
+      /** @type {Api.PermissionCheck} */
       const { allowed, reason } = await get(`${path`users/${who}`}/may?${words}`)
       fill(result, notice(allowed ? 'ok' : 'danger', el('b', {}, allowed ? 'Allowed' : 'Denied'), `: ${reason}.`))
     } catch (failure) {

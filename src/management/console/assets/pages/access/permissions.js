@@ -9,7 +9,10 @@ import { picker, vhostField } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 
 /** @typedef {'configure' | 'write' | 'read'} Action */
-/** @typedef {{ user: string, vhost: string, exchange?: string } & Partial<Record<Action, string>>} Permission */
+/**
+ * @typedef {Pick<Api.Permission | Api.TopicPermission, 'user' | 'vhost' | 'read' | 'write'>
+ *   & Partial<Api.Permission & Api.TopicPermission>} Permission
+ */
 /** @typedef {{ user?: string, vhost?: string }} Scope one of the two */
 
 const LABELS = { configure: 'Configure', write: 'Write', read: 'Read' }

@@ -10,16 +10,6 @@ import { userName } from '../../user.js'
 import { find } from './lookup.js'
 import { patternFields } from './permissions.js'
 
-/**
- * @typedef {object} User
- * @property {string} name
- * @property {string[]} tags
- * @property {string} password_hash
- * @property {boolean} loopback_only
- * @property {Record<string, number>} limits
- * @property {string[]} [vhosts]
- */
-
 const TAGS = new Map(Object.entries({
   management: 'Uses the console and the API within the user’s virtual hosts.',
   policymaker: 'Also manages policies, bridges and upstreams there.',
@@ -41,7 +31,7 @@ const PASSWORD_CHARACTERS = 24
 export const tagBadges = (tags) => tags.length === 0 ? el('span', { class: 'muted' }, '–')
   : badges(...tags.map((tag) => badge(tag, TAGS.has(tag) ? 'info' : 'neutral')))
 
-/** @param {User} user */
+/** @param {Api.User} user */
 export const loginMethod = (user) => user.password_hash ? 'Password' : 'No password'
 
 function passwordField() {
@@ -88,7 +78,7 @@ export async function createUser() {
     requests: () => {
       /** @type {import('../../ui/dialog.js').Request[]} */
       const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true` + (adopt.value() ? '&adopt=true' : ''),
-        body: { password: password.input.value, tags: tags.value() } }]
+        body: /** @satisfies {Api.PutUser} */ ({ password: password.input.value, tags: tags.value() }) }]
       if (Object.values(patterns.value()).some(Boolean)) {
         all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: patterns.value() })
       }
@@ -104,17 +94,17 @@ export async function createUser() {
  * @param {string} condition the change, as the start of a sentence
  */
 async function lastAdministratorWarning(name, condition) {
-  /** @param {User | null} user */
+  /** @param {Api.User | null} user */
   const isAdministrator = (user) => user?.tags.includes('administrator')
   if (!isAdministrator(await find(path`users/${name}`))) return null
-  /** @type {User[]} */
+  /** @type {Api.User[]} */
   const users = await get('users')
   if (users.some((user) => user.name !== name && isAdministrator(user) && user.password_hash)) return null
   return notice('warning', `${name} is the last administrator. ${condition}, no local user can manage users and ` +
     'permissions, and recovery needs a restart of every node. Create another administrator first.')
 }
 
-/** @param {User} user */
+/** @param {Api.User} user */
 export async function editTags({ name, tags: initial }) {
   const warning = await lastAdministratorWarning(name, 'If you remove the administrator tag')
   const tags = tagsField(initial)
@@ -122,17 +112,19 @@ export async function editTags({ name, tags: initial }) {
     title: `Edit tags of ${name}`, action: 'Save', done: 'Tags saved.',
     content: [warning ?? (name === userName() && notice('warning', 'This is your own account. Without the ' +
       'administrator tag, you cannot undo this change.')), ...tags.nodes],
-    requests: () => [{ method: 'PUT', path: path`users/${name}/tags`, body: { tags: tags.value() } }],
+    requests: () => [{ method: 'PUT', path: path`users/${name}/tags`,
+      body: /** @satisfies {Api.SetUserTags} */ ({ tags: tags.value() }) }],
   })
 }
 
-/** @param {User} user */
+/** @param {Api.User} user */
 export function changePassword({ name, tags }) {
   const password = passwordField()
   ask({
     title: `Change the password of ${name}`, action: 'Change password', done: 'Password changed.',
     content: [password.node, el('p', {}, 'The old password stops working for new connections and in the console.')],
-    requests: () => [{ method: 'PUT', path: path`users/${name}`, body: { password: password.input.value, tags } }],
+    requests: () => [{ method: 'PUT', path: path`users/${name}`,
+      body: /** @satisfies {Api.PutUser} */ ({ password: password.input.value, tags }) }],
   })
 }
 

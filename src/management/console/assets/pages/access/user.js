@@ -17,8 +17,9 @@ import { changePassword, deleteUser, editTags, loginMethod, tagBadges } from './
 /** @param {string} name @returns {import('../../routes.js').Page} */
 export function user(name) {
   const own = path`users/${name}`
-  /** Dialogs start from the stored state. @param {(user: import('./user-dialogs.js').User) => unknown} open */
+  /** Dialogs start from the stored state. @param {(user: Api.User) => unknown} open */
   const withUser = (open) => async () => {
+    /** @type {Api.User | null} */
     const found = await find(own)
     if (found) await open(found)
   }
@@ -44,7 +45,7 @@ export function user(name) {
   actions, notices.node, numbers.node, all.node)
 
   async function refresh() {
-    /** @type {import('./user-dialogs.js').User | null} */
+    /** @type {Api.User | null} */
     const found = await find(own)
     page.update(found !== null)
     if (!found) return
@@ -56,7 +57,7 @@ export function user(name) {
       { label: 'Virtual hosts', value: count(vhosts) }, { label: 'Access keys', value: count(keys) }])
     details.update([['Tags', tagBadges(found.tags)], ['Login', loginMethod(found)],
       ['Allowed from', found.loopback_only ? 'Localhost only' : 'Any address']])
-    limits.update(found.limits, { 'max-connections': connections })
+    limits.update(/** @type {Record<string, number>} */ (found.limits), { 'max-connections': connections })
   }
   return { title: name, actions, content: page.content, refresh }
 }

@@ -15,8 +15,6 @@ import { permissionTest } from './permission-test.js'
 import { createUser, deleteUser, loginMethod, tagBadges } from './user-dialogs.js'
 import { user } from './user.js'
 
-/** @typedef {import('./user-dialogs.js').User} User */
-
 const VHOSTS_SHOWN = 3
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
@@ -52,9 +50,9 @@ function ownAccess() {
 /** @returns {import('../../ui/tabs.js').View} */
 function userList() {
   const lacksAccess = () => list.selection.kind === 'no-access'
-  /** @type {ReturnType<typeof serverList<User>>} */
+  /** @type {ReturnType<typeof serverList<Api.User>>} */
   const list = serverList({
-    what: 'users', sort: 'name', key: (/** @type {User} */ { name }) => name,
+    what: 'users', sort: 'name', key: (/** @type {Api.User} */ { name }) => name,
     path: () => lacksAccess() ? 'users/without-permissions' : 'users?with_vhosts=true',
     kinds: [{ name: 'tagged', label: 'With tags', query: 'having=tags' },
       { name: 'no-access', label: 'Without permissions', query: '' }],
@@ -72,7 +70,7 @@ function userList() {
   return list
 }
 
-/** @param {string[] | undefined} vhosts */
+/** @param {Api.User['vhosts']} vhosts */
 function vhostBadges(vhosts) {
   if (!vhosts) return el('span', { class: 'muted' }, '–')
   if (vhosts.length === 0) return badge('No permissions', 'warning')

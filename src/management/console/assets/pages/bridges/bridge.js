@@ -21,9 +21,7 @@ import { editBridge } from './form.js'
 import { backlog, endOf, oldest, stateOf } from './status.js'
 import { connectionTest } from './test.js'
 
-/** @typedef {import('./status.js').Bridge} Bridge */
-
-/** @type {[field: string, label: string, meaning: string][]} */
+/** @type {[field: keyof Api.BridgeCounts, label: string, meaning: string][]} */
 const COUNTERS = [
   ['forwarded', 'Forwarded', 'Confirmed by the destination'],
   ['repeated', 'Resent', 'Sent again after a failure, so possibly duplicates'],
@@ -44,7 +42,7 @@ const COUNTERS = [
 export function bridge({ names: [vhost, name] }) {
   const [own, parameter] = [path`bridges/${vhost}/${name}`, path`parameters/shovel/${vhost}/${name}`]
   const about = { kind: 'bridge', vhost, name }
-  /** @type {Bridge | null} */
+  /** @type {Api.BridgeStatus | null} */
   let now = null
   const latest = () => now
   const [state, notices] = [badges(), slot()]
@@ -62,7 +60,7 @@ export function bridge({ names: [vhost, name] }) {
   missing.hidden = true
 
   async function refresh() {
-    now = await get(own).catch((error) => {
+    now = await /** @type {Promise<Api.BridgeStatus>} */ (get(own)).catch((error) => {
       if (error.status !== 404) throw error
       return null
     })
@@ -90,7 +88,7 @@ export function bridge({ names: [vhost, name] }) {
   return { title: name, badges: state, actions: [buttons.node], content: [found, missing], refresh }
 }
 
-/** What is wrong, before it has lasted long enough to be a finding. @param {Bridge} now */
+/** What is wrong, before it has lasted long enough to be a finding. @param {Api.BridgeStatus} now */
 function problem(now) {
   const { tone, meaning } = stateOf(now)
   const isBad = tone === 'warning' || tone === 'danger'
@@ -125,7 +123,7 @@ function controls(name, own, parameter) {
   const node = actions(remove, pause, resume, drain, restart, test, edit)
   node.hidden = true
 
-  /** @param {Bridge | null} now */
+  /** @param {Api.BridgeStatus | null} now */
   function update(now) {
     node.hidden = !now
     if (!now) return
@@ -136,7 +134,7 @@ function controls(name, own, parameter) {
   return { node, update }
 }
 
-/** @param {string} own @param {() => Bridge | null} latest */
+/** @param {string} own @param {() => Api.BridgeStatus | null} latest */
 function overview(own, latest) {
   const history = new History(`${own}/history`, ['forwarded'], ['backlog', 'in_flight'])
   const charts = [
@@ -175,7 +173,7 @@ function overview(own, latest) {
   return { content: [grid(...charts.map((one) => one.node)), card({ title: 'Details' }, details.node)], refresh }
 }
 
-/** @param {() => Bridge | null} latest */
+/** @param {() => Api.BridgeStatus | null} latest */
 function statistics(latest) {
   const rows = table({
     caption: 'Counters', description: 'Since the bridge started on the current leader.',
@@ -189,7 +187,7 @@ function statistics(latest) {
   return { content: [rows.node], refresh: async () => rows.update(COUNTERS) }
 }
 
-/** @param {string} parameter @param {() => Bridge | null} latest */
+/** @param {string} parameter @param {() => Api.BridgeStatus | null} latest */
 function definition(parameter, latest) {
   const body = slot()
 
@@ -202,6 +200,7 @@ function definition(parameter, latest) {
       return body.update(emptyState({ icon: 'lock', title: 'Requires the policymaker tag',
         text: 'A definition can contain credentials.' }))
     }
+    /** @type {Api.Parameter & { value: import('./form.js').Definition }} */
     const { value } = await get(parameter)
     body.update(codeBlock(stringifyJson(value, withoutSecrets, 2), 'definition'))
   }

@@ -9,15 +9,13 @@ import { serverList } from '../../ui/list.js'
 import { editBridge } from './form.js'
 import { backlog, endCell, oldest, stateOf } from './status.js'
 
-/** @typedef {import('./status.js').Bridge} Bridge */
-
 /** @returns {import('../../routes.js').Page} */
 export function bridges() {
   const create = () => button('Create bridge', () => editBridge(), { tag: 'policymaker', kind: 'primary', icon: 'plus' })
   const list = serverList({
     what: 'bridges', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or endpoint',
     path: (vhost) => vhost ? path`bridges/${vhost}` : 'bridges',
-    key: (/** @type {Bridge} */ bridge) => JSON.stringify([bridge.vhost, bridge.name]),
+    key: (/** @type {Api.BridgeStatus} */ bridge) => JSON.stringify([bridge.vhost, bridge.name]),
     kinds: [
       { name: 'running', label: 'Running', query: 'without=failing,paused' },
       { name: 'failing', label: 'Failing', query: 'having=failing' },

@@ -171,7 +171,7 @@ function spreadAwsKeys(rest) {
   }
 }
 
-/** @param {{ vhost: string, name: string, value: Definition }} [stored] the bridge to edit */
+/** @param {Api.Parameter & { value: Definition }} [stored] the bridge to edit */
 export async function editBridge(stored) {
   const place = stored ? null : await vhostField()
   const vhost = () => stored?.vhost ?? place?.value() ?? '/'

@@ -8,15 +8,15 @@ import { codeBlock } from '../../ui/copy.js'
 export function connectionTest() {
   const node = el('div', { class: 'slot stack', role: 'status' })
 
-  /** @param {() => Promise<any>} request */
+  /** @param {() => Promise<Api.BridgeTestResult>} request */
   async function run(request) {
     fill(node, el('p', { class: 'muted' }, 'Connecting to both ends…'))
     try {
       const { source, destination, message } = await request()
       const ends = Object.entries({ Source: source, Destination: destination }).map(
         ([label, end]) => notice(end.ok ? 'ok' : 'danger', el('b', {}, `${label}: `), end.error ?? 'connected'))
-      fill(node, ...ends, message && el('h3', {}, 'First message, as it would be sent'),
-        message && codeBlock(stringifyJson(message, null, 2), 'first message'))
+      fill(node, ...ends, Boolean(message) && el('h3', {}, 'First message, as it would be sent'),
+        Boolean(message) && codeBlock(stringifyJson(message, null, 2), 'first message'))
     } catch (error) {
       fill(node, notice('danger', error instanceof Error ? error.message : String(error)))
     }

@@ -8,9 +8,7 @@ import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { table } from '../../ui/table.js'
 
-/** @typedef {{ name: string, enabled: boolean, description: string }} Flag */
-
-/** @param {Flag} flag */
+/** @param {Api.BehaviourFlag} flag */
 const effect = ({ description }) => `${description[0].toUpperCase()}${description.slice(1)}.`
 
 /** @returns {import('../../ui/tabs.js').View} */
@@ -19,7 +17,7 @@ export function behaviours() {
     caption: 'Behaviour flags',
     description: 'New defaults that could affect existing clients. They stay disabled after an upgrade.',
     // The state is part of the key, so that the row gets a new button.
-    key: (/** @type {Flag} */ flag) => `${flag.name} ${flag.enabled}`,
+    key: (/** @type {Api.BehaviourFlag} */ flag) => `${flag.name} ${flag.enabled}`,
     columns: [
       { label: 'Flag', content: (flag) => el('b', { class: 'flag-name' }, flag.name) },
       { label: 'State', content: (flag) => flag.enabled ? status('Enabled', 'ok') : status('Disabled', 'neutral') },
@@ -29,17 +27,19 @@ export function behaviours() {
     empty: emptyState({ icon: 'server', title: 'Behaviour flags are not available',
       text: 'The cluster has no leader, or its leader runs an older release.' }),
   })
-  return { content: [flags.node], refresh: async () => flags.update(await get('behaviours').catch(() => [])) }
+  return { content: [flags.node],
+    refresh: async () => flags.update(await /** @type {Promise<Api.BehaviourFlag[]>} */ (get('behaviours')).catch(() => [])) }
 }
 
-/** @param {Flag} flag */
+/** @param {Api.BehaviourFlag} flag */
 function toggle(flag) {
   const { name, enabled } = flag
   const action = enabled ? 'Disable' : 'Enable'
   const confirm = () => ask({
     title: `${action} ${name}?`, action,
     content: [el('p', {}, el('b', {}, 'When enabled: '), effect(flag))],
-    requests: () => [{ method: 'PUT', path: `behaviours/${name}`, body: { enabled: !enabled } }],
+    requests: () => [{ method: 'PUT', path: `behaviours/${name}`,
+      body: /** @satisfies {Api.SetBehaviourFlag} */ ({ enabled: !enabled }) }],
     done: `${action}d ${name}.`,
   })
   return button(action, confirm, { tag: 'administrator', kind: 'quiet', name: `${action} ${name}` })

@@ -37,7 +37,8 @@ export function cluster() {
     const isServing = known.isComplete || !known.nodes[0].being_drained
     // Without a leader, these requests would wait for an election.
     const findings = isServing ? await getFindings(ABOUT).catch(() => null) : null
-    if (isServing) setText(name, (await get('cluster-name').catch(() => null))?.name ?? name.textContent)
+    if (isServing) setText(name, (await /** @type {Promise<Api.ClusterName>} */ (get('cluster-name'))
+      .catch(() => null))?.name ?? name.textContent)
     const ofNodes = findings?.filter(({ about }) => about?.kind === ABOUT.kind)
     patch(state, ofNodes ? healthBadge(ofNodes) : !isServing && status('Not serving clients', 'danger'))
     notices.update(!isServing && notice('danger', el('b', {}, 'This node is not serving clients'),
@@ -95,7 +96,8 @@ function rename(current) {
   ask({
     title: 'Rename cluster', action: 'Rename', done: 'Cluster renamed.',
     content: [field('Cluster name', input, 'Shown in the console, and in the metrics label rabbitmq_cluster.')],
-    requests: () => [{ method: 'PUT', path: 'cluster-name', body: { name: input.value.trim() } }],
+    requests: () => [{ method: 'PUT', path: 'cluster-name',
+      body: /** @satisfies {Api.SetClusterName} */ ({ name: input.value.trim() }) }],
     then: () => {
       setClusterName(input.value.trim())
       refreshNow()

@@ -7,8 +7,6 @@ import { emptyState } from '../../ui/card.js'
 import { table } from '../../ui/table.js'
 import { may } from '../../user.js'
 
-/** @typedef {{ node: string, protocol: string, ip_address: string, port: number, tls: boolean }} Listener */
-
 /** @type {Record<string, string[]>} what each listener serves */
 const SERVES = {
   any: ['AMQP 0-9-1', 'AMQP 1.0', 'MQTT', 'STOMP', 'OpenWire', 'Stream'],
@@ -17,19 +15,19 @@ const SERVES = {
   http: ['Console and API', 'WebSockets'],
 }
 
-/** The listener's key in the configuration. @param {Listener} listener */
+/** The listener's key in the configuration. @param {Api.Listener} listener */
 const nameOf = ({ protocol }) => protocol.replace('/ssl', 's')
 
-/** @param {Listener} listener */
+/** @param {Api.Listener} listener */
 function protocols({ protocol }) {
   const plain = protocol === 'https' ? 'http' : protocol.replace('/ssl', '')
   return badges(...(SERVES[plain] ?? [plain]).map((name) => protocolBadge(name)))
 }
 
-/** @param {Listener} listener */
+/** @param {Api.Listener} listener */
 const address = ({ ip_address: ip, port }) => ip.includes(':') ? `[${ip}]:${port}` : `${ip}:${port}`
 
-/** @param {Listener} listener */
+/** @param {Api.Listener} listener */
 const reach = ({ ip_address: ip }) => /^(127\.|::1$)/.test(ip) ? 'This machine only'
   : ip === '0.0.0.0' || ip === '::' ? 'All interfaces' : 'One interface'
 
@@ -37,7 +35,7 @@ const reach = ({ ip_address: ip }) => /^(127\.|::1$)/.test(ip) ? 'This machine o
 export function listeners() {
   const rows = table({
     caption: 'Listeners', description: 'The addresses on which the leader accepts connections.',
-    key: (/** @type {Listener} */ listener) => `${listener.protocol} ${address(listener)}`,
+    key: (/** @type {Api.Listener} */ listener) => `${listener.protocol} ${address(listener)}`,
     columns: [
       { label: 'Listener', content: (listener) => el('b', {}, nameOf(listener)) },
       { label: 'Protocols', content: protocols, isWide: true },
@@ -50,5 +48,6 @@ export function listeners() {
       : emptyState({ icon: 'lock', title: 'Requires the monitoring tag', text: 'An administrator can add it.' }),
   })
   return { content: [rows.node],
-    refresh: async () => rows.update((await get('overview').catch(() => ({}))).listeners ?? []) }
+    refresh: async () => rows.update(/** @type {Partial<Api.Overview>} */ (
+      await get('overview').catch(() => ({}))).listeners ?? []) }
 }

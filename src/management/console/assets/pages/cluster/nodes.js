@@ -10,30 +10,8 @@ import { may } from '../../user.js'
 
 /**
  * A node that does not answer has no version and no statistics.
- * @typedef {object} Node
- * @property {string} name
- * @property {boolean} running
- * @property {string} [cluster_role] none without a cluster
- * @property {number | null} [log_entries_behind]
- * @property {number | null} [lag_seconds] of a replica
- * @property {number | null} [lag_bytes] of a replica
- * @property {number | null} [last_heard_ms] how long ago the leader heard from it
- * @property {boolean} [being_drained]
- * @property {number} [uptime] in milliseconds
- * @property {string} [version]
- * @property {number} [mem_used]
- * @property {number | null} [mem_limit]
- * @property {boolean} [mem_alarm]
- * @property {number | null} [disk_free]
- * @property {number | null} [disk_total]
- * @property {number} [disk_free_limit]
- * @property {boolean} [disk_free_alarm]
- * @property {number} [fd_used]
- * @property {number} [fd_total]
- * @property {number} [sockets_used]
- * @property {number} [processors]
- * @property {number} [cpu_seconds]
- * @property {number} [log_size]
+ * @typedef {Pick<Api.NodeDetails, 'name' | 'running'>
+ *   & Partial<import('../../api.js').With<Api.NodeDetails, 'mem_used'>>} Node
  */
 
 /** @type {Record<string, string>} */
@@ -44,7 +22,7 @@ const ROLES = { leader: 'Leader', standby: 'Standby', joining: 'Joining', replic
  * @returns {Promise<{ nodes: Node[], isComplete: boolean }>}
  */
 export async function getNodes() {
-  const nodes = may('monitoring') ? await get('nodes').catch(() => null) : null
+  const nodes = may('monitoring') ? await /** @type {Promise<Node[]>} */ (get('nodes')).catch(() => null) : null
   return nodes ? { nodes, isComplete: true } : { nodes: [await thisNode()], isComplete: false }
 }
 

@@ -11,8 +11,6 @@ import { addressOf, clientOf } from '../connections/connections.js'
 import { AWS_SNIPPETS } from './aws-snippets.js'
 import { PROTOCOLS, SNIPPETS } from './snippets.js'
 
-/** @typedef {import('../connections/connections.js').Connection} Connection */
-
 const ALL = { ...SNIPPETS, ...AWS_SNIPPETS }
 
 /**
@@ -20,8 +18,8 @@ const ALL = { ...SNIPPETS, ...AWS_SNIPPETS }
  * @returns {Promise<Map<string, number>>}
  */
 async function listenerPorts() {
-  /** @type {{ listeners?: { protocol: string, port: number }[] }} */
-  const { listeners = [] } = await get('overview?columns=listeners').catch(() => ({}))
+  const { listeners = [] } = /** @type {Partial<import('../../api.js').With<Api.Overview, 'listeners'>>} */ (
+    await get('overview?columns=listeners').catch(() => ({})))
   const isDirect = listeners.some(({ port }) => String(port) === location.port)
   return new Map(isDirect ? listeners.map(({ protocol, port }) => [protocol, port]) : [])
 }
@@ -33,7 +31,7 @@ function connectionStatus() {
   let before
 
   async function refresh() {
-    /** @type {{ items: Connection[] }} */
+    /** @type {Api.Page<Api.Connection>} */
     const { items } = await get('connections?page=1&page_size=100&sort=connected_at&sort_reverse=true')
     before ??= new Set(items.map(({ name }) => name))
     const arrived = items.find(({ name, state, peer_port }) => state === 'running' && peer_port && !before?.has(name))

@@ -15,20 +15,7 @@ import { subscriptionList } from '../mqtt/subscriptions.js'
 import { addressOf, clientOf, perSecond, since, versionBadge } from './connections.js'
 import { consumerList } from './consumers.js'
 
-/** @typedef {import('./connections.js').Connection} Connection */
 /** @typedef {import('../../ui/card.js').Property} Property */
-
-/**
- * @typedef {object} Channel
- * @property {string} name
- * @property {number} number
- * @property {number} consumer_count
- * @property {number} messages_unacknowledged
- * @property {number} messages_unconfirmed
- * @property {number} prefetch_count
- * @property {boolean} confirm
- * @property {boolean} transactional
- */
 
 /** Only administrators act on the clients of other users. @param {string} user */
 export function mustOwn(user) {
@@ -37,7 +24,7 @@ export function mustOwn(user) {
   }
 }
 
-/** @param {Connection} connection */
+/** @param {Api.Connection} connection */
 const isMqtt = ({ protocol, user_provided_name: id, vhost }) => protocol.startsWith('MQTT') && Boolean(id && vhost)
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
@@ -45,14 +32,14 @@ export function connection({ names: [name] }) {
   const description = el('span')
   return { title: 'Connection', description, ...objectPage({
     what: 'Connection', path: path`connections/${name}`, back: ['Go to connections', link('connections')],
-    badges: (/** @type {Connection} */ c) => [versionBadge(c.protocol),
+    badges: (/** @type {Api.Connection} */ c) => [versionBadge(c.protocol),
       c.state === 'running' ? status('Open', 'ok') : status('Opening', 'warning'), c.ssl && badge('TLS')],
     actions: (current) => [button('Close connection', () => close(current()), { kind: 'danger', icon: 'close' })],
     build: (current) => details(current, description),
   }) }
 }
 
-/** @param {() => Connection} current @param {HTMLElement} description */
+/** @param {() => Api.Connection} current @param {HTMLElement} description */
 function details(current, description) {
   const first = current()
   const numbers = stats()
@@ -81,7 +68,7 @@ function details(current, description) {
   return { content: [numbers.node, view.node], refresh }
 }
 
-/** @param {Connection} connection @returns {import('../../dom.js').Child} */
+/** @param {Api.Connection} connection @returns {import('../../dom.js').Child} */
 function clientLink(connection) {
   const { bridge, bridge_vhost: vhost } = connection.client_properties ?? {}
   const name = connection.user_provided_name ?? ''
@@ -90,7 +77,7 @@ function clientLink(connection) {
   return el('a', { href: link('bridges', String(vhost), String(bridge)) }, name)
 }
 
-/** @param {() => Connection} current @returns {import('../../ui/tabs.js').View} */
+/** @param {() => Api.Connection} current @returns {import('../../ui/tabs.js').View} */
 function overview(current) {
   const [general, security, own] = [properties(), properties([], { isNarrow: true }), properties([], { isNarrow: true })]
   const none = emptyState({ title: 'The client sent no properties' })
@@ -102,8 +89,8 @@ function overview(current) {
       ['Virtual host', c.vhost && el('a', { href: link('vhosts', c.vhost) }, c.vhost)],
       ['Connected since', date(c.connected_at)], ['Node', c.node],
       Boolean(c.timeout) && [isMqtt(c) ? 'Keep alive' : 'Heartbeat', duration(c.timeout ?? 0)],
-      c.frame_max !== undefined && ['Maximum frame size', bytes(c.frame_max)],
-      c.channel_max !== undefined && ['Maximum channels', count(c.channel_max)],
+      typeof c.frame_max === 'number' && ['Maximum frame size', bytes(c.frame_max)],
+      typeof c.channel_max === 'number' && ['Maximum channels', count(c.channel_max)],
     ])
     security.update([
       ['User', c.user && may('administrator') && c.peer_port ? el('a', { href: link('users', c.user) }, c.user) : c.user],
@@ -130,7 +117,7 @@ function clientProperty([name, value]) {
 function channelList(name) {
   return serverList({
     path: () => path`connections/${name}/channels`, what: 'channels', sort: 'number',
-    key: (/** @type {Channel} */ channel) => channel.name,
+    key: (/** @type {Api.Channel} */ channel) => channel.name,
     columns: [
       { label: 'Channel', text: (c) => String(c.number), sort: 'number' },
       { label: 'Mode', isWide: true, content: (c) => c.confirm || c.transactional
@@ -147,7 +134,7 @@ function channelList(name) {
   })
 }
 
-/** @param {Connection} connection */
+/** @param {Api.Connection} connection */
 function close(connection) {
   mustOwn(connection.user)
   ask({

@@ -13,48 +13,19 @@ import { consumerList } from './consumers.js'
 import { groupList } from './groups.js'
 import { jmsSubscriptions } from './jms.js'
 
-/**
- * @typedef {object} Connection
- * @property {string} name
- * @property {string} [user_provided_name]
- * @property {string} user
- * @property {string} vhost
- * @property {string} protocol
- * @property {string} peer_host
- * @property {number} peer_port 0 within the broker
- * @property {number} [port]
- * @property {string} node
- * @property {number} connected_at
- * @property {number} recv_oct
- * @property {number} send_oct
- * @property {{ rate: number }} recv_oct_details
- * @property {{ rate: number }} send_oct_details
- * @property {string} state
- * @property {number} [channels]
- * @property {number} [channel_max]
- * @property {number} [frame_max]
- * @property {number} [timeout]
- * @property {string | null} [auth_mechanism]
- * @property {Record<string, unknown>} [client_properties]
- * @property {boolean} ssl
- * @property {string | null} ssl_protocol
- * @property {string | null} ssl_cipher
- * @property {string | null} peer_cert_subject
- */
-
 const PROTOCOLS = [['amqp091', 'AMQP 0-9-1'], ['amqp10', 'AMQP 1.0'], ['mqtt', 'MQTT'], ['stomp', 'STOMP'],
   ['openwire', 'OpenWire'], ['stream', 'Stream'], ['sqs', 'AWS'], ['bridge', 'Bridges']]
 
 /** @param {number} ms a time in the past */
 export const since = (ms) => duration(Math.max(0, (Date.now() - ms) / 1_000))
 
-/** @param {Connection} connection */
+/** @param {Api.Connection} connection */
 export function addressOf({ peer_host: host, peer_port: port }) {
   if (!port) return 'Internal'
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/** @param {Connection} connection */
+/** @param {Api.Connection} connection */
 export const clientOf = (connection) => connection.user_provided_name ||
   (connection.peer_port ? addressOf(connection) : connection.name)
 
@@ -62,7 +33,7 @@ export const clientOf = (connection) => connection.user_provided_name ||
 export const versionBadge = (protocol) => protocolBadge(protocol,
   { SQS: 'SQS/SNS', bridge: 'Bridge', federation: 'Federation' }[protocol] ?? protocol)
 
-/** @param {{ rate: number }} details */
+/** @param {Api.RateDetails} details */
 export const perSecond = ({ rate }) => rate > 0 ? `${bytes(Math.ceil(rate))}/s` : ''
 
 function connectionList() {
@@ -70,7 +41,7 @@ function connectionList() {
     path: (vhost) => vhost ? path`vhosts/${vhost}/connections` : 'connections',
     what: 'connections', sort: 'client', hasVhosts: true, placeholder: 'Client, user or address',
     kinds: PROTOCOLS.map(([name, label]) => ({ name, label, query: `protocol=${name}` })),
-    key: (/** @type {Connection} */ connection) => connection.name,
+    key: (/** @type {Api.Connection} */ connection) => connection.name,
     columns: [
       { label: 'Client', text: clientOf, href: (c) => link('connections', c.name), sort: 'client' },
       { label: 'Protocol', sort: 'protocol', content: (c) => badges(versionBadge(c.protocol),

@@ -7,19 +7,6 @@ import { badge, badges, status } from '../../ui/badge.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 
-/**
- * @typedef {object} Consumer
- * @property {string} consumer_tag
- * @property {{ name: string, vhost: string }} queue
- * @property {string | null} [selector]
- * @property {boolean} ack_required
- * @property {boolean} exclusive
- * @property {number} prefetch_count
- * @property {number} messages_unacknowledged
- * @property {string} activity_status
- * @property {{ name?: string, connection_name?: string, user_provided_name?: string }} channel_details
- */
-
 /** @param {string | null | undefined} selector */
 export const selectorCell = (selector) => selector ? el('code', { class: 'condition' }, selector)
   : el('span', { class: 'muted' }, '–')
@@ -31,7 +18,7 @@ export function consumerList(connection) {
       : vhost ? path`consumers/${vhost}` : 'consumers',
     what: 'consumers', sort: 'queue.name', hasVhosts: !connection, placeholder: 'Queue, tag or selector',
     kinds: [{ name: 'selector', label: 'With selector', query: 'having=selector' }],
-    key: (/** @type {Consumer} */ c) => JSON.stringify([c.queue, c.consumer_tag, c.channel_details.name]),
+    key: (/** @type {Api.Consumer} */ c) => JSON.stringify([c.queue, c.consumer_tag, c.channel_details.name]),
     columns: [
       { label: 'Queue', text: (c) => c.queue.name, href: (c) => link('queues', c.queue.vhost, c.queue.name),
         sort: 'queue.name' },

@@ -14,7 +14,7 @@ import { rowsOf } from '../../ui/table.js'
 import { announce } from '../../ui/toast.js'
 import { versionBadge } from './connections.js'
 
-/** @typedef {{ by: string, name: string, connections: number, protocols: string[] }} Group */
+/** @typedef {Api.ConnectionGroup & { by: string }} Group */
 
 /** Connections are closed at this pace, so that their clients do not all reconnect at once. */
 const CLOSE_EVERY_MS = 50
@@ -49,7 +49,7 @@ export function groupList() {
 
   async function refresh() {
     const asked = by
-    /** @type {{ connections: number, groups: number, largest: Group[] }} */
+    /** @type {Api.ConnectionGroups} */
     const { connections, groups, largest } = await get(`connection-groups/${asked}`)
     rows.update(largest.map((group) => ({ ...group, by: asked })))
     summary.hidden = connections === 0

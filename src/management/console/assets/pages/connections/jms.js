@@ -9,28 +9,13 @@ import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 import { selectorCell } from './consumers.js'
 
-/**
- * @typedef {object} Subscription
- * @property {string} name
- * @property {string | null} client_id
- * @property {string} vhost
- * @property {string} queue
- * @property {string[]} topics
- * @property {string | null} selector
- * @property {boolean} durable
- * @property {boolean} shared
- * @property {boolean} no_local
- * @property {number} messages
- * @property {number} consumers
- */
-
 export function jmsSubscriptions() {
   return explained(serverList({
     path: (vhost) => vhost ? path`jms/subscriptions/${vhost}` : 'jms/subscriptions',
     what: 'JMS subscriptions', sort: 'name', hasVhosts: true, placeholder: 'Name, client ID or topic',
     kinds: [{ name: 'active', label: 'Active', query: 'having=consumers' },
       { name: 'offline', label: 'Offline', query: 'without=consumers' }],
-    key: (/** @type {Subscription} */ s) => JSON.stringify([s.vhost, s.queue]),
+    key: (/** @type {Api.JmsSubscription} */ s) => JSON.stringify([s.vhost, s.queue]),
     columns: [
       { label: 'Subscription', text: (s) => s.name, href: (s) => link('queues', s.vhost, s.queue), sort: 'name' },
       { label: 'Client ID', text: (s) => s.client_id ?? '–', sort: 'client_id', isWide: true },

@@ -10,22 +10,11 @@ import { ask } from '../../ui/dialog.js'
 import { argumentsField, choice, optional, picker } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 
-/**
- * @typedef {object} Binding
- * @property {string} source
- * @property {string} vhost
- * @property {string} destination
- * @property {'queue' | 'exchange'} destination_type
- * @property {string} routing_key
- * @property {Record<string, unknown>} arguments
- * @property {string} properties_key
- */
-
 /** The argument with the id of the SNS subscription that owns a binding. */
 const SUBSCRIPTION = 'x-sns-subscription'
 const BADGE_LENGTH_MAX = 48
 
-/** A binding's arguments in one line. @param {Binding} binding */
+/** A binding's arguments in one line. @param {Api.Binding} binding */
 export const argumentsOf = ({ arguments: all }) => SUBSCRIPTION in all ? 'SNS subscription'
   : Object.entries(all).map(([key, value]) => `${key}=${plain(value)}`).join(', ')
 
@@ -40,7 +29,7 @@ export function shortBadge(text) {
 export const argumentBadges = (all) =>
   badges(...Object.entries(all).map(([key, value]) => shortBadge(`${key}: ${plain(value)}`)))
 
-/** @type {import('../../ui/table.js').Column<Binding>[]} */
+/** @type {import('../../ui/table.js').Column<Api.Binding>[]} */
 const COLUMNS = [
   { label: 'Routing key', sort: 'routing_key', text: (b) => b.routing_key || '–' },
   { label: 'Arguments', isWide: true, content: ({ vhost, routing_key: topic, arguments: all }) => SUBSCRIPTION in all
@@ -51,7 +40,7 @@ const COLUMNS = [
     { kind: 'quiet danger', name: `Unbind ${b.destination} from ${b.source}, key ${b.routing_key}` }) },
 ]
 
-/** @param {Binding} binding */
+/** @param {Api.Binding} binding */
 const keyOf = ({ source, destination_type: type, destination, properties_key: key }) =>
   JSON.stringify([source, type, destination, key])
 
@@ -95,7 +84,7 @@ export function bindingsOfQueue(vhost, queue) {
   })
 }
 
-/** @param {Binding} binding */
+/** @param {Api.Binding} binding */
 export function unbind({ vhost, source, destination_type: type, destination, routing_key: key, properties_key: id }) {
   ask({
     title: `Unbind ${destination} from ${source}?`, action: 'Unbind', isDangerous: true, done: 'Binding removed.',
@@ -118,7 +107,8 @@ function addBinding(title, ends, target) {
     content: [...ends, field('Routing key', key, 'In a topic exchange, * matches one word and # matches zero or more.'),
       optional('Arguments', false, more.node,
         el('small', {}, 'A headers exchange matches them with a message’s headers; set x-match to all or any.'))],
-    requests: () => [{ method: 'POST', path: target(), body: { routing_key: key.value, arguments: more.value() } }],
+    requests: () => [{ method: 'POST', path: target(),
+      body: /** @satisfies {Api.CreateBinding} */ ({ routing_key: key.value, arguments: more.value() }) }],
   })
 }
 

@@ -17,8 +17,6 @@ import { argumentBadges, bindTo, bindingsFrom, bindingsTo } from './binding.js'
 import { TYPES, features, typeBadge } from './exchanges.js'
 import { routeTest } from './route-test.js'
 
-/** @typedef {import('./exchanges.js').Exchange} Exchange */
-
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function exchange({ names: [vhost, asked] }) {
   const name = asked === 'amq.default' ? '' : asked
@@ -27,9 +25,10 @@ export function exchange({ names: [vhost, asked] }) {
   let bound = [0, 0]
 
   /** @param {'source' | 'destination'} end @returns {Promise<number>} */
-  const countBindings = async (end) => (await get(`${own}/bindings/${end}?page=1&page_size=1`)).total_count
+  const countBindings = async (end) =>
+    /** @type {Api.Page<Api.Binding>} */ (await get(`${own}/bindings/${end}?page=1&page_size=1`)).total_count
 
-  /** @param {() => Exchange} current */
+  /** @param {() => Api.Exchange} current */
   function build(current) {
     const about = { kind: 'exchange', vhost, name }
     const history = new History(`${own}/history`, ['publish_in', 'publish_out'], [])
@@ -59,7 +58,7 @@ export function exchange({ names: [vhost, asked] }) {
   const focus = new URLSearchParams({ vhost, focus: `exchange:${name}` })
   return { title: name || 'Default exchange', description: `Exchange in virtual host ${vhost}`, ...objectPage({
     what: 'Exchange', path: own, back: ['View exchanges', link('exchanges')], build,
-    badges: (/** @type {Exchange} */ now) => [typeBadge(now), ...features(now)],
+    badges: (/** @type {Api.Exchange} */ now) => [typeBadge(now), ...features(now)],
     actions: () => [
       // Only the broker creates and deletes the others.
       name !== '' && !name.startsWith('amq.') &&
@@ -71,14 +70,14 @@ export function exchange({ names: [vhost, asked] }) {
   }) }
 }
 
-/** @param {Exchange} exchange */
+/** @param {Api.Exchange} exchange */
 function unbound({ arguments: { 'alternate-exchange': alternate } }) {
   return notice('info', 'This exchange has no bindings. ', alternate
     ? `Its messages go to the alternate exchange ${plain(alternate)}.` : 'Add one to route its messages to a queue.')
 }
 
 /**
- * @param {Exchange} exchange
+ * @param {Api.Exchange} exchange
  * @param {History} history
  * @param {number | null} bindings
  * @returns {(import('../../ui/card.js').Stat | false)[]}
@@ -95,7 +94,7 @@ function headlines({ message_stats: counts }, history, bindings) {
   ]
 }
 
-/** @param {() => Exchange} current @param {History} history */
+/** @param {() => Api.Exchange} current @param {History} history */
 function overview(current, history) {
   const rates = chart({ title: 'Message rates', lines: ['In', 'Out'], format: rate, unit: '/s', series: history.rates })
   const details = properties()

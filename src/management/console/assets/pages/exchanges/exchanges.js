@@ -10,20 +10,6 @@ import { ask } from '../../ui/dialog.js'
 import { argumentsField, checkbox, optional, picker, vhostField } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 
-/**
- * @typedef {object} Exchange
- * @property {string} name
- * @property {string} vhost
- * @property {string} type
- * @property {boolean} durable
- * @property {boolean} auto_delete
- * @property {boolean} internal
- * @property {Record<string, unknown>} arguments
- * @property {string | null} policy
- * @property {{ publish_in: number, publish_out: number, drop_unroutable: number,
- *   publish_in_details: { rate: number }, publish_out_details: { rate: number } }} [message_stats]
- */
-
 const DELAYED = 'x-delayed-message'
 
 /** @type {Record<string, string>} how each type routes */
@@ -40,10 +26,10 @@ export const TYPES = {
   [DELAYED]: 'Holds each message for the time in its x-delay header, and then routes it.',
 }
 
-/** @param {Exchange} exchange */
+/** @param {Api.Exchange} exchange */
 export const typeBadge = ({ type }) => badge(type, 'info')
 
-/** @param {Exchange} exchange */
+/** @param {Api.Exchange} exchange */
 export const features = (exchange) => [badge(exchange.durable ? 'Durable' : 'Transient'),
   exchange.auto_delete && badge('Auto-delete'), exchange.internal && badge('Internal'),
   'alternate-exchange' in exchange.arguments && badge('Alternate exchange')]
@@ -51,11 +37,11 @@ export const features = (exchange) => [badge(exchange.durable ? 'Durable' : 'Tra
 /** @returns {import('../../routes.js').Page} */
 export function exchanges() {
   /** @param {string} label @param {'publish_in_details' | 'publish_out_details'} field */
-  const speed = (label, field) => ({ label, sort: `message_stats.${field}.rate`, isNumber: true,
-    text: (/** @type {Exchange} */ e) => `${rate(e.message_stats?.[field].rate ?? 0)}/s` })
+  const speed = (label, field) => ({ label, sort: /** @type {const} */ (`message_stats.${field}.rate`), isNumber: true,
+    text: (/** @type {Api.Exchange} */ e) => `${rate(e.message_stats?.[field].rate ?? 0)}/s` })
   const { content, refresh } = serverList({
     what: 'exchanges', sort: 'name', hasVhosts: true, path: (vhost) => vhost ? path`exchanges/${vhost}` : 'exchanges',
-    key: (/** @type {Exchange} */ e) => JSON.stringify([e.vhost, e.name]),
+    key: (/** @type {Api.Exchange} */ e) => JSON.stringify([e.vhost, e.name]),
     kinds: [{ name: 'user', label: 'User-defined', query: 'without=built_in' }],
     toggle: { label: 'Show internal', off: 'without=internal' },
     columns: [
@@ -98,10 +84,11 @@ async function createExchange() {
     title: 'Create exchange', action: 'Create exchange', done: 'Exchange created.',
     content: [field('Name', name), vhost.node, typeField, delayedField, durable.node, alternate.node,
       optional('Advanced settings', false, autoDelete.node, internal.node), optional('Arguments', false, more.node)],
-    requests: () => [{ method: 'PUT', path: path`exchanges/${vhost.value()}/${name.value}`, body: {
-      type: type.value, durable: durable.value(), auto_delete: autoDelete.value(), internal: internal.value(),
-      arguments: { ...alternate.value() && { 'alternate-exchange': alternate.value() },
-        ...type.value === DELAYED && { 'x-delayed-type': delayedType.value }, ...more.value() } } }],
+    requests: () => [{ method: 'PUT', path: path`exchanges/${vhost.value()}/${name.value}`,
+      body: /** @satisfies {Api.DeclareExchange} */ ({
+        type: type.value, durable: durable.value(), auto_delete: autoDelete.value(), internal: internal.value(),
+        arguments: { ...alternate.value() && { 'alternate-exchange': alternate.value() },
+          ...type.value === DELAYED && { 'x-delayed-type': delayedType.value }, ...more.value() } }) }],
     then: () => { location.hash = link('exchanges', vhost.value(), name.value) },
   })
 }

@@ -11,30 +11,7 @@ import { icon } from '../../ui/icons.js'
 import { milliseconds } from '../policies/keys.js'
 import { argumentsOf } from './binding.js'
 
-/** @typedef {import('./binding.js').Binding} Binding */
 /** @typedef {import('../../dom.js').Child} Child */
-
-/**
- * What one exchange does with the message.
- * @typedef {object} Step
- * @property {string} exchange
- * @property {string} type
- * @property {number} bindings_total
- * @property {Binding[]} bindings
- * @property {boolean} random
- * @property {string | null} alternate
- * @property {number | null} delay_ms
- */
-
-/**
- * What one policy does with the message.
- * @typedef {object} Hop
- * @property {string} policy
- * @property {string} mode
- * @property {{ type: string, name: string, selector: string | null }[]} targets
- */
-
-/** @typedef {{ queues: string[], steps: Step[], forwarding?: Hop[], reason: string | null }} Answer */
 
 /** Matching bindings that are listed for one exchange. */
 const LISTED_MAX = 50
@@ -51,15 +28,15 @@ const remark = (text) => el('li', { class: 'muted' }, text)
 const stage = (name, kind, lines) => el('li', {}, el('p', {}, el('b', {}, name), ' ', badge(kind, 'info')),
   el('ul', {}, ...lines))
 
-/** @param {string} vhost @param {Hop} hop */
+/** @param {string} vhost @param {Api.ForwardingStep} hop */
 const forwarded = (vhost, { policy, mode, targets }) => stage(`Policy ${policy}`, mode, [
   ...targets.map(({ type, name, selector }) => target(vhost, type, name, selector ?? '')),
   targets.length === 0 && remark('No selector matches.')])
 
-/** @param {string} vhost @param {Step} step */
+/** @param {string} vhost @param {Api.RouteStep} step */
 function routed(vhost, { exchange, type, bindings, bindings_total: total, random, alternate, delay_ms: delay }) {
   const [unlisted, skipped] = [bindings.length - LISTED_MAX, total - bindings.length]
-  /** @param {Binding} binding */
+  /** @param {Api.Binding} binding */
   const why = (binding) => [binding.routing_key && `Key ${binding.routing_key}`, argumentsOf(binding)]
     .filter(Boolean).join(', ')
   return stage(exchange || 'Default exchange', type, [
@@ -71,7 +48,7 @@ function routed(vhost, { exchange, type, bindings, bindings_total: total, random
     alternate !== null && target(vhost, 'exchange', alternate, 'Alternate exchange')])
 }
 
-/** @param {Answer} answer */
+/** @param {Api.RouteExplanation} answer */
 function verdict({ queues, steps, reason }) {
   if (reason) return notice('warning', `The message would reach no queue: ${reason}.`)
   const isRandom = queues.length > 1 && steps.some((step) => step.random)
@@ -90,7 +67,7 @@ export function routeTest(vhost, exchange) {
   async function test(event) {
     event.preventDefault()
     try {
-      /** @type {Answer} */
+      /** @type {Api.RouteExplanation} */
       const answer = await change('POST', path`exchanges/${vhost}/${exchange || 'amq.default'}/route`,
         { routing_key: key.value, properties: { headers: headers.value() }, payload: payload.value })
       fill(result, verdict(answer), el('ol', { class: 'route-steps' },

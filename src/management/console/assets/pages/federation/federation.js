@@ -12,14 +12,12 @@ import { createSetButton, setsTab } from './sets.js'
 import { topologyTab } from './topology.js'
 import { createUpstreamButton, upstreamsTab } from './upstreams.js'
 
-/** @typedef {import('./model.js').Mesh} Mesh */
-
 /** Failing peers that the notice names. */
 const FAILING_MAX = 3
 
 /** @returns {import('../../routes.js').Page} */
 export function federation() {
-  /** @type {Mesh} */
+  /** @type {Api.MeshOverview} */
   let mesh = { name: '', enabled: false, vhosts: [], queues: null, exchanges: null, members: [], upstreams: [], downstreams: [] }
   const [latest, upstreams] = [() => mesh, () => mesh.upstreams]
   const [notices, numbers] = [slot(), stats()]
@@ -66,7 +64,7 @@ function failures(peers) {
 /** @template T @param {T[]} all @param {(one: T) => number} value */
 const sum = (all, value) => all.reduce((total, one) => total + value(one), 0)
 
-/** @param {Mesh} mesh @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.MeshOverview} mesh @returns {import('../../ui/card.js').Stat[]} */
 function totals({ members, upstreams, downstreams }) {
   const incoming = [...members, ...upstreams].map((peer) => peer.incoming)
   const outgoing = [...members, ...downstreams].map((peer) => peer.outgoing)

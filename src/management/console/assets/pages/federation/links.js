@@ -13,12 +13,10 @@ import { may } from '../../user.js'
 import { inVhost, sentence, stateOf } from './model.js'
 import { stateCell } from './state-cell.js'
 
-/** @typedef {import('./model.js').Link} Link */
-
-/** @param {Link} one */
+/** @param {Api.FederationLinkDetails} one */
 const key = (one) => JSON.stringify([one.vhost, one.id])
 
-/** @param {Link} one */
+/** @param {Api.FederationLinkDetails} one */
 function linkState({ state, error, since, type, consuming, rate, backlog }) {
   const isIdle = state === 'running' && type === 'queue' && !consuming
   const cell = stateCell({ ...stateOf(state), rate, backlog, detail: isIdle ? 'No local demand' : '',
@@ -27,20 +25,20 @@ function linkState({ state, error, since, type, consuming, rate, backlog }) {
   return cell
 }
 
-/** @param {Link} one */
+/** @param {Api.FederationLinkDetails} one */
 function source({ mesh, name, upstream_exchange: exchange, upstream_queue: queue }) {
   const remote = exchange ?? queue ?? name
   return mesh ? 'Mesh member' : remote === name ? 'Upstream' : `Upstream, from ${remote}`
 }
 
-/** @param {Link} one */
+/** @param {Api.FederationLinkDetails} one */
 async function restart({ vhost, id, node }) {
   await change('DELETE', path`federation-links/vhost/${vhost}/${id}/${node}/restart`)
   announce('Restart requested.')
   refreshNow()
 }
 
-/** @type {import('../../ui/table.js').Column<Link>[]} */
+/** @type {import('../../ui/table.js').Column<Api.FederationLinkDetails>[]} */
 const COLUMNS = [
   { label: 'State', sort: 'state', content: linkState },
   { label: 'Rate', sort: 'rate', isNumber: true, isWide: true, text: (one) => `${rate(one.rate)}/s` },
@@ -54,7 +52,7 @@ const COLUMNS = [
     { tag: 'policymaker', kind: 'quiet', name: `Restart the link of ${type} ${name} from ${upstream}` }) },
 ]
 
-/** @type {import('../../ui/table.js').Column<Link>} */
+/** @type {import('../../ui/table.js').Column<Api.FederationLinkDetails>} */
 const PEER = { label: 'Peer', sort: 'upstream', text: (one) => one.upstream, note: source }
 
 /** @returns {import('../../ui/tabs.js').View} */
@@ -82,7 +80,7 @@ export function linksTab() {
 
 /**
  * A card that is hidden unless the object has links.
- * @param {Link['type']} type
+ * @param {Api.FederationLinkDetails['type']} type
  * @param {string} vhost
  * @param {string} name
  */
@@ -96,8 +94,9 @@ export function linksCard(type, vhost, name) {
 
   async function refresh() {
     if (!isAvailable) return
-    /** @type {Link[]} */
-    const links = await get(`${path`federation-links/${vhost}`}?${new URLSearchParams({ [type]: name })}`).catch((error) => {
+    /** @type {Promise<Api.FederationLinkDetails[]>} */
+    const request = get(`${path`federation-links/${vhost}`}?${new URLSearchParams({ [type]: name })}`)
+    const links = await request.catch((error) => {
       // An older leader has no such route.
       if (![403, 404].includes(error.status)) throw error
       isAvailable = false

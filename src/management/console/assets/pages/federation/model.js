@@ -3,57 +3,6 @@
 import { link } from '../../dom.js'
 import { count, counted } from '../../format.js'
 
-/**
- * @typedef {object} Link
- * @property {string} id
- * @property {string} node
- * @property {string} vhost
- * @property {'exchange' | 'queue'} type
- * @property {string} name of the local exchange or queue
- * @property {string} [upstream_exchange]
- * @property {string} [upstream_queue]
- * @property {string} upstream
- * @property {string} uri
- * @property {boolean} mesh
- * @property {string} state
- * @property {string} [error]
- * @property {number} since
- * @property {boolean} consuming
- * @property {number} forwarded
- * @property {number} repeated
- * @property {number} dropped
- * @property {number} diverted
- * @property {number} discarded
- * @property {number} rate
- * @property {number | null} backlog
- */
-
-/**
- * The sum of this broker's links to one peer.
- * @typedef {{ links: number, states: Record<string, number>, state: string, error: string | null,
- *   since: number | null, rate: number, backlog: number | null }} Incoming
- */
-
-/**
- * The sum of the local queues that buffer messages for a peer's exchange links.
- * @typedef {{ queues: number, queues_without_consumer: number, backlog: number, backlog_bytes: number,
- *   rate: number }} Outgoing
- */
-
-/** @typedef {{ vhost: string, name: string, uris: string[], owner: string | null, paused: boolean, incoming: Incoming }} Upstream */
-
-/**
- * @typedef {object} Mesh
- * @property {string} name of this cluster
- * @property {boolean} enabled
- * @property {string[]} vhosts
- * @property {string | null} queues
- * @property {string | null} exchanges
- * @property {{ name: string, uris: string[], incoming: Incoming, outgoing: Outgoing }[]} members the other ones
- * @property {Upstream[]} upstreams
- * @property {{ vhost: string, name: string, mesh: boolean, outgoing: Outgoing }[]} downstreams
- */
-
 /** @typedef {import('../../ui/badge.js').Tone} Tone */
 
 /**
@@ -109,20 +58,20 @@ export const linksOf = (name, vhost = '/') =>
 /** @param {number} part @param {number} all @param {string} noun */
 const share = (part, all, noun) => part < all ? `${count(part)} of ${counted(all, noun)}` : counted(all, noun)
 
-/** @param {Incoming} sum @returns {Direction} */
+/** @param {Api.IncomingLinkTotals} sum @returns {Direction} */
 function incomingOf({ links, states, state, error, rate, backlog }) {
   return { ...stateOf(state), isUp: state === 'running', cause: error && sentence(error), rate, backlog,
     detail: links > 0 ? share(states[state] ?? links, links, 'link') : '' }
 }
 
-/** @param {Outgoing} sum @returns {Direction} */
+/** @param {Api.OutgoingLinkTotals} sum @returns {Direction} */
 function outgoingOf({ queues, queues_without_consumer: unread, rate, backlog }) {
   if (queues === 0) return { label: 'No exchange links', tone: 'neutral', isUp: false, detail: '', cause: null, rate, backlog: null }
   const state = unread > 0 ? { label: 'Disconnected', tone: /** @type {Tone} */ ('warning') } : stateOf('running')
   return { ...state, isUp: unread === 0, detail: share(unread || queues, queues, 'link'), cause: null, rate, backlog }
 }
 
-/** Members first. @param {Mesh} mesh @returns {Peer[]} */
+/** Members first. @param {Api.MeshOverview} mesh @returns {Peer[]} */
 export function peersOf({ members, upstreams, downstreams }) {
   /** @param {string} role @param {{ vhost?: string, name: string }} peer */
   const named = (role, { vhost = '/', name }) =>
@@ -139,7 +88,7 @@ export function peersOf({ members, upstreams, downstreams }) {
   ]
 }
 
-/** An imported upstream is paused even if it has no links. @param {Upstream} upstream @returns {Direction} */
+/** An imported upstream is paused even if it has no links. @param {Api.FederationUpstream} upstream @returns {Direction} */
 export function upstreamState({ paused, incoming }) {
   const direction = incomingOf(incoming)
   return paused ? { ...direction, ...stateOf('paused'), isUp: false, cause: 'Imported, and waiting to be resumed.' } : direction

@@ -11,24 +11,22 @@ import { may } from '../../user.js'
 import { inVhost } from './model.js'
 
 /** @typedef {{ upstream?: string, exchange?: string, queue?: string }} Entry other keys override the upstream's too */
-/** @typedef {{ vhost: string, name: string, value: unknown }} UpstreamSet */
-/** @typedef {import('./model.js').Upstream} Upstream */
 
 /** @param {string} vhost @param {string} name */
 const setPath = (vhost, name) => path`parameters/federation-upstream-set/${vhost}/${name}`
 
-/** Earlier releases stored any JSON. @param {UpstreamSet} set @returns {Entry[]} */
+/** Earlier releases stored any JSON. @param {Api.Parameter} set @returns {Entry[]} */
 const entriesOf = ({ value }) => Array.isArray(value) ? value.filter((entry) => entry?.upstream) : []
 
-/** @param {() => Upstream[]} upstreams @param {'primary'} [kind] */
+/** @param {() => Api.FederationUpstream[]} upstreams @param {'primary'} [kind] */
 export const createSetButton = (upstreams, kind) =>
   button('Create upstream set', () => editSet(upstreams()), { tag: 'policymaker', kind, icon: 'plus' })
 
-/** @param {() => Upstream[]} upstreams @returns {import('../../ui/tabs.js').View} */
+/** @param {() => Api.FederationUpstream[]} upstreams @returns {import('../../ui/tabs.js').View} */
 export function setsTab(upstreams) {
   if (!may('policymaker')) return { content: [card({}, emptyState({ icon: 'lock', title: 'Requires the policymaker tag' }))] }
 
-  /** @param {UpstreamSet} set */
+  /** @param {Api.Parameter} set */
   const members = (set) => entriesOf(set).map(({ upstream, exchange, queue }) => {
     const exists = upstreams().some(({ vhost, name }) => vhost === set.vhost && name === upstream)
     const notes = [exchange && `exchange ${exchange}`, queue && `queue ${queue}`, !exists && 'does not exist'].filter(Boolean)
@@ -37,8 +35,8 @@ export function setsTab(upstreams) {
 
   return localList({
     what: 'upstream sets', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or upstream',
-    load: () => get('parameters/federation-upstream-set'),
-    key: (/** @type {UpstreamSet} */ set) => JSON.stringify([set.vhost, set.name]),
+    load: () => /** @type {Promise<Api.Parameter[]>} */ (get('parameters/federation-upstream-set')),
+    key: (/** @type {Api.Parameter} */ set) => JSON.stringify([set.vhost, set.name]),
     columns: [
       { label: 'Name', sort: 'name', text: (set) => set.name, note: (set) => inVhost(set.vhost) },
       { label: 'Upstreams', text: (set) => members(set) || 'None' },
@@ -66,7 +64,7 @@ function entriesField(initial, names) {
   return rows
 }
 
-/** @param {Upstream[]} upstreams @param {UpstreamSet} [stored] the set to edit */
+/** @param {Api.FederationUpstream[]} upstreams @param {Api.Parameter} [stored] the set to edit */
 async function editSet(upstreams, stored) {
   if (!stored && upstreams.length === 0) throw new Error('Create an upstream first.')
   const place = stored ? null : await vhostField(upstreams[0].vhost)
@@ -80,11 +78,12 @@ async function editSet(upstreams, stored) {
     done: 'Upstream set saved.', isWide: true,
     content: [place && row(field('Name', name, 'A set with the same name is replaced.'), place.node),
       section('Upstreams', entries.node)],
-    requests: () => [{ method: 'PUT', path: setPath(vhost(), name.value), body: { value: entries.value() } }],
+    requests: () => [{ method: 'PUT', path: setPath(vhost(), name.value),
+      body: /** @satisfies {Api.SetParameter} */ ({ value: entries.value() }) }],
   })
 }
 
-/** @param {UpstreamSet} set */
+/** @param {Api.Parameter} set */
 function deleteSet({ vhost, name }) {
   ask({
     title: `Delete upstream set ${name}?`, action: 'Delete', isDangerous: true, done: 'Upstream set deleted.',

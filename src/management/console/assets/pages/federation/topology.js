@@ -31,7 +31,7 @@ function columnsOf(way, label, word) {
   ]
 }
 
-/** @param {() => import('./model.js').Mesh} latest @returns {import('../../ui/tabs.js').View} */
+/** @param {() => Api.MeshOverview} latest @returns {import('../../ui/tabs.js').View} */
 export function topologyTab(latest) {
   const picture = diagram()
   const rows = table({

@@ -33,7 +33,7 @@ const GROUPS = {
 export const upstreamPath = (vhost, name) => path`parameters/federation-upstream/${vhost}/${name}`
 
 /**
- * @param {{ vhost: string, name: string, value: Record<string, any> }} [stored] the upstream to edit
+ * @param {Api.Parameter & { value: Record<string, any> }} [stored] the upstream to edit
  * @param {boolean} [isPaused]
  */
 export async function editUpstream(stored, isPaused) {
@@ -66,7 +66,8 @@ export async function editUpstream(stored, isPaused) {
       ...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node),
       el('small', {}, 'Its links run with your permissions on this broker.'),
     ],
-    requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value), body: { value: value() } }],
+    requests: () => [{ method: 'PUT', path: upstreamPath(vhost(), name.value),
+      body: /** @satisfies {Api.SetParameter} */ ({ value: value() }) }],
     done: stored ? 'Upstream saved.' : 'Upstream created. Select it in a policy to start its links.',
     then: stored ? undefined : () => { location.hash = `${link('federation')}?tab=upstreams` },
   })

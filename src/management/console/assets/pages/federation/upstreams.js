@@ -11,18 +11,16 @@ import { inVhost, linksOf, upstreamState } from './model.js'
 import { stateCell } from './state-cell.js'
 import { editUpstream, upstreamPath } from './upstream-form.js'
 
-/** @typedef {import('./model.js').Upstream} Upstream */
-
 const tag = 'policymaker'
 
 /** @param {'primary'} [kind] */
 export const createUpstreamButton = (kind) => button('Create upstream', () => editUpstream(), { tag, kind, icon: 'plus' })
 
-/** @param {() => import('./model.js').Mesh} latest @returns {import('../../ui/tabs.js').View} */
+/** @param {() => Api.MeshOverview} latest @returns {import('../../ui/tabs.js').View} */
 export function upstreamsTab(latest) {
   return localList({
     what: 'upstreams', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or URI', load: () => latest().upstreams,
-    key: (/** @type {Upstream} */ one) => JSON.stringify([one.vhost, one.name]),
+    key: (/** @type {Api.FederationUpstream} */ one) => JSON.stringify([one.vhost, one.name]),
     columns: [
       { label: 'Name', sort: 'name', text: (one) => one.name, href: (one) => linksOf(one.name, one.vhost),
         note: (one) => inVhost(one.vhost) },
@@ -37,7 +35,7 @@ export function upstreamsTab(latest) {
   })
 }
 
-/** @param {Upstream} upstream */
+/** @param {Api.FederationUpstream} upstream */
 function controls({ vhost, name, paused }) {
   return actions(
     paused && button('Resume', () => resume(vhost, name), { tag, kind: 'quiet', name: `Resume ${name}` }),

@@ -19,13 +19,11 @@ import { findingNotices, getFindings } from '../overview/findings.js'
 import { editDeliveryStream } from './form.js'
 import { DESTINATIONS, bufferOf, deliveryPath, deliveryState, destinationName, oldestOf } from './model.js'
 
-/** @typedef {import('./model.js').DeliveryStream} DeliveryStream */
-
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function deliveryStream({ names: [vhost, name] }) {
   return { title: name, description: `Delivery stream in virtual host ${vhost}`, ...objectPage({
     what: 'Delivery stream', path: deliveryPath({ vhost, name }), back: ['All delivery streams', link('delivery-streams')],
-    badges: (/** @type {DeliveryStream} */ now) => [deliveryState(now.state).badge], build: content,
+    badges: (/** @type {Api.DeliveryStreamStatus} */ now) => [deliveryState(now.state).badge], build: content,
     actions: (latest) => [
       button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete delivery stream' }),
       button('Edit', () => editDeliveryStream(latest()), { icon: 'edit' }),
@@ -34,7 +32,7 @@ export function deliveryStream({ names: [vhost, name] }) {
   }) }
 }
 
-/** @param {() => DeliveryStream} latest */
+/** @param {() => Api.DeliveryStreamStatus} latest */
 function content(latest) {
   const { vhost, name } = latest()
   const [notices, numbers] = [slot(), stats()]
@@ -56,7 +54,7 @@ function content(latest) {
   return { content: [notices.node, numbers.node, views.node], refresh }
 }
 
-/** @param {DeliveryStream} stream @returns {(import('../../ui/card.js').Stat | false)[]} */
+/** @param {Api.DeliveryStreamStatus} stream @returns {(import('../../ui/card.js').Stat | false)[]} */
 function statistics(stream) {
   const { delivered, delivered_bytes: size, error_records: errors, lost } = stream.counts
   return [
@@ -69,7 +67,7 @@ function statistics(stream) {
   ]
 }
 
-/** @param {() => DeliveryStream} latest */
+/** @param {() => Api.DeliveryStreamStatus} latest */
 function overviewTab(latest) {
   const { vhost, name } = latest()
   const history = new History(`${deliveryPath(latest())}/history`, ['received', 'delivered', 'errors'], ['lag'])
@@ -92,7 +90,7 @@ function overviewTab(latest) {
     description: 'Counts start again when another node becomes the leader.' }, list.node), error.node] }
 }
 
-/** @param {DeliveryStream} stream @returns {import('../../ui/card.js').Property[]} */
+/** @param {Api.DeliveryStreamStatus} stream @returns {import('../../ui/card.js').Property[]} */
 function details(stream) {
   const { vhost, source, counts, retention_seconds: kept, last_delivery_at: last } = stream
   return [
@@ -108,17 +106,18 @@ function details(stream) {
   ]
 }
 
-/** @param {() => DeliveryStream} latest */
+/** @param {() => Api.DeliveryStreamStatus} latest */
 function configurationTab(latest) {
   const [destination, tagList] = [slot(), slot()]
   /** @type {Record<string, string>} */
   let tags = {}
 
   async function refresh() {
+    /** @type {import('./model.js').Description} */
     const { Destinations: [described], Tags: pairs } = await get(`${deliveryPath(latest())}/configuration`)
     const own = described[`${DESTINATIONS[latest().destination]?.member}DestinationDescription`] ?? described
     destination.update(codeBlock(stringifyJson(own, null, 2), 'destination settings'))
-    tags = Object.fromEntries(pairs.map((/** @type {{ Key: string, Value?: string }} */ { Key, Value }) => [Key, Value ?? '']))
+    tags = Object.fromEntries(pairs.map(({ Key, Value }) => [Key, Value ?? '']))
     tagList.update(tagBadges(tags) || el('p', { class: 'muted' }, 'No tags.'))
   }
   return { refresh, content: [
@@ -126,16 +125,17 @@ function configurationTab(latest) {
     card({ title: 'Tags', actions: [button('Edit tags', () => editTags(latest(), tags))] }, tagList.node)] }
 }
 
-/** @param {DeliveryStream} stream @param {Record<string, string>} initial */
+/** @param {Api.DeliveryStreamStatus} stream @param {Record<string, string>} initial */
 function editTags(stream, initial) {
   const tags = tagsField(initial)
   ask({
     title: `Tags of ${stream.name}`, action: 'Save', done: 'Tags saved.', content: [tags.node],
-    requests: () => [{ method: 'PUT', path: `${deliveryPath(stream)}/tags`, body: { tags: tags.value() } }],
+    requests: () => [{ method: 'PUT', path: `${deliveryPath(stream)}/tags`,
+      body: /** @satisfies {Api.TagDeliveryStream} */ ({ tags: tags.value() }) }],
   })
 }
 
-/** @param {DeliveryStream} stream */
+/** @param {Api.DeliveryStreamStatus} stream */
 function putRecord(stream) {
   if (stream.source !== null) throw new Error(`This delivery stream reads the data stream ${stream.source}. Put the record there.`)
   const data = dataField()
@@ -143,11 +143,12 @@ function putRecord(stream) {
   ask({
     title: `Put a record into ${stream.name}`, action: 'Put record', done: 'Record put.',
     content: [data.node, el('p', { class: 'muted' }, `It is delivered when the buffer reaches ${bufferOf(stream)}.`)],
-    requests: () => [{ method: 'POST', path: `${deliveryPath(stream)}/records`, body: { data: data.input.value } }],
+    requests: () => [{ method: 'POST', path: `${deliveryPath(stream)}/records`,
+      body: /** @satisfies {Api.PutFirehoseRecord} */ ({ data: data.input.value }) }],
   })
 }
 
-/** @param {DeliveryStream} stream */
+/** @param {Api.DeliveryStreamStatus} stream */
 function deleteStream(stream) {
   const { name, lag, source } = stream
   ask({

@@ -29,7 +29,7 @@ function streamList() {
   return serverList({
     path: (vhost) => vhost ? path`delivery-streams/${vhost}` : 'delivery-streams', hasVhosts: true,
     what: 'delivery streams', sort: 'name', kinds: [{ name: 'failing', label: 'Failing', query: 'having=failing_since' }],
-    key: (/** @type {import('./model.js').DeliveryStream} */ { vhost, name }) => JSON.stringify([vhost, name]),
+    key: (/** @type {Api.DeliveryStreamStatus} */ { vhost, name }) => JSON.stringify([vhost, name]),
     columns: [
       { label: 'Name', text: (s) => s.name, href: (s) => link('delivery-streams', s.vhost, s.name), sort: 'name',
         note: ({ vhost }) => vhost === '/' ? '' : `in ${vhost}` },

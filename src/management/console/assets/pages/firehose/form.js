@@ -157,9 +157,10 @@ export async function createDeliveryStream() {
   })
 }
 
-/** @param {import('./model.js').DeliveryStream} stream */
+/** @param {Api.DeliveryStreamStatus} stream */
 export async function editDeliveryStream(stream) {
   const kind = stream.destination
+  /** @type {import('./model.js').Description} */
   const { VersionId: version } = await get(`${deliveryPath(stream)}/configuration`)
   const buffer = bufferFields(kind, stream.buffer_bytes / 2 ** 20, stream.buffer_seconds)
   const more = moreSettings(kind === 's3' ? '{"Prefix": "events/"}' : '{"RetryOptions": {"DurationInSeconds": 600}}')

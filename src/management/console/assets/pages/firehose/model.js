@@ -4,30 +4,6 @@ import { path } from '../../api.js'
 import { bytes, duration } from '../../format.js'
 import { status } from '../../ui/badge.js'
 
-/**
- * @typedef {object} DeliveryStream
- * @property {string} vhost
- * @property {string} name
- * @property {string} arn
- * @property {string | null} source a data stream; `null` for direct puts
- * @property {string} destination
- * @property {string} target
- * @property {number} buffer_bytes
- * @property {number} buffer_seconds
- * @property {number | null} retention_seconds
- * @property {string} state
- * @property {number} lag
- * @property {number} lag_bytes
- * @property {number | null} oldest_seconds
- * @property {number | null} last_delivery_at
- * @property {number | null} failing_since
- * @property {string | null} last_error
- * @property {number | null} last_error_at
- * @property {number} receive_rate
- * @property {number} deliver_rate
- * @property {Record<string, number>} counts
- */
-
 /** @type {Record<string, [label: string, tone: import('../../ui/badge.js').Tone]>} */
 const STATES = {
   idle: ['Idle', 'ok'], buffering: ['Buffering', 'ok'], delivering: ['Delivering', 'ok'],
@@ -48,6 +24,11 @@ export const DESTINATIONS = {
   redshift: { label: 'Redshift', member: 'Redshift', mibMax: 128, secondsMax: 900 },
 }
 
+/**
+ * The output of Firehose's DescribeDeliveryStream, with the tags.
+ * @typedef {{ VersionId: string, Destinations: Record<string, any>[], Tags: { Key: string, Value?: string }[] }} Description
+ */
+
 /** @param {{ vhost: string, name: string }} stream */
 export const deliveryPath = ({ vhost, name }) => path`delivery-streams/${vhost}/${name}`
 
@@ -60,8 +41,8 @@ export function deliveryState(state) {
 /** @param {string} kind */
 export const destinationName = (kind) => DESTINATIONS[kind]?.label ?? kind
 
-/** @param {DeliveryStream} stream */
+/** @param {Api.DeliveryStreamStatus} stream */
 export const bufferOf = (stream) => `${bytes(stream.buffer_bytes)} or ${duration(stream.buffer_seconds)}`
 
-/** @param {DeliveryStream} stream */
+/** @param {Api.DeliveryStreamStatus} stream */
 export const oldestOf = ({ oldest_seconds: seconds }) => seconds === null ? '–' : duration(seconds)

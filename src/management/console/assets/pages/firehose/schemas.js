@@ -10,22 +10,20 @@ import { ask } from '../../ui/dialog.js'
 import { jsonField, vhostField } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 
-/** @typedef {{ vhost: string, name: string, columns: { Name: string, Type: string }[] }} Schema */
-
 /** Columns that the list names. */
 const NAMED_MAX = 6
 
 /** @param {{ vhost: string, name: string }} schema */
 const schemaPath = ({ vhost, name }) => path`table-schemas/${vhost}/${name}`
 
-/** @param {Schema} schema */
+/** @param {Api.StoredTableSchema} schema */
 const columnNames = ({ columns }) => columns.slice(0, NAMED_MAX).map(({ Name }) => Name).join(', ') +
   (columns.length > NAMED_MAX ? `, and ${count(columns.length - NAMED_MAX)} more` : '')
 
 export function schemaList() {
   return serverList({
     path: (vhost) => vhost ? path`table-schemas/${vhost}` : 'table-schemas', hasVhosts: true, what: 'table schemas',
-    sort: 'name', key: (/** @type {Schema} */ { vhost, name }) => JSON.stringify([vhost, name]),
+    sort: 'name', key: (/** @type {Api.StoredTableSchema} */ { vhost, name }) => JSON.stringify([vhost, name]),
     actions: [button('Add schema', () => editSchema(), { tag: 'policymaker', icon: 'plus' })],
     columns: [
       { label: 'Table', text: (s) => s.name, note: ({ vhost }) => vhost === '/' ? '' : `in ${vhost}`, sort: 'name' },
@@ -39,7 +37,7 @@ export function schemaList() {
   })
 }
 
-/** @param {Schema} [schema] */
+/** @param {Api.StoredTableSchema} [schema] */
 async function editSchema(schema) {
   const vhost = await vhostField(schema?.vhost)
   const name = el('input', { required: true, value: schema?.name, placeholder: 'database.table', autofocus: true,
@@ -56,7 +54,7 @@ async function editSchema(schema) {
   })
 }
 
-/** @param {Schema} schema */
+/** @param {Api.StoredTableSchema} schema */
 function deleteSchema(schema) {
   ask({
     title: `Delete ${schema.name}?`, action: 'Delete', isDangerous: true, done: 'Table schema deleted.',

@@ -1,7 +1,7 @@
 // The page of the flow map.
 
 import { query, setQuery } from '../../address.js'
-import { get, path } from '../../api.js'
+import { get, path, vhostNames } from '../../api.js'
 import { el, fill, link, patch, select } from '../../dom.js'
 import { refreshNow } from '../../poll.js'
 import { protocolOf } from '../../ui/badge.js'
@@ -10,8 +10,6 @@ import { card, emptyState, notice, slot } from '../../ui/card.js'
 import { icon } from '../../ui/icons.js'
 import { flowMap } from './map.js'
 import { protocolName } from './nodes.js'
-
-/** @typedef {import('./map.js').Flow} Flow */
 
 /** Nodes in a column: at first, and after each "more". */
 const LIMITS = [15, 30, 100, 200]
@@ -47,8 +45,7 @@ export function flow() {
 
   /** Lists the virtual hosts, and selects the one in the address or else the first with traffic. */
   async function chooseVhost() {
-    /** @type {string[]} */
-    const names = (await get('vhosts?columns=name')).map((/** @type {{ name: string }} */ { name }) => name)
+    const names = (await vhostNames()).map(({ name }) => name)
     let chosen = query().get('vhost')
     for (const name of names.length > 1 ? names.slice(0, VHOSTS_TRIED) : []) {
       if (chosen === null && (await load(name))?.edges.length) chosen = name
@@ -85,10 +82,10 @@ function change(changes) {
   refreshNow()
 }
 
-/** @param {string} vhost @returns {Promise<Flow | null>} `null` if there is no map for this user */
+/** @param {string} vhost @returns {Promise<Api.FlowMap | null>} `null` if there is no map for this user */
 function load(vhost) {
   const wanted = [...query()].filter(([name]) => ['focus', 'name', 'idle', 'limit'].includes(name))
-  return get(`${path`flow/${vhost}`}?${new URLSearchParams(wanted)}`).catch((error) => {
+  return /** @type {Promise<Api.FlowMap>} */ (get(`${path`flow/${vhost}`}?${new URLSearchParams(wanted)}`)).catch((error) => {
     if ([403, 404].includes(error.status)) return null
     throw error
   })
@@ -126,7 +123,7 @@ function toolbar() {
   } }
 }
 
-/** @param {Flow | null} answer @param {() => void} clear */
+/** @param {Api.FlowMap | null} answer @param {() => void} clear */
 function nothing(answer, clear) {
   if (!answer) {
     return emptyState({ icon: 'flow', title: 'No flow map for this virtual host',
@@ -141,7 +138,7 @@ function nothing(answer, clear) {
     actions: [linkButton('Connect a client', link('connect'), { icon: 'code' })] })
 }
 
-/** @param {Flow} flow */
+/** @param {Api.FlowMap} flow */
 function legendOf({ nodes, edges, window_s: seconds }) {
   const protocols = new Set(nodes.flatMap(({ protocol }) => protocol && protocol !== 'jms' ? [protocol] : []).sort())
   const hasDeadLetters = edges.some(({ from, to }) => from.startsWith('queue:') && to.startsWith('queue:'))

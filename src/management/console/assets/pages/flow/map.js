@@ -8,10 +8,6 @@ import { icon } from '../../ui/icons.js'
 import { NODE_HEIGHT, edgeKey, layOut } from './layout.js'
 import { lookOf } from './nodes.js'
 
-/** @typedef {import('./nodes.js').FlowNode} FlowNode */
-/** @typedef {{ from: string, to: string, rate: number | null }} Edge */
-/** @typedef {{ nodes: FlowNode[], edges: Edge[], window_s: number, partial: boolean }} Flow */
-
 const HEADINGS = ['Producers', 'Exchanges and topics', 'Queues', 'Consumers']
 const QUEUES = 2
 const FOCUSABLE = ['queue', 'exchange', 'topic', 'bridge', 'delivery_stream']
@@ -34,7 +30,7 @@ export function flowMap({ onMore, focusLink }) {
   const items = new Map()
   /** @type {Map<string, ReturnType<typeof edgeShape>>} */
   const shapes = new Map()
-  /** @type {Flow} */
+  /** @type {Api.FlowMap} */
   let flow = { nodes: [], edges: [], window_s: 0, partial: false }
   let vhost = ''
   /** @type {string | null} */
@@ -55,7 +51,7 @@ export function flowMap({ onMore, focusLink }) {
     const layout = layOut(flow.nodes, flow.edges, drawnWidth)
     const byId = new Map(flow.nodes.map((one) => [one.id, one]))
     const colours = coloursOf(flow)
-    const top = (/** @type {FlowNode} */ one) => (layout.boxes.get(one.id)?.y ?? 0) - NODE_HEIGHT / 2
+    const top = (/** @type {Api.FlowNode} */ one) => (layout.boxes.get(one.id)?.y ?? 0) - NODE_HEIGHT / 2
     node.style.setProperty('--map-height', `${layout.height}px`)
     node.style.setProperty('--node-width', `${layout.nodeWidth}px`)
     forget(items, new Set(byId.keys()), ({ item }) => item.remove())
@@ -67,7 +63,7 @@ export function flowMap({ onMore, focusLink }) {
         const shown = items.get(one.id) ?? nodeItem(one, onMore, highlight)
         items.set(one.id, shown)
         const targets = flow.edges.filter(({ from }) => from === one.id)
-          .map((edge) => ({ edge, to: /** @type {FlowNode} */ (byId.get(edge.to)) }))
+          .map((edge) => ({ edge, to: /** @type {Api.FlowNode} */ (byId.get(edge.to)) }))
         shown.update(one, vhost, targets, focusLink)
         shown.item.style.setProperty('--top', `${top(one)}px`)
         if (list.children[i] !== shown.item) list.insertBefore(shown.item, list.children[i] ?? null)
@@ -77,7 +73,7 @@ export function flowMap({ onMore, focusLink }) {
     highlight(highlighted)
   }
 
-  /** @param {ReturnType<typeof layOut>['routes']} routes @param {Map<string, FlowNode>} byId @param {Map<string, string>} colours */
+  /** @param {ReturnType<typeof layOut>['routes']} routes @param {Map<string, Api.FlowNode>} byId @param {Map<string, string>} colours */
   function drawEdges(routes, byId, colours) {
     forget(shapes, new Set(routes.keys()), ({ group, label }) => [group, label].forEach((part) => part.remove()))
     const busiestFirst = flow.edges.toSorted((a, b) => (b.rate ?? 0) - (a.rate ?? 0))
@@ -111,7 +107,7 @@ export function flowMap({ onMore, focusLink }) {
   }
 
   new ResizeObserver(() => node.clientWidth !== drawnWidth && requestAnimationFrame(draw)).observe(node)
-  return { node, update(/** @type {Flow} */ next, /** @type {string} */ of) {
+  return { node, update(/** @type {Api.FlowMap} */ next, /** @type {string} */ of) {
     [flow, vhost] = [next, of]
     draw()
   } }
@@ -126,7 +122,7 @@ function forget(all, kept, remove) {
   }
 }
 
-/** @param {FlowNode} from @param {FlowNode} to */
+/** @param {Api.FlowNode} from @param {Api.FlowNode} to */
 const isDeadLetter = (from, to) => from.column >= QUEUES && to.column === QUEUES
 
 /** Shapes stay from one refresh to the next, so that their animation does not restart. @param {SVGElement} lines @param {SVGElement} labels */
@@ -136,7 +132,7 @@ function edgeShape(lines, labels) {
   return { paths, arrow, group: lines.appendChild(svg('g', {}, ...paths, arrow)), label: labels.appendChild(svg('g')) }
 }
 
-/** @param {FlowNode} first @param {() => void} onMore @param {(id: string | null) => void} highlight */
+/** @param {Api.FlowNode} first @param {() => void} onMore @param {(id: string | null) => void} highlight */
 function nodeItem({ id, kind }, onMore, highlight) {
   const [tile, title, times, detail] = [el('span', { class: 'flow-icon' }), el('b'), el('span', { class: 'times' }), el('small')]
   const main = el(kind === 'more' ? 'button' : 'a', kind === 'more' ? { type: 'button', onclick: onMore } : {},
@@ -147,7 +143,12 @@ function nodeItem({ id, kind }, onMore, highlight) {
   const item = el('li', { onpointerenter: enter, onpointerleave: leave, onfocusin: enter, onfocusout: leave },
     main, focus, targets)
 
-  /** @param {FlowNode} node @param {string} vhost @param {{ edge: Edge, to: FlowNode }[]} out @param {(focus: string) => string} focusLink */
+  /**
+   * @param {Api.FlowNode} node
+   * @param {string} vhost
+   * @param {{ edge: Api.FlowEdge, to: Api.FlowNode }[]} out
+   * @param {(focus: string) => string} focusLink
+   */
   function update(node, vhost, out, focusLink) {
     const look = lookOf(node, vhost)
     const protocol = node.protocol ?? (kind === 'topic' ? 'sns' : null)
@@ -171,9 +172,9 @@ function nodeItem({ id, kind }, onMore, highlight) {
   return { item, update }
 }
 
-/** The colour of each node's messages: that of the protocol by which most of them came. @param {Flow} flow */
+/** The colour of each node's messages: that of the protocol by which most of them came. @param {Api.FlowMap} flow */
 function coloursOf({ nodes, edges }) {
-  const colours = new Map(nodes.map(({ id, protocol = '' }) => [id, protocolOf(protocol).colour]))
+  const colours = new Map(nodes.map(({ id, protocol }) => [id, protocolOf(protocol ?? '').colour]))
   const unknown = protocolOf('').colour
   const busiestFirst = edges.toSorted((a, b) => (b.rate ?? 0) - (a.rate ?? 0))
   // Twice, for exchanges that are fed by other exchanges.
@@ -185,7 +186,7 @@ function coloursOf({ nodes, edges }) {
   return colours
 }
 
-/** The ids of the nodes and the keys of the edges upstream and downstream of a node. @param {string} id @param {Flow} flow */
+/** The ids of the nodes and the keys of the edges upstream and downstream of a node. @param {string} id @param {Api.FlowMap} flow */
 function pathThrough(id, { nodes, edges }) {
   const columns = new Map(nodes.map((node) => [node.id, node.column]))
   const path = new Set([id])

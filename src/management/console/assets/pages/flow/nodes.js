@@ -7,31 +7,6 @@ import { stateOf } from '../bridges/status.js'
 import { deliveryState, destinationName } from '../firehose/model.js'
 
 /**
- * @typedef {object} FlowNode
- * @property {string} id
- * @property {'producer' | 'consumer' | 'exchange' | 'topic' | 'queue' | 'bridge' | 'delivery_stream' | 'subscription' | 'offline' | 'more'} kind
- * @property {number} column
- * @property {string} name
- * @property {number | null} rate
- * @property {number} messages
- * @property {number} count
- * @property {boolean} active
- * @property {boolean} selected
- * @property {string} [protocol]
- * @property {'application' | 'user' | 'protocol'} [grouped_by]
- * @property {string} [connection] if there is exactly one
- * @property {number} [stream_messages] what a queue keeps that is a stream
- * @property {string} [type] of an exchange
- * @property {boolean} [super_stream] of an exchange
- * @property {string} [vhost] of a bridge
- * @property {string} [state] of a bridge or delivery stream
- * @property {string} [destination] of a delivery stream
- * @property {string | null} [remote] the protocol of a bridge's other end
- * @property {string} [endpoint] the protocol of a subscription
- * @property {string} [subscription] its id, if there is exactly one
- */
-
-/**
  * @typedef {object} Look
  * @property {string} title
  * @property {string} detail
@@ -57,9 +32,9 @@ const LINK_BUFFER = /^(?:mesh|federation): (.+) -> ([^:]+)/
 /** @param {string} protocol */
 export const protocolName = (protocol) => PROTOCOL_NAMES[protocol] ?? protocolOf(protocol).name
 
-/** @param {FlowNode} node @param {string} vhost @returns {Look} */
+/** @param {Api.FlowNode} node @param {string} vhost @returns {Look} */
 export function lookOf(node, vhost) {
-  const { name, messages, protocol = '' } = node
+  const { name, messages, protocol } = node
   const backlog = messages > 0 ? counted(messages, 'message') : ''
   switch (node.kind) {
     case 'exchange':
@@ -73,14 +48,14 @@ export function lookOf(node, vhost) {
         const what = exchange === '(replies)' ? 'Replies' : `Link of ${exchange}`
         return { title: `To ${peer}`, detail: backlog || what, icon: 'mesh', href: link('queues', vhost, name) }
       }
-      if (node.stream_messages !== undefined) {
+      if (typeof node.stream_messages === 'number') {
         return { title: name, detail: `Stream · ${counted(node.stream_messages, 'message')}`,
           icon: 'stream', href: link('streams', vhost, name) }
       }
       return { title: name, detail: backlog || 'Empty', icon: 'queue', href: link('queues', vhost, name) }
     }
     case 'bridge': {
-      const { label, tone } = stateOf(/** @type {any} */ (node))
+      const { label, tone } = stateOf({ state: /** @type {Api.BridgeState} */ (node.state) })
       const way = node.remote ? `${node.column ? 'To' : 'From'} ${protocolName(node.remote)}` : 'Local bridge'
       return { title: name, detail: tone === 'ok' ? backlog || way : label, icon: 'bridge',
         href: link('bridges', node.vhost ?? vhost, name), tone: tone === 'ok' ? undefined : tone }
@@ -96,7 +71,7 @@ export function lookOf(node, vhost) {
         href: link('topics', vhost, name, ...node.subscription ? [node.subscription] : []) }
     }
     case 'offline':
-      return { title: 'Offline clients', detail: `${protocolName(protocol)} · ${backlog || 'no messages'}`, icon: 'clock',
+      return { title: 'Offline clients', detail: `${protocolName(protocol ?? '')} · ${backlog || 'no messages'}`, icon: 'clock',
         times: node.count, href: protocol === 'mqtt' ? link('mqtt') : `${link('queues')}?all=true` }
     case 'more':
       return { title: `and ${count(node.count)} more`, detail: backlog, icon: 'plus', href: '' }
@@ -106,9 +81,9 @@ export function lookOf(node, vhost) {
   }
 }
 
-/** @param {FlowNode} node @param {string} vhost @returns {Look} */
-function client({ name, protocol = '', grouped_by: by, connection, count: times, messages }, vhost) {
-  const speaks = protocolName(protocol)
+/** @param {Api.FlowNode} node @param {string} vhost @returns {Look} */
+function client({ name, protocol, grouped_by: by, connection, count: times, messages }, vhost) {
+  const speaks = protocolName(protocol ?? '')
   // A fan-out consumer’s name is not that of a connection.
   const filter = new URLSearchParams({ vhost, name: protocol === 'kinesis' && by !== 'user' ? '' : name.replace(/\*$/, '') })
   return {

@@ -9,29 +9,18 @@ import { ask } from '../../ui/dialog.js'
 import { serverList } from '../../ui/list.js'
 import { dataStreamPath } from './model.js'
 
-/** @typedef {import('./model.js').DataStream} DataStream */
-/**
- * @typedef {object} Consumer
- * @property {string} name
- * @property {string} type
- * @property {number} shards
- * @property {number | null} lag `null` for a registered consumer that is not reading
- * @property {number | null} behind_ms
- * @property {number | null} last_read_at
- */
-
 /** @type {Record<string, string>} */
 const TYPES = {
   fan_out: 'Enhanced fan-out', polling: 'User polling with GetRecords', delivery_stream: 'Delivery stream',
   stored_offset: 'Stored offset', connected: 'Connected consumer',
 }
 
-/** @param {() => DataStream} latest */
+/** @param {() => Api.DataStreamDetails} latest */
 export function consumersTab(latest) {
   const { vhost } = latest()
   return serverList({
     path: () => `${dataStreamPath(latest())}/consumers`, what: 'consumers', sort: 'name',
-    key: (/** @type {Consumer} */ { type, name }) => `${type} ${name}`,
+    key: (/** @type {Api.DataStreamConsumer} */ { type, name }) => `${type} ${name}`,
     columns: [
       { label: 'Name', text: (c) => c.name || 'Unnamed', note: (c) => TYPES[c.type] ?? c.type, sort: 'name',
         href: (c) => c.type === 'delivery_stream' ? link('delivery-streams', vhost, c.name) : null },
@@ -48,7 +37,7 @@ export function consumersTab(latest) {
   })
 }
 
-/** @param {DataStream} stream @param {string} name */
+/** @param {Api.DataStreamDetails} stream @param {string} name */
 function deregister(stream, name) {
   ask({
     title: `Deregister ${name}?`, action: 'Deregister', isDangerous: true, done: 'Consumer deregistered.',

@@ -19,13 +19,11 @@ import { deleteDataStream, editDataStream, putRecord } from './dialogs.js'
 import { dataStreamPath, percent, retentionOf, shardName } from './model.js'
 import { shardsTab } from './shards.js'
 
-/** @typedef {import('./model.js').DataStream} DataStream */
-
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function dataStream({ names: [vhost, name] }) {
   const page = objectPage({
     what: 'Data stream', path: dataStreamPath({ vhost, name }), back: ['All data streams', link('data-streams')],
-    badges: (/** @type {DataStream} */ now) => [now.arn !== null && badge('Data stream', 'info'), badge('Super stream')],
+    badges: (/** @type {Api.DataStreamDetails} */ now) => [now.arn !== null && badge('Data stream', 'info'), badge('Super stream')],
     actions: (latest) => [
       button('Delete', () => deleteDataStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete data stream' }),
       button('Edit', () => editDataStream(latest()), { icon: 'edit' }),
@@ -36,7 +34,7 @@ export function dataStream({ names: [vhost, name] }) {
   return { title: name, description: vhost !== '/' && `Virtual host ${vhost}`, ...page }
 }
 
-/** @param {() => DataStream} latest */
+/** @param {() => Api.DataStreamDetails} latest */
 function content(latest) {
   const { vhost, name } = latest()
   const [notices, numbers] = [slot(), stats()]
@@ -60,7 +58,7 @@ function content(latest) {
   return { content: [notices.node, numbers.node, views.node], refresh }
 }
 
-/** @param {DataStream} stream @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.DataStreamDetails} stream @returns {import('../../ui/card.js').Stat[]} */
 function statistics(stream) {
   const { closed_shards: closed, throttled_records: throttled, max_lag: lag } = stream
   return [
@@ -73,7 +71,7 @@ function statistics(stream) {
   ]
 }
 
-/** @param {() => DataStream} latest */
+/** @param {() => Api.DataStreamDetails} latest */
 function trafficTab(latest) {
   const base = `${dataStreamPath(latest())}/history`
   const histories = [new History(base, ['put', 'read'], []), new History(base, ['throttled', 'throttled_reads'], [])]
@@ -83,7 +81,7 @@ function trafficTab(latest) {
   ]
   const keys = table({
     caption: 'Hot keys', description: 'The most frequent partition keys of the last minutes, estimated from a sample.',
-    key: (/** @type {import('./model.js').HotKey} */ { key, shard }) => `${shard} ${key}`,
+    key: (/** @type {Api.HotPartitionKey} */ { key, shard }) => `${shard} ${key}`,
     columns: [
       { label: 'Partition key', text: (k) => k.key },
       { label: 'Shard', text: (k) => shardName(k.shard) },
@@ -102,7 +100,7 @@ function trafficTab(latest) {
   return { refresh, content: [grid(...charts.map(({ node }) => node)), keys.node] }
 }
 
-/** @param {() => DataStream} latest */
+/** @param {() => Api.DataStreamDetails} latest */
 function detailsTab(latest) {
   const { vhost, name } = latest()
   const [list, policy] = [properties(), slot()]

@@ -23,7 +23,7 @@ export function dataStreamList(parts, empty) {
   return serverList({
     path: (vhost) => vhost ? path`data-streams/${vhost}` : 'data-streams', hasVhosts: true, sort: 'name', empty,
     what: parts === 'Shards' ? 'data streams' : 'super streams',
-    key: (/** @type {import('./model.js').Summary} */ { vhost, name }) => JSON.stringify([vhost, name]),
+    key: (/** @type {Api.DataStreamSummary} */ { vhost, name }) => JSON.stringify([vhost, name]),
     columns: [
       { label: 'Name', text: (s) => s.name, href: (s) => dataStreamLink(s.vhost, s.name), sort: 'name',
         note: ({ vhost }) => vhost === '/' ? '' : `in ${vhost}` },

@@ -11,8 +11,6 @@ import { announce } from '../../ui/toast.js'
 import { documentField } from '../topics/topic-form.js'
 import { dataStreamLink, dataStreamPath, shardName } from './model.js'
 
-/** @typedef {import('./model.js').DataStream} DataStream */
-
 /** A name as Kinesis and Firehose allow it. @param {number} maxlength */
 export function streamNameField(maxlength) {
   const input = el('input', { required: true, maxlength, autofocus: true, autocomplete: 'off', autocapitalize: 'none',
@@ -26,7 +24,7 @@ export function dataField() {
   return { node: field('Data', input), input }
 }
 
-/** The fields that a new and an existing stream share. Only changes are sent. @param {DataStream} [stream] */
+/** The fields that a new and an existing stream share. Only changes are sent. @param {Api.DataStreamDetails} [stream] */
 function settings(stream) {
   const hours = stream ? (stream.retention_seconds ?? 0) / 3_600 : 24
   // A super stream may have a retention that Kinesis cannot express.
@@ -56,17 +54,18 @@ export async function createDataStream() {
     title: 'Create data stream', action: 'Create data stream', done: 'Data stream created.',
     content: [name.node, vhost.node, row(shards.node, fields.retention), ...fields.more],
     requests: () => [{ method: 'PUT', path: dataStreamPath({ vhost: vhost.value(), name: name.value() }),
-      body: { shards: shards.input.disabled ? undefined : shards.value(), ...fields.body() } }],
+      body: /** @satisfies {Api.CreateDataStream} */ ({
+        shards: shards.input.disabled ? undefined : shards.value(), ...fields.body() }) }],
     then: () => { location.hash = dataStreamLink(vhost.value(), name.value()) },
   })
 }
 
-/** @param {DataStream} stream */
+/** @param {Api.DataStreamDetails} stream */
 function mustBeOfKinesis({ arn }) {
   if (arn === null) throw new Error('This needs a name that Kinesis allows. Use the exchange or a partition instead.')
 }
 
-/** @param {DataStream} stream */
+/** @param {Api.DataStreamDetails} stream */
 export function editDataStream(stream) {
   mustBeOfKinesis(stream)
   const fields = settings(stream)
@@ -77,11 +76,12 @@ export function editDataStream(stream) {
     title: `Edit ${stream.name}`, action: 'Save', done: 'Data stream saved.',
     content: [fields.retention, optional('Resource policy', false, policy.node), ...fields.more],
     requests: () => [{ method: 'PUT', path: `${dataStreamPath(stream)}/settings`,
-      body: { ...fields.body(), policy: policy.value() === before ? undefined : policy.value() } }],
+      body: /** @satisfies {Api.UpdateDataStream} */ ({
+        ...fields.body(), policy: policy.value() === before ? undefined : policy.value() }) }],
   })
 }
 
-/** @param {DataStream} stream */
+/** @param {Api.DataStreamDetails} stream */
 export function deleteDataStream(stream) {
   const { name, messages, consumers } = stream
   ask({
@@ -94,7 +94,7 @@ export function deleteDataStream(stream) {
   })
 }
 
-/** @param {DataStream} stream */
+/** @param {Api.DataStreamDetails} stream */
 export function putRecord(stream) {
   mustBeOfKinesis(stream)
   const key = el('input', { required: true, maxlength: 256, autofocus: true, autocapitalize: 'none', spellcheck: 'false' })
@@ -103,8 +103,8 @@ export function putRecord(stream) {
     title: `Put a record into ${stream.name}`, action: 'Put record', done: '',
     content: [field('Partition key', key, 'Records with the same key stay in order.'), data.node],
     requests: () => [{ method: 'POST', path: `${dataStreamPath(stream)}/records`,
-      body: { partition_key: key.value, data: data.input.value } }],
-    then: ([{ shard }]) => {
+      body: /** @satisfies {Api.PutKinesisRecord} */ ({ partition_key: key.value, data: data.input.value }) }],
+    then: (/** @type {Api.KinesisRecordId[]} */ [{ shard }]) => {
       announce(`Record put into ${shardName(shard).toLowerCase()}.`)
       refreshNow()
     },

@@ -11,13 +11,6 @@ import { numberField } from '../../ui/form.js'
 import { serverList } from '../../ui/list.js'
 import { dataStreamPath, percent, shardName } from './model.js'
 
-/** @typedef {import('./model.js').DataStream} DataStream */
-/**
- * @typedef {import('./model.js').Range & { stream: string, open: boolean, first_hash_key: string, last_hash_key: string,
- *   parents: string[], children: string[], messages: number, bytes: number, deliver_rate: number,
- *   throttled_records: number }} Shard
- */
-
 const OPEN_SHARDS_MAX = 1_000
 /** A narrower range has no room for its number on a phone. */
 const LABELLED_SHARE_MIN = 0.06
@@ -27,7 +20,7 @@ const CLOSING = 'Closed shards keep their records until retention removes them, 
 /** @param {number} part */
 const across = (part) => `${(part * 100).toFixed(3)}%`
 
-/** The open shards side by side; the busier, the darker. @param {DataStream} stream */
+/** The open shards side by side; the busier, the darker. @param {Api.DataStreamDetails} stream */
 function rangeBar({ ranges }) {
   const busiest = Math.max(...ranges.map((one) => one.publish_rate)) || 1
   const label = `${counted(ranges.length, 'open shard')} by hash key range. The table below has the same data.`
@@ -39,21 +32,21 @@ function rangeBar({ ranges }) {
       share >= LABELLED_SHARE_MIN && svg('text', { x: across(start + share / 2), y: '50%' }, number))))
 }
 
-/** @param {Shard} shard */
+/** @param {Api.DataStreamShard} shard */
 function lineage({ parents, children }) {
   const numbers = (/** @type {string[]} */ ids) => ids.map((id) => Number(id.split('-')[1])).join(' and ')
   return [parents.length > 0 && `${parents.length > 1 ? 'Merged' : 'Split'} from ${numbers(parents)}`,
     children.length > 0 && `${children.length > 1 ? 'Split' : 'Merged'} into ${numbers(children)}`].filter(Boolean)
 }
 
-/** @param {() => DataStream} latest @returns {import('../../ui/tabs.js').View} */
+/** @param {() => Api.DataStreamDetails} latest @returns {import('../../ui/tabs.js').View} */
 export function shardsTab(latest) {
   const { vhost, arn } = latest()
   const bar = el('div')
   const list = serverList({
     path: () => `${dataStreamPath(latest())}/shards`, what: 'shards', sort: 'name', placeholder: 'Filter by shard ID',
     kinds: [{ name: 'open', label: 'Open', query: 'having=open' }, { name: 'closed', label: 'Closed', query: 'without=open' }],
-    key: (/** @type {Shard} */ { name, open }) => `${name} ${open}`,
+    key: (/** @type {Api.DataStreamShard} */ { name, open }) => `${name} ${open}`,
     columns: [
       { label: 'Shard', text: (s) => shardName(s.name), href: (s) => link('streams', vhost, s.stream), note: (s) => s.stream,
         sort: 'name' },
@@ -83,7 +76,7 @@ export function shardsTab(latest) {
   return { content: [ranges, list.node], refresh }
 }
 
-/** @param {DataStream} stream @param {Shard} shard */
+/** @param {Api.DataStreamDetails} stream @param {Api.DataStreamShard} shard */
 function split(stream, shard) {
   const key = el('input', { inputmode: 'numeric', pattern: '\\d+', autocomplete: 'off', placeholder: 'The middle of the range' })
   ask({
@@ -91,14 +84,14 @@ function split(stream, shard) {
     content: [el('p', {}, `The shard is closed, and two new shards take over its hash keys. ${CLOSING}`),
       field('First hash key of the second shard', key, `Optional. Above ${shard.first_hash_key}, and at most ${shard.last_hash_key}.`)],
     requests: () => [{ method: 'POST', path: `${dataStreamPath(stream)}/split`,
-      body: { shard: shard.name, hash_key: key.value.trim() || undefined } }],
+      body: /** @satisfies {Api.SplitShard} */ ({ shard: shard.name, hash_key: key.value.trim() || undefined }) }],
   })
 }
 
-/** @param {DataStream} stream @param {Shard} shard */
+/** @param {Api.DataStreamDetails} stream @param {Api.DataStreamShard} shard */
 async function merge(stream, shard) {
   // The table may be newer than the page’s copy of the ranges.
-  const { ranges } = /** @type {DataStream} */ (await get(dataStreamPath(stream)))
+  const { ranges } = /** @type {Api.DataStreamDetails} */ (await get(dataStreamPath(stream)))
   const at = ranges.findIndex(({ name }) => name === shard.name)
   const neighbours = at < 0 ? [] : [ranges[at + 1], ranges[at - 1]].filter(Boolean)
   if (neighbours.length === 0) throw new Error('This shard has no open neighbour to merge with.')
@@ -109,11 +102,11 @@ async function merge(stream, shard) {
     content: [el('p', {}, `Both shards are closed, and one new shard takes over their hash keys. ${CLOSING}`),
       field('Adjacent shard', other)],
     requests: () => [{ method: 'POST', path: `${dataStreamPath(stream)}/merge`,
-      body: { shard: shard.name, adjacent_shard: other.value } }],
+      body: /** @satisfies {Api.MergeShards} */ ({ shard: shard.name, adjacent_shard: other.value }) }],
   })
 }
 
-/** @param {DataStream} stream */
+/** @param {Api.DataStreamDetails} stream */
 function scale(stream) {
   const [min, max] = [Math.ceil(stream.open_shards / 2), Math.min(OPEN_SHARDS_MAX, stream.open_shards * 2)]
   const shards = numberField('Open shards', { value: stream.open_shards, min, max, hint: `From ${min} to ${max} in one step.` })

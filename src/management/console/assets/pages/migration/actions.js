@@ -11,16 +11,14 @@ import { announce } from '../../ui/toast.js'
 import { isReversible } from './model.js'
 import { resultsTable } from './results.js'
 
-/** @typedef {import('./model.js').Move} Move */
-
 /**
  * @typedef {object} Action
  * @property {string} name in the API
  * @property {string} label
  * @property {import('../../ui/icons.js').IconName} icon
  * @property {string} done
- * @property {(move: Move) => boolean} appliesTo
- * @property {(move: Move) => string} effect
+ * @property {(move: Api.MoveStatus) => boolean} appliesTo
+ * @property {(move: Api.MoveStatus) => string} effect
  * @property {{ label: string, risk: string }} [force]
  */
 
@@ -50,21 +48,22 @@ const ACTIONS = [{
     risk: 'If you force it, forwarding stops at once. Remaining messages stay where they are, and consumers at the other broker do not receive them.' },
 }]
 
-/** @param {Move[]} moves */
+/** @param {Api.MoveStatus[]} moves */
 const subject = (moves) => moves.length === 1 ? `the move of ${moves[0].name}` : counted(moves.length, 'move')
 
-/** @param {Action} action @param {Move[]} moves @param {() => void} [onFinished] */
+/** @param {Action} action @param {Api.MoveStatus[]} moves @param {() => void} [onFinished] */
 function confirm(action, moves, onFinished) {
-  /** @param {Move[]} chosen @param {boolean} force */
+  /** @param {Api.MoveStatus[]} chosen @param {boolean} force */
   const sending = (chosen, force) => ({
     isBatch: true, done: '',
     /** @returns {import('../../ui/dialog.js').Request[]} */
     requests: () => chosen.map(({ vhost, name }) =>
-      ({ method: 'POST', path: path`migrations/${vhost}/${name}/${action.name}`, body: { force } })),
+      ({ method: 'POST', path: path`migrations/${vhost}/${name}/${action.name}`,
+        body: /** @satisfies {Api.MoveActionOptions} */ ({ force }) })),
     then: (/** @type {unknown[]} */ answers) => report(chosen, answers, force),
   })
 
-  /** @param {Move[]} chosen @param {unknown[]} answers @param {boolean} wasForced */
+  /** @param {Api.MoveStatus[]} chosen @param {unknown[]} answers @param {boolean} wasForced */
   function report(chosen, answers, wasForced) {
     const refused = answers.flatMap((answer, i) => answer instanceof ApiError ? [{ ...chosen[i], error: answer.message }] : [])
     const accepted = answers.length - refused.length
@@ -86,7 +85,7 @@ function confirm(action, moves, onFinished) {
 
 /**
  * A button for each action. `update` hides those that apply to none of the moves.
- * @param {() => Move[]} moves
+ * @param {() => Api.MoveStatus[]} moves
  * @param {(action: Action) => import('../../ui/button.js').Look & { label?: string }} look
  * @param {() => void} [onFinished]
  */

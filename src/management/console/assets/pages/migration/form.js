@@ -77,7 +77,7 @@ export async function startMoves() {
     ],
     requests: () => [{ method: 'POST', path: path`migrations/${vhost.value()}`, body: body((text) => text),
       redacted: body(() => 'PASSWORD') }],
-    check: ([results]) => whyNoneStarted(results),
+    check: (/** @type {Api.StartMoveResult[][]} */ [results]) => whyNoneStarted(results),
     then: ([results]) => showResults(results),
   })
 }

@@ -13,13 +13,11 @@ import { startMoves } from './form.js'
 import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
 
-/** @typedef {import('./model.js').Move} Move */
-
 const PUBLISHERS_SHOWN = 3
 
 const HEADING = { title: 'Migration', description: 'Move messages from ActiveMQ, RabbitMQ, Mosquitto or SQS to this broker, and back.' }
 
-/** @type {{ name: string, label: string, has: (move: Move) => boolean }[]} */
+/** @type {{ name: string, label: string, has: (move: Api.MoveStatus) => boolean }[]} */
 const FILTERS = [
   { name: 'moving', label: 'Moving', has: (move) => move.state === 'moving' },
   { name: 'forwarding', label: 'Forwarding', has: (move) => move.state === 'forwarding' },
@@ -27,14 +25,14 @@ const FILTERS = [
   { name: 'failing', label: 'Failing', has: (move) => move.state === 'failing' },
 ]
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 const stateCell = (move) => el('div', { class: 'move-state' }, stateOf(move).badge,
   move.reason && el('small', { class: 'cell' }, move.reason))
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 const progressCell = (move) => el('div', {}, progress(move), move.rate > 0 && el('small', { class: 'cell' }, `${count(move.rate)}/s`))
 
-/** A problem in either direction comes first. @param {Move} move */
+/** A problem in either direction comes first. @param {Api.MoveStatus} move */
 function checksCell(move) {
   const legs = move.back ? [move.forward, move.back] : [move.forward]
   const { taken } = currentLeg(move)
@@ -47,7 +45,7 @@ function checksCell(move) {
   marked > 0 && el('small', { class: 'cell' }, counted(marked, 'possible duplicate')))
 }
 
-/** @returns {import('../../ui/table.js').Column<Move>} */
+/** @returns {import('../../ui/table.js').Column<Api.MoveStatus>} */
 function actionsColumn() {
   /** @type {WeakMap<Element, () => void>} */
   const updates = new WeakMap()
@@ -59,9 +57,9 @@ function actionsColumn() {
   } }
 }
 
-/** @param {Move[]} moves @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.MoveStatus[]} moves @returns {import('../../ui/card.js').Stat[]} */
 function totals(moves) {
-  /** @param {string} label @param {(move: Move) => number | null | undefined} read */
+  /** @param {string} label @param {(move: Api.MoveStatus) => number | null | undefined} read */
   function total(label, read) {
     const known = moves.map(read).filter((n) => typeof n === 'number')
     const unknown = moves.length - known.length
@@ -85,13 +83,13 @@ export function migration() {
   const start = () => canAct && button('Move from an old broker', startMoves, { kind: 'primary', icon: 'plus' })
   const [notices, numbers] = [slot(), stats()]
   numbers.node.hidden = true
-  /** @type {Move[]} */
+  /** @type {Api.MoveStatus[]} */
   let matching = []
   const bulk = actionButtons(() => matching, ({ label }) => ({ label: `${label} all` }))
 
   /** @param {import('../../ui/list.js').Selection} selection */
   async function load({ kind }) {
-    /** @type {Move[]} */
+    /** @type {Api.MoveStatus[]} */
     const moves = await get('migrations')
     notices.update(...oldBrokerNotices(moves, PUBLISHERS_SHOWN))
     numbers.node.hidden = moves.length === 0
@@ -102,7 +100,7 @@ export function migration() {
   const list = localList({
     what: 'moves', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or old broker', load,
     kinds: FILTERS.map(({ name, label }) => ({ name, label, query: '' })),
-    key: (/** @type {Move} */ move) => JSON.stringify([move.vhost, move.name]),
+    key: (/** @type {Api.MoveStatus} */ move) => JSON.stringify([move.vhost, move.name]),
     actions: canAct ? bulk.nodes : [],
     onMatches: (moves) => {
       matching = moves.length > 1 ? moves : []

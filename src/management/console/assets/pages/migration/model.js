@@ -5,35 +5,6 @@ import { count } from '../../format.js'
 import { status } from '../../ui/badge.js'
 import { card, emptyState } from '../../ui/card.js'
 
-/** @typedef {{ count: number, checksum: string }} Sum */
-/** @typedef {{ role: string, name: string, user: string | null, address: string | null }} OldClient */
-
-/**
- * One direction of a move. Its counts are missing until the bridge has loaded them.
- * @typedef {{ bridge: string, dead_letter_queue: string, taken?: Sum, stored?: Sum, marked?: number }} Leg
- */
-
-/**
- * @typedef {object} Move
- * @property {string} vhost
- * @property {string} name
- * @property {string} kind
- * @property {string} from the old broker's URI
- * @property {string} state
- * @property {'forward' | 'back'} direction
- * @property {string | null} reason why it is failing
- * @property {number | null} left messages at the old broker
- * @property {number | null} here
- * @property {number} rate
- * @property {number | null} last_moved_seconds
- * @property {Leg} forward
- * @property {Leg | null} back
- * @property {number | null} client_count
- * @property {OldClient[] | null} clients the first of them
- * @property {OldClient[] | null} publishers of the whole old broker; their destinations are unknown
- * @property {string | null} survey_error why the old broker's management API cannot be read
- */
-
 /** @type {Record<string, [label: string, tone: import('../../ui/badge.js').Tone, meaning: string]>} */
 const STATES = {
   moving: ['Moving', 'info', 'The backlog is being transferred to this broker.'],
@@ -44,7 +15,7 @@ const STATES = {
   failing: ['Failing', 'danger', 'The move is failing, and keeps retrying.'],
 }
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 export function stateOf({ state }) {
   const [label, tone, meaning] = STATES[state] ?? [state, 'neutral', '']
   return { badge: status(label, tone), meaning }
@@ -54,22 +25,22 @@ export function stateOf({ state }) {
 const KINDS = { queue: 'Queue', stream: 'Stream', topic: 'Topic', subscriptions: 'Durable subscriptions',
   scheduled: 'Scheduled messages' }
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 export const kindOf = ({ kind }) => KINDS[kind] ?? kind
 
-/** Whether a rollback sends messages back. Otherwise it only pauses the move. @param {Move} move */
+/** Whether a rollback sends messages back. Otherwise it only pauses the move. @param {Api.MoveStatus} move */
 export const isReversible = ({ kind }) => kind === 'queue' || kind === 'topic'
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 export const currentLeg = (move) => move[move.direction] ?? move.forward
 
-/** Messages that expired or were refused. @param {Leg} leg */
+/** Messages that expired or were refused. @param {Api.MoveTotals} leg */
 export const notStored = ({ taken, stored }) => taken && stored ? Math.max(0, taken.count - stored.count) : 0
 
 /** @param {number | null | undefined} n */
 export const countOrDash = (n) => typeof n === 'number' ? count(n) : '–'
 
-/** The progress in the current direction. There is no bar while the remainder is unknown. @param {Move} move */
+/** The progress in the current direction. There is no bar while the remainder is unknown. @param {Api.MoveStatus} move */
 export function progress(move) {
   const [moved, left] = [currentLeg(move).taken?.count, move.direction === 'back' ? move.here : move.left]
   if (moved === undefined) return '–'

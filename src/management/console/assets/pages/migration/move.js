@@ -13,20 +13,19 @@ import { actionButtons } from './actions.js'
 import { countOrDash, isReversible, kindOf, locked, notStored, progress, stateOf } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
 
-/** @typedef {import('./model.js').Move} Move */
-/** @typedef {import('./model.js').Leg & { vhost: string, label: string }} Direction */
+/** @typedef {Api.MoveTotals & { vhost: string, label: string }} Direction */
 
-/** @param {Move} move @returns {Direction[]} */
+/** @param {Api.MoveStatus} move @returns {Direction[]} */
 const directions = ({ vhost, forward, back }) => [{ ...forward, vhost, label: 'To this broker' },
   ...back ? [{ ...back, vhost, label: 'Back to the old broker' }] : []]
 
-/** Where its messages are on this broker. @param {Move} move */
+/** Where its messages are on this broker. @param {Api.MoveStatus} move */
 function destination({ kind, vhost, name }) {
   if (kind === 'queue' || kind === 'stream') return el('a', { href: link(`${kind}s`, vhost, name) }, name)
   return kind === 'scheduled' && el('a', { href: link('scheduled') }, 'Scheduled messages')
 }
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 const problems = (move) => [
   move.reason && notice('danger', el('b', {}, stateOf(move).meaning), el('p', {}, move.reason)),
   ...directions(move).filter(notStored).map((leg) => notice('warning',
@@ -37,7 +36,7 @@ const problems = (move) => [
   ...oldBrokerNotices([move]),
 ]
 
-/** @param {import('./model.js').Sum} [sum] */
+/** @param {Api.MoveChecksum | null} [sum] */
 const sumCell = (sum) => sum ? el('div', {}, count(sum.count), el('small', { class: 'cell checksum' }, sum.checksum)) : '–'
 
 const countsTable = () => table({
@@ -55,7 +54,7 @@ const countsTable = () => table({
 function clientsTable() {
   const rows = rowsOf({
     caption: 'Clients at the old broker', empty: 'No clients of this move use the old broker',
-    key: (/** @type {import('./model.js').OldClient} */ client) => JSON.stringify(client),
+    key: (/** @type {Api.OldClient} */ client) => JSON.stringify(client),
     columns: [
       { label: 'Client', text: (client) => client.name, note: (client) => client.role },
       { label: 'User', text: (client) => client.user ?? '–' },
@@ -64,7 +63,7 @@ function clientsTable() {
   })
   const unknown = emptyState({ title: 'Unknown', text: 'Clients are read from the management API of ActiveMQ or RabbitMQ.' })
   const more = el('p', { class: 'pager muted' })
-  /** @param {Move} move */
+  /** @param {Api.MoveStatus} move */
   function update({ clients, client_count: all }) {
     rows.update(clients ?? [], clients ? undefined : unknown)
     more.hidden = !clients || clients.length === all
@@ -76,7 +75,7 @@ function clientsTable() {
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function move({ names: [vhost, name] }) {
   if (!may('monitoring')) return { title: name, content: locked() }
-  /** @type {Move | undefined} */
+  /** @type {Api.MoveStatus | undefined} */
   let now
   const [state, notices, numbers, details] = [badges(), slot(), stats(), properties()]
   const [meaning, counts, clients] = [el('p'), countsTable(), clientsTable()]
@@ -87,7 +86,7 @@ export function move({ names: [vhost, name] }) {
   found.hidden = missing.hidden = true
 
   async function refresh() {
-    now = (await get(path`migrations/${vhost}`)).find((/** @type {Move} */ one) => one.name === name)
+    now = /** @type {Api.MoveStatus[]} */ (await get(path`migrations/${vhost}`)).find((one) => one.name === name)
     found.hidden = !now
     missing.hidden = Boolean(now)
     buttons.update()
@@ -99,7 +98,8 @@ export function move({ names: [vhost, name] }) {
       { label: 'Messages at the old broker', value: countOrDash(now.left) },
       { label: 'Messages here', value: countOrDash(now.here) },
       { label: 'Rate', value: count(now.rate), unit: '/s', note: seconds === null ? '' : `Last moved ${ago(Date.now() - seconds * 1_000)}` },
-      { label: 'Possible duplicates', value: countOrDash(now.forward.marked === undefined ? null : now.forward.marked + (now.back?.marked ?? 0)) },
+      { label: 'Possible duplicates',
+        value: countOrDash(typeof now.forward.marked !== 'number' ? null : now.forward.marked + (now.back?.marked ?? 0)) },
     ])
     meaning.hidden = Boolean(now.reason)
     patch(meaning, stateOf(now).meaning)

@@ -3,16 +3,14 @@
 import { el, link } from '../../dom.js'
 import { notice } from '../../ui/card.js'
 
-/** @typedef {import('./model.js').Move} Move */
-
-/** @param {import('./model.js').OldClient} client */
+/** @param {Api.OldClient} client */
 const describe = ({ name, user, address }) => [name, user && `user ${user}`, address !== name && address].filter(Boolean).join(', ')
 
-/** @param {Move} move */
+/** @param {Api.MoveStatus} move */
 const surveyNotice = ({ from, survey_error: error }) => notice('warning',
   el('b', {}, `The clients of ${from} are unknown`), el('p', {}, error))
 
-/** @param {Move} move @param {number} limit */
+/** @param {Api.MoveStatus} move @param {number} limit */
 function publishersNotice({ vhost, name, from, publishers }, limit) {
   const all = (publishers ?? []).map(describe)
   return notice('info', el('b', {}, `Publishers still use ${from}`),
@@ -21,10 +19,10 @@ function publishersNotice({ vhost, name, from, publishers }, limit) {
     all.length > limit && el('a', { href: link('migration', vhost, name) }, 'More publishers'))
 }
 
-/** @param {Move[]} moves */
+/** @param {Api.MoveStatus[]} moves */
 const onePerBroker = (moves) => [...new Map(moves.map((move) => [move.from, move])).values()]
 
-/** @param {Move[]} moves @param {number} [limit] of the publishers listed for each old broker */
+/** @param {Api.MoveStatus[]} moves @param {number} [limit] of the publishers listed for each old broker */
 export const oldBrokerNotices = (moves, limit = Infinity) => [
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),
   ...onePerBroker(moves.filter((move) => move.publishers?.length)).map((move) => publishersNotice(move, limit)),

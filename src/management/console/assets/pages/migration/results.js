@@ -4,7 +4,7 @@ import { el } from '../../dom.js'
 import { status } from '../../ui/badge.js'
 import { rowsOf } from '../../ui/table.js'
 
-/** @typedef {{ vhost?: string, name: string, error: string | null }} Result */
+/** @typedef {Api.StartMoveResult & { vhost?: string }} Result */
 
 /** Refusals come first. @param {Result[]} results */
 export function resultsTable(results) {

@@ -12,7 +12,7 @@ export const PLATFORMS = {
   ADM: 'Amazon (ADM)',
 }
 
-/** @param {string} vhost @param {import('./mobile.js').Application} [old] */
+/** @param {string} vhost @param {Api.PlatformApplication} [old] */
 export function editApplication(vhost, old) {
   const name = el('input', { required: true, maxlength: 256, value: old?.name, autocapitalize: 'none',
     spellcheck: 'false' })
@@ -45,9 +45,9 @@ export function editApplication(vhost, old) {
     done: 'Application saved.',
     content: [!old && row(field('Name', name), field('Platform', platform)), credentials, enabled.node],
     requests: () => [{ method: 'PUT', path: path`sns/${vhost}/applications/${platform.value}/${name.value}`,
-      file: 'application.json', body: { attributes: {
+      file: 'application.json', body: /** @satisfies {Api.PutPlatformApplication} */ ({ attributes: {
         PlatformPrincipal: shown(principal) || undefined, PlatformCredential: shown(credential) || undefined,
-        ApplePlatformTeamID: shown(team), ApplePlatformBundleID: shown(bundle), Enabled: enabled.value() } } }],
+        ApplePlatformTeamID: shown(team), ApplePlatformBundleID: shown(bundle), Enabled: enabled.value() } }) }],
     then: old ? undefined : () => { location.hash = link('mobile', vhost, platform.value, name.value) },
   })
 }

@@ -14,16 +14,13 @@ import { objectPage } from '../../ui/object-page.js'
 import { PLATFORMS, editApplication } from './application-form.js'
 import { enabledStatus } from './mobile.js'
 
-/** @typedef {import('./mobile.js').Application} Application */
-/** @typedef {{ id: string, arn: string, attributes: Record<string, string> }} Endpoint */
-
 const TOKEN_LENGTH_SHOWN = 24
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function application({ names: [vhost, platform, name] }) {
   const own = path`sns/${vhost}/applications/${platform}/${name}`
 
-  /** @param {() => Application} current */
+  /** @param {() => Api.PlatformApplication} current */
   function build(current) {
     const [notices, details, list] = [slot(), properties(), endpoints(own)]
 
@@ -53,7 +50,7 @@ export function application({ names: [vhost, platform, name] }) {
   })
   return { title: name, description: `Platform application in virtual host ${vhost}`, ...objectPage({
     what: 'Application', path: own, back: ['View applications', link('mobile', vhost)], build,
-    badges: (/** @type {Application} */ now) => [badge(PLATFORMS[platform] ?? platform), enabledStatus(now)],
+    badges: (/** @type {Api.PlatformApplication} */ now) => [badge(PLATFORMS[platform] ?? platform), enabledStatus(now)],
     actions: (current) => [button('Delete', remove, { kind: 'danger', icon: 'trash' }),
       button('Edit', () => editApplication(vhost, current()), { icon: 'edit' }),
       button('Create endpoint', () => editEndpoint(own), { kind: 'primary', icon: 'plus' })],
@@ -64,7 +61,7 @@ export function application({ names: [vhost, platform, name] }) {
 function endpoints(own) {
   return serverList({
     what: 'endpoints', title: 'Endpoints', sort: 'id', path: () => `${own}/endpoints`,
-    placeholder: 'Filter by token, user data or ID', key: (/** @type {Endpoint} */ e) => e.id,
+    placeholder: 'Filter by token, user data or ID', key: (/** @type {Api.PlatformEndpoint} */ e) => e.id,
     columns: [
       { label: 'Device token', sort: 'attributes.Token', text: ({ attributes: { Token: token } }) =>
         token.length > TOKEN_LENGTH_SHOWN ? `${token.slice(0, TOKEN_LENGTH_SHOWN)}…` : token },
@@ -81,7 +78,7 @@ function endpoints(own) {
   })
 }
 
-/** @param {string} own @param {Endpoint} [old] */
+/** @param {string} own @param {Api.PlatformEndpoint} [old] */
 function editEndpoint(own, old) {
   const token = el('textarea', { class: 'code', rows: 3, required: true, spellcheck: 'false' }, old?.attributes.Token)
   const data = el('input', { maxlength: 2048, value: old?.attributes.CustomUserData })
@@ -91,7 +88,8 @@ function editEndpoint(own, old) {
     content: [old && properties([['ARN', copyable(old.arn, 'ARN')]]).node, field('Device token', token),
       field('User data', data, 'Optional. Any text, such as a user ID.'), enabled.node],
     requests: () => [{ method: old ? 'PUT' : 'POST', path: `${own}/endpoints${old ? `/${old.id}` : ''}`,
-      body: { attributes: { Token: token.value.trim(), CustomUserData: data.value, Enabled: enabled.value() } } }],
+      body: /** @satisfies {Api.SetEndpoint} */ ({
+        attributes: { Token: token.value.trim(), CustomUserData: data.value, Enabled: enabled.value() } }) }],
   })
 }
 

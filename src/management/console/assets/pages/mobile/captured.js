@@ -10,21 +10,11 @@ import { codeBlock } from '../../ui/copy.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { localList } from '../../ui/list.js'
 
-/**
- * @typedef {object} Captured
- * @property {string} channel
- * @property {string} message_id
- * @property {number} timestamp
- * @property {string} to
- * @property {string} text
- * @property {Record<string, string>} attributes
- */
-
 /** @type {Record<string, string>} */
 const CHANNELS = { sms: 'SMS', push: 'Push', mail: 'Email' }
 const PREVIEW_LENGTH = 80
 
-/** @param {Captured} message */
+/** @param {Api.CapturedMessage} message */
 const recipient = ({ to }) => to.replace(/^arn:.*:endpoint\//, '')
 
 /** The broker keeps at most 1,000 messages of each channel. @param {string} vhost */
@@ -32,8 +22,9 @@ export function captured(vhost) {
   const own = path`sns/${vhost}/captured`
   const mode = slot()
 
-  /** @param {import('../../ui/list.js').Selection} selection @returns {Promise<Captured[]>} */
+  /** @param {import('../../ui/list.js').Selection} selection @returns {Promise<Api.CapturedMessage[]>} */
   async function load({ kind }) {
+    /** @type {Api.CapturedMessages} */
     const { capture, items } = await get(Object.hasOwn(CHANNELS, kind) ? `${own}?channel=${kind}` : own)
     mode.update(capture
       ? notice('warning', el('b', {}, 'Capture is on. '), 'SMS, push notifications and email are not sent.')
@@ -48,7 +39,7 @@ export function captured(vhost) {
   })
   const list = localList({
     what: 'captured messages', sort: 'timestamp', isReverse: true, load, placeholder: 'Filter by recipient or text',
-    key: (/** @type {Captured} */ m) => `${m.timestamp} ${m.message_id} ${m.to}`,
+    key: (/** @type {Api.CapturedMessage} */ m) => `${m.timestamp} ${m.message_id} ${m.to}`,
     kinds: Object.entries(CHANNELS).map(([name, label]) => ({ name, label, query: '' })),
     actions: [button('Delete all', purge, { kind: 'danger' })],
     columns: [
@@ -65,10 +56,10 @@ export function captured(vhost) {
   return { content: [mode.node, list.node], refresh: list.refresh }
 }
 
-/** @param {Captured} message */
+/** @param {Api.CapturedMessage} message */
 function view(message) {
   inform({ title: `${CHANNELS[message.channel]} to ${recipient(message)}`, isWide: true, content: [
     properties([['Time', date(message.timestamp)], ['Message ID', message.message_id],
-      ...Object.entries(message.attributes)], { isNarrow: true }).node,
+      ...Object.entries(/** @type {Record<string, string>} */ (message.attributes))], { isNarrow: true }).node,
     codeBlock(message.text, 'message')] })
 }

@@ -1,6 +1,6 @@
 // SMS and mobile push: platform applications, SMS settings and captured messages of one virtual host.
 
-import { get, path } from '../../api.js'
+import { path, vhostNames } from '../../api.js'
 import { el, link, select } from '../../dom.js'
 import { count } from '../../format.js'
 import { status } from '../../ui/badge.js'
@@ -13,17 +13,7 @@ import { PLATFORMS, editApplication } from './application-form.js'
 import { captured } from './captured.js'
 import { sms } from './sms.js'
 
-/**
- * @typedef {object} Application
- * @property {string} platform
- * @property {string} name
- * @property {string} arn
- * @property {Record<string, string>} attributes
- * @property {number} waiting
- * @property {string | null} problem
- */
-
-/** @param {{ attributes: Record<string, string>, problem?: string | null }} object an application or an endpoint */
+/** @param {(Api.PlatformApplication | Api.PlatformEndpoint) & Partial<Pick<Api.PlatformApplication, 'problem'>>} object */
 export const enabledStatus = ({ attributes, problem }) => problem ? status('Failing', 'danger')
   : attributes.Enabled === 'true' ? status('Enabled', 'ok') : status('Disabled', 'neutral')
 
@@ -44,7 +34,7 @@ function vhostChooser(vhost) {
   const node = select({ 'aria-label': 'Virtual host', hidden: true, onchange: () => {
     location.hash = link('mobile', node.value)
   } }, [[vhost, `Virtual host ${vhost}`]])
-  get('vhosts?columns=name').then((/** @type {{ name: string }[]} */ all) => {
+  vhostNames().then((all) => {
     const others = all.filter(({ name }) => name !== vhost)
     for (const { name } of others) node.append(el('option', { value: name }, `Virtual host ${name}`))
     node.hidden = others.length === 0
@@ -56,7 +46,7 @@ function vhostChooser(vhost) {
 function applications(vhost) {
   return serverList({
     what: 'applications', sort: 'name', path: () => path`sns/${vhost}/applications`,
-    key: (/** @type {Application} */ a) => a.arn,
+    key: (/** @type {Api.PlatformApplication} */ a) => a.arn,
     columns: [
       { label: 'Name', sort: 'name', text: (a) => a.name, href: (a) => link('mobile', vhost, a.platform, a.name) },
       { label: 'Platform', sort: 'platform', text: (a) => PLATFORMS[a.platform] ?? a.platform },

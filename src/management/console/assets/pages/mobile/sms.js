@@ -16,7 +16,7 @@ export function sms(vhost) {
   const details = properties()
   const numbers = serverList({
     what: 'opt-outs', title: 'Opted-out phone numbers', sort: 'phone_number', path: () => optOuts,
-    placeholder: 'Filter by number', key: (/** @type {{ phone_number: string }} */ row) => row.phone_number,
+    placeholder: 'Filter by number', key: (/** @type {Api.SmsOptOut} */ row) => row.phone_number,
     actions: [button('Add opt-out', () => optOut(optOuts), { icon: 'plus' })],
     columns: [
       { label: 'Phone number', sort: 'phone_number', text: (row) => row.phone_number },
@@ -27,6 +27,7 @@ export function sms(vhost) {
   })
 
   async function refresh() {
+    /** @type {Api.SmsStatus} */
     const found = await get(own)
     attributes = found.attributes
     details.update([
@@ -50,7 +51,8 @@ function editSettings(target, attributes) {
     content: [field('Default sender ID', sender, 'Optional. Up to 11 characters.'),
       field('Default message type', type)],
     requests: () => [{ method: 'PUT', path: target,
-      body: { attributes: { DefaultSenderID: sender.value, DefaultSMSType: type.value } } }],
+      body: /** @satisfies {Api.SetSmsAttributes} */ ({
+        attributes: { DefaultSenderID: sender.value, DefaultSMSType: type.value } }) }],
   })
 }
 
@@ -60,7 +62,8 @@ function optOut(target) {
   ask({
     title: 'Add opt-out', action: 'Add opt-out', done: 'Opt-out added.',
     content: [field('Phone number', number, 'With its country code. It will receive no more SMS.')],
-    requests: () => [{ method: 'POST', path: target, body: { phone_number: number.value.trim(), opted_out: true } }],
+    requests: () => [{ method: 'POST', path: target,
+      body: /** @satisfies {Api.SetSmsOptOut} */ ({ phone_number: number.value.trim(), opted_out: true }) }],
   })
 }
 
@@ -69,6 +72,7 @@ function optIn(target, number) {
   ask({
     title: `Opt in ${number}?`, action: 'Opt in', done: 'Opt-out removed.',
     content: [el('p', {}, 'Do this only if the recipient has asked to receive SMS again.')],
-    requests: () => [{ method: 'POST', path: target, body: { phone_number: number, opted_out: false } }],
+    requests: () => [{ method: 'POST', path: target,
+      body: /** @satisfies {Api.SetSmsOptOut} */ ({ phone_number: number, opted_out: false }) }],
   })
 }

@@ -13,15 +13,13 @@ import { since, versionBadge } from '../connections/connections.js'
 import { statusOf } from './mqtt.js'
 import { subscriptionList } from './subscriptions.js'
 
-/** @typedef {import('./mqtt.js').Client} Client */
-
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function device({ names: [vhost, id] }) {
   /** @type {HTMLElement} */
   let disconnectButton
   return { title: id, ...objectPage({
     what: 'MQTT client', path: path`mqtt/clients/${vhost}/${id}`, back: ['Go to MQTT clients', link('mqtt')],
-    badges: (/** @type {Client} */ client) => [statusOf(client),
+    badges: (/** @type {Api.MqttClient} */ client) => [statusOf(client),
       client.persistent ? badge('Persistent session', 'info') : badge('Clean session')],
     actions: (current) => [disconnectButton = button('Disconnect', () => disconnect(current()), { icon: 'close' }),
       button('Delete session', () => deleteSession(current()), { kind: 'danger', icon: 'trash' })],
@@ -29,7 +27,7 @@ export function device({ names: [vhost, id] }) {
   }) }
 }
 
-/** @param {Client} client @returns {import('../../ui/card.js').Stat} */
+/** @param {Api.MqttClient} client @returns {import('../../ui/card.js').Stat} */
 function expiry({ persistent, expiry_ms: ms, ends_at: at }) {
   const label = 'Session expires'
   if (at !== null) return { label, value: `in ${duration(Math.max(0, at - Date.now()) / 1_000)}`, note: date(at) }
@@ -37,7 +35,7 @@ function expiry({ persistent, expiry_ms: ms, ends_at: at }) {
   return ms === null ? { label, value: 'Never' } : { label, value: duration(ms / 1_000), note: 'after disconnect' }
 }
 
-/** @param {Client} client */
+/** @param {Api.MqttClient} client */
 function queueLinks({ vhost, queues }) {
   return queues.length > 0 && el('div', {}, ...queues.map(({ name, messages_ready: ready }) => el('p', {},
     el('a', { href: link('queues', vhost, name, 'messages'), title: name },
@@ -45,7 +43,7 @@ function queueLinks({ vhost, queues }) {
     `: ${counted(ready, 'message')}`)))
 }
 
-/** @param {() => Client} current @param {HTMLElement} disconnectButton */
+/** @param {() => Api.MqttClient} current @param {HTMLElement} disconnectButton */
 function details(current, disconnectButton) {
   const numbers = stats()
   const subscriptions = subscriptionList(current().vhost, current().client_id, 'Subscriptions')
@@ -83,7 +81,7 @@ function details(current, disconnectButton) {
     grid(card({ title: 'Session' }, session.node), card({ title: 'Connection' }, online.node, offline))] }
 }
 
-/** @param {Client} client */
+/** @param {Api.MqttClient} client */
 function disconnect({ client_id: id, user, connection, persistent, will }) {
   if (!connection) return
   mustOwn(user)
@@ -97,7 +95,7 @@ function disconnect({ client_id: id, user, connection, persistent, will }) {
   })
 }
 
-/** @param {Client} client */
+/** @param {Api.MqttClient} client */
 function deleteSession({ vhost, client_id: id, user, connected, subscriptions, messages, will }) {
   mustOwn(user)
   ask({

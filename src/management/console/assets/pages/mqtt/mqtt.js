@@ -13,24 +13,7 @@ import { may } from '../../user.js'
 import { retainedList } from './retained.js'
 import { testClient } from './test-client.js'
 
-/**
- * @typedef {object} Client
- * @property {string} client_id
- * @property {string} vhost
- * @property {string} user
- * @property {boolean} connected
- * @property {boolean} persistent
- * @property {number | null} expiry_ms `null` for never
- * @property {number | null} ends_at
- * @property {number | null} disconnected_at
- * @property {{ name: string, protocol: string, peer_host: string, connected_at: number } | null} connection
- * @property {{ topic: string, delay_ms: number } | null} will
- * @property {number | null} subscriptions
- * @property {number} messages
- * @property {{ name: string, messages_ready: number, messages_unacknowledged: number }[]} queues
- */
-
-/** @param {Client} client */
+/** @param {Api.MqttClient} client */
 export const statusOf = ({ connected }) => connected ? status('Connected', 'ok') : status('Offline', 'neutral')
 
 function clientList() {
@@ -41,7 +24,7 @@ function clientList() {
       { name: 'offline', label: 'Offline', query: 'without=connected' },
       { name: 'persistent', label: 'Persistent', query: 'having=persistent' },
       { name: 'backlog', label: 'With backlog', query: 'having=messages' }],
-    key: (/** @type {Client} */ c) => JSON.stringify([c.vhost, c.client_id]),
+    key: (/** @type {Api.MqttClient} */ c) => JSON.stringify([c.vhost, c.client_id]),
     columns: [
       { label: 'Client ID', text: (c) => c.client_id, href: (c) => link('mqtt', c.vhost, c.client_id),
         sort: 'client_id' },

@@ -12,20 +12,14 @@ import { explained } from '../../ui/object-page.js'
 import { bytesOf, download, glance, isCut, readable } from '../queues/body.js'
 
 /**
- * @typedef {object} Fields
- * @property {string} topic
- * @property {string} vhost
- * @property {number} qos
- * @property {number} since
- * @property {number | null} expires_at
- * @property {string | null} [content_type]
+ * A message that the user has permission to read.
+ * @typedef {import('../../api.js').With<Api.RetainedTopicDetails, 'payload' | 'payload_encoding'>} Readable
  */
-/** @typedef {Fields & import('../queues/body.js').Payload} Retained its payload is null without a read permission */
 
 /** More makes the dialog slow; the download has all of it. */
 const SHOWN_BYTES_MAX = 256 * 1024
 
-/** @param {Retained} message */
+/** @param {Api.RetainedTopic} message */
 const pathOf = ({ vhost, topic }) => path`mqtt/retained/${vhost}/${topic}`
 
 export function retainedList() {
@@ -33,7 +27,7 @@ export function retainedList() {
     path: (vhost) => vhost ? path`mqtt/retained/${vhost}` : 'mqtt/retained',
     what: 'retained messages', sort: 'topic', hasVhosts: true, placeholder: 'Text, or a filter like a/+/b',
     toggle: { label: 'Show $SYS topics', off: 'system=false' },
-    key: (/** @type {Retained} */ message) => JSON.stringify([message.vhost, message.topic]),
+    key: (/** @type {Api.RetainedTopic} */ message) => JSON.stringify([message.vhost, message.topic]),
     columns: [
       { label: 'Topic', sort: 'topic', control: (message) => {
         const open = button(message.topic, () => show(message), { kind: 'quiet' })
@@ -42,7 +36,8 @@ export function retainedList() {
         return open
       } },
       { label: 'Payload', isWide: true, content: (message) => message.payload === null
-        ? el('span', { class: 'muted' }, 'No read permission') : el('code', { class: 'excerpt' }, glance(message)) },
+        ? el('span', { class: 'muted' }, 'No read permission')
+        : el('code', { class: 'excerpt' }, glance(/** @type {Readable} */ (message))) },
       { label: 'Virtual host', text: (message) => message.vhost, sort: 'vhost', isWide: true },
       { label: 'QoS', text: (message) => String(message.qos), sort: 'qos', isNumber: true, isWide: true },
       { label: 'Size', text: (message) => bytes(message.payload_bytes), sort: 'payload_bytes', isNumber: true,
@@ -56,9 +51,9 @@ export function retainedList() {
   }))
 }
 
-/** @param {Retained} row */
+/** @param {Api.RetainedTopic} row */
 async function show(row) {
-  /** @type {Retained} */
+  /** @type {Readable} */
   const message = await get(`${pathOf(row)}?truncate=${SHOWN_BYTES_MAX}`)
   const details = properties([
     ['Topic', copyable(message.topic, 'topic')], ['Virtual host', message.vhost], ['QoS', String(message.qos)],
@@ -75,10 +70,11 @@ async function show(row) {
       }, { kind: 'danger', icon: 'trash' }))] })
 }
 
-/** @param {Retained} row */
-const save = async (row) => download(bytesOf(await get(pathOf(row))), row.topic.replaceAll('/', '_'))
+/** @param {Api.RetainedTopic} row */
+const save = async (row) =>
+  download(bytesOf(/** @type {Readable} */ (await get(pathOf(row)))), row.topic.replaceAll('/', '_'))
 
-/** @param {Retained} message */
+/** @param {Api.RetainedTopic} message */
 function remove(message) {
   ask({
     title: `Delete the retained message of ${message.topic}?`, action: 'Delete', isDangerous: true,

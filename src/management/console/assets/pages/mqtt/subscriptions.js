@@ -7,18 +7,7 @@ import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 
-/**
- * @typedef {object} Subscription
- * @property {string} filter
- * @property {number} qos
- * @property {boolean} no_local
- * @property {boolean} retain_as_published
- * @property {number} retain_handling
- * @property {number | null} subscription_id
- * @property {{ group: string, queue: string } | null} shared
- */
-
-/** Those that differ from the defaults. @param {Subscription} subscription */
+/** Those that differ from the defaults. @param {Api.MqttSubscription} subscription */
 function options({ no_local, retain_as_published, retain_handling, subscription_id: id }) {
   const set = [no_local && 'No local', retain_as_published && 'Retain as published',
     retain_handling === 1 && 'Retained only if new', retain_handling === 2 && 'No retained messages',
@@ -31,7 +20,7 @@ export function subscriptionList(vhost, client, title) {
   return explained(serverList({
     path: () => path`mqtt/clients/${vhost}/${client}/subscriptions`,
     what: 'subscriptions', sort: 'filter', title, placeholder: 'Filter by topic',
-    key: (/** @type {Subscription} */ subscription) => subscription.filter,
+    key: (/** @type {Api.MqttSubscription} */ subscription) => subscription.filter,
     columns: [
       { label: 'Topic filter', content: (s) => el('code', { class: 'condition' }, s.filter), sort: 'filter' },
       { label: 'QoS', text: (s) => String(s.qos), sort: 'qos' },

@@ -9,27 +9,6 @@ import { card, notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { icon } from '../../ui/icons.js'
 
-/**
- * The object of a finding.
- * @typedef {object} About
- * @property {string} kind such as `queue`, `exchange`, `topic`, `bridge` or `node`
- * @property {string} [vhost]
- * @property {string} [name]
- * @property {string} [subscription] the id of a topic's subscription
- */
-
-/**
- * @typedef {object} Finding
- * @property {string} kind
- * @property {'urgent' | 'warning' | 'note'} severity
- * @property {string} title
- * @property {string} reason
- * @property {string} advice
- * @property {About | null} about
- * @property {About[]} [related] other objects that it affects, such as a bridge's source queue
- * @property {number} since
- */
-
 /** More findings than this are folded. */
 const SHOWN = 5
 
@@ -45,15 +24,17 @@ const SEVERITIES = /** @type {const} */ ({
 
 /**
  * The current findings, or those about one object. An older leader ignores the filter.
- * @param {About} [about]
- * @returns {Promise<Finding[]>}
+ * @param {Api.FindingSubject} [about]
+ * @returns {Promise<Api.Finding[]>}
  */
 export async function getFindings(about) {
-  const { findings } = await get(about ? `findings?${new URLSearchParams({ ...about })}` : 'findings')
+  /** @type {Api.FindingList} */
+  const { findings } = await get(about ? `findings?${new URLSearchParams(/** @type {Record<string, string>} */ ({ ...about }))}`
+    : 'findings')
   return findings
 }
 
-/** The overall state. Notes do not count. @param {Finding[]} findings */
+/** The overall state. Notes do not count. @param {Api.Finding[]} findings */
 export function healthBadge(findings) {
   const [urgent, warnings] = ['urgent', 'warning'].map((name) => findings.filter((one) => one.severity === name).length)
   if (urgent > 0) return status(counted(urgent, 'urgent problem'), 'danger')
@@ -72,10 +53,10 @@ export function findingsCard() {
     el('span', { class: 'muted' }, 'Nodes, queues, streams, queries, bridges, federation, SNS, Kinesis and Firehose are checked continuously.'))
   const node = el('div', { class: 'slot' })
   let isExpanded = false
-  /** @type {Finding[]} */
+  /** @type {Api.Finding[]} */
   let latest = []
 
-  /** @param {Finding[]} findings */
+  /** @param {Api.Finding[]} findings */
   function update(findings) {
     latest = findings
     patchItems(list, (isExpanded ? findings : findings.slice(0, SHOWN)).map(row))
@@ -90,12 +71,12 @@ export function findingsCard() {
 
 /**
  * Notices for the findings that concern one object, for a `slot`.
- * @param {Finding[]} findings
- * @param {About} about fields that are left out match everything
+ * @param {Api.Finding[]} findings
+ * @param {Api.FindingSubject} about fields that are left out match everything
  */
 export function findingNotices(findings, about) {
-  const matches = (/** @type {About | null} */ other) => other !== null &&
-    Object.entries(about).every(([field, value]) => other[/** @type {keyof About} */ (field)] === value)
+  const matches = (/** @type {Api.FindingSubject | null} */ other) => other !== null &&
+    Object.entries(about).every(([field, value]) => other[/** @type {keyof Api.FindingSubject} */ (field)] === value)
   return findings.filter((one) => [one.about, ...one.related ?? []].some(matches)).map((finding) => {
     const { severity, title, reason, advice } = finding
     // A link to the page that is open would lead nowhere.
@@ -105,7 +86,7 @@ export function findingNotices(findings, about) {
   })
 }
 
-/** @param {Finding} finding */
+/** @param {Api.Finding} finding */
 function row(finding) {
   const { severity, title, reason, advice, about, since } = finding
   const { label, tone } = SEVERITIES[severity]
@@ -119,7 +100,7 @@ function row(finding) {
     action(finding)]
 }
 
-/** @param {Finding} finding @param {string} [here] an address that is not offered */
+/** @param {Api.Finding} finding @param {string} [here] an address that is not offered */
 function action({ kind, title, about, related = [] }, here) {
   if (kind === 'paused_after_restore') return button('Resume', resumeOutgoing, { tag: 'administrator' })
   const [label, href] = target(kind, related.length === 1 && related[0].subscription ? related[0] : about)
@@ -128,9 +109,10 @@ function action({ kind, title, about, related = [] }, here) {
   return !isHere && linkButton(label, href, { name: `${label}: ${title}` })
 }
 
-/** @param {string} finding its kind @param {About | null} about @returns {[label: string, href: string]} */
+/** @param {string} finding its kind @param {Api.FindingSubject | null} about @returns {[label: string, href: string]} */
 function target(finding, about) {
-  const { kind, vhost = '', name, subscription } = about ?? {}
+  const { kind, name, subscription } = about ?? {}
+  const vhost = about?.vhost ?? ''
   if (ENCRYPTION_FINDINGS.includes(finding)) return ['View encryption', link('encryption')]
   switch (kind) {
     case 'queue':

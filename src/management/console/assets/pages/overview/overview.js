@@ -18,8 +18,6 @@ import { findingsCard, getFindings, healthBadge } from './findings.js'
 import { trafficByProtocol } from './traffic.js'
 import { welcome } from './welcome.js'
 
-/** @typedef {{ name: string, vhost: string, messages_ready: number, messages_unacknowledged: number, consumers: number }} Queue */
-
 /** The largest queues are requested only with every so many refreshes. */
 const LISTED_EVERY = 3
 
@@ -54,6 +52,7 @@ export function overview() {
   }
 
   async function refreshTotals() {
+    /** @type {Api.Overview} */
     const answer = await get('overview')
     const isNew = answer.object_totals.connections + answer.object_totals.queues + answer.message_stats.publish === 0
     firstSteps.hidden = !isNew
@@ -63,7 +62,8 @@ export function overview() {
       return
     }
     totals.update(headlines(answer))
-    await Promise.all([traffic.refresh(range().ms), charts.refresh(range().ms, 'stream_totals' in answer),
+    await Promise.all([traffic.refresh(range().ms),
+      charts.refresh(range().ms, /** @satisfies {keyof Api.Overview} */ ('stream_totals') in answer),
       refreshes++ % LISTED_EVERY === 0 && largest.refresh()])
   }
 
@@ -74,9 +74,10 @@ export function overview() {
   }
 }
 
-/** @param {any} overview the API's answer @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.Overview} overview @returns {import('../../ui/card.js').Stat[]} */
 function headlines({ object_totals: objects, queue_totals: queued, stream_totals: streams, message_stats: messages }) {
-  const perSecond = (/** @type {string} */ name) => ({ value: rate(messages[`${name}_details`]?.rate ?? 0), unit: '/s' })
+  const perSecond = (/** @type {'publish' | 'deliver_get'} */ name) =>
+    ({ value: rate(messages[`${name}_details`]?.rate ?? 0), unit: '/s' })
   return [
     { label: 'Published', ...perSecond('publish') },
     { label: 'Delivered', ...perSecond('deliver_get') },
@@ -116,7 +117,7 @@ function totalCharts() {
 
 function largestQueues() {
   const { node, update } = table({
-    caption: 'Largest queues', key: (/** @type {Queue} */ queue) => JSON.stringify([queue.vhost, queue.name]),
+    caption: 'Largest queues', key: (/** @type {Api.Queue} */ queue) => JSON.stringify([queue.vhost, queue.name]),
     actions: [linkButton('All queues', `${link('queues')}?sort=messages_ready&reverse=true`, { kind: 'quiet' })],
     columns: [
       { label: 'Queue', text: (q) => q.name, href: (q) => link('queues', q.vhost, q.name) },
@@ -128,8 +129,9 @@ function largestQueues() {
   })
 
   async function refresh() {
+    /** @type {Api.Page<Api.Queue>} */
     const { items } = await get('queues?page=1&page_size=5&sort=messages_ready&sort_reverse=true&without=stream')
-    const waiting = items.filter((/** @type {Queue} */ queue) => queue.messages_ready > 0)
+    const waiting = items.filter((/** @type {Api.Queue} */ queue) => queue.messages_ready > 0)
     update(waiting)
     node.hidden = waiting.length === 0
   }

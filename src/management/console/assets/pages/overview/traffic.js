@@ -10,28 +10,18 @@ import { Series, chart } from '../../ui/chart.js'
 import { segments } from '../../ui/list.js'
 import { table } from '../../ui/table.js'
 
-/**
- * @typedef {object} Traffic
- * @property {string} protocol
- * @property {number | null} connections
- * @property {number} received
- * @property {{ rate: number }} received_details
- * @property {number} delivered
- * @property {{ rate: number }} delivered_details
- */
-
 /** About that of the table beside it. */
 const CHART_HEIGHT = 318
 
-/** @param {Traffic} one */
+/** @param {Api.ProtocolStats} one */
 const isUsed = ({ connections, received, delivered }) => (connections ?? 0) + received + delivered > 0
 
-/** @param {Traffic} one */
+/** @param {Api.ProtocolStats} one */
 const lineOf = ({ protocol }) => ({ ...protocolOf(protocol), ...protocol === 'http' && { name: 'HTTP API' } })
 
 export function trafficByProtocol() {
   const protocols = table({
-    caption: 'Protocols', hasHeading: false, key: (/** @type {Traffic} */ one) => one.protocol,
+    caption: 'Protocols', hasHeading: false, key: (/** @type {Api.ProtocolStats} */ one) => one.protocol,
     columns: [
       { label: 'Protocol', content: (one) => el('span', { class: `entry ${lineOf(one).colour}${isUsed(one) ? '' : ' unused'}` },
         el('span', {}, lineOf(one).name)) },
@@ -62,8 +52,7 @@ export function trafficByProtocol() {
 
   /** @param {number} spanMs */
   async function refresh(spanMs) {
-    /** @type {Traffic[] | null} */
-    const all = await get('traffic').catch((error) => {
+    const all = await /** @type {Promise<Api.ProtocolStats[]>} */ (get('traffic')).catch((error) => {
       // An older leader does not count by protocol.
       if (error.status === 404) return null
       throw error

@@ -36,10 +36,12 @@ async function firstMessage() {
     title: 'Send a first message', action: 'Send', done: 'Message sent. Viewing it does not remove it.',
     content: [el('p', {}, 'This creates a queue named ', el('code', {}, 'hello'), ' and publishes a message to it.'),
       vhost.node, field('Message', text)],
-    requests: () => [{ method: 'PUT', path: path`queues/${vhost.value()}/hello`, body: { durable: true } },
-      { method: 'POST', path: path`exchanges/${vhost.value()}/amq.default/publish`, body: {
-        routing_key: 'hello', payload: text.value, payload_encoding: 'string',
-        properties: { delivery_mode: 2, content_type: 'text/plain' } } }],
+    requests: () => [{ method: 'PUT', path: path`queues/${vhost.value()}/hello`,
+      body: /** @satisfies {Api.DeclareQueue} */ ({ durable: true }) },
+      { method: 'POST', path: path`exchanges/${vhost.value()}/amq.default/publish`,
+        body: /** @satisfies {Api.PublishMessage} */ ({
+          routing_key: 'hello', payload: text.value, payload_encoding: 'string',
+          properties: { delivery_mode: 2, content_type: 'text/plain' } }) }],
     then: () => { location.hash = link('queues', vhost.value(), 'hello', 'messages') },
   })
 }

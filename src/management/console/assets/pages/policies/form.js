@@ -112,7 +112,7 @@ function definitionFields(before, isForOperators, vhost) {
     content: [...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node)] }
 }
 
-/** @param {import('./policies.js').Kind} kind @param {import('./policies.js').Policy} [policy] the one to edit */
+/** @param {import('./policies.js').Kind} kind @param {Api.Policy} [policy] the one to edit */
 export async function editPolicy({ path: base, one, isForOperators }, policy) {
   const chosen = policy ? null : await vhostField()
   const vhost = () => policy?.vhost ?? chosen?.value() ?? ''
@@ -136,8 +136,9 @@ export async function editPolicy({ path: base, one, isForOperators }, policy) {
         field('Pattern', pattern, 'A regular expression for names, such as ^orders\\.')),
       row(field('Apply to', scope), field('Priority', priority, 'If several policies match, the highest wins.')),
       preview, ...fields.content],
-    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: {
-      pattern: pattern.value, 'apply-to': scope.value, priority: exactNumber(priority.value),
-      definition: fields.definition() } }],
+    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`,
+      body: /** @satisfies {Api.PutPolicy} */ ({
+        pattern: pattern.value, 'apply-to': scope.value, priority: exactNumber(priority.value),
+        definition: fields.definition() }) }],
   })
 }

@@ -13,16 +13,6 @@ import { SCOPES, editPolicy } from './form.js'
 import { describe } from './keys.js'
 
 /**
- * @typedef {object} Policy
- * @property {string} vhost
- * @property {string} name
- * @property {string} pattern
- * @property {string} apply-to
- * @property {number} priority
- * @property {Record<string, unknown>} definition
- */
-
-/**
  * @typedef {object} Kind
  * @property {string} path
  * @property {string} one
@@ -68,7 +58,7 @@ function policyList(kind) {
   return serverList({
     what: kind.many, sort: 'name', hasVhosts: true, placeholder: 'Filter by name or pattern',
     path: (vhost) => vhost ? `${kind.path}/${path`${vhost}`}` : kind.path,
-    key: (/** @type {Policy} */ p) => JSON.stringify([p.vhost, p.name]),
+    key: (/** @type {Api.Policy} */ p) => JSON.stringify([p.vhost, p.name]),
     columns: [
       { label: 'Name', sort: 'name', text: (p) => p.name, note: (p) => p.vhost === '/' ? '' : `in ${p.vhost}`,
         draw: (_, td) => td.classList.add('policy-name') },
@@ -86,7 +76,7 @@ function policyList(kind) {
   })
 }
 
-/** @param {Kind} kind @param {Policy} policy */
+/** @param {Kind} kind @param {Api.Policy} policy */
 function deletePolicy(kind, { vhost, name }) {
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, done: 'Policy deleted.',

@@ -7,17 +7,14 @@ import { count, counted } from '../../format.js'
 const WAIT_MS = 300
 const NAMED_MAX = 8
 
-/** @typedef {{ name: string, replaces: string | null, overridden_by: string | null }} Match */
-/** @typedef {{ matching: number, applies_to: number, items: Match[] }} Matches */
-
 /** @param {string} text */
 const hint = (text) => el('p', { class: 'muted' }, text)
 
-/** @param {Match} match */
+/** @param {Api.PolicyMatch} match */
 const named = ({ name, replaces, overridden_by: other }) => el('li', {}, name,
   replaces && el('small', {}, ` (replaces ${replaces})`), other && el('small', {}, ` (overridden by ${other})`))
 
-/** @param {string} what @param {Matches} matches */
+/** @param {string} what @param {Api.PolicyMatches} matches */
 function list(what, { matching, applies_to: applies, items }) {
   if (matching === 0) return null
   const overridden = matching - applies
@@ -41,6 +38,7 @@ export function policyPreview(base, wanted, controls) {
   async function describe({ vhost, ...asked }) {
     if (!asked.pattern) return [hint('Enter a pattern to see what the policy would apply to.')]
     if (asked['apply-to'] === 'topics') return [hint('Applies to the matching routing keys at amq.topic.')]
+    /** @type {Api.PolicyPreview} */
     const found = await get(`${base}/${path`${vhost}`}/matches?${new URLSearchParams(asked)}`)
     const lists = [list(asked['apply-to'] === 'streams' ? 'stream' : 'queue', found.queues),
       list('exchange', found.exchanges)].filter(Boolean)

@@ -47,7 +47,8 @@ export function addSource(vhost, sql, onInsert) {
       onRows(rows) {
         if (rows.length === 0) return
         // The only records that a raw STRING rejects are binary.
-        samples.push(...rows.map(({ output, row }) => /** @type {Sample} */ (output === null ? { ...row, body: null } : row)))
+        samples.push(...rows.map(({ output, row }) =>
+          /** @type {Sample} */ (output === null ? { .../** @type {Sample} */ (row), body: null } : row)))
         if (samples.length >= SAMPLES_MAX) stop()
         const table = inferTable(name, source, samples)
         result = withSource(sql, name, table.sql)

@@ -9,7 +9,7 @@ import { createTable, identifier, tableName, withTarget } from './sql-text.js'
 /**
  * @param {string} vhost
  * @param {string} sql
- * @param {import('./model.js').Output} select its last statement
+ * @param {Api.QueryOutput} select its last statement
  * @param {(sql: string) => void} onInsert
  */
 export function addTarget(vhost, sql, select, onInsert) {

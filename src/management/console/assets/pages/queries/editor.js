@@ -11,8 +11,6 @@ import { announce } from '../../ui/toast.js'
 import { failureNotice, problemOf, queryPath } from './model.js'
 import { workbench } from './workbench.js'
 
-/** @typedef {import('./model.js').Query} Query */
-
 /**
  * Unsaved text by address, so that it survives a visit to another page, for example to create a target.
  * @type {Map<string, { vhost: string, name: string, sql: string }>}
@@ -32,7 +30,7 @@ export function editor({ names: [vhost, name] }) {
   return { title: isNew ? 'Create query' : `Edit ${name}`, ...view }
 }
 
-/** @param {string} address @param {Query | null} saved @param {HTMLElement} page */
+/** @param {string} address @param {Api.QueryStatus | null} saved @param {HTMLElement} page */
 async function form(address, saved, page) {
   const draft = drafts.get(address)
   const vhost = await vhostField(draft?.vhost ?? saved?.vhost)
@@ -97,7 +95,7 @@ async function form(address, saved, page) {
 /**
  * Saves a query, after asking if that discards its state.
  * @param {{ vhost: string, name: string }} query
- * @param {{ sql: string, memory_limit_bytes?: number }} body
+ * @param {Api.PutQuery} body
  * @param {boolean} isNew
  * @param {() => void} then
  */
@@ -117,7 +115,8 @@ async function put(query, body, isNew, then) {
       title: `Discard the state of ${query.name}?`, action: 'Discard and save', isDangerous: true, done, then,
       content: [el('p', {}, 'The changed SQL cannot use the open windows and joins of the old one, so the records in them ' +
         'produce no results. Unchanged sources continue from their positions.')],
-      requests: () => [{ method: 'PUT', path, body: { ...body, discard_state: true } }],
+      requests: () => [{ method: 'PUT', path,
+        body: /** @satisfies {Api.PutQuery} */ ({ ...body, discard_state: true }) }],
     })
   }
   announce(done)

@@ -5,8 +5,6 @@ import { el, field, select } from '../../dom.js'
 import { picker, row } from '../../ui/form.js'
 import { CONNECTORS } from './model.js'
 
-/** @typedef {import('./model.js').Connector} Connector */
-
 /** @type {Record<string, string>} where names are suggested from */
 const LISTS = { stream: 'streams', exchange: 'exchanges', queue: 'queues', firehose: 'delivery-streams' }
 
@@ -30,8 +28,8 @@ export function endpointField(vhost, role) {
     topic.required = !topicField.hidden
   }
 
-  /** @returns {import('./model.js').Endpoint} */
-  const value = () => ({ connector: /** @type {Connector} */ (kind.value),
+  /** @returns {Api.QueryEndpoint} */
+  const value = () => ({ connector: /** @type {Api.QueryConnector} */ (kind.value),
     name: kind.value === 'topic' ? topic.value : name.value(), ...kind.value === 'exchange' && { routing_key: key.value } })
 
   update()

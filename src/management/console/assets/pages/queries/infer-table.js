@@ -62,7 +62,7 @@ function eventTime(fields, samples, free) {
 
 /**
  * @param {string} name
- * @param {import('./model.js').Endpoint} source
+ * @param {Api.QueryEndpoint} source
  * @param {Sample[]} samples at least one
  * @returns {{ sql: string, unfit: number, leftOut: string[] }} `unfit` samples are not in the table's format
  */

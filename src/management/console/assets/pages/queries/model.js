@@ -5,44 +5,13 @@ import { el, link } from '../../dom.js'
 import { status } from '../../ui/badge.js'
 import { notice } from '../../ui/card.js'
 
-/** @typedef {'stream' | 'topic' | 'exchange' | 'queue' | 'firehose'} Connector */
-/** @typedef {{ connector: Connector, name: string, routing_key?: string }} Endpoint */
-/** @typedef {{ table: string, source: Endpoint, lag?: number | null }} Input */
-/** @typedef {{ table: string, target: Endpoint | null, format: string, columns: { name: string, type: string }[] }} Output */
-/** @typedef {{ inputs: Input[], outputs: Output[], is_stateful: boolean, warning?: string }} Plan */
-/** @typedef {{ message: string, line?: number | null, column?: number | null }} Problem */
-/** @typedef {Record<'read' | 'written' | 'late' | 'unreadable' | 'failed' | 'missed', number>} Counts */
-
-/**
- * @typedef {object} Query
- * @property {string} vhost
- * @property {string} name
- * @property {string} sql
- * @property {string | null} owner
- * @property {boolean} paused
- * @property {number} memory_limit_bytes
- * @property {string} state
- * @property {Problem | null} error
- * @property {string | null} worker
- * @property {number} restarts
- * @property {number} lag
- * @property {number | null} watermark_ms
- * @property {number | null} last_commit_ms
- * @property {number} state_bytes
- * @property {number} memory_bytes
- * @property {Counts} counts
- * @property {Input[]} inputs
- * @property {Output[]} outputs
- * @property {string} rejected_stream
- */
-
 /** @type {Record<string, [label: string, tone: import('../../ui/badge.js').Tone]>} */
 const STATES = {
   waiting: ['Waiting', 'warning'], running: ['Running', 'ok'], paused: ['Paused', 'neutral'],
   failed: ['Failed', 'danger'], finished: ['Finished', 'info'],
 }
 
-/** @type {Record<Connector, string>} */
+/** @type {Record<Api.QueryConnector, string>} */
 export const CONNECTORS = {
   stream: 'Stream', topic: 'MQTT topic', exchange: 'Exchange', queue: 'Queue', firehose: 'Delivery stream',
 }
@@ -53,18 +22,18 @@ export const queryPath = ({ vhost, name }) => path`queries/${vhost}/${name}`
 /** @param {{ vhost: string, name: string }} query */
 export const keyOf = ({ vhost, name }) => JSON.stringify([vhost, name])
 
-/** @param {Query} query */
+/** @param {Api.QueryStatus} query */
 export const stateBadge = ({ state }) => status(...STATES[state] ?? [state, 'neutral'])
 
-/** @param {Counts} counts */
+/** @param {Api.QueryCounts} counts */
 export const rejected = ({ late, unreadable, failed }) => late + unreadable + failed
 
-/** @param {Problem} problem */
+/** @param {Api.QueryProblem} problem */
 export const problemText = ({ message, line, column }) => line ? `Line ${line}, column ${column}: ${message}` : message
 
-/** @param {unknown} error of a request with SQL @returns {Problem} */
+/** @param {unknown} error of a request with SQL @returns {Api.QueryProblem} */
 export function problemOf(error) {
-  const { line, column } = (error instanceof ApiError && error.body) || {}
+  const { line, column } = /** @type {Api.QueryProblem} */ ((error instanceof ApiError && error.body) || {})
   const message = error instanceof Error ? error.message : String(error)
   return { message: line ? message.replace(/^line \d+, column \d+: /, '') : message, line, column }
 }

@@ -5,12 +5,10 @@ import { problemText } from './model.js'
 
 const POLL_MS = 500
 
-/** @typedef {{ output: number | null, row: Record<string, unknown> }} Row `output` is null for a rejected record */
-
 /**
  * @typedef {object} Listener
- * @property {(outputs: import('./model.js').Output[]) => void} [onStart]
- * @property {(rows: Row[], counts: import('./model.js').Counts) => void} onRows
+ * @property {(outputs: Api.QueryOutput[]) => void} [onStart]
+ * @property {(rows: Api.QueryPreviewRow[], counts: Api.QueryCounts) => void} onRows
  * @property {(error: unknown) => void} onEnd with null if all records were read; not called after `stop`
  */
 
@@ -27,14 +25,16 @@ export function runPreview(vhost, sql, { onStart, onRows, onEnd }) {
   /** @param {string} own */
   async function follow(own) {
     for (let after = 0; !isStopped;) {
-      const { state, error, counts, rows, next } = await get(`${own}?after=${after}`).catch((failure) => {
+      /** @type {Promise<Api.QueryPreviewPage>} */
+      const request = get(`${own}?after=${after}`)
+      const { state, error, counts, rows, next } = await request.catch((failure) => {
         const isGone = failure instanceof ApiError && failure.status === 404
         throw isGone ? new Error('The preview has ended. It runs for at most 10 minutes.') : failure
       })
       if (isStopped) return
       after = next
       onRows(rows, counts)
-      if (state === 'failed') throw new Error(problemText(error))
+      if (state === 'failed') throw new Error(problemText(/** @type {Api.QueryProblem} */ (error)))
       if (state === 'finished' || isStopped) return
       await new Promise((resolve) => {
         wake = () => resolve(null)
@@ -44,6 +44,7 @@ export function runPreview(vhost, sql, { onStart, onRows, onEnd }) {
   }
 
   async function run() {
+    /** @type {Api.QueryPreview} */
     const { id, outputs } = await change('POST', path`query-previews/${vhost}`, { sql })
     const own = path`query-previews/${vhost}/${id}`
     try {

@@ -20,7 +20,7 @@ function cell(value) {
   return text.length > CHARACTERS_MAX ? `${text.slice(0, CHARACTERS_MAX)}…` : text
 }
 
-/** @param {string} title @param {{ name: string, type?: string }[]} columns @param {string} [empty] */
+/** @param {string} title @param {(Pick<Api.QueryColumn, 'name'> & Partial<Api.QueryColumn>)[]} columns @param {string} [empty] */
 function results(title, columns, empty) {
   const table = rowsOf({ caption: title, empty, key: (/** @type {Numbered} */ { number }) => String(number),
     columns: columns.map(({ name, type }) => ({ label: name, text: ({ row }) => cell(row[name]),
@@ -80,7 +80,8 @@ export function previewCard(current) {
         show('Running.')
       },
       onRows(rows, totals) {
-        const of = (/** @type {number | null} */ index) => rows.filter(({ output }) => output === index).map(({ row }) => row)
+        const of = (/** @type {number | null} */ index) => rows.filter(({ output }) => output === index)
+          .map(({ row }) => /** @type {Record<string, unknown>} */ (row))
         outputs.forEach((output, index) => output.add(of(index)))
         rejects.add(of(null))
         setText(counts, `Records read: ${count(totals.read)}, results: ${count(totals.written)}, ` +

@@ -12,9 +12,6 @@ import { tabs } from '../../ui/tabs.js'
 import { keyOf, rejected, stateBadge } from './model.js'
 import { QueryRates } from './rates.js'
 
-/** @typedef {import('./model.js').Query} Query */
-/** @typedef {{ name: string, user: string, is_local: boolean, queries: number, queries_max: number, last_seen_ms: number }} Worker */
-
 const create = () => button('Create query', () => { location.hash = link('queries', 'new') },
   { tag: 'policymaker', kind: 'primary', icon: 'plus' })
 
@@ -31,10 +28,10 @@ export function queries() {
 function queryList() {
   /** @type {Map<string, QueryRates>} */
   let rates = new Map()
-  const rateOf = (/** @type {Query} */ query, /** @type {'read' | 'written'} */ what) => rates.get(keyOf(query))?.text(what) ?? ''
+  const rateOf = (/** @type {Api.QueryStatus} */ query, /** @type {'read' | 'written'} */ what) => rates.get(keyOf(query))?.text(what) ?? ''
   return serverList({
     path: (vhost) => vhost ? path`queries/${vhost}` : 'queries', hasVhosts: true, what: 'queries', sort: 'name',
-    key: (/** @type {Query} */ query) => keyOf(query),
+    key: (/** @type {Api.QueryStatus} */ query) => keyOf(query),
     prepare(rows) {
       rates = new Map(rows.map((query) => [keyOf(query), rates.get(keyOf(query)) ?? new QueryRates()]))
       for (const query of rows) rates.get(keyOf(query))?.add(query.counts)
@@ -58,7 +55,7 @@ function workerList() {
   const workers = table({
     caption: 'Workers', hasHeading: false,
     // Two workers on one machine have the same name by default.
-    key: (/** @type {Worker & { index: number }} */ { index }) => String(index),
+    key: (/** @type {Api.QueryWorker & { index: number }} */ { index }) => String(index),
     columns: [
       { label: 'Name', text: (w) => w.name, note: (w) => w.is_local ? 'started by the broker' : `user ${w.user}` },
       { label: 'Queries', text: (w) => `${count(w.queries)} of ${count(w.queries_max)}`, isNumber: true },
@@ -69,7 +66,7 @@ function workerList() {
         'in a clone, build it with make sql-release. Workers on other machines log in with the sql-worker tag.' }),
   })
   return { content: [workers.node], refresh: async () => {
-    /** @type {Worker[]} */
+    /** @type {Api.QueryWorker[]} */
     const all = await get('query-workers')
     workers.update(all.map((worker, index) => ({ ...worker, index })))
   } }

@@ -15,9 +15,6 @@ import { findingNotices, getFindings } from '../overview/findings.js'
 import { CONNECTORS, problemText, queryPath, rejected, stateBadge } from './model.js'
 import { QueryRates } from './rates.js'
 
-/** @typedef {import('./model.js').Query} Query */
-/** @typedef {import('./model.js').Endpoint} Endpoint */
-
 /** @type {Record<string, string>} */
 const PAGES = { stream: 'streams', exchange: 'exchanges', queue: 'queues', firehose: 'delivery-streams' }
 /** The last time that JavaScript can show. The watermark of a finished query is beyond it. */
@@ -37,7 +34,7 @@ export function query({ names: [vhost, name] }) {
 
   return { title: name, description: `Query in virtual host ${vhost}`, ...objectPage({
     what: 'Query', path: own, back: ['All queries', link('queries')],
-    badges: (/** @type {Query} */ now) => [stateBadge(now)],
+    badges: (/** @type {Api.QueryStatus} */ now) => [stateBadge(now)],
     actions: (latest) => [
       button('Delete', () => deleteQuery(latest()), { tag, kind: 'danger', icon: 'trash', name: 'Delete query' }),
       actions(retry, pause, resume),
@@ -63,10 +60,10 @@ function content(vhost) {
   const streamPages = new Map()
 
   /**
-   * @template Row
+   * @template [Row=unknown]
    * @param {string} label
-   * @param {(row: Row) => Endpoint} of
-   * @returns {import('../../ui/table.js').Column<Row>}
+   * @param {(row: Row) => Api.QueryEndpoint} of
+   * @returns {import('../../ui/table.js').Column<Row, never>}
    */
   const endpointColumn = (label, of) => ({
     label, text: (row) => of(row).name || '(default)',
@@ -78,24 +75,26 @@ function content(vhost) {
     },
   })
   const inputs = table({ caption: 'Sources', empty: 'Shown once the query has run',
-    key: (/** @type {import('./model.js').Input} */ input) => input.table, columns: [
-      { label: 'Table', text: (input) => input.table }, endpointColumn('Source', (input) => input.source),
+    key: (/** @type {Api.QueryInputStatus} */ input) => input.table, columns: [
+      { label: 'Table', text: (input) => input.table },
+      endpointColumn('Source', (/** @type {Api.QueryInputStatus} */ input) => input.source),
       { label: 'Lag', text: (input) => typeof input.lag === 'number' ? count(input.lag) : '–', isNumber: true }] })
   const outputs = table({ caption: 'Targets', empty: 'Shown once the query has run',
-    key: (/** @type {import('./model.js').Output} */ output) => output.table, columns: [
+    key: (/** @type {Api.QueryOutput} */ output) => output.table, columns: [
       { label: 'Table', text: (output) => output.table },
-      endpointColumn('Target', (output) => /** @type {Endpoint} */ (output.target)),
+      endpointColumn('Target', (/** @type {Api.QueryOutput} */ output) => /** @type {Api.QueryEndpoint} */ (output.target)),
       { label: 'Format', text: (output) => output.format }] })
 
   /** A super stream has another page than a stream. @param {string} name */
   async function findPage(name) {
     const words = new URLSearchParams({ page: '1', page_size: '100', name, columns: 'name' })
-    /** @type {{ items: { name: string }[] }} */
-    const { items } = await get(`${path`data-streams/${vhost}`}?${words}`).catch(() => ({ items: [] }))
+    /** @type {Promise<Api.Page<Pick<Api.DataStreamSummary, 'name'>>>} */
+    const request = get(`${path`data-streams/${vhost}`}?${words}`)
+    const { items } = await request.catch(() => ({ items: [] }))
     streamPages.set(name, items.some((one) => one.name === name) ? 'data-streams' : 'streams')
   }
 
-  /** @param {Query} now */
+  /** @param {Api.QueryStatus} now */
   async function update(now) {
     rates.add(now.counts)
     numbers.update(statistics(now, rates))
@@ -115,7 +114,7 @@ function content(vhost) {
     card({ title: 'Details' }, list.node), card({ title: 'SQL' }, sql.node)] }
 }
 
-/** @param {Query} query */
+/** @param {Api.QueryStatus} query */
 function problem({ state, error }) {
   if (!error) return null
   const reason = el('p', {}, problemText(error))
@@ -124,7 +123,7 @@ function problem({ state, error }) {
     el('p', {}, el('a', { href: `${link('queries')}?tab=workers` }, 'View workers')))
 }
 
-/** @param {Query} query @param {QueryRates} rates @returns {(import('../../ui/card.js').Stat | false)[]} */
+/** @param {Api.QueryStatus} query @param {QueryRates} rates @returns {(import('../../ui/card.js').Stat | false)[]} */
 function statistics({ lag, counts }, rates) {
   const { read, written, late, unreadable, failed, missed } = counts
   return [
@@ -137,7 +136,7 @@ function statistics({ lag, counts }, rates) {
   ]
 }
 
-/** @param {Query} query @returns {import('../../ui/card.js').Property[]} */
+/** @param {Api.QueryStatus} query @returns {import('../../ui/card.js').Property[]} */
 function details(query) {
   const { vhost, watermark_ms: watermark, last_commit_ms: commit, rejected_stream: stream } = query
   return [
@@ -152,7 +151,7 @@ function details(query) {
   ]
 }
 
-/** @param {Query} query */
+/** @param {Api.QueryStatus} query */
 function deleteQuery(query) {
   ask({
     title: `Delete ${query.name}?`, action: 'Delete', isDangerous: true, typed: query.name, done: 'Query deleted.',

@@ -6,10 +6,10 @@ import { rate } from '../../format.js'
 const SPAN_MS = 10_000
 
 export class QueryRates {
-  /** @type {{ at: number, counts: import('./model.js').Counts }[]} */
+  /** @type {{ at: number, counts: Api.QueryCounts }[]} */
   #seen = []
 
-  /** @param {import('./model.js').Counts} counts */
+  /** @param {Api.QueryCounts} counts */
   add(counts) {
     const at = performance.now()
     // The query was created again.

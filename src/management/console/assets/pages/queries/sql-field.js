@@ -3,8 +3,6 @@
 
 import { el, patch } from '../../dom.js'
 
-/** @typedef {import('./model.js').Problem} Problem */
-
 /**
  * The line before, at and after a column. The worker counts code points, and JavaScript does not.
  * @param {string} line
@@ -23,7 +21,7 @@ export function sqlField(describedBy) {
     placeholder: 'CREATE TABLE …;\nINSERT INTO … SELECT …;' })
   const lines = el('div', { 'aria-hidden': 'true' })
 
-  /** @param {Problem | null} problem */
+  /** @param {Api.QueryProblem | null} problem */
   function mark(problem) {
     input.setAttribute('aria-invalid', String(problem !== null))
     patch(lines, ...input.value.split('\n').map((line, i) => {
@@ -33,7 +31,7 @@ export function sqlField(describedBy) {
     }))
   }
 
-  /** Moves the caret to an error. @param {Problem} problem */
+  /** Moves the caret to an error. @param {Api.QueryProblem} problem */
   function goTo({ line, column }) {
     const all = input.value.split('\n')
     const index = Math.min(line ?? 1, all.length) - 1

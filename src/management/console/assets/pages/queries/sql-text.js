@@ -1,7 +1,5 @@
 // Writes SQL. Names and values come from users and their records, so they are always quoted.
 
-/** @typedef {import('./model.js').Endpoint} Endpoint */
-
 /** @param {string} name */
 export const identifier = (name) => `\`${name.replaceAll('`', '``')}\``
 
@@ -14,12 +12,12 @@ const TOKEN = /'[^']*'|`[^`]*`|"[^"]*"|--.*|\/\*[^]*?\*\/|[^]/g
 /**
  * @param {string} name
  * @param {string[]} columns in SQL
- * @param {Endpoint} endpoint
+ * @param {Api.QueryEndpoint} endpoint
  * @param {Record<string, string>} options
  */
 export function createTable(name, columns, { connector, name: object, routing_key: key }, options) {
   const all = { connector, [connector === 'firehose' ? 'delivery-stream' : connector]: object,
-    ...key !== undefined && { 'routing-key': key }, ...options }
+    ...typeof key === 'string' && { 'routing-key': key }, ...options }
   const pairs = Object.entries(all).map(([option, value]) => `${literal(option)} = ${literal(value)}`)
   return `CREATE TABLE ${identifier(name)} (\n  ${columns.join(',\n  ')}\n) WITH (\n  ${pairs.join(',\n  ')}\n);\n`
 }
@@ -30,7 +28,7 @@ export function unique(wanted, isTaken) {
   return wanted
 }
 
-/** A name for a table over `endpoint` that `sql` does not have yet. @param {Endpoint} endpoint @param {string} sql */
+/** A name for a table over `endpoint` that `sql` does not have yet. @param {Api.QueryEndpoint} endpoint @param {string} sql */
 export function tableName({ name }, sql) {
   const words = name.match(/[\p{L}\p{N}]+/gu)?.join('_') ?? 'records'
   return unique(words, (taken) => new RegExp(`\\b(TABLE|VIEW)\\s+\`?${taken}[\`\\s(]`, 'i').test(sql))

@@ -35,7 +35,7 @@ export function workbench(vhost) {
       : failureNotice(error), !isInSql && actions(button('Check again', check, { icon: 'refresh' })))
   }
 
-  /** @param {import('./model.js').Plan} plan */
+  /** @param {Api.QueryCheck} plan */
   function showPlan({ inputs, outputs, warning }) {
     const select = outputs.find(({ target }) => target === null)
     field.mark(null)
@@ -51,7 +51,8 @@ export function workbench(vhost) {
     if (isChecking || !field.input.value.trim()) return
     const asked = current()
     isChecking = true
-    const show = await change('POST', path`query-checks/${asked.vhost}`, { sql: asked.sql })
+    const show = await /** @type {Promise<Api.QueryCheck>} */ (
+      change('POST', path`query-checks/${asked.vhost}`, { sql: asked.sql }))
       .then((plan) => () => showPlan(plan), (error) => () => showFailure(error))
     isChecking = false
     if (isClosed) return

@@ -2,7 +2,7 @@
 
 import { el } from '../../dom.js'
 
-/** @typedef {{ payload: string, payload_encoding: string, payload_bytes: number }} Payload */
+/** @typedef {Pick<Api.BrowsedMessage, 'payload' | 'payload_encoding' | 'payload_bytes'>} Payload */
 
 const HEX_COLUMNS = 16
 

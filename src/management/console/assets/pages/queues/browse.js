@@ -15,9 +15,6 @@ import { messageList } from './message-list.js'
 import { deathOf, showMessage } from './message.js'
 import { pathOf } from './model.js'
 
-/** @typedef {import('./message.js').Message} Message */
-/** @typedef {{ messages: Message[], looked_at: number, next: string | null }} Answer */
-
 const PAGE = 50
 /** What is loaded of each body at first. */
 const GLANCE_BYTES = 4_096
@@ -26,7 +23,7 @@ const GLANCE_BYTES = 4_096
 export function browser(context) {
   const search = searchForm(() => turn(''), () => turn(after))
   let after = query().get('after') ?? ''
-  /** @type {Answer | null} */
+  /** @type {Api.MessagePage | null} */
   let found = null
   /** The value of `context.changes` that the rows are of. They stay still until something else is wanted. */
   let shownAt = -1
@@ -36,7 +33,7 @@ export function browser(context) {
   }
 
   const list = messageList({
-    key: (/** @type {Message} */ m) => String(m.sequence), body: glance, onSelect: () => selected.update(),
+    key: (/** @type {Api.BrowsedMessage} */ m) => String(m.sequence), body: glance, onSelect: () => selected.update(),
     note: (m) => m.deaths.length > 0 ? deathOf(m.deaths[0]) : m.exchange ? `${m.exchange} → ${m.routing_key}` : '',
     open: (m) => showMessage(context, m, reload),
     columns: [
@@ -59,7 +56,7 @@ export function browser(context) {
     reload()
   }
 
-  /** @param {Answer} answer @param {HTMLElement} [failure] */
+  /** @param {Api.MessagePage} answer @param {HTMLElement} [failure] */
   function show(answer, failure) {
     const { messages, looked_at: looked, next: more } = found = answer
     const isSearch = Object.keys(search.conditions()).length > 0
@@ -86,8 +83,7 @@ export function browser(context) {
       limit: String(PAGE), truncate: String(GLANCE_BYTES) })
     /** @type {HTMLElement | undefined} */
     let failure
-    /** @type {Answer} */
-    const answer = await get(`${pathOf(context)}/messages?${words}`).catch((error) => {
+    const answer = await /** @type {Promise<Api.MessagePage>} */ (get(`${pathOf(context)}/messages?${words}`)).catch((error) => {
       // Any other error may pass, so the page tries again.
       if (![400, 403, 404].includes(error.status)) throw error
       failure = el('div', { role: 'alert' }, emptyState({ icon: error.status === 403 ? 'lock' : 'warning',
@@ -125,7 +121,7 @@ function searchForm(onSearch, onRefresh) {
 /**
  * What is selected, and what can be done with it.
  * @param {import('./queue.js').Context} context
- * @param {{ selected: () => Message[], selectAll: (isSelected: boolean) => void }} list
+ * @param {{ selected: () => Api.BrowsedMessage[], selectAll: (isSelected: boolean) => void }} list
  * @param {() => Record<string, string>} conditions
  * @param {() => void} then
  */

@@ -9,30 +9,17 @@ import { emptyState, notice, slot } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { selectorCell } from '../connections/consumers.js'
 
-/**
- * @typedef {object} Consumer
- * @property {string} consumer_tag
- * @property {{ name: string }} queue
- * @property {number} prefetch_count
- * @property {number} [messages_unacknowledged]
- * @property {boolean} ack_required
- * @property {boolean} [active]
- * @property {string | null} [selector]
- * @property {{ connection_name?: string, number?: number, peer_host?: string, peer_port?: number, user?: string,
- *   user_provided_name?: string, protocol?: string }} channel_details empty for the broker's own consumers
- */
-
-/** @param {Consumer} consumer */
+/** @param {Api.Consumer} consumer */
 const clientOf = ({ channel_details: { user_provided_name: name, peer_host: host, peer_port: port } }) =>
   name || (host ? `${host}:${port}` : 'Internal')
 
-/** @param {Consumer} c */
+/** @param {Api.Consumer} c */
 export const consumerKey = (c) => JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag])
 
-/** @param {Consumer} consumer */
+/** @param {Api.Consumer} consumer */
 export const statusOf = ({ active }) => active === false ? status('Standby', 'neutral') : status('Active', 'ok')
 
-/** @type {import('../../ui/table.js').Column<Consumer>[]} */
+/** @type {import('../../ui/table.js').Column<Api.Consumer>[]} */
 export const CLIENT_COLUMNS = [
   { label: 'Client', text: clientOf, sort: 'consumer_tag',
     note: (c) => [c.channel_details.user, c.consumer_tag && `tag ${c.consumer_tag}`].filter(Boolean).join(' · '),

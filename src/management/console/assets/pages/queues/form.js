@@ -8,7 +8,6 @@ import { amqpFields } from './amqp-fields.js'
 import { pathOf } from './model.js'
 import { configurationFields, deadLetterFields, fifoFields, policyFields, redriveAllowFields, tagFields } from './sqs-fields.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
 /** @typedef {import('./sqs-fields.js').Group} Group */
 
 const SUFFIX = '.fifo'
@@ -56,15 +55,15 @@ export async function createQueue(initialVhost) {
       optional('Tags', false, tags.node),
       optional('AMQP options and limits', false, ...amqp.content)],
     requests: () => [{ method: 'PUT', path: `${pathOf({ vhost: vhost.value(), name: fullName() })}?if-absent=true`,
-      body: { ...amqp.value(), tags: tags.changes(),
-        attributes: attributesOf([configuration, deadLetters, allow, policy, ...isFifo() ? [fifo] : []]) } }],
+      body: /** @satisfies {Api.DeclareQueue} */ ({ ...amqp.value(), tags: tags.changes(),
+        attributes: attributesOf([configuration, deadLetters, allow, policy, ...isFifo() ? [fifo] : []]) }) }],
     then: () => { location.hash = link('queues', vhost.value(), fullName()) },
   })
 }
 
 /**
  * Sends only what was changed, so that somebody else's change of another setting stays.
- * @param {Queue} queue
+ * @param {Api.QueueDetails} queue
  * @param {string} title
  * @param {import('../../dom.js').Child[]} content
  * @param {() => object} body
@@ -74,7 +73,7 @@ function save(queue, title, content, body) {
     requests: () => [{ method: 'PUT', path: `${pathOf(queue)}/settings`, body: body() }] })
 }
 
-/** @param {Queue} queue */
+/** @param {Api.QueueDetails} queue */
 export function editQueue(queue) {
   if (!queue.sqs) throw new Error('This queue has no settings that can be edited.')
   const [configuration, fifo] = [configurationFields(queue), fifoFields(queue)]
@@ -93,25 +92,26 @@ export function editQueue(queue) {
   ], () => ({ attributes: attributesOf([configuration, fifo, deadLetters, allow, policy]), tags: tags.changes() }))
 }
 
-/** @param {Queue} queue */
+/** @param {Api.QueueDetails} queue */
 export function editAccessPolicy(queue) {
   const policy = policyFields(queue)
   save(queue, `Access policy of ${queue.name}`, policy.content, () => ({ attributes: policy.changes() }))
 }
 
-/** @param {Queue} queue */
+/** @param {Api.QueueDetails} queue */
 export function editTags(queue) {
   const tags = tagFields(queue)
   save(queue, `Tags of ${queue.name}`, [tags.node], () => ({ tags: tags.changes() }))
 }
 
-/** For a standard queue with a FIFO name. @param {Queue} queue */
+/** For a standard queue with a FIFO name. @param {Api.QueueDetails} queue */
 export function convertToFifo(queue) {
   ask({
     title: `Convert ${queue.name} to a FIFO queue?`, action: 'Convert', done: 'Queue converted.',
     content: [el('p', {}, 'Its messages are kept. From then on, no client gets a message while an earlier one of the ',
       'same group is in flight, and SQS senders must give a message group ID and a deduplication ID. ',
       'This cannot be undone.')],
-    requests: () => [{ method: 'PUT', path: `${pathOf(queue)}/settings`, body: { attributes: { FifoQueue: true } } }],
+    requests: () => [{ method: 'PUT', path: `${pathOf(queue)}/settings`,
+      body: /** @satisfies {Api.SqsSettings} */ ({ attributes: { FifoQueue: true } }) }],
   })
 }

@@ -14,7 +14,7 @@ import { pathOf } from './model.js'
 
 /**
  * Which messages, in the fields of the API.
- * @typedef {{ sequences?: number[], text?: string, selector?: string, all?: boolean }} Which
+ * @typedef {Pick<Api.ActOnMessages, 'sequences' | 'text' | 'selector' | 'all'>} Which
  */
 
 /**
@@ -24,9 +24,10 @@ import { pathOf } from './model.js'
  */
 export function messageActions(queue, which, onChange) {
   const target = `${pathOf(queue)}/messages/act`
-  const job = { done: '', then: (/** @type {any[]} */ [answer]) => follow(answer, onChange) }
+  const job = { done: '', then: (/** @type {Api.JobStatus[]} */ [answer]) => follow(answer, onChange) }
 
   function redrive() {
+    /** @type {Api.ActOnMessages} */
     const body = { do: 'return', ...which() }
     ask({ title: 'Redrive messages?', action: 'Redrive', ...job,
       content: [el('p', {}, 'Each message returns to the queue that dead-lettered it.'), preview(target, body)],
@@ -43,6 +44,7 @@ export function messageActions(queue, which, onChange) {
   }
 
   function remove() {
+    /** @type {Api.ActOnMessages} */
     const body = { do: 'delete', ...which() }
     ask({ title: 'Delete messages?', action: 'Delete', isDangerous: true, ...job,
       typed: body.sequences ? undefined : queue.name,
@@ -64,10 +66,12 @@ export function messageActions(queue, which, onChange) {
   return { node, redrive: back }
 }
 
-/** What a request would do. @param {string} target @param {{ do: string } & Which} request */
+/** What a request would do. @param {string} target @param {Api.ActOnMessages} request */
 function preview(target, request) {
   const node = el('div', { class: 'preview', role: 'status' }, 'Counting…')
-  change('POST', target, { ...request, dry_run: true }).then(({ messages, to, left, complete }) => {
+  /** @type {Promise<Api.JobPreview>} */
+  const dryRun = change('POST', target, /** @satisfies {Api.ActOnMessages} */ ({ ...request, dry_run: true }))
+  dryRun.then(({ messages, to, left, complete }) => {
     const targets = Object.entries(to)
     fill(node, el('p', {}, el('b', {}, `${complete ? '' : 'At least '}${counted(messages, 'message')}`),
       targets.length === 1 ? ` to ${targets[0][0]}`

@@ -14,31 +14,7 @@ import { BROKER_HEADERS, publish } from './publish.js'
 import { republishWarning } from './republish.js'
 
 /** @typedef {import('./body.js').Payload} Payload */
-/** @typedef {{ queue: string, reason: string, count: number, first_at: number }} Death */
-
-/**
- * A message as the API shows it.
- * @typedef {object} MessageFields
- * @property {number} sequence
- * @property {string} exchange
- * @property {string} routing_key
- * @property {boolean} redelivered
- * @property {number} delivery_count
- * @property {number} waited_ms
- * @property {string} protocol
- * @property {Record<string, any>} properties
- * @property {Death[]} deaths the latest first
- * @property {{ name: string, kind: string }[]} [lossy_values]
- * @property {string} [sqs_message_id]
- * @property {string} [group_id]
- * @property {string} [deduplication_id]
- * @property {string} [subject]
- * @property {number} [sent_at]
- * @property {number} [offset] in a stream
- * @property {number} [appended_at] in a stream
- *
- * @typedef {MessageFields & Payload} Message
- */
+/** @typedef {Api.BrowsedMessage & Partial<Pick<Api.StreamMessage, 'offset' | 'appended_at'>>} Message */
 
 /** The most that is loaded of a body. */
 export const WHOLE_BYTES = 16 * 1024 * 1024
@@ -47,11 +23,11 @@ export const WHOLE_BYTES = 16 * 1024 * 1024
 const REASONS = { rejected: 'Rejected', expired: 'Expired', maxlen: 'Maximum length exceeded',
   delivery_limit: 'Delivery limit reached' }
 
-/** @type {Record<string, string>} */
+/** @type {Partial<Record<keyof Api.MessageProperties, string>>} */
 const PROPERTIES = { content_type: 'Content type', content_encoding: 'Content encoding', priority: 'Priority',
   correlation_id: 'Correlation ID', reply_to: 'Reply to', user_id: 'User', app_id: 'Application' }
 
-/** Why a dead letter is here. @param {Death} death */
+/** Why a dead letter is here. @param {Api.MessageDeath} death */
 export const deathOf = ({ queue, reason, count }) =>
   `${REASONS[reason] ?? reason} in ${queue}${count > 1 ? ` (${count} times)` : ''}`
 
@@ -59,10 +35,11 @@ export const deathOf = ({ queue, reason, count }) =>
  * One message with as much of its body as can be shown.
  * @param {{ vhost: string, name: string }} queue
  * @param {number} sequence
- * @returns {Promise<Message>}
+ * @returns {Promise<Api.BrowsedMessage>}
  */
 export async function loadMessage(queue, sequence) {
   const words = new URLSearchParams({ sequences: String(sequence), limit: '1', truncate: String(WHOLE_BYTES) })
+  /** @type {Api.MessagePage} */
   const { messages } = await get(`${pathOf(queue)}/messages?${words}`)
   if (messages.length === 0) throw new Error('The message has left the queue.')
   return messages[0]
@@ -72,7 +49,7 @@ export async function loadMessage(queue, sequence) {
  * @param {{ vhost: string, name: string }} queue
  * @param {Message} message
  * @param {() => void} onSent
- * @param {() => Promise<Message>} [loadWhole]
+ * @param {() => Promise<Api.BrowsedMessage>} [loadWhole]
  */
 export function showMessage(queue, message, onSent, loadWhole = () => loadMessage(queue, message.sequence)) {
   const whole = async () => isCut(message) ? loadWhole() : message
@@ -104,7 +81,8 @@ function details(message) {
   const sent = appended ?? message.sent_at ?? Date.now() - message.waited_ms
   /** @param {string} label @param {unknown} value @returns {import('../../ui/card.js').Property} */
   const ifSet = (label, value) => value !== undefined && [label, plain(value)]
-  const isStampedBySender = given.timestamp !== undefined && given.timestamp !== Math.floor(sent / 1_000)
+  const { timestamp, expiration } = given
+  const isStampedBySender = timestamp !== undefined && timestamp !== null && timestamp !== Math.floor(sent / 1_000)
   return [
     ['Protocol', protocol !== 'unknown' && protocolBadge(protocol)],
     [appended ? 'Appended' : 'Sent', date(sent)],
@@ -117,9 +95,10 @@ function details(message) {
     ['Exchange', message.exchange || 'Default exchange'],
     ['Routing key', message.routing_key],
     ['Delivery mode', given.delivery_mode === 2 ? 'Persistent' : 'Transient'],
-    ...Object.entries(PROPERTIES).map(([name, label]) => ifSet(label, given[name])),
-    given.expiration !== undefined && ['TTL', given.expiration < 1_000 ? `${given.expiration} ms` : duration(given.expiration / 1_000)],
-    isStampedBySender && ['Timestamp', Math.abs(given.timestamp) < 8e12 ? date(given.timestamp * 1_000) : plain(given.timestamp)],
+    ...Object.entries(PROPERTIES).map(([name, label]) =>
+      ifSet(label, given[/** @type {keyof typeof given} */ (name)])),
+    expiration !== undefined && ['TTL', Number(expiration) < 1_000 ? `${expiration} ms` : duration(Number(expiration) / 1_000)],
+    isStampedBySender && ['Timestamp', Math.abs(timestamp) < 8e12 ? date(timestamp * 1_000) : plain(timestamp)],
   ]
 }
 

@@ -10,8 +10,6 @@ import { copyable } from '../../ui/copy.js'
 import { linksCard } from '../federation/links.js'
 import { documentOf, pathOf } from './model.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
-
 /** Source queues that are named. */
 const SOURCES_MAX = 10
 
@@ -38,7 +36,7 @@ export function overviewTab(context) {
       list.node)] }
 }
 
-/** @param {Queue} queue @returns {import('../../ui/card.js').Property[]} */
+/** @param {Api.QueueDetails} queue @returns {import('../../ui/card.js').Property[]} */
 function details(queue) {
   const { vhost, sqs, dead_letter_queue: target, dead_letter_exchange: exchange, idle_since: idle } = queue
   const to = (/** @type {string} */ page, /** @type {string} */ name) => el('a', { href: link(page, vhost, name) }, name)

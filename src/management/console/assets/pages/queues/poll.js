@@ -15,20 +15,7 @@ import { messageList } from './message-list.js'
 import { bodyView, namedValues } from './message.js'
 import { pathOf } from './model.js'
 
-/**
- * @typedef {object} Received
- * @property {string} message_id
- * @property {string} receipt_handle
- * @property {string} body
- * @property {Record<string, { type: string, value: string }>} attributes
- * @property {string | null} group_id
- * @property {string | null} deduplication_id
- * @property {string | null} sequence_number
- * @property {string | null} sender
- * @property {number} sent_at
- * @property {number} receive_count
- * @property {number} visibleAt when its visibility timeout ends, by this browser's clock
- */
+/** @typedef {Api.SqsMessage & { visibleAt: number }} Received */
 
 const WAIT_SECONDS = 2
 
@@ -54,7 +41,7 @@ export function poller(context) {
     },
     columns: [
       { label: 'Group', text: (m) => m.group_id ?? '–', isWide: true },
-      { label: 'Receives', text: (m) => count(m.receive_count), isNumber: true, isWide: true },
+      { label: 'Receives', text: (m) => count(m.receive_count ?? 0), isNumber: true, isWide: true },
       { label: 'Hidden until', text: (m) => time(m.visibleAt), isNumber: true },
     ],
   })
@@ -82,9 +69,10 @@ export function poller(context) {
     fill(error)
     try {
       const seconds = timeout.value() ?? Number(context.latest().sqs?.attributes.VisibilityTimeout ?? 30)
-      /** @type {{ messages: Received[] }} */
+      /** @type {Api.SqsMessages} */
       const { messages } = await change('POST', `${pathOf(context)}/receive`,
-        { count: Number(most.value), visibility_timeout: seconds, wait_seconds: WAIT_SECONDS })
+        /** @satisfies {Api.ReceiveSqsMessages} */ (
+          { count: Number(most.value), visibility_timeout: seconds, wait_seconds: WAIT_SECONDS }))
       for (const one of messages) received.set(one.message_id, { ...one, visibleAt: Date.now() + seconds * 1_000 })
       announce(messages.length > 0 ? `Received ${counted(messages.length, 'message')}.` : 'No messages are available.')
       show()
@@ -106,7 +94,8 @@ function deleteMessages(context, all, then) {
     title: `Delete ${words}?`, action: 'Delete', isDangerous: true, done: `Deleted ${words}.`,
     content: [el('p', {}, 'Deleted messages cannot be restored.')],
     requests: () => all.map(({ receipt_handle: handle }) => (
-      { method: 'POST', path: `${pathOf(context)}/delete-message`, body: { receipt_handle: handle } })),
+      { method: 'POST', path: `${pathOf(context)}/delete-message`,
+        body: /** @satisfies {Api.DeleteSqsMessage} */ ({ receipt_handle: handle }) })),
     then: () => then(all),
   })
 }
@@ -116,8 +105,8 @@ function showReceived(message) {
   const { group_id: group, deduplication_id: id, sequence_number: number } = message
   inform({ title: 'Message', isWide: true, content: [
     bodyView(payloadOf(message.body), message.message_id),
-    properties([['SQS message ID', el('code', {}, message.message_id)], ['Sent', date(message.sent_at)],
-      ['Sender', message.sender], ['Receive count', count(message.receive_count)],
+    properties([['SQS message ID', el('code', {}, message.message_id)], ['Sent', date(message.sent_at ?? 0)],
+      ['Sender', message.sender], ['Receive count', count(message.receive_count ?? 0)],
       group !== null && ['Message group ID', group], id !== null && ['Deduplication ID', id],
       number !== null && ['Sequence number', number]]).node,
     namedValues('Message attributes', Object.entries(message.attributes).map(

@@ -12,8 +12,8 @@ import { argumentsField, checkbox, millisecondsField, numberField, optional, pic
  * @property {string} [exchange]
  * @property {string} [routingKey]
  * @property {string} [body]
- * @property {string} [encoding]
- * @property {Record<string, any>} [properties]
+ * @property {Api.PayloadEncoding} [encoding]
+ * @property {Partial<Api.MessageProperties>} [properties]
  * @property {HTMLElement | false} [warning]
  */
 
@@ -33,20 +33,21 @@ export function bodyField({ body = '', encoding } = {}) {
 }
 
 /**
- * @param {Record<string, any>} [initial]
+ * @param {Partial<Api.MessageProperties>} [initial]
  * @param {{ isForStream?: boolean }} [options] streams ignore priority, TTL and persistence
  */
 export function propertyFields(initial = {}, { isForStream } = {}) {
   // Another user's name would be refused, and what has expired would expire again.
-  const { headers: given = {}, user_id: _, expiration: __, ...kept } = initial
+  const { headers: given, user_id: _, expiration: __, ...kept } = initial
   const texts = Object.entries(TEXTS).map(([name, label]) => {
-    const input = el('input', { value: name in kept ? plain(kept[name]) : '', autocapitalize: 'none', spellcheck: 'false' })
+    const input = el('input', { value: name in kept ? plain(kept[/** @type {keyof typeof TEXTS} */ (name)]) : '',
+      autocapitalize: 'none', spellcheck: 'false' })
     return { name, input, node: field(label, input) }
   })
   const priority = numberField('Priority', { value: kept.priority, max: 255 })
   const ttl = millisecondsField('TTL', { placeholder: 'None' })
   const persistent = checkbox('Persistent', { value: (kept.delivery_mode ?? 2) === 2, hint: 'The message survives a restart.' })
-  const own = Object.entries(given).filter(([name]) => !BROKER_HEADERS.test(name))
+  const own = Object.entries(given ?? {}).filter(([name]) => !BROKER_HEADERS.test(name))
   const headers = argumentsField('header', Object.fromEntries(own), { keepsDecimals: true })
 
   function value() {
@@ -63,13 +64,13 @@ export function propertyFields(initial = {}, { isForStream } = {}) {
 /**
  * @param {string} vhost
  * @param {string} exchange
- * @param {{ routing_key: string, payload: string, payload_encoding?: string, properties: object }} body
+ * @param {Api.PublishMessage} body
  * @returns {import('../../ui/dialog.js').Request}
  */
 export const publishRequest = (vhost, exchange, body) =>
   ({ method: 'POST', path: path`exchanges/${vhost}/${exchange || 'amq.default'}/publish`, body })
 
-/** @param {any[]} answers */
+/** @param {Api.PublishOutcome[]} answers */
 export const checkRouted = ([answer]) => answer?.routed === false
   ? 'The message reached no queue and was dropped: no binding matches its routing key.' : null
 

@@ -18,14 +18,12 @@ import { deleteQueues, purgeQueues } from './remove.js'
 import { sendMessage } from './send.js'
 import { accessPolicyTab, settingsTab, tagsTab } from './settings.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
-
 /**
  * What the tabs know of their queue.
  * @typedef {object} Context
  * @property {string} vhost
  * @property {string} name
- * @property {() => Queue} latest
+ * @property {() => Api.QueueDetails} latest
  * @property {number} changes counts what this page has done to the messages
  */
 
@@ -41,7 +39,7 @@ export function queue({ names: [vhost, name, tab] }) {
   }
   const page = objectPage({
     what: 'Queue', path: pathOf(shared), back: ['All queues', link('queues')], badges: typeBadges,
-    actions: (/** @type {() => Queue} */ latest) => [
+    actions: (/** @type {() => Api.QueueDetails} */ latest) => [
       button('Delete', () => deleteQueues([latest()], () => { location.hash = link('queues') }),
         { kind: 'danger', icon: 'trash', name: 'Delete queue' }),
       button('Purge', () => purgeQueues([latest()], changed), { icon: 'eraser' }),
@@ -86,16 +84,17 @@ function content(context, tab) {
   return { content: [notices.node, numbers.node, views.node], refresh }
 }
 
-/** @param {Queue} queue @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.QueueDetails} queue @returns {import('../../ui/card.js').Stat[]} */
 function statistics(queue) {
-  const { messages_ready: ready, messages_delayed: delayed = 0, message_stats: rates, pollers = 0 } = queue
+  const { messages_ready: ready, message_stats: rates } = queue
+  const [delayed, pollers] = [queue.messages_delayed ?? 0, queue.pollers ?? 0]
   const growth = queue.messages_details?.rate ?? 0
   const age = queue.oldest_message_age_seconds
   return [
     { label: 'Ready', value: count(ready),
       note: [ready > 0 && bytes(queue.message_bytes_ready), delayed > 0 && `${count(delayed)} delayed`].filter(Boolean).join(' · ') },
     { label: 'Unacknowledged', value: count(queue.messages_unacknowledged) },
-    { label: 'Oldest message', value: queue.messages > 0 && age !== undefined ? duration(age) : '–' },
+    { label: 'Oldest message', value: queue.messages > 0 && typeof age === 'number' ? duration(age) : '–' },
     { label: 'Incoming', value: rate(rates?.publish_details?.rate ?? 0), unit: '/s',
       note: growth >= RATE_MIN && ready > 0 ? `Backlog +${rate(growth)}/s` : '' },
     { label: 'Outgoing', value: rate(rates?.deliver_get_details?.rate ?? 0), unit: '/s',
@@ -104,7 +103,7 @@ function statistics(queue) {
   ]
 }
 
-/** @param {Queue} queue */
+/** @param {Api.QueueDetails} queue */
 function warnings(queue) {
   return [
     queue.sqs && queue.name.endsWith('.fifo') && !queue.fifo && notice('warning', el('b', {}, 'This is not a FIFO queue'),

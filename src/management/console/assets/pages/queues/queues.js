@@ -13,8 +13,6 @@ import { createQueue } from './form.js'
 import { typeBadges } from './model.js'
 import { deleteQueues, purgeQueues } from './remove.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
-
 const KINDS = [
   { name: 'filled', label: 'With messages', query: 'having=messages' },
   { name: 'growing', label: 'Growing', query: 'having=messages_details.rate' },
@@ -31,7 +29,7 @@ const TREND = 'lengths_age=300&lengths_incr=10'
 export function queues() {
   const selected = selection()
   const create = () => button('Create queue', () => createQueue(list.selection.vhost), { kind: 'primary', icon: 'plus' })
-  /** @type {ReturnType<typeof serverList<Queue>>} */
+  /** @type {ReturnType<typeof serverList<Api.Queue>>} */
   const list = serverList({
     path: (vhost) => `${vhost ? path`queues/${vhost}` : 'queues'}?${TREND}&without=stream`, hasVhosts: true,
     what: 'queues', sort: 'name', key: keyOf, kinds: KINDS,
@@ -63,19 +61,19 @@ export function queues() {
   actions: [create()], content: list.content, refresh: list.refresh }
 }
 
-/** @param {Queue} queue */
+/** @param {Api.Queue} queue */
 const keyOf = (queue) => JSON.stringify([queue.vhost, queue.name])
 
-/** @param {import('./model.js').Details | undefined} details */
+/** @param {Api.RateDetails | null | undefined} details */
 const perSecond = (details) => rate(details?.rate ?? 0)
 
-/** @param {Queue} queue */
+/** @param {Api.Queue} queue */
 function typeOf(queue) {
   const all = typeBadges(queue)
   return all.length > 0 ? badges(...all) : el('span', { class: 'muted' }, 'Standard')
 }
 
-/** @param {Queue} queue */
+/** @param {Api.Queue} queue */
 function trend(queue) {
   const samples = (queue.messages_ready_details?.samples ?? []).map(({ sample }) => sample).reverse()
   const values = [...samples, queue.messages_ready]
@@ -86,7 +84,7 @@ function trend(queue) {
 
 /** The selected queues, on whichever page, and what can be done with them. */
 function selection() {
-  /** @type {Map<string, { queue: Queue, box: HTMLInputElement }>} */
+  /** @type {Map<string, { queue: Api.Queue, box: HTMLInputElement }>} */
   const selected = new Map()
   const summary = el('span', { role: 'status' })
   const all = () => [...selected.values()].map(({ queue }) => queue)
@@ -110,7 +108,7 @@ function selection() {
     show()
   }
 
-  /** Keeps the numbers in the confirmation current. @param {Queue[]} rows */
+  /** Keeps the numbers in the confirmation current. @param {Api.Queue[]} rows */
   function update(rows) {
     for (const queue of rows) {
       const one = selected.get(keyOf(queue))
@@ -118,7 +116,7 @@ function selection() {
     }
   }
 
-  /** @param {Queue} queue @param {() => Queue} latest */
+  /** @param {Api.Queue} queue @param {() => Api.Queue} latest */
   function box(queue, latest) {
     const key = keyOf(queue)
     const input = el('input', { type: 'checkbox', 'aria-label': `Select ${queue.name}`,

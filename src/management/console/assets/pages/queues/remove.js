@@ -6,22 +6,20 @@ import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { pathOf } from './model.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
-
-/** @param {Queue[]} all */
+/** @param {Api.Queue[]} all */
 const nameOf = (all) => all.length === 1 ? all[0].name : counted(all.length, 'queue')
 
-/** @param {Queue[]} all @param {(queue: Queue) => number} amount */
+/** @param {Api.Queue[]} all @param {(queue: Api.Queue) => number} amount */
 const sum = (all, amount) => all.reduce((total, queue) => total + amount(queue), 0)
 
-/** @param {Queue[]} all @param {(queue: Queue) => number} lost */
+/** @param {Api.Queue[]} all @param {(queue: Api.Queue) => number} lost */
 const preview = (all, lost) => all.length > 1 && el('ul', { class: 'preview queue-preview', tabindex: '0',
   'aria-label': 'Queues' }, ...all.map((queue) => el('li', {}, queue.name, ' ',
   el('small', {}, `${queue.vhost === '/' ? '' : `in ${queue.vhost}, `}${counted(lost(queue), 'message')}`))))
 
-/** @param {Queue[]} all @param {() => void} [then] */
+/** @param {Api.Queue[]} all @param {() => void} [then] */
 export function purgeQueues(all, then) {
-  const ready = (/** @type {Queue} */ queue) => queue.messages_ready
+  const ready = (/** @type {Api.Queue} */ queue) => queue.messages_ready
   const held = sum(all, (queue) => queue.messages_unacknowledged)
   ask({
     title: `Purge ${nameOf(all)}?`, action: 'Purge', isDangerous: true, typed: nameOf(all),
@@ -33,9 +31,10 @@ export function purgeQueues(all, then) {
   })
 }
 
-/** @param {Queue[]} all @param {() => void} then */
+/** @param {Api.Queue[]} all @param {() => void} then */
 export function deleteQueues(all, then) {
-  const lost = (/** @type {Queue} */ queue) => queue.messages + (queue.messages_delayed ?? 0)
+  /** @param {Api.Queue & Pick<Api.QueueDetails, 'messages_delayed'>} queue */
+  const lost = (queue) => queue.messages + (queue.messages_delayed ?? 0)
   const [messages, consumers] = [sum(all, lost), sum(all, (queue) => queue.consumers)]
   const isRestorable = all.every(({ durable, internal }) => durable && !internal)
   ask({

@@ -4,7 +4,7 @@ import { el } from '../../dom.js'
 import { notice } from '../../ui/card.js'
 import { BROKER_HEADERS, TEXTS } from './publish.js'
 
-/** By the `kind` of the API's `lossy_values`. @type {Record<string, string>} */
+/** @type {Record<Api.LossyKind, string>} */
 const CHANGES = {
   binary: 'Binary values become text, and lose bytes that are not UTF-8',
   timestamp: 'Timestamps become integers, in milliseconds',
@@ -19,14 +19,14 @@ const CHANGES = {
   milliseconds: 'Milliseconds are dropped',
 }
 
-/** A warning that names the values, if any change. @param {import('./message.js').Message} message */
+/** A warning that names the values, if any change. @param {Api.BrowsedMessage} message */
 export function republishWarning({ lossy_values: lossy = [], properties, protocol, group_id }) {
   const sent = lossy.filter(({ name }) => !BROKER_HEADERS.test(name.replace(/^headers\./, '')))
   const headers = Object.entries(properties.headers ?? {})
-  const inputs = [...Object.keys(TEXTS).map((name) => [name, properties[name]]),
+  const inputs = [...Object.keys(TEXTS).map((name) => [name, properties[/** @type {keyof typeof TEXTS} */ (name)]]),
     ...headers.map(([name, value]) => [`headers.${name}`, value])]
   const dropped = { user_id: properties.user_id, expiration: properties.expiration, group_id }
-  /** @param {string} change @param {string[]} names */
+  /** @param {string} change @param {unknown[]} names */
   const line = (change, names) => names.length > 0 && `${change}: ${names.join(', ')}`
   const lines = [
     protocol !== 'AMQP 0-9-1' && `It is sent as AMQP 0-9-1, without properties and types specific to ${protocol}`,

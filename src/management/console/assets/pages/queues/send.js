@@ -7,9 +7,7 @@ import { choice, optional, pairsField, row, secondsField } from '../../ui/form.j
 import { isUsedBySqs, pathOf } from './model.js'
 import { bodyField, checkRouted, propertyFields, publishRequest } from './publish.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
-
-/** @param {Queue} queue @param {() => void} onSent */
+/** @param {Api.QueueDetails} queue @param {() => void} onSent */
 export function sendMessage(queue, onSent) {
   const [body, sqs, amqp] = [bodyField(), sqsFields(queue), propertyFields()]
   const parts = { sqs: stack(...sqs.content), amqp: stack(...amqp.content) }
@@ -29,13 +27,14 @@ export function sendMessage(queue, onSent) {
     title: `Send message to ${queue.name}`, action: 'Send', done: 'Message sent.', check: checkRouted,
     content: [protocol.node, body.node, parts.sqs, parts.amqp],
     requests: () => [protocol.value() === 'sqs'
-      ? { method: 'POST', path: `${pathOf(queue)}/send`, body: { body: body.value(), ...sqs.value() } }
+      ? { method: 'POST', path: `${pathOf(queue)}/send`,
+        body: /** @satisfies {Api.SendSqsMessage} */ ({ body: body.value(), ...sqs.value() }) }
       : publishRequest(queue.vhost, '', { routing_key: queue.name, payload: body.value(), properties: amqp.value() })],
     then: onSent,
   })
 }
 
-/** @param {Queue} queue */
+/** @param {Api.QueueDetails} queue */
 function sqsFields({ fifo, sqs }) {
   const text = () => el('input', { maxlength: 128, autocapitalize: 'none', spellcheck: 'false' })
   const [group, id] = [text(), text()]

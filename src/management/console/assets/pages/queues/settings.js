@@ -14,7 +14,6 @@ import { indentedJson } from './body.js'
 import { editAccessPolicy, editTags } from './form.js'
 import { documentOf, nameInArn } from './model.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
 /** @typedef {import('./queue.js').Context} Context */
 /** @typedef {import('../../ui/tabs.js').View} View */
 /** @typedef {{ key: string, label: string, text: string, origin: string, isOverridden?: boolean }} Setting */
@@ -83,7 +82,7 @@ export function settingsTab({ latest }) {
   return { content: [el('div', { class: 'stack queue-settings' }, sqs.node, amqp.node)], refresh }
 }
 
-/** @param {Queue} queue @returns {Setting[]} */
+/** @param {Api.QueueDetails} queue @returns {Setting[]} */
 function attributesOf(queue) {
   if (!queue.sqs) return []
   const { attributes } = queue.sqs
@@ -103,11 +102,12 @@ function attributesOf(queue) {
   return [...all, { key: 'RedriveAllowPolicy', label: 'Accepts dead letters from', text: sources, origin: origin('RedriveAllowPolicy') }]
 }
 
-/** @param {Queue} queue @returns {Promise<Setting[]>} */
+/** @param {Api.QueueDetails} queue @returns {Promise<Setting[]>} */
 async function argumentsOf(queue) {
   /** @param {string} kind @param {string | null} name @returns {Promise<Record<string, unknown>>} */
   const definition = async (kind, name) => name === null ? {}
-    : (await get(`${kind}/${path`${queue.vhost}/${name}`}`).catch(() => null))?.definition ?? {}
+    : (await /** @type {Promise<Api.Policy>} */ (get(`${kind}/${path`${queue.vhost}/${name}`}`))
+      .catch(() => null))?.definition ?? {}
   /** @type {[string, Record<string, unknown>][]} in order of precedence */
   const origins = [['Declaration', queue.arguments],
     [`Operator policy ${queue.operator_policy}`, await definition('operator-policies', queue.operator_policy)],
@@ -125,7 +125,7 @@ async function argumentsOf(queue) {
 /**
  * The value of one setting that is in effect, by the broker's rules.
  * @template {{ name: string, value: unknown, origin: string }} Given
- * @param {Queue} queue
+ * @param {Api.QueueDetails} queue
  * @param {Given[]} all in order of precedence
  */
 function prevailing(queue, all) {
@@ -136,7 +136,7 @@ function prevailing(queue, all) {
   return all.reduce((best, next) => limit(next) < limit(best) ? next : best)
 }
 
-/** @param {Context} context @param {(queue: Queue) => void} edit */
+/** @param {Context} context @param {(queue: Api.QueueDetails) => void} edit */
 const editing = ({ latest }, edit) => () => {
   if (!latest().sqs) throw new Error('This queue has no settings that can be edited.')
   edit(latest())

@@ -6,8 +6,6 @@ import { accessPolicyField } from '../../ui/access-policy.js'
 import { bytesField, checkbox, numberField, pairsField, picker, row, secondsField } from '../../ui/form.js'
 import { documentOf, nameInArn } from './model.js'
 
-/** @typedef {import('./model.js').Queue} Queue */
-
 /**
  * @typedef {object} Group
  * @property {import('../../dom.js').Child[]} content
@@ -19,7 +17,7 @@ const RECEIVES = 10
 /** The attribute `name` if its value is not what it was. @param {string} name @param {unknown} before @param {unknown} now */
 const changed = (name, before, now) => JSON.stringify(before) === JSON.stringify(now) ? {} : { [name]: now }
 
-/** @param {Queue} [queue] @returns {Group} */
+/** @param {Api.QueueDetails} [queue] @returns {Group} */
 export function configurationFields(queue) {
   /** @param {string} name @param {typeof secondsField} make @param {string} label @param {import('../../ui/form.js').Amount} options */
   function attribute(name, make, label, options) {
@@ -44,7 +42,7 @@ export function configurationFields(queue) {
     changes: () => Object.assign({}, ...all.map(({ change }) => change())) }
 }
 
-/** @param {Queue} [queue] @returns {Group} */
+/** @param {Api.QueueDetails} [queue] @returns {Group} */
 export function fifoFields(queue) {
   const { ContentBasedDeduplication: content, DeduplicationScope: before = 'queue' } = queue?.sqs?.attributes ?? {}
   const byContent = checkbox('Content-based deduplication', { value: content === 'true',
@@ -57,7 +55,7 @@ export function fifoFields(queue) {
   }
 }
 
-/** @param {() => string} vhost @param {() => boolean} isFifo @param {Queue} [queue] @returns {Group} */
+/** @param {() => string} vhost @param {() => boolean} isFifo @param {Api.QueueDetails} [queue] @returns {Group} */
 export function deadLetterFields(vhost, isFifo, queue) {
   const policy = documentOf(queue, 'RedrivePolicy')
   const before = policy && { deadLetterTargetArn: nameInArn(policy.deadLetterTargetArn), maxReceiveCount: policy.maxReceiveCount }
@@ -76,7 +74,7 @@ export function deadLetterFields(vhost, isFifo, queue) {
   return { content: [row(target.node, receives.node)], changes }
 }
 
-/** @param {Queue} [queue] @returns {Group} */
+/** @param {Api.QueueDetails} [queue] @returns {Group} */
 export function redriveAllowFields(queue) {
   const policy = documentOf(queue, 'RedriveAllowPolicy')
   const who = select({ onchange: update },
@@ -97,14 +95,14 @@ export function redriveAllowFields(queue) {
     changes: () => changed('RedriveAllowPolicy', before, value()) }
 }
 
-/** @param {Queue} [queue] @returns {Group} */
+/** @param {Api.QueueDetails} [queue] @returns {Group} */
 export function policyFields(queue) {
   const before = queue?.sqs?.attributes.Policy ?? ''
   const policy = accessPolicyField({ service: 'sqs', value: before, arn: queue?.sqs?.arn })
   return { content: [policy.node], changes: () => changed('Policy', before, policy.value()) }
 }
 
-/** @param {Queue} [queue] */
+/** @param {Api.QueueDetails} [queue] */
 export function tagFields(queue) {
   const before = new Map(Object.entries(queue?.sqs?.tags ?? {}))
   const pairs = pairsField('tag', [...before].map(([name, value]) => ({ name, value })))

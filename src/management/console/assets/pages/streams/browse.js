@@ -15,7 +15,7 @@ import { messageLine } from '../queues/message-list.js'
 import { streamPath } from './model.js'
 import { positionFields } from './position.js'
 
-/** @typedef {import('../queues/message.js').Message & { offset: number, appended_at: number }} Message */
+/** @typedef {import('../../api.js').With<Api.StreamMessage, 'appended_at'>} Message */
 /** @typedef {import('./model.js').Context} Context */
 
 const PAGE = 20
@@ -27,7 +27,9 @@ const NEWEST = 'newest'
 /** @param {Context} context @param {string} from @param {number} limit @param {number} truncate @returns {Promise<Message[]>} */
 async function load(context, from, limit, truncate) {
   const words = new URLSearchParams({ from, limit: String(limit), truncate: String(truncate) })
-  return (await get(`${streamPath(context)}/messages?${words}`)).messages
+  /** @type {Api.StreamMessagePage} */
+  const page = await get(`${streamPath(context)}/messages?${words}`)
+  return /** @type {Message[]} */ (page.messages)
 }
 
 /** @param {Context} context @param {() => void} onSent */

@@ -14,8 +14,7 @@ import { streamPath } from './model.js'
 import { positionFields } from './position.js'
 
 /** @typedef {import('./model.js').Context} Context */
-/** @typedef {import('../queues/consumers.js').Consumer & { consumer_name?: string, next_offset: number, lag: number }} Consumer */
-/** @typedef {{ name: string, next_offset: number, lag: number, missed: number }} StoredOffset */
+/** @typedef {import('../../api.js').With<Api.Consumer, 'next_offset' | 'lag'>} Consumer */
 
 /** @param {Context} context */
 export function consumersTab({ vhost, name }) {
@@ -38,7 +37,7 @@ export function consumersTab({ vhost, name }) {
 export function offsetsTab(context) {
   return serverList({
     path: () => `${streamPath(context)}/offsets`, what: 'stored offsets', sort: 'name',
-    key: (/** @type {StoredOffset} */ { name }) => name,
+    key: (/** @type {Api.StoredOffset} */ { name }) => name,
     columns: [
       { label: 'Name', sort: 'name', content: ({ name, missed }) => badges(el('span', { class: 'cell' }, name),
         missed > 0 && badge(`${count(missed)} missed`, 'warning')) },
@@ -56,7 +55,7 @@ export function offsetsTab(context) {
 /** @param {Context} context @param {string} name */
 const offsetPath = (context, name) => `${streamPath(context)}/offsets/${path`${name}`}`
 
-/** @param {Context} context @param {StoredOffset} stored */
+/** @param {Context} context @param {Api.StoredOffset} stored */
 function resetOffset(context, { name, next_offset: next, lag }) {
   const position = positionFields('Continue at', [['first', 'The oldest message'], ['next', 'The end of the stream']], 'first')
   ask({
@@ -67,11 +66,12 @@ function resetOffset(context, { name, next_offset: next, lag }) {
       row(...position.nodes),
       notice('info', 'Consumers whose offset the broker tracks move at once. Stream protocol clients store their own: ',
         'stop them first.')],
-    requests: () => [{ method: 'PUT', path: offsetPath(context, name), body: { to: position.value() } }],
+    requests: () => [{ method: 'PUT', path: offsetPath(context, name),
+      body: /** @satisfies {Api.ResetOffset} */ ({ to: position.value() }) }],
   })
 }
 
-/** @param {Context} context @param {StoredOffset} stored */
+/** @param {Context} context @param {Api.StoredOffset} stored */
 function deleteOffset(context, { name }) {
   ask({
     title: `Delete the offset of ${name}?`, action: 'Delete', isDangerous: true, done: 'Offset deleted.',

@@ -10,8 +10,6 @@ import { pathOf } from '../queues/model.js'
 import { bodyField, checkRouted, propertyFields, publishRequest } from '../queues/publish.js'
 import { superStreamPath } from './model.js'
 
-/** @typedef {import('./model.js').Stream} Stream */
-
 const PARTITIONS_MAX = 1_000
 const SEGMENT_BYTES_MAX = 3_000_000_000
 
@@ -62,8 +60,10 @@ export async function createStream() {
   function requests() {
     if (!target().name) throw new Error('Name is required.')
     return [type.value() === 'super'
-      ? { method: 'PUT', path: superStreamPath(target()), body: { ...partitions.value(), arguments: retention.value() } }
-      : { method: 'PUT', path: `${pathOf(target())}?if-absent=true`, body: { durable: true, arguments: retention.value() } }]
+      ? { method: 'PUT', path: superStreamPath(target()),
+        body: /** @satisfies {Api.CreateSuperStream} */ ({ ...partitions.value(), arguments: retention.value() }) }
+      : { method: 'PUT', path: `${pathOf(target())}?if-absent=true`,
+        body: /** @satisfies {Api.DeclareQueue} */ ({ durable: true, arguments: retention.value() }) }]
   }
 
   partitions.node.hidden = true
@@ -76,7 +76,7 @@ export async function createStream() {
   })
 }
 
-/** @param {Stream} stream */
+/** @param {Required<Api.Stream>} stream */
 export function deleteStream(stream) {
   const { name, messages, consumers, stored_offsets: offsets, super_stream: parent } = stream
   ask({
@@ -94,7 +94,7 @@ export function deleteStream(stream) {
   })
 }
 
-/** @param {Stream} stream @param {() => void} then */
+/** @param {Required<Api.Stream>} stream @param {() => void} then */
 export function publishToStream({ vhost, name }, then) {
   const [body, properties] = [bodyField(), propertyFields({}, { isForStream: true })]
   body.input.autofocus = true

@@ -10,27 +10,16 @@ import { serverList } from '../../ui/list.js'
 import { streamPath } from './model.js'
 
 /** @typedef {import('./model.js').Context} Context */
-/** @typedef {{ name: string, publishing_id: number }} NamedPublisher */
-
-/**
- * @typedef {object} Publisher
- * @property {number} publisher_id
- * @property {string} reference
- * @property {number} published
- * @property {number} confirmed
- * @property {number} errored
- * @property {{ name: string, user: string, peer_host: string, peer_port: number }} connection_details
- */
 
 /** @param {Context} context @returns {import('../../ui/tabs.js').View} */
 export function publishersTab(context) {
   const connected = serverList({
     path: () => path`stream/publishers/${context.vhost}/${context.name}`, what: 'connected publishers', sort: 'reference',
     title: 'Connected publishers', description: 'Clients of the stream protocol. Others are in the flow map.',
-    key: (/** @type {Publisher} */ p) => JSON.stringify([p.connection_details.name, p.publisher_id]),
+    key: (/** @type {Api.StreamPublisher} */ p) => JSON.stringify([p.connection_details.name, p.publisher_id]),
     columns: [
       { label: 'Client', text: ({ connection_details: of }) => `${of.peer_host}:${of.peer_port}`,
-        note: (p) => p.connection_details.user, href: (p) => link('connections', p.connection_details.name) },
+        note: (p) => p.connection_details.user ?? '', href: (p) => link('connections', p.connection_details.name) },
       { label: 'Name', text: (p) => p.reference || '–', sort: 'reference' },
       { label: 'Published', text: (p) => count(p.published), isNumber: true, sort: 'published' },
       { label: 'Confirmed', text: (p) => count(p.confirmed), isNumber: true, isWide: true, sort: 'confirmed' },
@@ -41,7 +30,7 @@ export function publishersTab(context) {
   const named = serverList({
     path: () => `${streamPath(context)}/publishers`, what: 'named publishers', sort: 'name', prefix: 'named-',
     title: 'Deduplication', description: 'A named publisher’s message is dropped unless its ID is above the highest so far.',
-    key: (/** @type {NamedPublisher} */ { name }) => name,
+    key: (/** @type {Api.NamedPublisher} */ { name }) => name,
     columns: [
       { label: 'Publisher', text: (p) => p.name, sort: 'name' },
       { label: 'Highest ID', text: (p) => count(p.publishing_id), isNumber: true, sort: 'publishing_id' },

@@ -20,7 +20,6 @@ import { deleteStream, publishToStream } from './dialogs.js'
 import { retentionOf, streamPath } from './model.js'
 import { publishersTab } from './publishers.js'
 
-/** @typedef {import('./model.js').Stream} Stream */
 /** @typedef {import('./model.js').Context} Context */
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
@@ -32,7 +31,7 @@ export function stream({ names: [vhost, name, tab] }) {
   }
   const page = objectPage({
     what: 'Stream', path: streamPath(shared), back: ['All streams', link('streams')],
-    badges: (/** @type {Stream} */ now) => [badge(now.super_stream ? 'Partition' : 'Stream', 'info'),
+    badges: (/** @type {Required<Api.Stream>} */ now) => [badge(now.super_stream ? 'Partition' : 'Stream', 'info'),
       now.closed && badge('Closed shard'), now.internal !== null && badge('Internal')],
     actions: (latest) => [
       button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete stream' }),
@@ -68,14 +67,14 @@ function content(context, tab) {
   return { content: [notices.node, numbers.node, views.node], refresh }
 }
 
-/** Why it refuses messages, if it does. @param {Stream} stream */
+/** Why it refuses messages, if it does. @param {Required<Api.Stream>} stream */
 function restriction({ vhost, internal, closed, super_stream: parent }) {
   if (internal) return notice('info', 'This stream belongs to Firehose or to an SNS archive. Only the broker can use it.')
   return closed && notice('info', 'This shard was split or merged, and takes no more messages. Its own stay readable until ',
     'retention removes them. ', parent !== null && el('a', { href: dataStreamLink(vhost, parent) }, `View the shards of ${parent}`))
 }
 
-/** @param {Stream} stream @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Required<Api.Stream>} stream @returns {import('../../ui/card.js').Stat[]} */
 function statistics(stream) {
   const { first_timestamp: oldest, max_age_seconds: ageMax, max_bytes: bytesMax, max_lag: lag } = stream
   return [
@@ -108,7 +107,7 @@ function overviewTab(context) {
   return { refresh, content: [grid(...charts.map(({ node }) => node)), card({ title: 'Details', actions: [flow] }, list.node)] }
 }
 
-/** @param {Stream} stream @returns {import('../../ui/card.js').Property[]} */
+/** @param {Required<Api.Stream>} stream @returns {import('../../ui/card.js').Property[]} */
 function details(stream) {
   const { vhost, policy, super_stream: parent, first_timestamp: oldest, last_timestamp: newest } = stream
   return [

@@ -12,8 +12,6 @@ import { dataStreamList } from '../kinesis/data-streams.js'
 import { createStream } from './dialogs.js'
 import { retentionOf } from './model.js'
 
-/** @typedef {import('./model.js').Stream} Stream */
-
 /** @param {{ vhost: string, name: string }} stream */
 const keyOf = ({ vhost, name }) => JSON.stringify([vhost, name])
 
@@ -34,7 +32,7 @@ export function streams() {
 function streamList() {
   return serverList({
     path: (vhost) => vhost ? path`streams/${vhost}` : 'streams', hasVhosts: true, what: 'streams', sort: 'name',
-    key: (/** @type {Stream} */ stream) => keyOf(stream),
+    key: (/** @type {Api.Stream} */ stream) => keyOf(stream),
     columns: [
       { label: 'Name', text: (s) => s.name, href: (s) => link('streams', s.vhost, s.name), sort: 'name',
         note: (s) => [placeOf(s), s.super_stream && `${s.closed ? 'closed shard' : 'partition'} of ${s.super_stream}`,

@@ -9,15 +9,6 @@ import { card, emptyState, notice } from '../../ui/card.js'
 import { argumentsField, section } from '../../ui/form.js'
 import { localList } from '../../ui/list.js'
 
-/**
- * @typedef {object} Verdict
- * @property {string} id
- * @property {string} endpoint
- * @property {boolean} matches
- * @property {string | null} reason why it does not
- * @property {string | null} [blocked] why nothing can be delivered, whether it matches or not
- */
-
 /** The most subscriptions that the broker tests. */
 const TESTED_MAX = 1_000
 
@@ -26,7 +17,7 @@ const TESTED_MAX = 1_000
  * @param {string} vhost
  * @param {string} topic
  * @param {() => object} more other fields of the request
- * @param {(verdicts: Verdict[]) => HTMLElement} summarize
+ * @param {(verdicts: Required<Api.FilterVerdict>[]) => HTMLElement} summarize
  */
 function tester(vhost, topic, more, summarize) {
   const attributes = argumentsField('attribute', { '': '' })
@@ -60,17 +51,17 @@ export function draftTest(vhost, topic, draft) {
 /** A reason of the broker as a sentence. @param {string} text */
 export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}${text.endsWith('.') ? '' : '.'}`
 
-/** @param {Verdict} verdict */
+/** @param {Required<Api.FilterVerdict>} verdict */
 const outcome = ({ matches, blocked }) =>
   blocked ? status('Blocked', 'danger') : matches ? status('Match', 'ok') : status('No match', 'neutral')
 
-/** @param {Verdict} verdict */
+/** @param {Required<Api.FilterVerdict>} verdict */
 function explanation({ reason, blocked }) {
   if (!blocked) return reason ? sentence(reason) : ''
   return `${sentence(reason ?? 'the message matches')} Deliveries are blocked: ${blocked}`
 }
 
-/** @param {Verdict[]} verdicts */
+/** @param {Required<Api.FilterVerdict>[]} verdicts */
 function summary(verdicts) {
   const matching = verdicts.filter(({ matches }) => matches)
   const blocked = matching.filter((one) => one.blocked).length
@@ -83,11 +74,11 @@ function summary(verdicts) {
 
 /** Tests all subscriptions of a topic. @param {string} vhost @param {string} topic */
 export function filterTest(vhost, topic) {
-  /** @type {Verdict[]} */
+  /** @type {Required<Api.FilterVerdict>[]} */
   let verdicts = []
   const results = localList({
     what: 'results', title: 'Results', sort: 'endpoint', placeholder: 'Filter by endpoint', load: () => verdicts,
-    key: (/** @type {Verdict} */ verdict) => verdict.id, empty: emptyState({ title: 'No subscriptions' }),
+    key: (/** @type {Required<Api.FilterVerdict>} */ verdict) => verdict.id, empty: emptyState({ title: 'No subscriptions' }),
     columns: [
       { label: 'Endpoint', sort: 'endpoint', text: (v) => v.endpoint, href: (v) => link('topics', vhost, topic, v.id) },
       { label: 'Result', sort: 'matches', content: outcome },

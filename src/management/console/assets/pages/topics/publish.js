@@ -34,7 +34,7 @@ function protocolMessages(isFifo) {
   return { node: optional('Messages by protocol', false, last), value }
 }
 
-/** @param {import('./topics.js').Topic} topic */
+/** @param {Api.TopicDetails} topic */
 export function publishToTopic({ vhost, name, fifo, attributes: { ContentBasedDeduplication: isByContent } }) {
   const subject = el('input', { maxlength: 100 })
   const message = el('textarea', { class: 'code', rows: 6, required: true, spellcheck: 'false' })
@@ -55,11 +55,12 @@ export function publishToTopic({ vhost, name, fifo, attributes: { ContentBasedDe
       byProtocol.node,
       !fifo && optional('Message group', false,
         field('Message group ID', group, 'Optional. It is passed on to SQS subscribers.'))],
-    requests: () => [{ method: 'POST', path: path`topics/${vhost}/${name}/publish`, body: {
-      message: message.value, subject: subject.value || undefined, group_id: group.value || undefined,
-      deduplication_id: deduplication.value || undefined, attributes: typed(), protocol_messages: byProtocol.value(),
-    } }],
-    then: ([answer]) => {
+    requests: () => [{ method: 'POST', path: path`topics/${vhost}/${name}/publish`,
+      body: /** @satisfies {Api.PublishToTopic} */ ({
+        message: message.value, subject: subject.value || undefined, group_id: group.value || undefined,
+        deduplication_id: deduplication.value || undefined, attributes: typed(), protocol_messages: byProtocol.value(),
+      }) }],
+    then: (/** @type {Api.AcceptedMessage[]} */ [answer]) => {
       announce(`Message published. Its ID is ${answer.message_id}.`)
       refreshNow()
     },

@@ -7,8 +7,6 @@ import { checkbox, choice, optional, picker } from '../../ui/form.js'
 import { draftTest } from './filter-test.js'
 import { changesOf, documentField } from './topic-form.js'
 
-/** @typedef {import('./subscriptions.js').Subscription} Subscription */
-
 const CONFIRMS = 'The endpoint must confirm the subscription before it receives messages.'
 
 /** @type {Record<string, { label: string, field: string, example?: string, hint?: string }>} */
@@ -28,13 +26,13 @@ export const PROTOCOLS = {
 /** @param {string} protocol */
 export const protocolName = (protocol) => PROTOCOLS[protocol]?.label ?? protocol
 
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscription} subscription */
 export const endpointOf = ({ queue, endpoint }) =>
   queue ?? endpoint.replace(/^arn:.*?:(endpoint\/|function:|deliverystream\/)/, '')
 
 /**
  * The name of the dead-letter queue, or its ARN if it is in another account. Regions are not compared.
- * @param {{ attributes: Record<string, string>, queue_arn_prefix: string }} subscription
+ * @param {Pick<Api.TopicSubscriptionDetails, 'attributes' | 'queue_arn_prefix'>} subscription
  * @returns {string}
  */
 export function deadLetterQueue({ attributes, queue_arn_prefix: prefix }) {
@@ -48,7 +46,7 @@ const queuesOf = (vhost) => () => path`queues/${vhost}?without=internal`
 
 /**
  * The fields for a subscription's attributes.
- * @param {{ vhost: string, topic: string, attributes: Record<string, string>, queue_arn_prefix: string }} old
+ * @param {Pick<Api.TopicSubscriptionDetails, 'vhost' | 'topic' | 'attributes' | 'queue_arn_prefix'>} old
  * @param {string} initial the protocol
  */
 function settings(old, initial) {
@@ -87,7 +85,7 @@ function settings(old, initial) {
     optional('Redrive policy', Boolean(set.RedrivePolicy), dead.node), retries] }
 }
 
-/** @param {import('./topics.js').Topic} topic @param {() => void} then */
+/** @param {Api.TopicDetails} topic @param {() => void} then */
 export function createSubscription({ vhost, name, fifo, queue_arn_prefix }, then) {
   const fields = settings({ vhost, topic: name, attributes: {}, queue_arn_prefix }, 'sqs')
   const protocol = select({ onchange: showEndpoint }, (fifo ? ['sqs'] : Object.keys(PROTOCOLS)).map(
@@ -107,25 +105,27 @@ export function createSubscription({ vhost, name, fifo, queue_arn_prefix }, then
   ask({
     title: `Subscribe to ${name}`, action: 'Create subscription', done: 'Subscription created.', then,
     content: [field('Protocol', protocol), endpoint, ...fields.content],
-    requests: () => [{ method: 'POST', path: path`topics/${vhost}/${name}/subscriptions`, body: {
-      protocol: protocol.value, endpoint: protocol.value === 'sqs' ? queue.value() : other.value.trim(),
-      attributes: fields.attributes() } }],
+    requests: () => [{ method: 'POST', path: path`topics/${vhost}/${name}/subscriptions`,
+      body: /** @satisfies {Api.SubscribeToTopic} */ ({
+        protocol: protocol.value, endpoint: protocol.value === 'sqs' ? queue.value() : other.value.trim(),
+        attributes: fields.attributes() }) }],
   })
 }
 
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscription} subscription */
 const pathOf = ({ vhost, topic, id }) => path`topics/${vhost}/${topic}/subscriptions/${id}`
 
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscriptionDetails} subscription */
 export function editSubscription(subscription) {
   const { content, attributes } = settings(subscription, subscription.protocol)
   ask({
     title: `Edit the subscription of ${endpointOf(subscription)}`, action: 'Save', done: 'Subscription saved.', content,
-    requests: () => [{ method: 'PUT', path: pathOf(subscription), body: { attributes: attributes() } }],
+    requests: () => [{ method: 'PUT', path: pathOf(subscription),
+      body: /** @satisfies {Api.UpdateSubscription} */ ({ attributes: attributes() }) }],
   })
 }
 
-/** @param {Subscription} subscription of a FIFO topic */
+/** @param {Api.TopicSubscription} subscription of a FIFO topic */
 export function startReplay(subscription) {
   const [start, end] = [el('input', { type: 'datetime-local', step: 1, required: true }),
     el('input', { type: 'datetime-local', step: 1 })]
@@ -135,22 +135,24 @@ export function startReplay(subscription) {
     title: `Replay to ${endpointOf(subscription)}`, action: 'Start replay', done: 'Replay started.',
     content: [field('Start', start, 'In your time zone. It must lie within the topic’s archive.'),
       field('End', end, 'Optional. With an end, the subscription is paused: it receives no new messages.')],
-    requests: () => [{ method: 'PUT', path: pathOf(subscription), body: { attributes: { ReplayPolicy: policy() } } }],
+    requests: () => [{ method: 'PUT', path: pathOf(subscription),
+      body: /** @satisfies {Api.UpdateSubscription} */ ({ attributes: { ReplayPolicy: policy() } }) }],
   })
 }
 
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscription} subscription */
 export function stopReplay(subscription) {
   const [title, action] = subscription.paused ? ['Resume the subscription?', 'Resume'] : ['Stop the replay?', 'Stop']
   ask({
     title, action, done: 'The subscription receives new messages.',
     content: [el('p', {}, 'It will receive new messages, and no more archived ones. ',
       subscription.paused && 'To also get what it has missed, start a replay without an end instead.')],
-    requests: () => [{ method: 'PUT', path: pathOf(subscription), body: { attributes: { ReplayPolicy: '' } } }],
+    requests: () => [{ method: 'PUT', path: pathOf(subscription),
+      body: /** @satisfies {Api.UpdateSubscription} */ ({ attributes: { ReplayPolicy: '' } }) }],
   })
 }
 
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscription} subscription */
 export function requestConfirmation(subscription) {
   ask({
     title: 'Resend the confirmation request?', action: 'Resend', done: 'Confirmation requested.',
@@ -160,7 +162,7 @@ export function requestConfirmation(subscription) {
   })
 }
 
-/** @param {Subscription} subscription @param {string} next the address to open afterwards */
+/** @param {Api.TopicSubscription} subscription @param {string} next the address to open afterwards */
 export function deleteSubscription(subscription, next) {
   ask({
     title: `Delete the subscription of ${endpointOf(subscription)}?`, action: 'Delete', isDangerous: true,

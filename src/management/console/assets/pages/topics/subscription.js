@@ -15,8 +15,6 @@ import { deadLetterQueue, deleteSubscription, editSubscription, endpointOf, prot
 import { subscriptionStatus } from './subscriptions.js'
 import { indented } from './topic-form.js'
 
-/** @typedef {import('./subscriptions.js').Subscription} Subscription */
-
 /** The broker deletes a subscription that has been inactive for this long. */
 const INACTIVE_MS = 2 * 86_400_000
 
@@ -25,7 +23,7 @@ export function subscription({ names: [vhost, topic, id] }) {
   const back = `${link('topics', vhost, topic)}?tab=subscriptions`
   const endpoint = el('span')
 
-  /** @param {() => Subscription} current */
+  /** @param {() => Api.TopicSubscriptionDetails} current */
   function build(current) {
     const [notices, totals, details, filter, retries] = [slot(), stats(), properties(), slot(), properties()]
 
@@ -50,7 +48,7 @@ export function subscription({ names: [vhost, topic, id] }) {
     description: el('span', {}, 'Delivers from ', el('a', { href: back }, topic), endpoint),
     ...objectPage({
       what: 'Subscription', path: path`topics/${vhost}/${topic}/subscriptions/${id}`, back: ['View topic', back], build,
-      badges: (/** @type {Subscription} */ now) => [badge(protocolName(now.protocol)), subscriptionStatus(now)],
+      badges: (/** @type {Api.TopicSubscriptionDetails} */ now) => [badge(protocolName(now.protocol)), subscriptionStatus(now)],
       actions: (current) => [
         button('Delete', () => deleteSubscription(current(), back), { kind: 'danger', icon: 'trash' }),
         ...topic.endsWith('.fifo') ? [button('Replay', () => startReplay(current()), { icon: 'refresh' })] : [],
@@ -60,7 +58,7 @@ export function subscription({ names: [vhost, topic, id] }) {
   }
 }
 
-/** @param {Subscription} now */
+/** @param {Api.TopicSubscriptionDetails} now */
 function problems(now) {
   const { state, blocked, last_error: error } = now
   const end = date(now.state_since + INACTIVE_MS)
@@ -82,7 +80,7 @@ function problems(now) {
   ]
 }
 
-/** @param {Subscription} now */
+/** @param {Api.TopicSubscriptionDetails} now */
 function replayNotice(now) {
   const stop = (/** @type {string} */ label) => actions(button(label, () => stopReplay(now)))
   if (now.replay_status === 'Pending' || now.replay_status === 'In progress') {
@@ -94,7 +92,7 @@ function replayNotice(now) {
     el('p', {}, 'Its replay has an end, so it receives no new messages.'), stop('Resume'))
 }
 
-/** @param {Subscription} now @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.TopicSubscriptionDetails} now @returns {import('../../ui/card.js').Stat[]} */
 const headlines = ({ direct, waiting, delivered, failed_attempts: failed, dead_lettered: dead, dropped }) => [
   { label: 'Backlog', value: count(waiting ?? 0) },
   direct ? { label: 'Delivered', value: '–', note: 'Counted by the queue' }
@@ -104,7 +102,7 @@ const headlines = ({ direct, waiting, delivered, failed_attempts: failed, dead_l
   { label: 'Dropped', value: count(dropped), tone: dropped > 0 && 'danger' },
 ]
 
-/** @param {Subscription} now @returns {import('../../ui/card.js').Property[]} */
+/** @param {Api.TopicSubscriptionDetails} now @returns {import('../../ui/card.js').Property[]} */
 function detailsOf(now) {
   const { vhost, queue, attributes } = now
   const queueLink = (/** @type {string} */ name) => el('a', { href: link('queues', vhost, name) }, name)

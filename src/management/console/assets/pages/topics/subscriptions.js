@@ -10,35 +10,7 @@ import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 import { endpointOf, protocolName } from './subscription-form.js'
 
-/**
- * Lists lack the last two fields.
- * @typedef {object} Subscription
- * @property {string} id
- * @property {string} arn
- * @property {string} vhost
- * @property {string} topic
- * @property {string} protocol
- * @property {string} endpoint
- * @property {string | null} queue the endpoint's name, if it is a queue of the same virtual host
- * @property {'pending' | 'confirmed' | 'unsubscribed'} state
- * @property {number} state_since
- * @property {string | null} user
- * @property {Record<string, string>} attributes
- * @property {boolean} direct messages go straight to the queue, and are counted there
- * @property {'Pending' | 'In progress' | 'Completed' | 'Failed' | null} [replay_status]
- * @property {boolean} [paused] by a replay with an end
- * @property {number | null} waiting
- * @property {number} delivered
- * @property {number} failed_attempts
- * @property {number} dead_lettered
- * @property {number} dropped
- * @property {string | null} blocked
- * @property {string | null} last_error
- * @property {string | null} effective_delivery_policy
- * @property {string} queue_arn_prefix
- */
-
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscription} subscription */
 export function subscriptionStatus({ state, blocked, last_error: error, replay_status: replay, paused }) {
   if (state === 'unsubscribed') return status('Unsubscribed', 'neutral')
   if (state === 'pending') return status('Pending confirmation', 'warning')
@@ -47,14 +19,16 @@ export function subscriptionStatus({ state, blocked, last_error: error, replay_s
   return paused ? status('Paused', 'warning') : status('Confirmed', 'ok')
 }
 
-/** @param {Subscription} subscription */
+/** @param {Api.TopicSubscription} subscription */
 const options = ({ attributes }) => badges(attributes.FilterPolicy && badge('Filter'),
   attributes.RawMessageDelivery && badge('Raw'), attributes.RedrivePolicy && badge('DLQ'))
+
+/** @typedef {Api.TopicSubscription & { name?: never }} Row `name` is only a sort key, for the endpoint */
 
 /** @param {{ vhost: string, name: string, subscribe: () => void }} [topic] without one, those of all topics */
 export function subscriptionList(topic) {
   return explained(serverList({
-    what: 'subscriptions', sort: 'name', hasVhosts: !topic, key: (/** @type {Subscription} */ s) => s.arn,
+    what: 'subscriptions', sort: 'name', hasVhosts: !topic, key: (/** @type {Row} */ s) => s.arn,
     path: (vhost) => topic ? path`topics/${topic.vhost}/${topic.name}/subscriptions`
       : vhost ? path`topic-subscriptions/${vhost}` : 'topic-subscriptions',
     placeholder: topic ? 'Filter by endpoint or ID' : 'Filter by endpoint, topic or ID',

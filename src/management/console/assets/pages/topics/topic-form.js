@@ -8,8 +8,6 @@ import { ask, inform } from '../../ui/dialog.js'
 import { bytesField, checkbox, choice, jsonField, numberField, optional, pairsField, row, vhostField }
   from '../../ui/form.js'
 
-/** @typedef {import('./topics.js').Topic} Topic */
-
 /** The default of `MaximumMessageSize`. */
 export const MESSAGE_BYTES = 256 * 1024
 
@@ -46,7 +44,7 @@ export function changesOf(read) {
 }
 
 /**
- * @param {Topic | undefined} topic
+ * @param {Api.TopicDetails | undefined} topic
  * @param {'access' | 'delivery' | undefined} opened
  * @param {HTMLElement} [region] a field among the advanced settings
  */
@@ -119,12 +117,12 @@ export async function createTopic() {
       field('Name', input, 'Letters, digits, hyphens and underscores. FIFO topics get the suffix .fifo.'),
       vhost.node, ...fields.content],
     requests: () => [{ method: 'PUT', path: path`topics/${vhost.value()}/${name()}`,
-      body: { region: region.value.trim(), create_only: true, ...fields.body() } }],
+      body: /** @satisfies {Api.PutTopic} */ ({ region: region.value.trim(), create_only: true, ...fields.body() }) }],
     then: () => { location.hash = link('topics', vhost.value(), name()) },
   })
 }
 
-/** @param {Topic} topic @param {'access' | 'delivery'} [opened] the section to open */
+/** @param {Api.TopicDetails} topic @param {'access' | 'delivery'} [opened] the section to open */
 export function editTopic(topic, opened) {
   const { content, body } = settings(topic, opened)
   ask({
@@ -133,7 +131,7 @@ export function editTopic(topic, opened) {
   })
 }
 
-/** @param {Topic} topic */
+/** @param {Api.TopicDetails} topic */
 export function deleteTopic(topic) {
   const { vhost, name, subscriptions_confirmed: confirmed, subscriptions_pending: pending } = topic
   if (topic.archive) {

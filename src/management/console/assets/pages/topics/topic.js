@@ -20,8 +20,6 @@ import { subscriptionList } from './subscriptions.js'
 import { MESSAGE_BYTES, deleteTopic, editTopic, indented } from './topic-form.js'
 import { topicStatus, typeBadge } from './topics.js'
 
-/** @typedef {import('./topics.js').Topic} Topic */
-
 /** Attributes that have a label, or a card, of their own. */
 const LABELLED = ['DisplayName', 'ContentBasedDeduplication', 'FifoThroughputScope', 'MaximumMessageSize',
   'SignatureVersion', 'Policy', 'DeliveryPolicy', 'ArchivePolicy']
@@ -30,13 +28,13 @@ const LABELLED = ['DisplayName', 'ContentBasedDeduplication', 'FifoThroughputSco
 export function topic({ names: [vhost, name] }) {
   /** @type {ReturnType<typeof tabs>} */
   let sections
-  /** @param {Topic} now */
+  /** @param {Api.TopicDetails} now */
   const subscribe = (now) => createSubscription(now, () => {
     sections.select('subscriptions')
     refreshNow()
   })
 
-  /** @param {() => Topic} current */
+  /** @param {() => Api.TopicDetails} current */
   function build(current) {
     const about = { kind: 'topic', vhost, name }
     const history = new History(path`topics/${vhost}/${name}/history`, ['publish', 'deliver', 'fail'], [])
@@ -62,7 +60,7 @@ export function topic({ names: [vhost, name] }) {
 
   return { title: name, description: `SNS topic in virtual host ${vhost}`, ...objectPage({
     what: 'Topic', path: path`topics/${vhost}/${name}?subscriptions=false`, back: ['View topics', link('topics')],
-    badges: (/** @type {Topic} */ now) => [typeBadge(now), topicStatus(now)], build,
+    badges: (/** @type {Api.TopicDetails} */ now) => [typeBadge(now), topicStatus(now)], build,
     actions: (current) => [
       button('Delete', () => deleteTopic(current()), { kind: 'danger', icon: 'trash' }),
       button('Edit', () => editTopic(current()), { icon: 'edit' }),
@@ -72,7 +70,7 @@ export function topic({ names: [vhost, name] }) {
   }) }
 }
 
-/** @param {Topic} now @param {History} history @returns {import('../../ui/card.js').Stat[]} */
+/** @param {Api.TopicDetails} now @param {History} history @returns {import('../../ui/card.js').Stat[]} */
 function headlines(now, history) {
   const rates = history.rates.points.at(-1)?.values
   const speed = (/** @type {number} */ n) => rates ? { value: rate(rates[n]), unit: '/s' } : { value: '–' }
@@ -88,7 +86,7 @@ function headlines(now, history) {
   ]
 }
 
-/** @param {() => Topic} current @param {History} history */
+/** @param {() => Api.TopicDetails} current @param {History} history */
 function overview(current, history) {
   const { vhost, name } = current()
   const [messages, failures] = [new Series(), new Series()]
@@ -116,7 +114,7 @@ function overview(current, history) {
       addresses.node)] }
 }
 
-/** @param {Topic} topic @returns {import('../../ui/card.js').Property[]} */
+/** @param {Api.TopicDetails} topic @returns {import('../../ui/card.js').Property[]} */
 function detailsOf({ arn, fifo, attributes, tags, archive }) {
   const others = Object.entries(attributes).filter(([name]) => !LABELLED.includes(name))
   const pairs = Object.entries(tags).map(([key, value]) => badge(value ? `${key}: ${value}` : key))
@@ -126,16 +124,16 @@ function detailsOf({ arn, fifo, attributes, tags, archive }) {
     ['Maximum message size', bytes(Number(attributes.MaximumMessageSize ?? MESSAGE_BYTES))],
     fifo && ['Content-based deduplication', attributes.ContentBasedDeduplication ? 'Enabled' : 'Disabled'],
     fifo && ['Deduplication scope', attributes.FifoThroughputScope === 'MessageGroup' ? 'Message group' : 'Topic'],
-    fifo && ['Archive retention', archive ? counted(archive.retention_days, 'day') : 'No archive'],
+    fifo && ['Archive retention', archive ? counted(/** @type {number} */ (archive.retention_days), 'day') : 'No archive'],
     archive ? ['Archived', `${counted(archive.messages, 'message')} (${bytes(archive.bytes)})`] : null,
-    archive ? ['Archive begins', date(archive.beginning)] : null,
+    archive ? ['Archive begins', date(/** @type {number} */ (archive.beginning))] : null,
     !fifo && ['Signature version', attributes.SignatureVersion === '2' ? '2 (SHA-256)' : '1 (SHA-1)'],
     ['Tags', pairs.length > 0 && badges(...pairs)],
     ...others,
   ]
 }
 
-/** @param {() => Topic} current */
+/** @param {() => Api.TopicDetails} current */
 function policies(current) {
   const [access, delivery] = [slot(), slot()]
   /** @param {'access' | 'delivery'} part */

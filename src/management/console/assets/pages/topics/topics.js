@@ -11,29 +11,10 @@ import { tabs } from '../../ui/tabs.js'
 import { subscriptionList } from './subscriptions.js'
 import { createTopic } from './topic-form.js'
 
-/**
- * Lists lack the fields from `attributes` on.
- * @typedef {object} Topic
- * @property {string} name
- * @property {string} vhost
- * @property {string} arn
- * @property {boolean} fifo
- * @property {string | null} [display_name]
- * @property {number} subscriptions_confirmed
- * @property {number} subscriptions_pending
- * @property {number} subscriptions_failing
- * @property {Record<string, string>} attributes
- * @property {Record<string, string>} tags
- * @property {string} queue_arn_prefix
- * @property {{ retention_days: number, beginning: number, messages: number, bytes: number } | null} [archive]
- * @property {number} [dead_lettered]
- * @property {number} [dropped]
- */
-
-/** @param {Topic} topic */
+/** @param {Api.TopicSummary} topic */
 export const typeBadge = ({ fifo }) => fifo ? badge('FIFO', 'info') : badge('Standard')
 
-/** @param {Topic} topic */
+/** @param {Api.TopicSummary} topic */
 export const topicStatus = ({ subscriptions_failing: failing, subscriptions_confirmed: confirmed }) =>
   failing > 0 ? status(`${count(failing)} failing`, 'danger')
     : confirmed > 0 ? status('Active', 'ok') : status('No subscribers', 'neutral')
@@ -52,7 +33,7 @@ export function topics() {
 function topicList() {
   return serverList({
     what: 'topics', sort: 'name', hasVhosts: true, path: (vhost) => vhost ? path`topics/${vhost}` : 'topics',
-    key: (/** @type {Topic} */ topic) => topic.arn,
+    key: (/** @type {Api.TopicSummary} */ topic) => topic.arn,
     kinds: [
       { name: 'standard', label: 'Standard', query: 'without=fifo' },
       { name: 'fifo', label: 'FIFO', query: 'having=fifo' },

@@ -1,29 +1,15 @@
 // Creating, editing and deleting virtual hosts.
 
-import { get, path } from '../../api.js'
+import { get, path, vhostNames } from '../../api.js'
 import { el, field, link } from '../../dom.js'
 import { counted } from '../../format.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { checkbox, choice } from '../../ui/form.js'
 import { total } from '../access/lookup.js'
 
-/**
- * @typedef {object} Vhost
- * @property {string} name
- * @property {string} [description]
- * @property {string[]} [tags]
- * @property {'classic' | 'quorum'} [default_queue_type]
- * @property {boolean} [protected_from_deletion]
- * @property {number} messages
- * @property {number} messages_ready
- * @property {number} [messages_ready_in_queues] without those that streams keep
- * @property {number} messages_unacknowledged
- */
-
-/** @param {Vhost} [vhost] the one to edit */
+/** @param {Api.Vhost} [vhost] the one to edit */
 export async function editVhost(vhost) {
-  /** @type {{ name: string }[]} */
-  const taken = vhost ? [] : await get('vhosts?columns=name')
+  const taken = vhost ? [] : await vhostNames()
   const name = el('input', { value: vhost?.name, required: true, maxlength: 255, autocapitalize: 'none', spellcheck: 'false' })
   const description = el('input', { value: vhost?.description })
   const tags = el('input', { value: vhost?.tags?.join(', '), autocapitalize: 'none', spellcheck: 'false' })
@@ -40,8 +26,9 @@ export async function editVhost(vhost) {
       field('Tags', tags, 'Separated by commas.'), type.node, protection.node],
     requests: () => {
       if (taken.some((other) => other.name === name.value)) throw new Error(`The virtual host “${name.value}” already exists.`)
-      return [{ method: 'PUT', path: path`vhosts/${name.value}`, body: { description: description.value, tags: tags.value,
-        default_queue_type: type.value(), protected_from_deletion: protection.value() } }]
+      return [{ method: 'PUT', path: path`vhosts/${name.value}`,
+        body: /** @satisfies {Api.PutVhost} */ ({ description: description.value, tags: tags.value,
+          default_queue_type: type.value(), protected_from_deletion: protection.value() }) }]
     },
     then: vhost ? undefined : () => { location.hash = link('vhosts', name.value) },
   })
@@ -49,8 +36,8 @@ export async function editVhost(vhost) {
 
 /** @param {string} name @param {() => void} [then] */
 export async function deleteVhost(name, then) {
-  /** @type {[Vhost, number]} */
-  const [vhost, queues] = await Promise.all([get(path`vhosts/${name}`), total(path`queues/${name}`)])
+  const [vhost, queues] = await Promise.all([/** @type {Promise<Api.Vhost>} */ (get(path`vhosts/${name}`)),
+    total(path`queues/${name}`)])
   if (vhost.protected_from_deletion) {
     inform({ title: `${name} is protected from deletion`,
       content: [el('p', {}, 'To delete this virtual host, edit it and turn off deletion protection first.')] })

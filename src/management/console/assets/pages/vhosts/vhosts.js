@@ -14,24 +14,22 @@ import { existing, total } from '../access/lookup.js'
 import { permissionLists } from '../access/permissions.js'
 import { deleteVhost, editVhost } from './dialogs.js'
 
-/** @typedef {import('./dialogs.js').Vhost} Vhost */
-
-/** @param {Vhost} vhost */
+/** @param {Api.Vhost} vhost */
 const queueType = (vhost) => vhost.default_queue_type === 'quorum' ? 'Quorum' : 'Classic'
 
-/** @param {Vhost} vhost */
+/** @param {Api.Vhost} vhost */
 const ready = (vhost) => count(vhost.messages_ready_in_queues ?? vhost.messages_ready)
 
-/** @param {Vhost} vhost */
+/** @param {Api.Vhost} vhost */
 const protection = (vhost) => vhost.protected_from_deletion && badge('Protected', 'info')
 
-/** @param {Vhost} vhost */
+/** @param {Api.Vhost} vhost */
 const tagBadges = ({ tags = [] }) => tags.map((tag) => badge(tag))
 
 /** @returns {import('../../routes.js').Page} */
 export function vhosts() {
   const list = serverList({
-    what: 'virtual hosts', sort: 'name', path: () => 'vhosts', key: (/** @type {Vhost} */ { name }) => name,
+    what: 'virtual hosts', sort: 'name', path: () => 'vhosts', key: (/** @type {Api.Vhost} */ { name }) => name,
     empty: emptyState({ icon: 'vhost', title: 'No virtual hosts',
       text: may('administrator') ? 'Clients need a virtual host to connect to.' : 'You have no permissions in any virtual host.' }),
     columns: [
@@ -73,22 +71,22 @@ export function vhost({ names: [name] }) {
     text: 'It does not exist, or you have no permissions in it.' }, buttons, numbers.node, all.node)
 
   async function refresh() {
-    /** @type {Vhost | null} */
-    const found = await get(own).catch((error) => {
+    const found = await /** @type {Promise<Api.Vhost>} */ (get(own)).catch((error) => {
       if (![403, 404].includes(error.status)) throw error
       return null
     })
     page.update(found !== null)
     if (!found) return
     const [queues, connections, [set]] = await Promise.all([total(path`queues/${name}`), total(`${own}/connections`),
-      may('monitoring') ? get(path`vhost-limits/${name}`) : [], all.refresh()])
+      may('monitoring') ? /** @type {Promise<Api.VhostLimits[]>} */ (get(path`vhost-limits/${name}`)) : [], all.refresh()])
     patch(marks, protection(found))
     numbers.update([{ label: 'Queues', value: count(queues) }, { label: 'Connections', value: count(connections) },
       { label: 'Ready', value: ready(found) },
       { label: 'Unacknowledged', value: count(found.messages_unacknowledged) }])
     details.update([['Description', found.description], ['Tags', found.tags?.length ? badges(...tagBadges(found)) : null],
       ['Default queue type', queueType(found)], ['Deletion protection', found.protected_from_deletion ? 'On' : 'Off']])
-    limits.update(set?.value ?? {}, { 'max-connections': connections, 'max-queues': queues })
+    limits.update(/** @type {Record<string, number>} */ (set?.value ?? {}),
+      { 'max-connections': connections, 'max-queues': queues })
   }
   return { title: name, badges: marks, actions: buttons, content: page.content, refresh }
 }
