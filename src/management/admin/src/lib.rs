@@ -6,6 +6,7 @@
 
 mod api;
 mod console;
+mod erased;
 mod health;
 mod http;
 mod internal;

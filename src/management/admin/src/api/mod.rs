@@ -114,7 +114,7 @@ pub use self::nodes::OtherNodes;
 pub use self::openapi::openapi;
 pub use self::queries::workers::local_worker_router;
 use crate::mirror::Mirror;
-use crate::{Metrics, Status};
+use crate::{Metrics, Status, erased};
 
 /// The management API.
 pub struct Api {
@@ -230,7 +230,7 @@ impl Api {
         &self,
         look: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        self.broker()?.inspect(look).await.ok_or(ApiError::Unavailable)
+        erased::inspect(self.broker()?, look).await.ok_or(ApiError::Unavailable)
     }
 
     async fn settings(&self) -> Result<Settings, ApiError> {

@@ -92,6 +92,9 @@ pub(super) enum Key<'a> {
     Other(Value),
 }
 
+/// The sort key of a row, and its index in the list.
+type Keyed<'a> = (Key<'a>, usize);
+
 /// Which part of a list is requested, and in what order.
 #[derive(Debug, Default)]
 pub(super) struct Part {
@@ -260,29 +263,41 @@ impl Part {
         end: usize,
     ) -> Vec<usize> {
         let key = keys_of(field);
-        let order = |(a, at): &(Key<'_>, usize), (b, other): &(Key<'_>, usize)| {
-            let order = compare(a, b).then(at.cmp(other));
-            if self.reverse { order.reverse() } else { order }
-        };
-        let paced = |a: &(Key<'_>, usize), b: &(Key<'_>, usize)| {
-            pace::step();
-            order(a, b)
-        };
         let (mut first, mut is_cut) = (Vec::new(), false);
         for place in places {
             let row = (key(&rows[place]), place);
-            if is_cut && order(&row, &first[end - 1]).is_gt() {
+            if is_cut && self.order(&row, &first[end - 1]).is_gt() {
                 continue;
             }
             first.push(row);
             if first.len() / 2 == end {
-                first.select_nth_unstable_by(end - 1, paced);
-                first.truncate(end);
+                self.keep_first(&mut first, end);
                 is_cut = true;
             }
         }
-        first.sort_unstable_by(paced);
-        first.into_iter().map(|(_, place)| place).collect()
+        self.sort_places(first)
+    }
+
+    // Not generic, so that the sorting algorithms are compiled once and not for each type of row.
+    fn keep_first(&self, rows: &mut Vec<Keyed<'_>>, count: usize) {
+        rows.select_nth_unstable_by(count - 1, |a, b| self.paced_order(a, b));
+        rows.truncate(count);
+    }
+
+    fn sort_places(&self, mut rows: Vec<Keyed<'_>>) -> Vec<usize> {
+        rows.sort_unstable_by(|a, b| self.paced_order(a, b));
+        rows.into_iter().map(|(_, place)| place).collect()
+    }
+
+    fn paced_order(&self, a: &Keyed<'_>, b: &Keyed<'_>) -> Ordering {
+        pace::step();
+        self.order(a, b)
+    }
+
+    #[inline]
+    fn order(&self, (a, at): &Keyed<'_>, (b, other): &Keyed<'_>) -> Ordering {
+        let order = compare(a, b).then(at.cmp(other));
+        if self.reverse { order.reverse() } else { order }
     }
 
     /// The answer with the chosen rows. They become text one by one: a long list takes a multiple of

@@ -5,6 +5,7 @@ use isthmus_broker::{Effective, Policies, Settings, Topology};
 use isthmus_model::{SettingKey, SettingKind, Value as ModelValue, json as convert};
 
 use super::{Api, ApiError};
+use crate::erased;
 
 /// Exchanges, queues, bindings and policies of one moment. The broker's core shares them in next to
 /// no time, however many there are; readers use their own threads.
@@ -32,7 +33,7 @@ impl Api {
 pub(super) async fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(|| crate::pace::run(work)).await.map_err(|_| ApiError::Unavailable)
+    erased::spawn_blocking(work).await.ok_or(ApiError::Unavailable)
 }
 
 impl View {

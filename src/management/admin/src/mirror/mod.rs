@@ -45,6 +45,7 @@ pub(crate) use self::routing::{BRIDGE_SERIES, Bridge, EXCHANGE_SERIES, Routing, 
 pub use self::sources::{BridgeEnd, BridgeSource};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
 use crate::ProtocolTraffic;
+use crate::erased;
 use crate::traffic::PROTOCOLS;
 
 /// How often statistics are read.
@@ -139,11 +140,6 @@ pub(crate) fn queue_point(at_ms: u64, stats: &QueueStats) -> QueuePoint {
     Point { at_ms, values }
 }
 
-/// Runs a long loop on a thread that gives way to messages.
-async fn paced<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(|| crate::pace::run(work)).await.ok()
-}
-
 /// A time in milliseconds, and what the counts were.
 type Reading = (u64, [u64; 2]);
 
@@ -214,7 +210,7 @@ impl Mirror {
                 streams,
             )
         };
-        broker.inspect(look).await
+        erased::inspect(broker, look).await
     }
 
     /// One queue with its history. `None` if this node does not lead.
@@ -272,7 +268,9 @@ impl Mirror {
                 *mirror.routing().await = Routing::new();
             }
             while let Some(mirror) = ticks.next().await {
-                let now = broker.inspect(|leader| leader.dispatcher().counters().published).await;
+                let now =
+                    erased::inspect(broker, |leader| leader.dispatcher().counters().published)
+                        .await;
                 // The core's counters restart with each term.
                 if now.is_none() || now < published {
                     mirror.routing().await.begin_term();
@@ -293,7 +291,7 @@ impl Mirror {
         }
         let read = queues.changes_read;
         if sweeps {
-            paced(move || queues.sweep()).await;
+            erased::spawn_blocking(move || queues.sweep()).await;
         }
         read
     }
@@ -309,14 +307,14 @@ impl Mirror {
                 routing.streams.read(&*streams, sweeps);
                 routing
             };
-            routing = paced(read).await?;
+            routing = erased::spawn_blocking(read).await?;
         }
         if sweeps { Routing::sweep(routing, broker).await } else { Some(()) }
     }
 
     async fn read_totals(&self, broker: &Broker) -> Option<()> {
         let (connections, bytes) = (broker.connection_count(), broker.traffic_bytes());
-        let seen = broker.inspect(move |leader| {
+        let seen = erased::inspect(broker, move |leader| {
             let dispatcher = leader.dispatcher();
             (dispatcher.counters(), dispatcher.queue_totals(), dispatcher.consumer_count())
         });

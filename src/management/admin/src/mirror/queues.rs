@@ -10,7 +10,8 @@ use isthmus_model::{IdMap, IdSet, QueueId};
 
 use super::order::{Order, Placed, QueueFlags, QueueSummary, Wanted};
 use super::recent::{Recent, Room};
-use super::{PERIOD, QUEUE_SERIES, QueuePoint, Ranges, is_count, now_ms, paced, queue_point};
+use super::{PERIOD, QUEUE_SERIES, QueuePoint, Ranges, is_count, now_ms, queue_point};
+use crate::erased;
 use crate::pace;
 
 /// Queues that are taken over in one turn of the core: a few hundred microseconds of work.
@@ -154,15 +155,17 @@ impl Queues {
 
     /// Reads the statistics of every queue that was used, a slice at a time.
     async fn take_all(&mut self, broker: &Broker) -> Option<()> {
-        let topology = broker.inspect(|leader| leader.dispatcher().topology().clone()).await?;
+        let topology =
+            erased::inspect(broker, |leader| leader.dispatcher().topology().clone()).await?;
         let list = move || {
             let of = |vhost: &Arc<str>| topology.unsorted_queues(vhost).into_iter().flatten();
             let queues = pace::each(topology.vhosts().into_iter().flat_map(of));
             queues.map(|queue| queue.id).collect::<Vec<_>>()
         };
-        let ids = paced(list).await?;
+        let ids = erased::spawn_blocking(list).await?;
         for slice in ids.chunks(SLICE).map(<[_]>::to_vec) {
-            let all = broker.inspect(move |leader| leader.dispatcher().stats_of(&slice)).await?;
+            let all =
+                erased::inspect(broker, move |leader| leader.dispatcher().stats_of(&slice)).await?;
             let at_ms = now_ms();
             for (id, stats) in all {
                 if stats != QueueStats::default() {

@@ -11,9 +11,10 @@ use isthmus_model::{Destination, SettingKey, SettingKind};
 use super::aws_streams::StreamHistories;
 use super::histories::{Histories, Name};
 use super::links::RecentLinks;
+use super::now_ms;
 use super::sources::{BridgeEnd, BridgeSource};
 use super::track::Point;
-use super::{now_ms, paced};
+use crate::erased;
 use crate::pace;
 
 pub(crate) const EXCHANGE_SERIES: [&str; 2] = ["publish_in", "publish_out"];
@@ -65,7 +66,7 @@ async fn inspect_each<I: Clone + Send + 'static, T: Send + 'static>(
         let each = move |leader: &Leader<'_>| {
             slice.iter().map(|item| look(leader, item)).collect::<Vec<T>>()
         };
-        all.extend(broker.inspect(each).await?);
+        all.extend(erased::inspect(broker, each).await?);
         tokio::task::yield_now().await;
     }
     Some(all)
@@ -99,7 +100,7 @@ impl Routing {
         let names = |leader: &Leader<'_>| {
             leader.dispatcher().protocol_counters().iter().map(|one| one.protocol).collect()
         };
-        let protocols: Vec<&'static str> = broker.inspect(names).await?;
+        let protocols: Vec<&'static str> = erased::inspect(broker, names).await?;
         let (mut exchanges, mut topics) = (Vec::new(), Vec::new());
         for _ in 0..SLICES_MAX {
             let changes = broker.take_routing_changes(SLICE).await?;
@@ -111,7 +112,7 @@ impl Routing {
             }
             tokio::task::yield_now().await;
         }
-        let (mut this, changed) = paced(move || {
+        let (mut this, changed) = erased::spawn_blocking(move || {
             this.links.add(&mut links, &protocols, at_ms);
             this.spare = links;
             for exchange in pace::each(exchanges) {
@@ -185,8 +186,8 @@ impl Routing {
         let view = |leader: &Leader<'_>| {
             (leader.dispatcher().topology().clone(), leader.ledger().settings().clone())
         };
-        let (topology, settings) = broker.inspect(view).await?;
-        paced(move || {
+        let (topology, settings) = erased::inspect(broker, view).await?;
+        erased::spawn_blocking(move || {
             let Routing { exchanges, topics, bridge_histories, bridges, links, .. } = &mut *this;
             links.sweep();
             exchanges.sweep(|(vhost, name)| topology.exchange(vhost, name).is_ok());
