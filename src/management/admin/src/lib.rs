@@ -17,13 +17,10 @@ mod names;
 mod origin;
 mod pace;
 mod process;
+mod resources;
 mod traffic;
 
-pub use api::{
-    Api, ApiError, BridgeAction, Bridges, EncryptionFailure, EncryptionOperation,
-    EncryptionRequest, EncryptionRequests, EncryptionResult, Federation, KeyProblems, Mesh,
-    MqttMapping, OtherNodes, RequestedFor, local_worker_router, openapi,
-};
+pub use api::{Api, ApiError, openapi};
 pub use axum::Router;
 pub use console::Console;
 pub use health::Status;
@@ -34,4 +31,13 @@ pub use metrics::{
     Traces,
 };
 pub use mirror::{BridgeEnd, BridgeSource};
+pub use resources::bridges::{BridgeAction, Bridges};
+pub use resources::cluster::nodes::OtherNodes;
+pub use resources::encryption::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
+pub use resources::encryption::{
+    EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems,
+};
+pub use resources::federation::{Federation, Mesh};
+pub use resources::mqtt::MqttMapping;
+pub use resources::queries::workers::local_worker_router;
 pub use traffic::ProtocolTraffic;

@@ -2,25 +2,20 @@
 
 use std::sync::Arc;
 
-use axum::extract::{FromRequest, Path, Request};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use isthmus_api::aws::{AwsCaller, AwsStreams, SnsCaller, Sqs, Topics};
-use isthmus_api::common::Unchecked;
 use isthmus_api::sns::CreatedArn;
 use isthmus_broker::Peer;
 use isthmus_definitions::AwsDefinitions;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
-use super::body::Body;
 use super::caller::Caller;
-use super::signature::{Describe, Either, Input};
+use super::signature::Either;
 use super::{Api, ApiError, ApiState, request};
 
 /// A request about the queue or stream with a virtual host and a name.
-pub(super) type Target = (ApiState, Caller, Extension<Peer>, Path<(String, String)>);
+pub(crate) type Target = (ApiState, Caller, Extension<Peer>, Path<(String, String)>);
 
 impl Api {
     /// Connects the AWS services. Only the first call has an effect.
@@ -37,22 +32,22 @@ impl Api {
         self.aws_definitions.set(definitions).ok();
     }
 
-    pub(super) fn sqs(&self) -> Result<&dyn Sqs, ApiError> {
+    pub(crate) fn sqs(&self) -> Result<&dyn Sqs, ApiError> {
         self.sqs.get().map(|sqs| &**sqs).ok_or(ApiError::Unavailable)
     }
 
-    pub(super) fn sns(&self) -> Result<&dyn Topics, ApiError> {
+    pub(crate) fn sns(&self) -> Result<&dyn Topics, ApiError> {
         self.topics.get().map(|sns| &**sns).ok_or(ApiError::Unavailable)
     }
 
-    pub(super) fn aws_streams(&self) -> Result<Arc<dyn AwsStreams>, ApiError> {
+    pub(crate) fn aws_streams(&self) -> Result<Arc<dyn AwsStreams>, ApiError> {
         self.aws_streams.get().cloned().ok_or(ApiError::Unavailable)
     }
 }
 
 impl Caller {
     /// Opens a session in `vhost`.
-    pub(super) async fn for_aws(
+    pub(crate) async fn for_aws(
         &self,
         api: &Api,
         peer: Peer,
@@ -63,7 +58,7 @@ impl Caller {
     }
 
     /// Checks that the caller sees `vhost`. SNS checks everything else.
-    pub(super) async fn for_sns(&self, api: &Api, vhost: &str) -> Result<SnsCaller, ApiError> {
+    pub(crate) async fn for_sns(&self, api: &Api, vhost: &str) -> Result<SnsCaller, ApiError> {
         self.must_see(api, vhost).await?;
         Ok(SnsCaller {
             user: Arc::clone(&self.user),
@@ -73,36 +68,9 @@ impl Caller {
     }
 }
 
-/// Decodes a body. Unlike those of `Body<T>`, its errors have no prefix and no position.
-pub(super) fn decode<T: DeserializeOwned>(body: Body<Unchecked<T>>) -> Result<T, ApiError> {
-    decode_json(body.0?.json)
-}
+pub(crate) type CreatedOrUpdated = Either<(StatusCode, Json<CreatedArn>), StatusCode>;
 
-pub(super) fn decode_json<T: DeserializeOwned>(json: Value) -> Result<T, ApiError> {
-    serde_json::from_value(json).map_err(|error| ApiError::Invalid(error.to_string()))
-}
-
-/// Refuses a body with fields, so that a condition such as `if_unused` is not silently ignored.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NoBody {}
-
-impl<S: Send + Sync> FromRequest<S> for NoBody {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, state: &S) -> Result<NoBody, ApiError> {
-        let Ok(body) = Body::<Unchecked<NoBody>>::from_request(request, state).await;
-        decode(body)
-    }
-}
-
-impl Input<true> for NoBody {
-    const SCHEMA: Describe = |_| None;
-}
-
-pub(super) type CreatedOrUpdated = Either<(StatusCode, Json<CreatedArn>), StatusCode>;
-
-pub(super) fn created_or_updated(created: Option<CreatedArn>) -> CreatedOrUpdated {
+pub(crate) fn created_or_updated(created: Option<CreatedArn>) -> CreatedOrUpdated {
     match created {
         Some(arn) => Either::Left((StatusCode::CREATED, Json(arn))),
         None => Either::Right(StatusCode::NO_CONTENT),

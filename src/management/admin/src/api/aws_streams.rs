@@ -8,7 +8,7 @@ use super::{Api, ApiError};
 
 impl Api {
     /// What Kinesis and Firehose report, optionally of one virtual host.
-    pub(super) async fn stream_usage(&self, vhost: Option<&str>) -> Result<Usage, ApiError> {
+    pub(crate) async fn stream_usage(&self, vhost: Option<&str>) -> Result<Usage, ApiError> {
         let Ok(source) = self.aws_streams() else { return Ok(Usage::default()) };
         let vhost = vhost.map(str::to_owned);
         spawn_blocking(move || {
@@ -21,7 +21,7 @@ impl Api {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Usage {
-    pub(super) shards: Vec<ShardUsage>,
-    pub(super) deliveries: Vec<DeliveryReading>,
+pub(crate) struct Usage {
+    pub(crate) shards: Vec<ShardUsage>,
+    pub(crate) deliveries: Vec<DeliveryReading>,
 }

@@ -16,8 +16,8 @@ use isthmus_contract::{Credentials, Secret};
 use isthmus_model::CommandError;
 use tokio::sync::Semaphore;
 
-use super::login::{Kind, OF_REQUESTS};
-use super::{Api, ApiError, login, request};
+use super::{Api, ApiError, request};
+use crate::resources::login::{self, Kind, OF_REQUESTS};
 
 /// Logins that may wait for verification. Each occupies a connection, and about a hundred passwords
 /// are verified a second: a flood of logins must leave connections for health checks.
@@ -25,7 +25,7 @@ const WAITING_MAX: usize = 256;
 
 /// The tag that a request needs, as in RabbitMQ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tag {
+pub(crate) enum Tag {
     /// Sees the virtual hosts that the user has access to, and the user's own connections.
     Management,
     /// Manages policies there.
@@ -38,7 +38,7 @@ pub(super) enum Tag {
 
 impl Tag {
     /// As operators write it.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Tag::Management => "management",
             Tag::Policymaker => "policymaker",
@@ -50,14 +50,14 @@ impl Tag {
 
 /// The user of a request.
 #[derive(Clone)]
-pub(super) struct Caller {
-    pub(super) user: Arc<dyn User>,
-    pub(super) tags: Vec<String>,
+pub(crate) struct Caller {
+    pub(crate) user: Arc<dyn User>,
+    pub(crate) tags: Vec<String>,
 }
 
 impl Caller {
-    /// Logs in at the API; a failure counts as much as `cost` ([`Failures`](super::login::Failures)).
-    pub(super) async fn log_in(
+    /// Logs in at the API; a failure counts as much as `cost` ([`Failures`](login::Failures)).
+    pub(crate) async fn log_in(
         api: &Api,
         credentials: Credentials,
         peer: &Peer,
@@ -67,7 +67,7 @@ impl Caller {
     }
 
     /// As [`Caller::log_in`], whatever the user's tags.
-    pub(super) async fn authenticate(
+    pub(crate) async fn authenticate(
         api: &Api,
         credentials: Credentials,
         peer: &Peer,
@@ -108,7 +108,7 @@ impl Caller {
     }
 
     /// A user who has logged in from `peer`, if the tags allow using the API.
-    pub(super) fn new(user: Arc<dyn User>, peer: &Peer) -> Result<Caller, ApiError> {
+    pub(crate) fn new(user: Arc<dyn User>, peer: &Peer) -> Result<Caller, ApiError> {
         request::set_user(user.name(), peer);
         let tags = user.tags();
         let caller = Caller { user, tags };
@@ -121,7 +121,7 @@ impl Caller {
     }
 
     /// Whether the user may do what needs `tag`.
-    pub(super) fn is(&self, tag: Tag) -> bool {
+    pub(crate) fn is(&self, tag: Tag) -> bool {
         let administrator = self.has("administrator");
         administrator
             || match tag {
@@ -135,7 +135,7 @@ impl Caller {
     }
 
     /// Refuses users who may not do what needs `tag`.
-    pub(super) fn must_be(&self, tag: Tag) -> Result<(), ApiError> {
+    pub(crate) fn must_be(&self, tag: Tag) -> Result<(), ApiError> {
         if self.is(tag) {
             return Ok(());
         }
@@ -149,7 +149,7 @@ impl Caller {
     }
 
     /// A broker session of this user in `vhost`.
-    pub(super) async fn client(&self, api: &Api, vhost: &str) -> Result<Client, ApiError> {
+    pub(crate) async fn client(&self, api: &Api, vhost: &str) -> Result<Client, ApiError> {
         let vhost: Arc<str> = vhost.into();
         let exists = Arc::clone(&vhost);
         if !api.inspect(move |shard| shard.dispatcher().has_vhost(&exists)).await? {
@@ -162,12 +162,12 @@ impl Caller {
     }
 
     /// Whether the user may see what is in `vhost`.
-    pub(super) async fn sees(&self, vhost: &str) -> bool {
+    pub(crate) async fn sees(&self, vhost: &str) -> bool {
         self.is(Tag::Monitoring) || self.user.enter(&vhost.into()).await.is_ok()
     }
 
     /// Refuses if `vhost` does not exist or the user may not see what is in it.
-    pub(super) async fn must_see(&self, api: &Api, vhost: &str) -> Result<(), ApiError> {
+    pub(crate) async fn must_see(&self, api: &Api, vhost: &str) -> Result<(), ApiError> {
         let exists: Arc<str> = vhost.into();
         if !api.inspect(move |shard| shard.dispatcher().has_vhost(&exists)).await? {
             return Err(ApiError::NotFound);
@@ -180,19 +180,21 @@ impl Caller {
     }
 
     /// The virtual host that a path names, or else all that the user may see.
-    pub(super) async fn vhosts(
+    pub(crate) async fn vhosts(
         &self,
         api: &Api,
         named: Option<Path<String>>,
     ) -> Result<Vec<Arc<str>>, ApiError> {
-        let Some(Path(vhost)) = named else { return super::vhosts::seen_by(self, api).await };
+        let Some(Path(vhost)) = named else {
+            return crate::resources::vhosts::seen_by(self, api).await;
+        };
         self.must_see(api, &vhost).await?;
         Ok(vec![vhost.into()])
     }
 
     /// Refuses if `vhost` does not exist or the user may not change its policies and parameters:
     /// whoever may see everything must still be allowed to enter it.
-    pub(super) async fn must_manage(&self, api: &Api, vhost: &str) -> Result<(), ApiError> {
+    pub(crate) async fn must_manage(&self, api: &Api, vhost: &str) -> Result<(), ApiError> {
         self.must_see(api, vhost).await?;
         if !self.is(Tag::Administrator) {
             self.user.enter(&vhost.into()).await?;
@@ -202,13 +204,13 @@ impl Caller {
 }
 
 /// Logins over HTTP, of which at most [`WAITING_MAX`] wait.
-pub(super) struct Logins {
+pub(crate) struct Logins {
     backends: Arc<dyn Authenticate>,
     waiting: Semaphore,
 }
 
 impl Logins {
-    pub(super) fn new(backends: Arc<dyn Authenticate>) -> Logins {
+    pub(crate) fn new(backends: Arc<dyn Authenticate>) -> Logins {
         Logins { backends, waiting: Semaphore::new(WAITING_MAX) }
     }
 
@@ -270,7 +272,7 @@ impl Caller {
 
 /// The credentials in an `Authorization` header: a name and a password (RFC 7617), or an access token
 /// (RFC 6750), which backends take as a password.
-pub(super) fn credentials(header: &str) -> Option<Credentials> {
+pub(crate) fn credentials(header: &str) -> Option<Credentials> {
     let (scheme, encoded) = header.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         let (user, password) = (String::new(), Secret(encoded.trim().to_owned()));

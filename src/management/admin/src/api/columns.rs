@@ -13,11 +13,11 @@ use super::ApiError;
 
 /// The fields asked for.
 #[derive(Debug, Default)]
-pub(super) struct Columns(Option<Vec<Vec<String>>>);
+pub(crate) struct Columns(Option<Vec<Vec<String>>>);
 
 /// Marks answers that have only the columns asked for already.
 #[derive(Clone, Copy)]
-pub(super) struct Filtered;
+pub(crate) struct Filtered;
 
 #[derive(Deserialize)]
 struct Parameter {
@@ -25,7 +25,7 @@ struct Parameter {
 }
 
 impl Columns {
-    pub(super) fn read(parameter: Option<&str>) -> Columns {
+    pub(crate) fn read(parameter: Option<&str>) -> Columns {
         let columns = parameter.filter(|columns| !columns.is_empty()).map(|columns| {
             let path = |column: &str| column.split('.').map(str::to_owned).collect();
             columns.split(',').map(path).collect()
@@ -34,12 +34,12 @@ impl Columns {
     }
 
     /// Whether nothing is left out.
-    pub(super) fn are_all(&self) -> bool {
+    pub(crate) fn are_all(&self) -> bool {
         self.0.is_none()
     }
 
     /// What is shown within the field `name`; `None` if the field is left out.
-    pub(super) fn within(&self, name: &str) -> Option<Columns> {
+    pub(crate) fn within(&self, name: &str) -> Option<Columns> {
         let Some(columns) = &self.0 else { return Some(Columns(None)) };
         let named = columns.iter().filter(|column| column[0] == name);
         let within: Vec<Vec<String>> = named.map(|column| column[1..].to_vec()).collect();
@@ -48,7 +48,7 @@ impl Columns {
     }
 
     /// What is shown of `value`.
-    pub(super) fn of(&self, value: Value) -> Value {
+    pub(crate) fn of(&self, value: Value) -> Value {
         let Some(columns) = &self.0 else { return value };
         let columns: Vec<&[String]> = columns.iter().map(Vec::as_slice).collect();
         select(value, &columns)

@@ -11,4 +11,4 @@ macro_rules! match_field {
         }
     }};
 }
-pub(super) use match_field;
+pub(crate) use match_field;

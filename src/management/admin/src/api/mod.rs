@@ -2,89 +2,32 @@
 //! (<https://www.rabbitmq.com/docs/http-api-reference>), so that its tools work here.
 //!
 //! Callers log in by HTTP basic authentication ([`caller`]). Requests that concern a virtual host
-//! run in a broker session of the caller, under the caller's permissions.
+//! run in a broker session of the caller, under the caller's permissions. This module has what all
+//! [resources](crate::resources) share.
 
-mod access_keys;
-mod act;
-mod activity;
-mod aws;
-mod aws_streams;
-mod backup;
-mod behaviours;
-mod bindings;
-mod body;
-mod bridges;
-mod caller;
-mod channels;
-mod checks;
-mod cluster_name;
-mod columns;
-mod connection_groups;
-mod connections;
-mod consumers;
-mod data_streams;
-mod definitions;
-mod delivery_streams;
-mod encryption;
+pub(crate) mod aws;
+pub(crate) mod aws_streams;
+pub(crate) mod body;
+pub(crate) mod caller;
+pub(crate) mod columns;
 mod error;
-mod exchanges;
-mod federation;
-mod fetch;
-mod fields;
-mod findings;
-mod fixed;
-mod flow;
-mod global_search;
+pub(crate) mod fields;
+pub(crate) mod findings;
 mod having;
-mod history;
-mod iam;
-mod jms;
-mod jobs;
+pub(crate) mod history;
 mod jolokia;
-mod keys;
-mod limits;
-mod login;
-mod lossy;
-mod matches;
-mod may;
-mod message_search;
-mod messages;
-mod mobile;
-mod mqtt;
-mod nodes;
-mod object_metrics;
+pub(crate) mod object_metrics;
 mod openapi;
-mod overview;
-mod pages;
-mod parameters;
-mod permissions;
-mod policies;
-mod publish;
-mod queries;
-mod queue_index;
-mod queues;
-mod rehash;
-mod request;
-mod retained;
-mod route;
-mod routes;
-mod scheduled;
-mod sessions;
-mod setting_rows;
-mod signature;
-mod sns_lists;
-mod sqs;
-mod stats;
-mod streams;
+pub(crate) mod pages;
+pub(crate) mod request;
+pub(crate) mod routes;
+pub(crate) mod search;
+pub(crate) mod setting_rows;
+pub(crate) mod signature;
+pub(crate) mod stats;
 #[cfg(test)]
-mod tests;
-mod topics;
-mod trace;
-mod transactions;
-mod users;
-mod vhosts;
-mod view;
-mod with_schema;
+pub(crate) mod tests;
+pub(crate) mod view;
 
 use std::sync::{Arc, OnceLock};
 
@@ -101,65 +44,65 @@ use isthmus_definitions::AwsDefinitions;
 use isthmus_model::{SettingKey, Table};
 use tokio::sync::Mutex;
 
-use self::activity::Activities;
-pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
-pub use self::encryption::{EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems};
 pub use self::error::ApiError;
-pub use self::federation::{Federation, Mesh};
-pub use self::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
-use self::login::{Cookies, Failures};
-pub use self::mqtt::MqttMapping;
-pub use self::nodes::OtherNodes;
 pub use self::openapi::openapi;
-pub use self::queries::workers::local_worker_router;
 use crate::mirror::Mirror;
+use crate::resources::audit_log::AuditLog;
+use crate::resources::bridges::Bridges;
+use crate::resources::cluster::nodes::OtherNodes;
+use crate::resources::encryption::findings::EncryptionRequests;
+use crate::resources::federation::{self, Federation};
+use crate::resources::login::{Cookies, Failures};
+use crate::resources::messages::jobs;
+use crate::resources::mqtt::MqttMapping;
+use crate::resources::{encryption, queries, queues};
 use crate::{Metrics, Status, erased};
 
 /// The management API.
 pub struct Api {
-    broker: OnceLock<Broker>,
-    bridges: OnceLock<Arc<dyn Bridges>>,
-    queries: OnceLock<isthmus_queries::Queries>,
-    federation: OnceLock<Arc<dyn Federation>>,
-    buffers: Arc<Mutex<federation::buffers::Index>>,
-    logins: Logins,
-    single_sign_on: OnceLock<Arc<SingleSignOn>>,
-    cookies: Cookies,
-    failures: Failures,
-    activities: Arc<Activities>,
-    directory: SharedDirectory,
-    hashing: Hashing,
-    access_keys: AccessKeys,
-    status: Arc<Status>,
-    mirror: Arc<Mirror>,
+    pub(crate) broker: OnceLock<Broker>,
+    pub(crate) bridges: OnceLock<Arc<dyn Bridges>>,
+    pub(crate) queries: OnceLock<isthmus_queries::Queries>,
+    pub(crate) federation: OnceLock<Arc<dyn Federation>>,
+    pub(crate) buffers: Arc<Mutex<federation::buffers::Index>>,
+    pub(crate) logins: Logins,
+    pub(crate) single_sign_on: OnceLock<Arc<SingleSignOn>>,
+    pub(crate) cookies: Cookies,
+    pub(crate) failures: Failures,
+    pub(crate) audit_log: Arc<AuditLog>,
+    pub(crate) directory: SharedDirectory,
+    pub(crate) hashing: Hashing,
+    pub(crate) access_keys: AccessKeys,
+    pub(crate) status: Arc<Status>,
+    pub(crate) mirror: Arc<Mirror>,
     /// The statistics of this node's process.
-    metrics: OnceLock<Arc<dyn Metrics>>,
+    pub(crate) metrics: OnceLock<Arc<dyn Metrics>>,
     /// `None` inside without a cluster.
-    others: OnceLock<Arc<dyn OtherNodes>>,
-    topics: OnceLock<Arc<dyn Topics>>,
-    sqs: OnceLock<Arc<dyn Sqs>>,
-    aws_streams: OnceLock<Arc<dyn AwsStreams>>,
-    aws_definitions: OnceLock<Arc<dyn AwsDefinitions>>,
-    encryption: encryption::Local,
-    encryption_requests: OnceLock<Arc<dyn EncryptionRequests>>,
-    queue_index: queue_index::Cache,
-    mqtt: OnceLock<MqttMapping>,
+    pub(crate) others: OnceLock<Arc<dyn OtherNodes>>,
+    pub(crate) topics: OnceLock<Arc<dyn Topics>>,
+    pub(crate) sqs: OnceLock<Arc<dyn Sqs>>,
+    pub(crate) aws_streams: OnceLock<Arc<dyn AwsStreams>>,
+    pub(crate) aws_definitions: OnceLock<Arc<dyn AwsDefinitions>>,
+    pub(crate) encryption: encryption::Local,
+    pub(crate) encryption_requests: OnceLock<Arc<dyn EncryptionRequests>>,
+    pub(crate) queue_index: queues::index::Cache,
+    pub(crate) mqtt: OnceLock<MqttMapping>,
     /// Held during a search.
-    searching: Arc<Mutex<()>>,
+    pub(crate) searching: Arc<Mutex<()>>,
     /// The virtual host of JMS clients that name none.
-    jms_vhost: OnceLock<Arc<str>>,
+    pub(crate) jms_vhost: OnceLock<Arc<str>>,
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
-    changing: Arc<Mutex<()>>,
+    pub(crate) changing: Arc<Mutex<()>>,
     /// Held while all names are compared with the pattern of a policy that is not there yet.
-    matching: Arc<Mutex<()>>,
+    pub(crate) matching: Arc<Mutex<()>>,
     /// Work that goes on after its request was answered.
-    jobs: jobs::Jobs,
-    findings: findings::Watch,
+    pub(crate) jobs: jobs::Jobs,
+    pub(crate) findings: findings::Watch,
 }
 
-type ApiState = axum::extract::State<Arc<Api>>;
+pub(crate) type ApiState = axum::extract::State<Arc<Api>>;
 
 impl Api {
     /// An API without a broker yet: it answers 503 until [`Api::set_broker`] is called.
@@ -181,7 +124,7 @@ impl Api {
             single_sign_on: OnceLock::new(),
             cookies: Cookies::new(access_keys.ring().clone()),
             failures: Failures::default(),
-            activities: Arc::default(),
+            audit_log: Arc::default(),
             directory,
             hashing,
             access_keys,
@@ -195,7 +138,7 @@ impl Api {
             aws_definitions: OnceLock::new(),
             encryption: encryption::Local::default(),
             encryption_requests: OnceLock::new(),
-            queue_index: queue_index::Cache::default(),
+            queue_index: queues::index::Cache::default(),
             mqtt: OnceLock::new(),
             searching: Arc::default(),
             jms_vhost: OnceLock::new(),
@@ -211,7 +154,7 @@ impl Api {
     pub fn set_broker(&self, broker: Broker) {
         let changes = Arc::clone(broker.changes());
         if self.broker.set(broker.clone()).is_ok() {
-            self.activities.follow(&changes, broker.leads());
+            self.audit_log.follow(&changes, broker.leads());
             tokio::spawn(Mirror::follow(Arc::downgrade(&self.mirror), broker));
         }
     }
@@ -221,34 +164,34 @@ impl Api {
         self.metrics.set(metrics).ok();
     }
 
-    fn broker(&self) -> Result<&Broker, ApiError> {
+    pub(crate) fn broker(&self) -> Result<&Broker, ApiError> {
         self.broker.get().ok_or(ApiError::Unavailable)
     }
 
     /// Runs `look` on the broker's state, between two commands.
-    async fn inspect<T: Send + 'static>(
+    pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         erased::inspect(self.broker()?, look).await.ok_or(ApiError::Unavailable)
     }
 
-    async fn settings(&self) -> Result<Settings, ApiError> {
+    pub(crate) async fn settings(&self) -> Result<Settings, ApiError> {
         self.inspect(|leader| leader.ledger().settings().clone()).await
     }
 
-    async fn operator(&self) -> Result<Client, ApiError> {
+    pub(crate) async fn operator(&self) -> Result<Client, ApiError> {
         Ok(request::sign(self.broker()?.operator().await?))
     }
 
     /// Sets or removes a setting.
-    async fn set(&self, key: SettingKey, value: Option<Table>) -> Result<(), ApiError> {
+    pub(crate) async fn set(&self, key: SettingKey, value: Option<Table>) -> Result<(), ApiError> {
         self.change(key, |_| Ok(value)).await.map(drop)
     }
 
     /// Replaces a setting by what `change` makes of its current value, where `None` removes it.
     /// Returns whether it was set before.
-    async fn change(
+    pub(crate) async fn change(
         &self,
         key: SettingKey,
         change: impl FnOnce(Option<&Table>) -> Result<Option<Table>, ApiError>,
@@ -264,7 +207,7 @@ impl Api {
 }
 
 /// Checks and writes a setting. The caller holds [`Api::changing`].
-async fn set_with(
+pub(crate) async fn set_with(
     operator: &mut Client,
     key: SettingKey,
     value: Option<Table>,

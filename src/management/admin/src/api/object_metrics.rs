@@ -6,11 +6,6 @@
 //! the page is written while it is sent, so that 100,000 queues cost neither the core's time nor much
 //! memory.
 
-mod aws_streams;
-mod backlog;
-mod streams;
-mod topics;
-
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -27,103 +22,42 @@ use isthmus_model::{IdSet, QueueId};
 
 use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
-use super::federation::metrics as federation;
 use super::view::spawn_blocking;
-use super::{Api, ApiError, ApiState, bridges, queries, vhosts};
+use super::{Api, ApiError, ApiState};
 use crate::metrics::{Format, Identity, Page, Type, write_identity};
+use crate::resources::{
+    bridges, federation, firehose, kinesis, queries, queues, sns, streams, vhosts,
+};
 
 /// Objects that are looked up in one turn of the core, or written at a time.
-const PIECE: usize = 500;
+pub(crate) const PIECE: usize = 500;
 
 /// The text of some metrics, which is written as it is read.
-type Pieces = Box<dyn Iterator<Item = String> + Send>;
+pub(crate) type Pieces = Box<dyn Iterator<Item = String> + Send>;
 
 /// A metric of each object, whose statistics are a `T`.
-struct Metric<T, V = u64> {
-    name: &'static str,
-    kind: Type,
-    help: &'static str,
-    value: fn(&T) -> V,
+pub(crate) struct Metric<T, V = u64> {
+    pub(crate) name: &'static str,
+    pub(crate) kind: Type,
+    pub(crate) help: &'static str,
+    pub(crate) value: fn(&T) -> V,
 }
 
-/// A metric of each queue, with the group that `/metrics/detailed` selects it by.
-type Grouped = (&'static str, Metric<QueueStats>);
-
-const fn gauge(
-    group: &'static str,
+pub(crate) const fn counter<T>(
     name: &'static str,
     help: &'static str,
-    value: fn(&QueueStats) -> u64,
-) -> Grouped {
-    (group, Metric { name, kind: Type::Gauge, help, value })
+    value: fn(&T) -> u64,
+) -> Metric<T> {
+    Metric { name, kind: Type::Counter, help, value }
 }
 
-const fn count(name: &'static str, help: &'static str, value: fn(&QueueStats) -> u64) -> Grouped {
-    ("queue_delivery_metrics", Metric { name, kind: Type::Counter, help, value })
+pub(crate) const fn gauge<T>(
+    name: &'static str,
+    help: &'static str,
+    value: fn(&T) -> u64,
+) -> Metric<T> {
+    Metric { name, kind: Type::Gauge, help, value }
 }
-
-static METRICS: [Grouped; 16] = [
-    gauge("queue_coarse_metrics", "queue_messages_ready", "Messages waiting for a consumer", |q| {
-        q.ready
-    }),
-    gauge(
-        "queue_coarse_metrics",
-        "queue_messages_unacked",
-        "Messages delivered and not yet acknowledged",
-        |q| q.unacked,
-    ),
-    gauge("queue_coarse_metrics", "queue_messages", "Messages in the queue", |q| {
-        q.ready + q.unacked
-    }),
-    gauge("queue_consumer_count", "queue_consumers", "Consumers of the queue", |q| {
-        q.consumers.into()
-    }),
-    gauge(
-        "queue_metrics",
-        "queue_messages_ready_bytes",
-        "Size of the messages that wait for a consumer",
-        |q| q.ready_bytes,
-    ),
-    gauge("queue_metrics", "queue_messages_delayed", "Messages whose delay has not ended", |q| {
-        q.delayed
-    }),
-    count("queue_messages_published_total", "Messages published to the queue", |q| {
-        q.counters.published
-    }),
-    count(
-        "queue_messages_delivered_ack_total",
-        "Messages delivered to consumers in manual acknowledgement mode",
-        |q| q.counters.delivered,
-    ),
-    count(
-        "queue_messages_delivered_total",
-        "Messages delivered to consumers in automatic acknowledgement mode",
-        |q| q.counters.delivered_settled,
-    ),
-    count(
-        "queue_get_ack_total",
-        "Messages fetched with basic.get in manual acknowledgement mode",
-        |q| q.counters.fetched,
-    ),
-    count(
-        "queue_get_total",
-        "Messages fetched with basic.get in automatic acknowledgement mode",
-        |q| q.counters.fetched_settled,
-    ),
-    count("queue_messages_redelivered_total", "Messages delivered again", |q| {
-        q.counters.redelivered
-    }),
-    count("queue_messages_acked_total", "Messages acknowledged", |q| q.counters.acknowledged),
-    count("queue_messages_dead_lettered_total", "Messages moved to a dead-letter exchange", |q| {
-        q.counters.dead_lettered
-    }),
-    count("queue_messages_expired_total", "Messages that expired", |q| q.counters.expired),
-    count(
-        "queue_messages_dropped_total",
-        "Messages rejected, expired or over a limit that had no dead-letter exchange",
-        |q| q.counters.dropped,
-    ),
-];
 
 impl Api {
     /// What this node and its cluster are called.
@@ -133,12 +67,12 @@ impl Api {
 }
 
 /// A queue with its statistics.
-struct Row {
-    id: QueueId,
-    vhost: Arc<str>,
-    name: Arc<str>,
-    stats: QueueStats,
-    is_stream: bool,
+pub(crate) struct Row {
+    pub(crate) id: QueueId,
+    pub(crate) vhost: Arc<str>,
+    pub(crate) name: Arc<str>,
+    pub(crate) stats: QueueStats,
+    pub(crate) is_stream: bool,
 }
 
 /// They are not in the table of routes, which describes what is under `/api`.
@@ -154,8 +88,15 @@ async fn per_object(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    page(&api, &caller, &headers, "rabbitmq_", |group| group != federation::LINK_GROUP, |_| true)
-        .await
+    page(
+        &api,
+        &caller,
+        &headers,
+        "rabbitmq_",
+        |group| group != federation::metrics::LINK_GROUP,
+        |_| true,
+    )
+    .await
 }
 
 /// Those groups and virtual hosts that the query names (`family`, `vhost`), each once or more. Without
@@ -199,37 +140,34 @@ async fn page(
     }
     if is_wanted("query_metrics") {
         let all = queries::of_vhosts(api, &sees).await.unwrap_or_default();
-        queries::write_metrics(&mut head, &all);
+        queries::metrics::write(&mut head, &all);
     }
     let (shown, rows) = rows(api, caller, &sees).await?;
     let mut own = Vec::new();
-    if is_wanted(backlog::GROUP) {
-        own.push(backlog::pieces(api, format, &rows).await?);
+    if is_wanted(queues::backlog_metrics::GROUP) {
+        own.push(queues::backlog_metrics::pieces(api, format, &rows).await?);
     }
-    if is_wanted(streams::GROUP) {
-        own.push(streams::pieces(api, format, &rows).await?);
+    if is_wanted(streams::metrics::GROUP) {
+        own.push(streams::metrics::pieces(api, format, &rows).await?);
     }
-    let wants = [aws_streams::KINESIS_GROUP, aws_streams::FIREHOSE_GROUP].map(&is_wanted);
+    let wants = [kinesis::metrics::GROUP, firehose::metrics::GROUP].map(&is_wanted);
     if wants.contains(&true) {
         let Usage { mut shards, mut deliveries } = api.stream_usage(None).await?;
         let ids: IdSet<_> = rows.iter().filter(|row| row.is_stream).map(|row| row.id).collect();
         shards.retain(|shard| wants[0] && ids.contains(&shard.id));
         deliveries.retain(|one| wants[1] && shown.iter().any(|vhost| **vhost == one.vhost));
-        own.push(aws_streams::of_shards(format, shards));
-        own.push(aws_streams::of_delivery_streams(format, deliveries));
+        own.push(kinesis::metrics::pieces(format, shards));
+        own.push(firehose::metrics::pieces(format, deliveries));
     }
-    let wants = [federation::GROUP, federation::LINK_GROUP].map(&is_wanted);
-    own.push(Box::new(std::iter::once(federation::text(api, format, &shown, wants).await?)));
-    if is_wanted(topics::GROUP) {
-        own.push(topics::pieces(api, format, shown).await?);
+    let wants = [federation::metrics::GROUP, federation::metrics::LINK_GROUP].map(&is_wanted);
+    own.push(Box::new(std::iter::once(
+        federation::metrics::text(api, format, &shown, wants).await?,
+    )));
+    if is_wanted(sns::metrics::GROUP) {
+        own.push(sns::metrics::pieces(api, format, shown).await?);
     }
-    let rows = Arc::new(rows);
-    let wanted = METRICS.iter().filter(|(group, _)| is_wanted(group)).map(|(_, metric)| {
-        family(format, prefix, metric, &rows, |row| {
-            ([("vhost", &*row.vhost), ("queue", &*row.name)], &row.stats)
-        })
-    });
-    let pieces: Vec<Pieces> = wanted.chain(own).collect();
+    let mut pieces = queues::metrics::pieces(format, prefix, rows, is_wanted);
+    pieces.extend(own);
     let end = std::iter::once_with(move || Page::new(format).finish());
     let text = std::iter::once(head.take()).chain(pieces.into_iter().flatten()).chain(end);
     let body = Body::from_stream(stream::iter(text.map(Ok::<_, Infallible>)));
@@ -269,7 +207,7 @@ async fn rows(
 type Labelled<'r, T> = ([(&'static str, &'r str); 2], &'r T);
 
 /// One metric with a sample for each row. A metric without samples is still named.
-fn family<R: Send + Sync + 'static, T, V: Display>(
+pub(crate) fn family<R: Send + Sync + 'static, T, V: Display>(
     format: Format,
     prefix: &str,
     metric: &'static Metric<T, V>,

@@ -34,7 +34,7 @@ const SIZE_MAX: usize = 500;
 const PATTERN_BYTES_MAX: usize = 128 << 10;
 
 /// A row of a list. Lists are in the order of virtual hosts and names.
-pub(super) trait Row {
+pub(crate) trait Row {
     /// Its type in the response.
     type Shown: Serialize + 'static;
 
@@ -70,7 +70,7 @@ pub(super) trait Row {
 }
 
 /// A row of which some fields are found out only when they are needed.
-pub(super) trait Completed: Row + Clone + Send + Sync + 'static {
+pub(crate) trait Completed: Row + Clone + Send + Sync + 'static {
     /// These fields, or those that they are in.
     const FIELDS: &'static [&'static str];
 
@@ -85,7 +85,7 @@ pub(super) trait Completed: Row + Clone + Send + Sync + 'static {
 
 /// A value to sort by.
 #[derive(Clone, Debug)]
-pub(super) enum Key<'a> {
+pub(crate) enum Key<'a> {
     Number(f64),
     Text(Cow<'a, str>),
     /// Anything else that JSON may have.
@@ -97,7 +97,7 @@ type Keyed<'a> = (Key<'a>, usize);
 
 /// Which part of a list is requested, and in what order.
 #[derive(Debug, Default)]
-pub(super) struct Part {
+pub(crate) struct Part {
     /// `None` for the whole list.
     page: Option<Page>,
     /// The field to sort by; nested fields are separated by dots.
@@ -140,8 +140,8 @@ struct Parameters {
 
 /// The rows that are shown, by their places in the list, in order.
 #[derive(Debug)]
-pub(super) struct Chosen {
-    pub(super) places: Vec<usize>,
+pub(crate) struct Chosen {
+    pub(crate) places: Vec<usize>,
     /// How many rows there are, and how many fit the filters.
     total: usize,
     filtered: usize,
@@ -183,46 +183,46 @@ impl Part {
     }
 
     /// Whether rows are sorted or filtered by one of these fields, or by a field within one.
-    pub(super) fn looks_at(&self, fields: &[&str]) -> bool {
+    pub(crate) fn looks_at(&self, fields: &[&str]) -> bool {
         let is_one = |field: &String| field.split('.').next().is_some_and(|f| fields.contains(&f));
         self.sort.iter().chain(self.having.fields()).any(is_one)
     }
 
     /// Whether one page is requested, and not the whole list.
-    pub(super) fn is_paged(&self) -> bool {
+    pub(crate) fn is_paged(&self) -> bool {
         self.page.is_some()
     }
 
     /// The field that rows are sorted by.
-    pub(super) fn sorted_by(&self) -> Option<&str> {
+    pub(crate) fn sorted_by(&self) -> Option<&str> {
         self.sort.as_deref()
     }
 
     /// The fields that rows must have, or must not have.
-    pub(super) fn filtered_by(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn filtered_by(&self) -> impl Iterator<Item = &str> {
         self.having.fields().map(String::as_str)
     }
 
     /// Whether rows that have this field are left out.
-    pub(super) fn excludes(&self, field: &str) -> bool {
+    pub(crate) fn excludes(&self, field: &str) -> bool {
         self.having.excludes(field)
     }
 
     /// How many rows there are up to the end of the page, and whether they are counted from the
     /// end of the list. `None` without a page, and with a filter by name.
-    pub(super) fn reach(&self) -> Option<(usize, bool)> {
+    pub(crate) fn reach(&self) -> Option<(usize, bool)> {
         let page = self.page.as_ref().filter(|page| matches!(page.names, Names::All))?;
         Some((page.end(), self.reverse))
     }
 
     /// Chooses the rows that are shown.
-    pub(super) fn choose<R: Row>(&self, rows: &[R]) -> Result<Chosen, ApiError> {
+    pub(crate) fn choose<R: Row>(&self, rows: &[R]) -> Result<Chosen, ApiError> {
         self.choose_among(rows, 0)
     }
 
     /// The same in a list that has `left_out` more rows. Those lie beyond [`Part::reach`], and have
     /// none of the fields of [`Part::filtered_by`].
-    pub(super) fn choose_among<R: Row>(
+    pub(crate) fn choose_among<R: Row>(
         &self,
         rows: &[R],
         left_out: usize,
@@ -302,7 +302,7 @@ impl Part {
 
     /// The answer with the chosen rows. They become text one by one: a long list takes a multiple of
     /// its text in any other form.
-    pub(super) fn answer<R: Row>(
+    pub(crate) fn answer<R: Row>(
         &self,
         chosen: &Chosen,
         rows: impl Iterator<Item = R>,
@@ -341,7 +341,7 @@ impl Part {
 
     /// The requested part of `rows`, which are completed first: only those that are shown, unless all are
     /// sorted or filtered by what is missing.
-    pub(super) async fn of_completed<R: Completed>(
+    pub(crate) async fn of_completed<R: Completed>(
         self,
         api: &Api,
         mut rows: Vec<R>,
@@ -364,7 +364,7 @@ impl Part {
     }
 
     /// The answer with the chosen rows, which are completed first unless they `are_complete`.
-    pub(super) async fn answer_completed<R: Completed>(
+    pub(crate) async fn answer_completed<R: Completed>(
         self,
         api: &Api,
         chosen: Chosen,
@@ -379,13 +379,13 @@ impl Part {
     }
 
     /// The requested part of `rows`.
-    pub(super) fn of<R: Row>(&self, rows: &[R]) -> Result<List<R::Shown>, ApiError> {
+    pub(crate) fn of<R: Row>(&self, rows: &[R]) -> Result<List<R::Shown>, ApiError> {
         let chosen = self.choose(rows)?;
         Ok(self.answer_shown(&chosen, chosen.places.iter().map(|place| rows[*place].show())))
     }
 
     /// The response with the chosen rows, which already have their response type.
-    pub(super) fn answer_shown<T: Serialize>(
+    pub(crate) fn answer_shown<T: Serialize>(
         &self,
         chosen: &Chosen,
         rows: impl Iterator<Item = T>,
@@ -395,7 +395,7 @@ impl Part {
     }
 
     /// The requested part of a short list. All of its rows are converted to JSON first.
-    pub(super) fn of_shown<T: Serialize>(&self, rows: &[T]) -> Result<List<T>, ApiError> {
+    pub(crate) fn of_shown<T: Serialize>(&self, rows: &[T]) -> Result<List<T>, ApiError> {
         self.of(&Vec::from_iter(pace::each(rows).map(|row| json!(row)))).map(List::new)
     }
 }
@@ -466,7 +466,7 @@ fn number_within(name: &str, text: &str, max: usize) -> Result<usize, ApiError> 
 }
 
 /// Appends `value` as JSON.
-pub(super) fn write_json(out: &mut Vec<u8>, value: &Value) {
+pub(crate) fn write_json(out: &mut Vec<u8>, value: &Value) {
     serde_json::to_writer(out, value).expect("a vector takes everything, and keys are texts");
 }
 
@@ -477,7 +477,7 @@ pub(super) fn keys_of<'r, R: Row + 'r>(field: &str) -> impl Fn(&'r R) -> Key<'r>
 }
 
 /// A field of a row; nested ones are separated by dots.
-pub(super) fn field_of(row: &Value, field: &str) -> Key<'static> {
+pub(crate) fn field_of(row: &Value, field: &str) -> Key<'static> {
     match field.split('.').try_fold(row, |row, name| row.get(name)) {
         // Mostly a field is absent when its value is 0.
         None => Key::Number(0.0),

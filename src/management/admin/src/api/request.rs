@@ -57,12 +57,12 @@ pub(super) fn set_user(user: &Arc<str>, peer: &Peer) {
 }
 
 /// Lets the answer set a cookie.
-pub(super) fn set_cookie(cookie: HeaderValue) {
+pub(crate) fn set_cookie(cookie: HeaderValue) {
     CURRENT.try_with(|current| current.cookies.lock().push(cookie)).ok();
 }
 
 /// The request's user, as the author of changes.
-pub(super) fn author() -> Option<Author> {
+pub(crate) fn author() -> Option<Author> {
     CURRENT.try_with(|current| current.author.get().cloned()).ok().flatten()
 }
 
@@ -75,7 +75,7 @@ pub(super) fn sign(client: Client) -> Client {
 }
 
 /// Runs `work` in a task of its own, so that it completes even if the client disconnects.
-pub(super) fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     match CURRENT.try_with(Arc::clone) {

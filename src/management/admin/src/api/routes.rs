@@ -1,8 +1,4 @@
-//! The routes under `/api`: one table, from which the router and the OpenAPI document are made.
-//!
-//! A new route is one row, in the section it belongs to: method, path, the tag that its user needs
-//! (`open`: no login), handler, and one line for the documentation. The schemas of its request and
-//! response come from the handler's signature.
+//! Route tables, from which the router and the OpenAPI document are built.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,72 +11,75 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 
 use super::caller::{Caller, Tag};
-use super::signature::{Described, Signature};
-use super::{Api, ApiError, columns, topics};
+use super::signature::Signature;
+use super::{Api, ApiError, columns, findings, openapi, search};
+use crate::resources;
+use crate::resources::sns::topics;
 
-/// A row of the table.
-pub(super) struct Route {
+/// A row of a route table.
+pub(crate) struct Route {
     /// In lower case, as OpenAPI has it.
-    pub(super) method: &'static str,
-    pub(super) path: &'static str,
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
     /// The tag that the user needs; `None` if no login is needed.
-    pub(super) tag: Option<Tag>,
-    pub(super) about: &'static str,
-    pub(super) signature: fn() -> Signature,
+    pub(crate) tag: Option<Tag>,
+    pub(crate) about: &'static str,
+    pub(crate) signature: fn() -> Signature,
     /// Registers the handler for the method.
-    on: fn(Erased) -> MethodRouter<Arc<Api>>,
-    handler: Erased,
+    pub(crate) on: fn(Erased) -> MethodRouter<Arc<Api>>,
+    pub(crate) handler: Erased,
 }
 
-/// The answer that a handler makes.
-type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
-/// A handler, whichever its arguments. Otherwise all that axum has around a handler would be compiled for
-/// each of this table.
+/// A handler with its type erased, so that axum's services are not compiled for each route.
 #[derive(Clone, Copy)]
-struct Erased(fn(Request, Arc<Api>) -> Answering);
+pub(crate) struct Erased(pub(crate) fn(Request, Arc<Api>) -> ResponseFuture);
 
 impl Handler<(), Arc<Api>> for Erased {
-    type Future = Answering;
+    type Future = ResponseFuture;
 
-    fn call(self, request: Request, api: Arc<Api>) -> Answering {
+    fn call(self, request: Request, api: Arc<Api>) -> ResponseFuture {
         (self.0)(request, api)
     }
 }
 
+/// A route table. Each row has the method, the path, the required user tag (`open`: no login), the
+/// handler and a summary. The schemas of request and response come from the handler's signature.
 macro_rules! table {
     ($($method:ident $path:literal $tag:ident $($handler:ident)::+ $about:literal;)*) => {
-        &[$(Route {
+        &[$($crate::api::routes::Route {
             method: stringify!($method),
             path: $path,
             tag: table!(@tag $tag),
             about: $about,
-            signature: || Described::signature(&$($handler)::+),
+            signature: || $crate::api::signature::Described::signature(&$($handler)::+),
             on: axum::routing::$method,
-            handler: Erased(|request, api| Handler::call($($handler)::+, request, api)),
+            handler: $crate::api::routes::Erased(|request, api| {
+                axum::handler::Handler::call($($handler)::+, request, api)
+            }),
         }),*]
     };
     (@tag open) => { None };
-    (@tag management) => { Some(Tag::Management) };
-    (@tag policymaker) => { Some(Tag::Policymaker) };
-    (@tag monitoring) => { Some(Tag::Monitoring) };
-    (@tag administrator) => { Some(Tag::Administrator) };
+    (@tag management) => { Some($crate::api::caller::Tag::Management) };
+    (@tag policymaker) => { Some($crate::api::caller::Tag::Policymaker) };
+    (@tag monitoring) => { Some($crate::api::caller::Tag::Monitoring) };
+    (@tag administrator) => { Some($crate::api::caller::Tag::Administrator) };
 }
+pub(crate) use table;
 
-mod access;
-mod aws;
-mod bridges;
-mod messages;
-mod nodes;
-mod queues;
+/// The routes that span all resources.
+const ROUTES: &[Route] = table! {
+    get    "/api/search" management search::search "Find queues, clients, topics, users and more by the text `q`";
+    get    "/api/openapi.json" open openapi::document "This document";
+    get    "/api/findings" management findings::list "Health findings, optionally about one object: ?kind=&vhost=&name=";
+};
 
 pub(super) fn all() -> impl Iterator<Item = &'static Route> {
-    [aws::ROUTES, queues::ROUTES, messages::ROUTES, access::ROUTES, bridges::ROUTES, nodes::ROUTES]
-        .into_iter()
-        .flatten()
+    resources::ROUTES.iter().copied().flatten().chain(ROUTES)
 }
 
-/// The router of the whole table.
+/// The router of all tables.
 pub(super) fn router(api: &Arc<Api>) -> Router<Arc<Api>> {
     let routes = all().fold(Router::new(), |router, route| {
         let mut handler = (route.on)(route.handler);

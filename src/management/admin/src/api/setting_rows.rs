@@ -16,16 +16,16 @@ use crate::pace;
 
 /// A setting, or one entry of it.
 #[derive(Clone, Copy)]
-pub(super) struct Entry<'s> {
-    pub(super) settings: &'s Settings,
-    pub(super) key: &'s SettingKey,
-    pub(super) table: &'s Table,
+pub(crate) struct Entry<'s> {
+    pub(crate) settings: &'s Settings,
+    pub(crate) key: &'s SettingKey,
+    pub(crate) table: &'s Table,
     /// Which row of the setting this is.
-    pub(super) index: usize,
+    pub(crate) index: usize,
 }
 
 /// How the settings of one kind are listed.
-pub(super) trait Listing: Send + 'static {
+pub(crate) trait Listing: Send + 'static {
     /// The kind of the settings.
     fn kind(&self) -> SettingKind;
 
@@ -65,7 +65,7 @@ impl Row for SettingRow<'_> {
 }
 
 /// The requested part of a listing, whose rows `show` builds.
-pub(super) async fn list<T: Serialize>(
+pub(crate) async fn list<T: Serialize>(
     api: &Api,
     part: Part,
     listing: impl Listing,

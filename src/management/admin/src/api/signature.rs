@@ -11,22 +11,22 @@ use isthmus_api::common::Page;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::Api;
-use super::body::Body;
+use super::body::{Body, NoBody, WithSchema};
 
 /// Creates the schema of a body; `None` if there is no body.
-pub(super) type Describe = fn(&mut SchemaGenerator) -> Option<Schema>;
+pub(crate) type Describe = fn(&mut SchemaGenerator) -> Option<Schema>;
 
 /// The bodies of a route.
-pub(super) struct Signature {
-    pub(super) request: Describe,
-    pub(super) response: Describe,
+pub(crate) struct Signature {
+    pub(crate) request: Describe,
+    pub(crate) response: Describe,
 }
 
 /// A response whose body is JSON of the type `T`, but is streamed or already encoded.
-pub(super) struct Encoded<T>(Response, PhantomData<fn() -> T>);
+pub(crate) struct Encoded<T>(Response, PhantomData<fn() -> T>);
 
 impl<T> Encoded<T> {
-    pub(super) fn new(response: impl IntoResponse) -> Self {
+    pub(crate) fn new(response: impl IntoResponse) -> Self {
         Encoded(response.into_response(), PhantomData)
     }
 }
@@ -38,18 +38,18 @@ impl<T> IntoResponse for Encoded<T> {
 }
 
 /// Rows of the type `T`: all of them, or one page.
-pub(super) type List<T> = Encoded<Rows<T>>;
+pub(crate) type List<T> = Encoded<Rows<T>>;
 
 #[derive(JsonSchema)]
 #[schemars(untagged, inline)]
 #[expect(dead_code, reason = "lists are encoded row by row")]
-pub(super) enum Rows<T> {
+pub(crate) enum Rows<T> {
     All(Vec<T>),
     Page(Page<T>),
 }
 
 /// One of two responses.
-pub(super) enum Either<A, B> {
+pub(crate) enum Either<A, B> {
     Left(A),
     Right(B),
 }
@@ -64,7 +64,7 @@ impl<A: IntoResponse, B: IntoResponse> IntoResponse for Either<A, B> {
 }
 
 /// What a handler may return. A plain [`Response`] is not allowed, because it has no schema.
-pub(super) trait Output {
+pub(crate) trait Output {
     const SCHEMA: Describe;
 }
 
@@ -97,7 +97,7 @@ impl<A: Output, B: Output> Output for Either<A, B> {
 }
 
 /// The last argument of a handler, which is the only one that can read the body.
-pub(super) trait Input<const READS_BODY: bool> {
+pub(crate) trait Input<const READS_BODY: bool> {
     const SCHEMA: Describe;
 }
 
@@ -109,8 +109,16 @@ impl<T: JsonSchema> Input<true> for Body<T> {
     const SCHEMA: Describe = Json::<T>::SCHEMA;
 }
 
+impl<E, T: JsonSchema> Input<true> for WithSchema<E, T> {
+    const SCHEMA: Describe = Json::<T>::SCHEMA;
+}
+
+impl Input<true> for NoBody {
+    const SCHEMA: Describe = |_| None;
+}
+
 /// A handler with the arguments `Args`.
-pub(super) trait Described<Args, const READS_BODY: bool> {
+pub(crate) trait Described<Args, const READS_BODY: bool> {
     fn signature(&self) -> Signature;
 }
 

@@ -4,7 +4,7 @@ use isthmus_api::stats::{MessageStats, QueueLengths, RateDetails};
 use time::{Duration, OffsetDateTime};
 
 /// `values` and `details` are indexed like [`crate::mirror::QUEUE_SERIES`].
-pub(super) fn lengths(values: &[u64], details: impl Fn(usize) -> RateDetails) -> QueueLengths {
+pub(crate) fn lengths(values: &[u64], details: impl Fn(usize) -> RateDetails) -> QueueLengths {
     QueueLengths {
         messages: values[0],
         messages_details: details(0),
@@ -16,7 +16,7 @@ pub(super) fn lengths(values: &[u64], details: impl Fn(usize) -> RateDetails) ->
 }
 
 /// The counters that follow the [`lengths`]. As in RabbitMQ, there are none until one is above 0.
-pub(super) fn message_stats(
+pub(crate) fn message_stats(
     values: &[u64],
     details: impl Fn(usize) -> RateDetails,
 ) -> Option<MessageStats> {
@@ -47,7 +47,7 @@ pub(super) fn message_stats(
 }
 
 /// A time in milliseconds since 1970 as RFC 3339 writes it.
-pub(super) fn time_text(ms: u64) -> String {
+pub(crate) fn time_text(ms: u64) -> String {
     let since = Duration::milliseconds(i64::try_from(ms).unwrap_or(i64::MAX));
     let at = OffsetDateTime::UNIX_EPOCH.saturating_add(since);
     let (hour, minute, second, ms) = at.to_hms_milli();

@@ -10,15 +10,15 @@ use crate::erased;
 /// Exchanges, queues, bindings and policies of one moment. The broker's core shares them in next to
 /// no time, however many there are; readers use their own threads.
 #[derive(Clone)]
-pub(super) struct View {
-    pub(super) topology: Topology,
-    pub(super) policies: Policies,
-    pub(super) settings: Settings,
+pub(crate) struct View {
+    pub(crate) topology: Topology,
+    pub(crate) policies: Policies,
+    pub(crate) settings: Settings,
 }
 
 impl Api {
     /// What exists now.
-    pub(super) async fn view(&self) -> Result<View, ApiError> {
+    pub(crate) async fn view(&self) -> Result<View, ApiError> {
         self.inspect(|leader| View {
             topology: leader.dispatcher().topology().clone(),
             policies: leader.dispatcher().policies().clone(),
@@ -30,7 +30,7 @@ impl Api {
 
 /// Runs what may take milliseconds where it holds up no other request. Long loops in it count
 /// their steps ([`crate::pace`]).
-pub(super) async fn spawn_blocking<T: Send + 'static>(
+pub(crate) async fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     erased::spawn_blocking(work).await.ok_or(ApiError::Unavailable)
@@ -38,7 +38,7 @@ pub(super) async fn spawn_blocking<T: Send + 'static>(
 
 impl View {
     /// What the policies of an object say together. Of two numbers the smaller holds.
-    pub(super) fn definition(&self, vhost: &str, policies: &Effective) -> Object {
+    pub(crate) fn definition(&self, vhost: &str, policies: &Effective) -> Object {
         let (policy, operator) = policies.names();
         let named = [(SettingKind::Policy, policy), (SettingKind::OperatorPolicy, operator)];
         let mut joined = Object::new();

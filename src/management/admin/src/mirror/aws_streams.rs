@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use isthmus_api::aws::{ShardUsage, StreamSource};
 use isthmus_api::firehose::{DeliveryCounts, DeliveryReading};
+use isthmus_model::now_ms;
 
 use super::histories::{Histories, Name};
-use super::now_ms;
 use super::track::Point;
 use crate::pace;
 

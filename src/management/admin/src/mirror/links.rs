@@ -49,7 +49,7 @@ impl Used {
     }
 }
 
-/// See the module's documentation.
+/// The recently used links, with their rates.
 #[derive(Debug, Default)]
 pub(crate) struct RecentLinks {
     pub(crate) used: IdMap<Link, Used>,

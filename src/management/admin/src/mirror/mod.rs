@@ -22,13 +22,13 @@ mod track;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use isthmus_api::aws::{StreamSource, TopicSource};
 use isthmus_api::field;
 use isthmus_api::stats::{MessageStats, QueueLengths};
 use isthmus_broker::{Broker, Leader, QueueCounters, QueueStats};
-use isthmus_model::{QueueId, SessionId, unix_ms};
+use isthmus_model::{QueueId, SessionId, now_ms};
 
 pub(crate) use self::aws_streams::{
     ACTIVE_MS, DATA_STREAM_SERIES, DELIVERY_STREAM_SERIES, StreamHistories,
@@ -113,11 +113,6 @@ pub(crate) type TotalTrack = Track<{ TOTAL_SERIES.len() }>;
 /// The messages received and delivered, for each of [`PROTOCOLS`].
 pub(crate) type TrafficTrack = Track<{ 2 * PROTOCOLS.len() }>;
 
-/// Milliseconds since 1970.
-pub(crate) fn now_ms() -> u64 {
-    unix_ms(SystemTime::now())
-}
-
 pub(crate) fn queue_point(at_ms: u64, stats: &QueueStats) -> QueuePoint {
     let QueueStats { ready, unacked, counters, .. } = *stats;
     let QueueCounters { delivered, delivered_settled, fetched, fetched_settled, .. } = counters;
@@ -143,7 +138,7 @@ pub(crate) fn queue_point(at_ms: u64, stats: &QueueStats) -> QueuePoint {
 /// A time in milliseconds, and what the counts were.
 type Reading = (u64, [u64; 2]);
 
-/// See the module's documentation.
+/// A copy of the broker's statistics, with their history.
 #[derive(Default)]
 pub(crate) struct Mirror {
     queues: Arc<tokio::sync::Mutex<Queues>>,
@@ -269,7 +264,7 @@ impl Mirror {
             }
             while let Some(mirror) = ticks.next().await {
                 let now =
-                    erased::inspect(broker, |leader| leader.dispatcher().counters().published)
+                    erased::inspect(&broker, |leader| leader.dispatcher().counters().published)
                         .await;
                 // The core's counters restart with each term.
                 if now.is_none() || now < published {

@@ -6,13 +6,12 @@ use std::time::Instant;
 
 use isthmus_api::stats::RateDetails;
 use isthmus_broker::{Broker, QueueStats, Topology, Watch};
-use isthmus_model::{IdMap, IdSet, QueueId};
+use isthmus_model::{IdMap, IdSet, QueueId, now_ms};
 
 use super::order::{Order, Placed, QueueFlags, QueueSummary, Wanted};
 use super::recent::{Recent, Room};
-use super::{PERIOD, QUEUE_SERIES, QueuePoint, Ranges, is_count, now_ms, queue_point};
-use crate::erased;
-use crate::pace;
+use super::{PERIOD, QUEUE_SERIES, QueuePoint, Ranges, is_count, queue_point};
+use crate::{erased, pace};
 
 /// Queues that are taken over in one turn of the core: a few hundred microseconds of work.
 const SLICE: usize = 500;

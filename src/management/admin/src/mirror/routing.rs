@@ -6,16 +6,14 @@ use std::sync::Arc;
 use isthmus_api::aws::{TopicMetrics, TopicSource};
 use isthmus_api::bridges::BridgeReading;
 use isthmus_broker::{Broker, Leader, Links, Named, Stop};
-use isthmus_model::{Destination, SettingKey, SettingKind};
+use isthmus_model::{Destination, SettingKey, SettingKind, now_ms};
 
 use super::aws_streams::StreamHistories;
 use super::histories::{Histories, Name};
 use super::links::RecentLinks;
-use super::now_ms;
 use super::sources::{BridgeEnd, BridgeSource};
 use super::track::Point;
-use crate::erased;
-use crate::pace;
+use crate::{erased, pace};
 
 pub(crate) const EXCHANGE_SERIES: [&str; 2] = ["publish_in", "publish_out"];
 pub(crate) const TOPIC_SERIES: [&str; 3] = ["publish", "deliver", "fail"];
@@ -34,7 +32,7 @@ pub(crate) struct Bridge {
     pub(crate) ends: Option<Arc<[BridgeEnd; 2]>>,
 }
 
-/// See the module's documentation.
+/// The statistics of exchanges, topics, bridges and links.
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     pub(crate) exchanges: Histories<{ EXCHANGE_SERIES.len() }>,

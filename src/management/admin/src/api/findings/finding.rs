@@ -3,31 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) use isthmus_api::health::FindingSeverity as Severity;
+pub(crate) use isthmus_api::health::FindingSeverity as Severity;
 
 /// The usual grace period: long enough for a client to reconnect.
-pub(super) const GRACE: Duration = Duration::from_secs(10);
+pub(crate) const GRACE: Duration = Duration::from_secs(10);
 
 macro_rules! kinds {
     ($($kind:ident $name:literal $severity:ident,)*) => {
         /// Findings of equal severity are listed in this order.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub(super) enum Kind {
+        pub(crate) enum Kind {
             $($kind,)*
         }
 
         impl Kind {
-            pub(super) const ALL: &[Kind] = &[$(Kind::$kind,)*];
+            pub(crate) const ALL: &[Kind] = &[$(Kind::$kind,)*];
 
             /// Its name in the API and in metrics.
-            pub(super) fn name(self) -> &'static str {
+            pub(crate) fn name(self) -> &'static str {
                 match self {
                     $(Kind::$kind => $name,)*
                 }
             }
 
             /// Its usual severity.
-            pub(super) fn severity(self) -> Severity {
+            pub(crate) fn severity(self) -> Severity {
                 match self {
                     $(Kind::$kind => Severity::$severity,)*
                 }
@@ -108,11 +108,11 @@ kinds! {
 }
 
 /// A virtual host, and a name in it.
-pub(super) type Name = (Arc<str>, Arc<str>);
+pub(crate) type Name = (Arc<str>, Arc<str>);
 
 /// What a finding is about. This decides who may see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum About {
+pub(crate) enum About {
     /// Something that stops the clients of every virtual host.
     Broker,
     /// A node by its name, or the leader.
@@ -142,23 +142,23 @@ pub(super) enum About {
 
 /// Something that an operator should know.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Finding {
-    pub(super) kind: Kind,
-    pub(super) severity: Severity,
-    pub(super) about: About,
+pub(crate) struct Finding {
+    pub(crate) kind: Kind,
+    pub(crate) severity: Severity,
+    pub(crate) about: About,
     /// Other objects whose pages show it.
-    pub(super) related: Vec<About>,
-    pub(super) title: String,
-    pub(super) reason: String,
+    pub(crate) related: Vec<About>,
+    pub(crate) title: String,
+    pub(crate) reason: String,
     /// Follows the reason for administrators: it may name an endpoint that holds a secret.
-    pub(super) detail: Option<String>,
-    pub(super) advice: &'static str,
+    pub(crate) detail: Option<String>,
+    pub(crate) advice: &'static str,
     /// How long the condition must hold before it is reported.
-    pub(super) grace: Duration,
+    pub(crate) grace: Duration,
 }
 
 impl Finding {
-    pub(super) fn new(
+    pub(crate) fn new(
         kind: Kind,
         about: About,
         title: impl Into<String>,
@@ -178,12 +178,12 @@ impl Finding {
         }
     }
 
-    pub(super) fn after(self, grace: Duration) -> Finding {
+    pub(crate) fn after(self, grace: Duration) -> Finding {
         Finding { grace, ..self }
     }
 
     /// The finding with another severity, if `condition` holds.
-    pub(super) fn graded(self, severity: Severity, condition: bool) -> Finding {
+    pub(crate) fn graded(self, severity: Severity, condition: bool) -> Finding {
         if condition { Finding { severity, ..self } } else { self }
     }
 }

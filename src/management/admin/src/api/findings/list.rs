@@ -9,16 +9,17 @@ use axum::extract::{Query, State};
 use isthmus_api::health::{self, FindingList, FindingSubject};
 use serde::Deserialize;
 
-use super::super::caller::{Caller, Tag};
-use super::super::{ApiError, ApiState, vhosts};
 use super::finding::{About, Finding, Kind};
+use crate::api::caller::{Caller, Tag};
+use crate::api::{ApiError, ApiState};
+use crate::resources::vhosts;
 
 /// The most findings of one kind in a response.
 const LISTED_MAX: usize = 10;
 
 /// The object whose findings are wanted. What is not given matches everything.
 #[derive(Deserialize)]
-pub(in crate::api) struct Filter {
+pub(crate) struct Filter {
     kind: Option<String>,
     vhost: Option<String>,
     name: Option<String>,
@@ -117,7 +118,7 @@ fn subject(about: &About) -> FindingSubject {
     }
 }
 
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(api): ApiState,
     caller: Caller,
     filter: Result<Query<Filter>, QueryRejection>,

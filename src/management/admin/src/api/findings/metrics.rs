@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use isthmus_api::federation::LinkState;
 
-use super::super::Api;
 use super::finding::Kind;
+use crate::api::Api;
 use crate::metrics::{Page, Type};
 
 impl Api {

@@ -2,45 +2,31 @@
 //!
 //! The leader evaluates it every few seconds. The console and `isthmus status` read the result from
 //! `/api/findings`, and the alert rules and the dashboard from `/metrics`, so all of them agree.
-//! Each subject has a module, which keeps what it needs from earlier evaluations.
+//! Each resource has its own checks, which keep what they need from earlier evaluations.
 
-mod bridges;
-mod buffer_policies;
-mod cluster;
-mod dead_letters;
-mod downstreams;
-mod encryption;
-mod federation;
-mod finding;
-mod firehose;
-mod kinesis;
-mod list;
+pub(crate) mod finding;
+pub(super) mod list;
 mod metrics;
-mod node;
-mod queries;
-mod queue_rules;
-mod queues;
-mod security;
-mod sns;
-mod streams;
-mod traffic;
-mod trend;
-mod words;
+pub(crate) mod trend;
+pub(crate) mod words;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use isthmus_model::now_ms;
 
-pub use self::encryption::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::finding::{About, Finding, Kind, Name};
-pub(super) use self::list::list;
+pub(crate) use self::list::list;
 use super::aws_streams::Usage;
-use super::federation::{buffers, links};
 use super::view::{View, spawn_blocking};
-use super::{Api, ApiError, nodes};
-use crate::mirror::now_ms;
+use super::{Api, ApiError};
+use crate::resources::cluster::{self, nodes};
+use crate::resources::federation::{self, buffers, links};
+use crate::resources::{
+    bridges, encryption, firehose, kinesis, overview, policies, queries, queues, sns, streams,
+};
 
 /// The time between evaluations while nobody asks.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -54,11 +40,11 @@ const SHARED: Duration = Duration::from_secs(2);
 
 /// The state of the health model.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(crate) struct Watch {
     /// Locked during an evaluation.
     state: tokio::sync::Mutex<State>,
     latest: parking_lot::Mutex<Arc<Report>>,
-    mqtt_exchange: OnceLock<String>,
+    pub(crate) mqtt_exchange: OnceLock<String>,
 }
 
 #[derive(Debug, Default)]
@@ -66,17 +52,17 @@ struct State {
     evaluated_at: Option<Instant>,
     requested_at: Option<Instant>,
     onsets: Onsets,
-    node: node::Checks,
-    encryption: encryption::Checks,
-    queues: queues::Checks,
-    bridges: bridges::Checks,
-    downstreams: downstreams::Checks,
-    sns: sns::Checks,
-    kinesis: kinesis::Checks,
-    firehose: firehose::Checks,
-    queries: queries::Checks,
-    streams: streams::Checks,
-    traffic: traffic::Checks,
+    node: cluster::node_findings::Checks,
+    encryption: encryption::findings::Checks,
+    queues: queues::findings::Checks,
+    bridges: bridges::findings::Checks,
+    downstreams: federation::downstream_findings::Checks,
+    sns: sns::findings::Checks,
+    kinesis: kinesis::findings::Checks,
+    firehose: firehose::findings::Checks,
+    queries: queries::findings::Checks,
+    streams: streams::findings::Checks,
+    traffic: overview::findings::Checks,
 }
 
 /// The result of an evaluation.
@@ -84,9 +70,9 @@ struct State {
 struct Report {
     /// The most severe first, each with its onset in milliseconds since 1970.
     findings: Vec<(Finding, u64)>,
-    bridges: bridges::Totals,
-    deliveries: firehose::Totals,
-    links: federation::Totals,
+    bridges: bridges::findings::Totals,
+    deliveries: firehose::findings::Totals,
+    links: federation::findings::Totals,
 }
 
 /// Since when each condition has held without interruption.
@@ -113,7 +99,7 @@ impl Onsets {
 
 impl Watch {
     /// Makes the next request evaluate the model again.
-    pub(super) async fn reset(&self) {
+    pub(crate) async fn reset(&self) {
         self.state.lock().await.requested_at = None;
     }
 
@@ -184,15 +170,15 @@ impl Api {
             (snapshot, crate::process::ProcessUsage::read(), deliveries)
         })
         .await?;
-        let all_bridges = super::bridges::summaries(self).await?;
+        let all_bridges = bridges::summaries(self).await?;
         let Usage { shards, deliveries: delivery_streams } = self.stream_usage(None).await?;
-        let all_queries = super::queries::of_vhosts(self, |_| true).await.unwrap_or_default();
+        let all_queries = queries::of_vhosts(self, |_| true).await.unwrap_or_default();
         let members = nodes::members(self).await;
         let now = Instant::now();
 
         let mut found = state.node.check(&snapshot, &usage, now);
-        found.extend(cluster::check(&members));
-        found.extend(security::check(self, &snapshot));
+        found.extend(cluster::findings::check(&members));
+        found.extend(cluster::security_findings::check(self, &snapshot));
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(state.queries.check(&all_queries, now));
@@ -202,7 +188,7 @@ impl Api {
         found.extend(state.kinesis.check_blocking(shards, view.topology.clone(), now).await?);
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
-        let mut roles = bridges::queue_roles(&all_bridges);
+        let mut roles = bridges::findings::queue_roles(&all_bridges);
         let bridged = roles.bridge_sources.iter().cloned().collect();
         let (of_links, links) = self.check_federation(state, view.clone(), bridged, now).await?;
         found.extend(of_links);
@@ -210,8 +196,10 @@ impl Api {
         found.extend(state.queues.check(self, view, roles, now).await?);
 
         let findings = state.onsets.confirm(found, now);
-        let (bridges, deliveries) =
-            (bridges::Totals::of(&all_bridges), firehose::Totals::of(&delivery_streams));
+        let (bridges, deliveries) = (
+            bridges::findings::Totals::of(&all_bridges),
+            firehose::findings::Totals::of(&delivery_streams),
+        );
         Ok(Report { findings, bridges, deliveries, links })
     }
 
@@ -221,18 +209,18 @@ impl Api {
         view: View,
         bridge_sources: Vec<Name>,
         now: Instant,
-    ) -> Result<(Vec<Finding>, federation::Totals), ApiError> {
+    ) -> Result<(Vec<Finding>, federation::findings::Totals), ApiError> {
         let links = links::all(self).await?;
         let buffers = buffers::all(self, view.topology.clone(), None).await?;
         let mut downstreams = std::mem::take(&mut state.downstreams);
         let (downstreams, result) = spawn_blocking(move || {
-            let mut found = federation::check(&links, &view.settings, now_ms());
+            let mut found = federation::findings::check(&links, &view.settings, now_ms());
             found.extend(downstreams.check(&buffers, &view.policies, now));
             let names =
                 buffers.iter().map(|one| (Arc::clone(&one.vhost), Arc::clone(&one.entry.def.name)));
-            found.extend(buffer_policies::check(&view, names.chain(bridge_sources)));
+            found.extend(policies::findings::check(&view, names.chain(bridge_sources)));
             let buffered = buffers.iter().map(|buffer| buffer.stats.ready).sum();
-            (downstreams, (found, federation::Totals::of(&links, buffered)))
+            (downstreams, (found, federation::findings::Totals::of(&links, buffered)))
         })
         .await?;
         state.downstreams = downstreams;
@@ -244,8 +232,8 @@ impl Api {
 mod tests {
     use serde_json::json;
 
-    use super::super::tests::World;
     use super::*;
+    use crate::api::tests::World;
 
     #[tokio::test]
     async fn requests_share_an_evaluation() {

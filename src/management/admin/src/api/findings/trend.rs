@@ -10,13 +10,13 @@ const BACKLOG_RATE_MIN: f64 = 1.0;
 
 /// How fast a value has grown in the last two windows. One burst is not a trend.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Growth {
+pub(crate) struct Growth {
     start: Option<(Instant, f64)>,
     rates: [f64; 2],
 }
 
 impl Growth {
-    pub(super) fn observe(&mut self, value: f64, window: Duration, now: Instant) {
+    pub(crate) fn observe(&mut self, value: f64, window: Duration, now: Instant) {
         let (at, before) = *self.start.get_or_insert((now, value));
         let elapsed = now.duration_since(at);
         if elapsed >= window {
@@ -26,12 +26,12 @@ impl Growth {
     }
 
     /// The lower of the two rates, per second, if it is at least `min`.
-    pub(super) fn rate(&self, min: f64) -> Option<f64> {
+    pub(crate) fn rate(&self, min: f64) -> Option<f64> {
         Some(self.rates[0].min(self.rates[1])).filter(|rate| *rate >= min)
     }
 
     /// Observes a backlog, and returns its rate if it keeps growing.
-    pub(super) fn of_backlog(&mut self, messages: u64, now: Instant) -> Option<f64> {
+    pub(crate) fn of_backlog(&mut self, messages: u64, now: Instant) -> Option<f64> {
         if messages == 0 {
             *self = Growth::default();
         }
@@ -42,7 +42,7 @@ impl Growth {
 
 /// The recent increase of a counter.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Increase {
+pub(crate) struct Increase {
     total: u64,
     count: u64,
     last_at: Option<Instant>,
@@ -50,7 +50,7 @@ pub(super) struct Increase {
 
 impl Increase {
     /// Returns by how much `total` has grown since it last stood still for the time `memory`.
-    pub(super) fn observe(&mut self, total: u64, memory: Duration, now: Instant) -> u64 {
+    pub(crate) fn observe(&mut self, total: u64, memory: Duration, now: Instant) -> u64 {
         if !self.is_within(memory, now) {
             self.count = 0;
         }
@@ -64,11 +64,11 @@ impl Increase {
     }
 
     /// Whether it has grown within `time`.
-    pub(super) fn is_within(&self, time: Duration, now: Instant) -> bool {
+    pub(crate) fn is_within(&self, time: Duration, now: Instant) -> bool {
         self.last_at.is_some_and(|at| now.duration_since(at) < time)
     }
 
-    pub(super) fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.total
     }
 }

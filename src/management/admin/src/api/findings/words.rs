@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// A count with its noun, such as `1,200 messages`.
-pub(super) fn counted(count: u64, noun: &str) -> String {
+pub(crate) fn counted(count: u64, noun: &str) -> String {
     let mut digits = count.to_string();
     for at in (1..digits.len()).rev().skip(2).step_by(3) {
         digits.insert(at, ',');
@@ -12,17 +12,17 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
 }
 
 /// The same as the subject of a sentence, such as `1 message is`.
-pub(super) fn messages(count: u64, singular: &str, plural: &str) -> String {
+pub(crate) fn messages(count: u64, singular: &str, plural: &str) -> String {
     format!("{} {}", counted(count, "message"), if count == 1 { singular } else { plural })
 }
 
 /// The reason of a finding about a growing backlog.
-pub(super) fn growing(rate: f64, backlog: u64) -> String {
+pub(crate) fn growing(rate: f64, backlog: u64) -> String {
     let (decimals, waiting) = (usize::from(rate < 10.0), messages(backlog, "is", "are"));
     format!("The backlog is growing by {rate:.decimals$} messages/s; {waiting} waiting.")
 }
 
-pub(super) fn bytes(count: u64) -> String {
+pub(crate) fn bytes(count: u64) -> String {
     let (mut value, mut unit) = (count as f64, "B");
     for larger in ["KiB", "MiB", "GiB", "TiB"] {
         if value < 1024.0 {
@@ -34,7 +34,7 @@ pub(super) fn bytes(count: u64) -> String {
     format!("{value:.decimals$} {unit}")
 }
 
-pub(super) fn duration(time: Duration) -> String {
+pub(crate) fn duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..60 => counted(seconds, "second"),
         seconds @ 60..7_200 => counted(seconds / 60, "minute"),
@@ -44,7 +44,7 @@ pub(super) fn duration(time: Duration) -> String {
 }
 
 /// Somebody else's error as the end of a sentence. A remote peer decides how long it is.
-pub(super) fn quoted(error: &str) -> String {
+pub(crate) fn quoted(error: &str) -> String {
     const CHARS_MAX: usize = 300;
     match error.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", &error[..end]),

@@ -6,9 +6,9 @@ use isthmus_broker::DestinationStatistics;
 use isthmus_model::advisory::Target;
 use serde_json::{Map, Value, json};
 
-use super::super::view::spawn_blocking;
-use super::super::{Api, ApiError};
 use super::beans::{Inventory, destination_name};
+use crate::api::view::spawn_blocking;
+use crate::api::{Api, ApiError};
 
 /// What is the same for all virtual hosts. `/metrics` shows it without a login.
 pub(super) struct Node {

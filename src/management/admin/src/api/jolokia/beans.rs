@@ -10,12 +10,13 @@ use isthmus_broker::DestinationStatistics;
 use isthmus_model::advisory::Target;
 use serde_json::{Map, Value};
 
-use super::super::caller::Caller;
-use super::super::view::spawn_blocking;
-use super::super::{Api, ApiError, vhosts};
 use super::Failure;
 use super::attributes::{self, Node};
+use crate::api::caller::Caller;
+use crate::api::view::spawn_blocking;
+use crate::api::{Api, ApiError};
 use crate::jolokia_syntax::{ObjectName, Property};
+use crate::resources::vhosts;
 
 const ACTIVEMQ: &str = "org.apache.activemq";
 const ARTEMIS: &str = "org.apache.activemq.artemis";

@@ -15,6 +15,7 @@ use axum::http::{Method, Uri};
 use axum::routing::{any, get};
 use axum::{Json, Router};
 use isthmus_contract::jms::percent_decoded;
+use isthmus_model::now_ms;
 use serde_json::{Map, Value, json};
 
 use self::beans::Registry;
@@ -22,7 +23,6 @@ use self::operations::Options;
 use super::caller::Caller;
 use super::{Api, ApiError, ApiState};
 use crate::jolokia_syntax::request_of_path;
-use crate::mirror::now_ms;
 
 /// Where ActiveMQ and Artemis have their agents.
 const AGENTS: [&str; 2] = ["/api/jolokia", "/console/jolokia"];

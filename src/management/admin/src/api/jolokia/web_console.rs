@@ -9,9 +9,9 @@ use isthmus_broker::{DestinationStatistics, Destinations};
 use isthmus_model::CommandError;
 use isthmus_model::advisory::Target;
 
-use super::super::caller::Caller;
-use super::super::view::spawn_blocking;
-use super::super::{Api, ApiError, ApiState};
+use crate::api::caller::Caller;
+use crate::api::view::spawn_blocking;
+use crate::api::{Api, ApiError, ApiState};
 
 async fn destinations(api: &Api, caller: &Caller) -> Result<Destinations, ApiError> {
     let vhost = api.jms_vhost();

@@ -1,0 +1,51 @@
+//! Moves: the bridges with which `isthmus migrate` empties an old broker.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use isthmus_api::common::Unchecked;
+use isthmus_api::field;
+use isthmus_api::migrations::{MoveActionOptions, MoveStatus, StartMoveResult, StartMoves};
+use isthmus_model::CommandError;
+use serde_json::Value;
+
+use super::{check_listing, fields};
+use crate::api::body::Body;
+use crate::api::caller::Caller;
+use crate::api::{ApiError, ApiState};
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+) -> Result<Json<Vec<MoveStatus>>, ApiError> {
+    let vhost = vhost.as_ref().map(|vhost| vhost.as_str());
+    check_listing(&api, &caller, vhost).await?;
+    Ok(Json(api.bridges()?.migrations(vhost).await))
+}
+
+pub(super) async fn start(
+    State(api): ApiState,
+    caller: Caller,
+    Path(vhost): Path<String>,
+    body: Body<Unchecked<StartMoves>>,
+) -> Result<Json<Vec<StartMoveResult>>, ApiError> {
+    caller.must_manage(&api, &vhost).await?;
+    let operator = api.operator().await?;
+    let request = serde_json::from_value(fields(body)?.into())
+        .map_err(|error| CommandError::Invalid(error.to_string()))?;
+    Ok(Json(api.bridges()?.start_moves(&*caller.user, &operator, &vhost, request).await?))
+}
+
+pub(super) async fn act(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name, action)): Path<(String, String, String)>,
+    body: Body<Unchecked<MoveActionOptions>>,
+) -> Result<StatusCode, ApiError> {
+    caller.must_manage(&api, &vhost).await?;
+    let operator = api.operator().await?;
+    let force = fields(body)?.get(field!(MoveActionOptions, force)) == Some(&Value::Bool(true));
+    api.bridges()?.act_on_move(&*caller.user, &operator, (&vhost, &name), &action, force).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,117 @@
+//! The routes that export and import definitions.
+
+mod form;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use isthmus_api::definitions::{DefinitionsDocument, ImportReport, LeftOut};
+use isthmus_definitions::Definitions;
+
+use crate::api::body::WithSchema;
+use crate::api::caller::{Caller, Tag};
+use crate::api::routes::{Route, table};
+use crate::api::signature::{Either, Encoded};
+use crate::api::{Api, ApiError, ApiState, request};
+
+pub(super) const ROUTES: &[Route] = table! {
+    get    "/api/all-configuration" administrator export "Export all definitions";
+    get    "/api/definitions" administrator export "Export all definitions";
+    post   "/api/definitions" administrator import "Import definitions";
+    get    "/api/definitions/{vhost}" administrator export_vhost "Export the definitions of a virtual host";
+    post   "/api/definitions/{vhost}" administrator import_vhost "Import definitions into a virtual host";
+};
+
+impl Api {
+    /// The broker's definitions. Within a request, its user is the author of changes.
+    ///
+    /// # Errors
+    /// If the broker has not started.
+    pub fn definitions(&self) -> Result<Definitions, ApiError> {
+        Ok(Definitions {
+            broker: self.broker()?.clone(),
+            directory: Arc::clone(&self.directory),
+            hashing: self.hashing.clone(),
+            settings_lock: Arc::clone(&self.changing),
+            aws: self.aws_definitions.get().cloned(),
+            author: request::author(),
+        })
+    }
+}
+
+async fn export(
+    State(api): ApiState,
+    caller: Caller,
+) -> Result<Encoded<DefinitionsDocument>, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    Ok(Encoded::new(Json(api.definitions()?.export(api.status.version()).await?)))
+}
+
+async fn export_vhost(
+    State(api): ApiState,
+    caller: Caller,
+    Path(vhost): Path<String>,
+) -> Result<Encoded<DefinitionsDocument>, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    caller.must_see(&api, &vhost).await?;
+    Ok(Encoded::new(Json(api.definitions()?.export_vhost(&vhost).await?)))
+}
+
+async fn import(
+    State(api): ApiState,
+    caller: Caller,
+    headers: HeaderMap,
+    WithSchema(body, _): WithSchema<Bytes, DefinitionsDocument>,
+) -> Result<ImportResponse, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    import_body(&api, &caller, None, &headers, &body).await
+}
+
+async fn import_vhost(
+    State(api): ApiState,
+    caller: Caller,
+    Path(vhost): Path<String>,
+    headers: HeaderMap,
+    WithSchema(body, _): WithSchema<Bytes, DefinitionsDocument>,
+) -> Result<ImportResponse, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    caller.must_see(&api, &vhost).await?;
+    import_body(&api, &caller, Some(vhost), &headers, &body).await
+}
+
+async fn import_body(
+    api: &Api,
+    caller: &Caller,
+    vhost: Option<String>,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<ImportResponse, ApiError> {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let document = form::from_request(content_type, body)?;
+    let (definitions, shown) = (api.definitions()?, vhost.clone());
+    // In a task of its own, so that it completes even if the client disconnects.
+    let user = Arc::clone(&caller.user);
+    let importing = request::spawn(async move {
+        definitions.apply(definitions.plan(document, vhost).await?.on_behalf_of(user)).await
+    });
+    let left_out = importing.await.map_err(|_| ApiError::Unavailable)??;
+    let (user, vhost) = (caller.user.name(), shown);
+    tracing::info!(%user, vhost, left_out = left_out.len(), "definitions imported");
+    Ok(import_response(left_out))
+}
+
+pub(crate) type ImportResponse = Either<StatusCode, Json<ImportReport>>;
+
+/// 204 if everything was imported, otherwise 200 and what was skipped.
+pub(crate) fn import_response(left_out: Vec<LeftOut>) -> ImportResponse {
+    if left_out.is_empty() {
+        Either::Left(StatusCode::NO_CONTENT)
+    } else {
+        Either::Right(Json(ImportReport { left_out }))
+    }
+}

@@ -1,0 +1,113 @@
+//! Upstreams and upstream sets. Each is a parameter, stored with the user who defined it.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use isthmus_broker::Settings;
+use isthmus_definitions::objects::parameter::{
+    EXTERNAL_OWNER, OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE,
+};
+use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
+
+use crate::api::caller::{Caller, Tag};
+use crate::api::{Api, ApiError, ApiState};
+
+/// A stored upstream.
+pub(crate) struct Upstream<'s> {
+    pub(crate) vhost: &'s Arc<str>,
+    pub(crate) name: &'s str,
+    table: &'s Table,
+}
+
+impl Upstream<'_> {
+    /// `None` after an import; its links are paused then.
+    pub(crate) fn owner(&self) -> Option<&str> {
+        owner(self.table)
+    }
+
+    /// Its URIs as they were written, with credentials.
+    pub(super) fn uris(&self) -> Vec<&str> {
+        let Some(Value::Map(value)) = self.table.get(VALUE) else { return Vec::new() };
+        match value.get("uri") {
+            Some(Value::List(uris)) => uris.iter().filter_map(Value::as_str).collect(),
+            one => one.and_then(Value::as_str).into_iter().collect(),
+        }
+    }
+}
+
+pub(super) fn all(settings: &Settings) -> impl Iterator<Item = Upstream<'_>> {
+    settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
+        let (component, name) = key.component_and_name()?;
+        (component == UPSTREAM_COMPONENT).then(|| Upstream { vhost: &key.vhost, name, table })
+    })
+}
+
+fn owner(table: &Table) -> Option<&str> {
+    table.get(OWNER).or_else(|| table.get(EXTERNAL_OWNER))?.as_str()
+}
+
+/// Refuses a caller who is trusted less than the owner.
+fn check_owner(api: &Api, caller: &Caller, stored: Option<&Table>) -> Result<(), ApiError> {
+    let is_administrator = |name: &str| {
+        let user = isthmus_auth::Internal::without_login(&api.directory, name);
+        user.tags().iter().any(|tag| tag == Tag::Administrator.name())
+    };
+    // Only administrators can be external owners.
+    let is_protected = stored.is_some_and(|table| {
+        table.get(EXTERNAL_OWNER).is_some() || owner(table).is_some_and(is_administrator)
+    });
+    if is_protected && !caller.is(Tag::Administrator) {
+        let text = "only administrators may change an administrator's upstream or upstream set";
+        return Err(CommandError::Refused(text.to_owned()).into());
+    }
+    Ok(())
+}
+
+/// Defines an upstream or a set, and makes `caller` its owner: 201 if it is new.
+pub(crate) async fn put(
+    api: &Api,
+    caller: &Caller,
+    (component, key): (&str, SettingKey),
+    value: Value,
+) -> Result<StatusCode, ApiError> {
+    if component == UPSTREAM_SET_COMPONENT {
+        api.definitions()?.check_upstream_set_author(&*caller.user, &key.vhost)?;
+    }
+    let table = api.federation()?.parameter(&*caller.user, &key.vhost, component, value)?;
+    let replace = |before: Option<&Table>| check_owner(api, caller, before).map(|()| Some(table));
+    let was_there = api.change(key, replace).await?;
+    Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
+}
+
+pub(crate) async fn delete(
+    api: &Api,
+    caller: &Caller,
+    key: SettingKey,
+) -> Result<StatusCode, ApiError> {
+    let remove = |before: Option<&Table>| {
+        check_owner(api, caller, Some(before.ok_or(ApiError::NotFound)?)).map(|()| None)
+    };
+    api.change(key, remove).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Makes `caller` the owner of an upstream that has none.
+pub(super) async fn resume(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    caller.must_manage(&api, &vhost).await?;
+    let federation = api.federation()?;
+    let take_over = |before: Option<&Table>| {
+        let before = before.ok_or(ApiError::NotFound)?;
+        if owner(before).is_some() {
+            return Ok(Some(before.clone()));
+        }
+        let value = before.get(VALUE).cloned().unwrap_or(Value::Null);
+        Ok(Some(federation.parameter(&*caller.user, &vhost, UPSTREAM_COMPONENT, value)?))
+    };
+    api.change(SettingKey::parameter(&vhost, UPSTREAM_COMPONENT, &name), take_over).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,170 @@
+//! Delivery streams. A problem is reported for the delivery stream, and not for its source.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use isthmus_api::firehose::DeliveryReading;
+
+use crate::api::findings::finding::{About, Finding, GRACE, Kind, Name, Severity};
+use crate::api::findings::trend::Increase;
+use crate::api::findings::words::{counted, duration, quoted};
+
+/// How long error records and lost records are reported.
+const MEMORY: Duration = Duration::from_secs(15 * 60);
+
+/// A failure that outlasts this is unlikely to pass by itself.
+const URGENT_AFTER_MS: u64 = 300_000;
+
+/// A record may wait this much longer than the buffer interval: for the delivery before its own.
+const SLACK_SECONDS: u64 = 300;
+
+/// Error records and lost records, by delivery stream.
+#[derive(Debug, Default)]
+pub(crate) struct Checks(HashMap<Name, [Increase; 2]>);
+
+impl Checks {
+    pub(crate) fn check(
+        &mut self,
+        all: &[DeliveryReading],
+        is_paused_after_restore: bool,
+        (now, now_ms): (Instant, u64),
+    ) -> Vec<Finding> {
+        let mut before = std::mem::take(&mut self.0);
+        let mut found = Vec::new();
+        for one in all {
+            let [mut errors, mut lost] = before.remove(&one.full_name()).unwrap_or_default();
+            found.extend(overtaken(one, lost.observe(one.counts.lost, MEMORY, now)));
+            // The pause after a restore has its own finding.
+            if !is_paused_after_restore {
+                found.extend(failing(one, now_ms).or_else(|| behind(one)));
+            }
+            found.extend(error_records(one, errors.observe(one.counts.error_records, MEMORY, now)));
+            self.0.insert(one.full_name(), [errors, lost]);
+        }
+        found
+    }
+}
+
+fn finding(
+    of: &DeliveryReading,
+    kind: Kind,
+    what: &str,
+    reason: String,
+    advice: &'static str,
+) -> Finding {
+    let (name, title) = (of.full_name(), format!("Delivery stream {} {what}", of.name));
+    let source = of.source.as_deref().map(|source| (name.0.clone(), source.into()));
+    let related = source.map(About::DataStream).into_iter().collect();
+    Finding { related, ..Finding::new(kind, About::DeliveryStream(name), title, reason, advice) }
+}
+
+fn last_error(of: &DeliveryReading) -> String {
+    of.last_error
+        .as_ref()
+        .map(|error| format!(" Last error: {}", quoted(error)))
+        .unwrap_or_default()
+}
+
+fn waiting(of: &DeliveryReading) -> String {
+    let age = duration(Duration::from_secs(of.oldest_seconds.unwrap_or(0)));
+    format!("It lags by {}; the oldest has waited for {age}.", counted(of.lag, "record"))
+}
+
+fn overtaken(of: &DeliveryReading, lost: u64) -> Option<Finding> {
+    let advice = "Fix or speed up the destination, or raise the retention of the source.";
+    if lost > 0 {
+        let reason = format!("Retention removed {} before delivery.", counted(lost, "record"));
+        return Some(finding(of, Kind::DeliveryOvertaken, "has lost records", reason, advice));
+    }
+    let (age, retention) = of.oldest_seconds.zip(of.retention_seconds)?;
+    (age >= retention - retention / 10).then(|| {
+        let kept = duration(Duration::from_secs(retention));
+        let reason = format!("{} Its source keeps records for {kept}.", waiting(of));
+        finding(of, Kind::DeliveryOvertaken, "is about to lose records", reason, advice)
+    })
+}
+
+fn failing(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
+    let is_long = now_ms.saturating_sub(of.failing_since?) >= URGENT_AFTER_MS;
+    let reason = format!("It lags by {}.{}", counted(of.lag, "record"), last_error(of));
+    let advice = "Check the destination and its credentials. The delivery stream keeps retrying.";
+    let found = finding(of, Kind::DeliveryFailing, "is failing", reason, advice);
+    Some(found.after(GRACE).graded(Severity::Urgent, is_long))
+}
+
+fn behind(of: &DeliveryReading) -> Option<Finding> {
+    (of.oldest_seconds? > of.buffer_seconds + SLACK_SECONDS).then(|| {
+        let advice = "Check the speed of the destination and of any Lambda function, or raise the \
+                      buffer size.";
+        finding(of, Kind::DeliveryBehind, "is behind", waiting(of), advice).after(GRACE)
+    })
+}
+
+fn error_records(of: &DeliveryReading, count: u64) -> Option<Finding> {
+    (count > 0).then(|| {
+        let count = counted(count, "record");
+        let reason = format!("{count} went to the error output instead.{}", last_error(of));
+        let advice = "Read the error records under the error prefix in the S3 bucket, fix the \
+                      cause, and put them again.";
+        finding(of, Kind::DeliveryErrors, "could not deliver some records", reason, advice)
+    })
+}
+
+/// All delivery streams together, for `/metrics`, which shows no names.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) running: u64,
+    pub(crate) failing: u64,
+    pub(crate) lag: u64,
+    pub(crate) oldest_seconds: u64,
+}
+
+impl Totals {
+    pub(crate) fn of(all: &[DeliveryReading]) -> Totals {
+        let failing = all.iter().filter(|one| one.failing_since.is_some()).count() as u64;
+        Totals {
+            running: all.len() as u64 - failing,
+            failing,
+            lag: all.iter().map(|one| one.lag).sum(),
+            oldest_seconds: all.iter().filter_map(|one| one.oldest_seconds).max().unwrap_or(0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: u64 = 1_000_000;
+
+    /// The findings about a delivery stream that buffers for 15 minutes.
+    fn found(change: fn(&mut DeliveryReading)) -> Vec<(Kind, Severity)> {
+        let mut one = DeliveryReading {
+            buffer_seconds: 900,
+            retention_seconds: Some(86_400),
+            ..DeliveryReading::default()
+        };
+        change(&mut one);
+        let found = Checks::default().check(&[one], false, (Instant::now(), NOW_MS));
+        found.iter().map(|finding| (finding.kind, finding.severity)).collect()
+    }
+
+    #[test]
+    fn buffering_is_no_problem() {
+        assert_eq!(found(|one| (one.lag, one.oldest_seconds) = (50_000, Some(910))), []);
+    }
+
+    #[test]
+    fn each_problem_has_its_finding() {
+        use Kind::{DeliveryBehind, DeliveryErrors, DeliveryFailing, DeliveryOvertaken};
+        use Severity::{Urgent, Warning};
+        assert_eq!(found(|one| one.oldest_seconds = Some(1_300)), [(DeliveryBehind, Warning)]);
+        assert_eq!(found(|one| one.failing_since = Some(NOW_MS)), [(DeliveryFailing, Warning)]);
+        assert_eq!(
+            found(|one| (one.failing_since, one.oldest_seconds) = (Some(0), Some(80_000))),
+            [(DeliveryOvertaken, Urgent), (DeliveryFailing, Urgent)]
+        );
+        assert_eq!(found(|one| one.counts.lost = 1), [(DeliveryOvertaken, Urgent)]);
+        assert_eq!(found(|one| one.counts.error_records = 1), [(DeliveryErrors, Warning)]);
+    }
+}

@@ -1,0 +1,40 @@
+//! The metrics of each delivery stream.
+
+use std::sync::Arc;
+
+use isthmus_api::firehose::DeliveryReading;
+
+use crate::api::object_metrics::{Metric, Pieces, counter, family, gauge};
+use crate::metrics::Format;
+
+pub(crate) const GROUP: &str = "firehose_metrics";
+
+static METRICS: [Metric<DeliveryReading>; 10] = [
+    gauge("failing", "1 while deliveries fail", |d| d.failing_since.is_some().into()),
+    gauge("lag_records", "Records that are not delivered yet", |d| d.lag),
+    gauge("oldest_seconds", "Age of the oldest undelivered record", |d| {
+        d.oldest_seconds.unwrap_or(0)
+    }),
+    counter("received_records_total", "Records that have arrived", |d| d.counts.received),
+    counter("delivered_records_total", "Records delivered", |d| d.counts.delivered),
+    counter("delivered_bytes_total", "Bytes delivered", |d| d.counts.delivered_bytes),
+    counter("deliveries_total", "Objects written and requests sent", |d| d.counts.deliveries),
+    counter("failed_attempts_total", "Failed delivery attempts", |d| d.counts.failed_attempts),
+    counter("error_records_total", "Records written to the error output", |d| {
+        d.counts.error_records
+    }),
+    counter("lost_records_total", "Records removed by retention before delivery", |d| {
+        d.counts.lost
+    }),
+];
+
+/// Nothing if there are no delivery streams.
+pub(crate) fn pieces(format: Format, all: Vec<DeliveryReading>) -> Pieces {
+    let metrics = if all.is_empty() { &[] } else { &METRICS[..] };
+    let rows = Arc::new(all);
+    Box::new(metrics.iter().flat_map(move |metric| {
+        family(format, "isthmus_delivery_stream_", metric, &rows, |row| {
+            ([("vhost", &*row.vhost), ("delivery_stream", &*row.name)], row)
+        })
+    }))
+}

@@ -1,0 +1,569 @@
+//! Acting on messages of a queue: deleting, moving, copying them, and returning dead letters to where
+//! they died.
+//!
+//! A job takes the messages out in batches, as a consumer does, and the broker moves each batch in one
+//! log entry. So every message is in one place, whatever fails meanwhile; what cannot be moved goes back.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use isthmus_api::jobs::{
+    ActOnMessages, JobPreview, JobProgress, JobStatus, JobTask, MessageAction, SkippedMessages,
+};
+use isthmus_broker::Client;
+use isthmus_contract::{AttachMode, Command, Reply, TopologyChange};
+use isthmus_model::{
+    Annotations, Candidate, CommandError, Filter, Outcome, Sequence, Settlement, SharedFilter,
+};
+
+use super::jobs::Job;
+use super::publish;
+use super::scan::{Conditions, Place, Search, ranges};
+use crate::api::body::Body;
+use crate::api::caller::Caller;
+use crate::api::signature::Either;
+use crate::api::{Api, ApiError, ApiState};
+use crate::resources::streams;
+
+/// Messages that are taken out together.
+const BATCH: u32 = 100;
+
+/// The most sequences in a request.
+const SEQUENCES_MAX: usize = 10_000;
+
+/// Back into the queue, as if nothing had been.
+const UNTOUCHED: Outcome = Outcome::Modify { delivery_failed: false, undeliverable_here: false };
+
+/// Why a dead letter stays.
+const NO_WAY_BACK: &str = "they are not dead letters of another queue";
+
+/// What is done to which messages.
+#[derive(Debug)]
+struct Operation {
+    queue: Arc<str>,
+    action: MessageAction,
+    to: Option<Arc<str>>,
+    conditions: Arc<Conditions>,
+    /// The sequences of the messages.
+    within: Vec<Range<Sequence>>,
+    /// Queues that do not take them, and why.
+    closed: Mutex<BTreeMap<Arc<str>, String>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Nothing is left half done under these locks.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(super) async fn post(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, queue)): Path<(String, String)>,
+    body: Body<ActOnMessages>,
+) -> Result<Either<Json<JobPreview>, (StatusCode, Json<JobStatus>)>, ApiError> {
+    let request = body.0?;
+    let is_dry = request.dry_run;
+    let client = caller.client(&api, &vhost).await?;
+    streams::refuse(&api, &vhost, &queue, "acting on messages").await?;
+    let name: Arc<str> = queue.into();
+    let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
+    let ready = match client.ask(|token| Command::Topology { token, change }).await? {
+        Reply::Queue { ready, .. } => ready,
+        _ => 0,
+    };
+    let operation = Operation::new(&api, &vhost, Arc::clone(&name), request).await?;
+    if let Some(to) = &operation.to {
+        let change = TopologyChange::LookUpQueue { name: Arc::clone(to) };
+        client.ask(|token| Command::Topology { token, change }).await?;
+    }
+    if is_dry {
+        return Ok(Either::Left(Json(operation.preview(&client).await?)));
+    }
+    if operation.action == MessageAction::Copy {
+        publish::must_have_room(&api)?;
+    }
+    let (action, to) = (operation.action, operation.to.clone());
+    let task = JobTask { action, vhost, queue: name, to, messages: ready };
+    // Its own task: a client that disconnects does not end it half-way.
+    let job = api
+        .jobs
+        .start(caller.user.name(), task, |job| async move { operation.run(&client, &job).await })?;
+    job.response().await.map(Either::Right)
+}
+
+impl Operation {
+    async fn new(
+        api: &Api,
+        vhost: &str,
+        queue: Arc<str>,
+        request: ActOnMessages,
+    ) -> Result<Operation, ApiError> {
+        let ActOnMessages { action, to, sequences, selector, text, all, dry_run: _ } = request;
+        let needs_target = matches!(action, MessageAction::Move | MessageAction::Copy);
+        if needs_target != to.is_some() {
+            let why = if needs_target { "names no queue" } else { "goes with move and copy only" };
+            return Err(ApiError::Invalid(format!("to: it {why}")));
+        }
+        let encodings = api.broker()?.encodings();
+        let conditions = Conditions::new(selector.as_deref(), text.as_deref(), encodings)?;
+        if sequences.is_none() && conditions.are_none() && !all {
+            let why = "select the messages: `sequences`, `selector`, `text`, or `\"all\": true`";
+            return Err(ApiError::Invalid(why.to_owned()));
+        }
+        // What comes later is left alone: it could be what was moved, on its way back.
+        let (vhost, name) = (vhost.to_owned(), Arc::clone(&queue));
+        let end = api.inspect(move |leader| {
+            let dispatcher = leader.dispatcher();
+            let id = dispatcher.topology().queue(&vhost, &name).ok()?.id;
+            dispatcher.next_sequence(id)
+        });
+        let end = end.await?.ok_or(ApiError::NotFound)?;
+        let within = match sequences {
+            Some(sequences) if sequences.len() > SEQUENCES_MAX => {
+                let why = format!("sequences: more than {SEQUENCES_MAX}; use `selector` or `text`");
+                return Err(ApiError::Invalid(why));
+            }
+            Some(mut sequences) => {
+                sequences.retain(|sequence| *sequence < end);
+                ranges(sequences)
+            }
+            None => std::iter::once(0..end).collect(),
+        };
+        let (to, conditions, closed) = (to.map(Arc::from), Arc::new(conditions), Mutex::default());
+        Ok(Operation { queue, action, to, conditions, within, closed })
+    }
+
+    /// The queue that a message is for, with an empty name if it is deleted; `None` if nothing says.
+    fn goal(&self, annotations: Option<&Annotations>) -> Option<Arc<str>> {
+        match self.action {
+            MessageAction::Delete => Some("".into()),
+            MessageAction::Move | MessageAction::Copy => self.to.clone(),
+            MessageAction::Return => {
+                let mut deaths = annotations?.deaths.iter();
+                let death = deaths.find(|death| death.queue != self.queue)?;
+                Some(Arc::clone(&death.queue))
+            }
+        }
+    }
+
+    /// What would be done, as far as that can be found out in a moment.
+    async fn preview(self, client: &Client) -> Result<JobPreview, CommandError> {
+        let operation = Arc::new(self);
+        let look = Arc::new(Look::new(&operation, None, true));
+        let filter = SharedFilter(Arc::<Look>::clone(&look));
+        let mut found = client.look(&operation.queue, AttachMode::Browse, 1, filter).await?;
+        while found.next_if_any().await?.is_some() {}
+        let counts = lock(&look.counts);
+        Ok(JobPreview {
+            messages: counts.goals.values().sum(),
+            to: named(&counts.goals),
+            left: counts.skipped(),
+            looked_at: look.search.looked_at(),
+            complete: look.search.stopped().is_none(),
+        })
+    }
+
+    async fn run(self, client: &Client, job: &Job) -> Result<(), CommandError> {
+        let operation = Arc::new(self);
+        let mut progress = Progress::default();
+        loop {
+            let before = (progress.done, lock(&operation.closed).len());
+            operation.pass(client, job, &mut progress).await?;
+            // Messages can become ready out of order, behind the place of a pass. And what was put
+            // back is counted by the next one.
+            let has_changed = before != (progress.done, lock(&operation.closed).len());
+            if operation.action == MessageAction::Copy || !has_changed || job.is_stopping() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Goes through the queue once.
+    async fn pass(
+        self: &Arc<Operation>,
+        client: &Client,
+        job: &Job,
+        progress: &mut Progress,
+    ) -> Result<(), CommandError> {
+        let mut from = None;
+        let mut left = Counts::default();
+        while !job.is_stopping() {
+            let look = Arc::new(Look::new(self, from, false));
+            let batch = self.take(client, &look).await?;
+            let last = batch.last().map(|(_, message)| message.first);
+            let is_full = batch.len() == BATCH as usize;
+            let result = self.carry_out(client, batch, progress).await;
+            left.add(&lock(&look.counts));
+            progress.looked_at += look.search.looked_at();
+            progress.report(job, &left);
+            result?;
+            from = match (look.search.stopped(), last) {
+                (Some(place), _) => Some(place),
+                (None, Some(last)) if is_full => Some(look.search.behind(last)),
+                _ => return Ok(()),
+            };
+        }
+        Ok(())
+    }
+
+    /// The next messages, each with the queue that it is for.
+    async fn take(
+        &self,
+        client: &Client,
+        look: &Arc<Look>,
+    ) -> Result<Vec<(Arc<str>, Settlement)>, CommandError> {
+        let mode = if self.action == MessageAction::Copy {
+            AttachMode::Browse
+        } else {
+            AttachMode::Consume
+        };
+        let filter = SharedFilter(Arc::<Look>::clone(look));
+        let mut found = client.look(&self.queue, mode, BATCH, filter).await?;
+        let mut batch = Vec::new();
+        while let Some(message) = found.next_if_any().await? {
+            // Wanted is only what has a goal.
+            if let Some(goal) = self.goal(message.delivery().annotations.as_deref()) {
+                batch.push((goal, message.settled(UNTOUCHED)));
+            }
+        }
+        Ok(batch)
+    }
+
+    async fn carry_out(
+        &self,
+        client: &Client,
+        batch: Vec<(Arc<str>, Settlement)>,
+        progress: &mut Progress,
+    ) -> Result<(), CommandError> {
+        let mut by_goal: BTreeMap<Arc<str>, Vec<Settlement>> = BTreeMap::new();
+        for (goal, message) in batch {
+            by_goal.entry(goal).or_default().push(message);
+        }
+        let mut failure = Ok(());
+        for (goal, messages) in by_goal {
+            if self.action == MessageAction::Delete {
+                let count = messages.len() as u64;
+                let outcome = Outcome::Accept;
+                client.settle(messages.into_iter().map(|m| Settlement { outcome, ..m })).await?;
+                progress.add(&goal, count);
+            } else if failure.is_ok() {
+                failure = self.transfer(client, &goal, messages, progress).await;
+            } else {
+                client.settle(messages).await?;
+            }
+        }
+        failure
+    }
+
+    /// Puts messages into the queue `to`, in parts if they are large. What it does not take goes back.
+    async fn transfer(
+        &self,
+        client: &Client,
+        to: &Arc<str>,
+        messages: Vec<Settlement>,
+        progress: &mut Progress,
+    ) -> Result<(), CommandError> {
+        let copies = self.action == MessageAction::Copy;
+        let mut parts = vec![messages];
+        while let Some(mut part) = parts.pop() {
+            let error = match client.transfer(&self.queue, to, part.clone(), copies).await {
+                Ok(count) => {
+                    progress.add(to, count);
+                    continue;
+                }
+                Err(error) => error,
+            };
+            // One may fit where all do not: into memory, or into a queue that is nearly full.
+            let may_fit = matches!(error, CommandError::Limit(_) | CommandError::Precondition(_));
+            if may_fit && part.len() > 1 {
+                let rest = part.split_off(part.len() / 2);
+                parts.extend([rest, part]);
+                continue;
+            }
+            if !copies {
+                client.settle(part.into_iter().chain(parts.into_iter().flatten())).await?;
+            }
+            if self.action != MessageAction::Return {
+                return Err(error);
+            }
+            // Others may return elsewhere.
+            lock(&self.closed).insert(Arc::clone(to), error.to_string());
+            return Ok(());
+        }
+        Ok(())
+    }
+}
+
+/// Messages by the queue that they are for.
+type Goals = BTreeMap<Arc<str>, u64>;
+
+fn named(goals: &Goals) -> Goals {
+    let mut named = goals.clone();
+    named.remove("");
+    named
+}
+
+/// What a look has counted.
+#[derive(Debug, Default)]
+struct Counts {
+    /// What it would do.
+    goals: Goals,
+    /// What stays, by the queue that does not take it.
+    refused: BTreeMap<Arc<str>, (u64, String)>,
+    without_goal: u64,
+}
+
+impl Counts {
+    fn add(&mut self, other: &Counts) {
+        self.without_goal += other.without_goal;
+        for (goal, (count, why)) in &other.refused {
+            self.refused.entry(Arc::clone(goal)).or_insert((0, why.clone())).0 += count;
+        }
+    }
+
+    fn skipped(&self) -> Vec<SkippedMessages> {
+        let skipped = |messages, to, reason: &str| SkippedMessages {
+            messages,
+            to,
+            reason: reason.to_owned(),
+        };
+        let refused = self
+            .refused
+            .iter()
+            .map(|(to, (count, why))| skipped(*count, Some(Arc::clone(to)), why));
+        let lost = skipped(self.without_goal, None, NO_WAY_BACK);
+        refused.chain((self.without_goal > 0).then_some(lost)).collect()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    done: u64,
+    goals: Goals,
+    looked_at: u64,
+}
+
+impl Progress {
+    fn add(&mut self, goal: &Arc<str>, count: u64) {
+        self.done += count;
+        *self.goals.entry(Arc::clone(goal)).or_default() += count;
+    }
+
+    fn report(&self, job: &Job, left: &Counts) {
+        job.set_progress(JobProgress {
+            done: self.done,
+            done_to: Some(named(&self.goals)),
+            looked_at: Some(self.looked_at),
+            left: Some(left.skipped()),
+        });
+    }
+}
+
+/// Finds what an operation is about, and counts what it cannot do.
+#[derive(Debug)]
+struct Look {
+    operation: Arc<Operation>,
+    search: Search,
+    /// Whether it only counts.
+    is_dry: bool,
+    counts: Mutex<Counts>,
+}
+
+impl Look {
+    fn new(operation: &Arc<Operation>, from: Option<Place>, is_dry: bool) -> Look {
+        let search = Search::new(Arc::clone(&operation.conditions), from, operation.within.clone());
+        Look { operation: Arc::clone(operation), search, is_dry, counts: Mutex::default() }
+    }
+}
+
+impl Filter for Look {
+    fn wants(&self, candidate: &Candidate<'_>) -> bool {
+        if !self.search.wants(candidate) {
+            return false;
+        }
+        let Some(goal) = self.operation.goal(candidate.annotations) else {
+            lock(&self.counts).without_goal += 1;
+            return false;
+        };
+        if let Some(why) = lock(&self.operation.closed).get(&goal) {
+            let mut counts = lock(&self.counts);
+            counts.refused.entry(goal).or_insert((0, why.clone())).0 += 1;
+            return false;
+        }
+        if self.is_dry {
+            *lock(&self.counts).goals.entry(goal).or_default() += 1;
+        }
+        !self.is_dry
+    }
+
+    fn looks(&self, candidate: &Candidate<'_>) -> u64 {
+        self.search.looks(candidate)
+    }
+
+    fn next(&self, priority: u8, first: Sequence) -> Range<Sequence> {
+        self.search.next(priority, first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::Method;
+    use isthmus_broker::{Receive, Unrestricted};
+    use isthmus_model::{Batch, BatchBuilder, EncodingId, RecordFlags};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::api::tests::{Answer, World};
+
+    /// Messages for a queue, with these bodies.
+    fn batch(queue: &str, bodies: impl Iterator<Item = String>) -> Arc<Batch> {
+        let mut batch = BatchBuilder::new(EncodingId::AMQP_0_9_1);
+        let address = batch.address("", queue);
+        bodies
+            .for_each(|body| batch.add(address, b"", body.as_bytes(), RecordFlags::DURABLE.into()));
+        Arc::new(batch.finish())
+    }
+
+    async fn client(world: &World) -> Client {
+        let broker = world.api.broker().expect("it has started");
+        broker.client("/".into(), Box::new(Unrestricted)).await.expect("it leads")
+    }
+
+    /// A world with the queue `q`, which holds so many messages, and others.
+    async fn with_messages(count: usize, others: &[(&str, Value)]) -> World {
+        let world = World::start();
+        for (name, arguments) in others {
+            let body = json!({ "arguments": arguments });
+            assert_eq!(world.put(&format!("queues/%2F/{name}"), &body).await, 201);
+        }
+        let bodies = (0..count).map(|n| format!("number {n}."));
+        client(&world).await.publish(batch("q", bodies)).await.expect("it is taken");
+        world
+    }
+
+    async fn ready(world: &World, queue: &str) -> Value {
+        world.get(&format!("queues/%2F/{queue}")).await.json["messages_ready"].clone()
+    }
+
+    async fn act(world: &World, queue: &str, body: Value) -> Answer {
+        world.ask(Method::POST, &format!("queues/%2F/{queue}/messages/act"), &body).await
+    }
+
+    fn bodies(answer: &Value) -> Vec<&str> {
+        let messages = answer["messages"].as_array().expect("a list").iter();
+        messages.filter_map(|message| message["payload"].as_str()).collect()
+    }
+
+    #[tokio::test]
+    async fn messages_are_looked_at_and_stay() {
+        let world = with_messages(25, &[("q", json!({}))]).await;
+        let mut seen = Vec::new();
+        let mut next = String::new();
+        loop {
+            let page =
+                world.get(&format!("queues/%2F/q/messages?limit=10&after={next}")).await.json;
+            seen.extend(bodies(&page).into_iter().map(str::to_owned));
+            match page["next"].as_str() {
+                Some(place) => next = place.to_owned(),
+                None => break,
+            }
+        }
+        assert_eq!(seen, (0..25).map(|n| format!("number {n}.")).collect::<Vec<_>>());
+        let found = world.get("queues/%2F/q/messages?text=NUMBER%201&truncate=9").await.json;
+        assert_eq!(bodies(&found).len(), 11, "{found}");
+        assert_eq!((&found["looked_at"], bodies(&found)[10]), (&json!(25), "number 19"));
+        let chosen = world.get("queues/%2F/q/messages?sequences=3,24").await.json;
+        assert_eq!(bodies(&chosen), ["number 2.", "number 23."]);
+        let consumed = client(&world).await;
+        let wait = std::time::Duration::ZERO;
+        let all = Receive { max: 100, wait, mode: AttachMode::Consume, lease: None };
+        let consumed = consumed.receive("q", all).await.expect("it is there");
+        assert!(consumed.len() == 25 && consumed.iter().all(|m| !m.delivery().redelivered));
+        for wrong in
+            ["limit=0", "selector=a%20b%20c", "after=x", "truncate=99999999", "sequences=a"]
+        {
+            let refused = world.get(&format!("queues/%2F/q/messages?{wrong}")).await;
+            assert_eq!(refused.status, 400, "{wrong}: {}", refused.json);
+            let field = wrong.split_once('=').expect("a field").0;
+            assert!(refused.json["reason"].as_str().is_some_and(|why| why.contains(field)));
+        }
+        assert_eq!(world.get("queues/%2F/missing/messages").await.status, 404);
+    }
+
+    #[tokio::test]
+    async fn dead_letters_return_to_where_they_died() {
+        let dead = json!({ "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead" });
+        let others = [("q", dead), ("dead", json!({}))];
+        let world = with_messages(250, &others).await;
+        let consumer = client(&world).await;
+        let wait = std::time::Duration::ZERO;
+        let all = Receive { max: 250, wait, mode: AttachMode::Consume, lease: None };
+        let taken = consumer.receive("q", all).await.expect("it is there");
+        consumer.settle(taken.iter().map(|m| m.settled(Outcome::Reject))).await.expect("settled");
+        consumer.publish(batch("dead", ["lives".to_owned()].into_iter())).await.expect("taken");
+        let looked = world.get("queues/%2F/dead/messages?limit=1").await.json;
+        assert_eq!(looked["messages"][0]["deaths"][0]["reason"], "rejected", "{looked}");
+
+        let request = json!({ "do": "return", "all": true });
+        let mut dry = request.clone();
+        dry["dry_run"] = true.into();
+        let told = act(&world, "dead", dry).await.json;
+        assert_eq!((&told["to"], &told["left"][0]["messages"]), (&json!({ "q": 250 }), &json!(1)));
+        assert_eq!(ready(&world, "dead").await, 251, "it was only told");
+        let job = act(&world, "dead", request).await;
+        assert_eq!((&job.json["state"], &job.json["done"]), (&json!("done"), &json!(250)));
+        assert_eq!(job.json["left"][0]["messages"], 1, "{}", job.json);
+        assert_eq!((ready(&world, "q").await, ready(&world, "dead").await), (json!(250), json!(1)));
+        let id = job.json["id"].as_str().expect("an id");
+        assert_eq!(world.get(&format!("jobs/{id}")).await.json, job.json);
+    }
+
+    #[tokio::test]
+    async fn queue_takes_what_it_has_room_for() {
+        let small = json!({ "x-max-length": 120, "x-overflow": "reject-publish" });
+        let world = with_messages(250, &[("q", json!({})), ("small", small)]).await;
+        let moved =
+            act(&world, "q", json!({ "do": "move", "to": "small", "all": true })).await.json;
+        assert_eq!((&moved["state"], &moved["done"]), (&json!("failed"), &json!(120)), "{moved}");
+        assert!(moved["reason"].as_str().is_some_and(|why| why.contains("is full")), "{moved}");
+        assert_eq!(
+            (ready(&world, "q").await, ready(&world, "small").await),
+            (json!(130), json!(120))
+        );
+        let deleted = act(&world, "small", json!({ "do": "delete", "text": "1." })).await.json;
+        assert_eq!(deleted["done"], 12, "{deleted}");
+        let copied = act(&world, "small", json!({ "do": "copy", "to": "q", "sequences": [1, 2] }));
+        assert_eq!(copied.await.json["done"], 1, "the second was deleted");
+        assert_eq!(
+            (ready(&world, "q").await, ready(&world, "small").await),
+            (json!(131), json!(108))
+        );
+    }
+
+    #[tokio::test]
+    async fn request_must_say_what_to_do_with_which_messages() {
+        let world = with_messages(1, &[("q", json!({}))]).await;
+        for wrong in [
+            json!({ "do": "delete" }),
+            json!({ "do": "move", "all": true }),
+            json!({ "do": "delete", "to": "q", "all": true }),
+            json!({ "do": "burn", "all": true }),
+            json!({ "do": "delete", "al": true }),
+            json!({ "do": "move", "to": "q", "all": true }),
+        ] {
+            let refused = act(&world, "q", wrong).await;
+            assert_eq!(refused.status, 400, "{}", refused.json);
+        }
+        let nowhere = json!({ "do": "move", "to": "nowhere", "all": true });
+        assert_eq!(act(&world, "q", nowhere).await.status, 404);
+        assert_eq!(
+            act(&world, "missing", json!({ "do": "delete", "all": true })).await.status,
+            404
+        );
+        assert_eq!(ready(&world, "q").await, 1);
+    }
+}

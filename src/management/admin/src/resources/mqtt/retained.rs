@@ -1,0 +1,234 @@
+//! Retained messages under their MQTT topics.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use isthmus_api::field;
+use isthmus_api::messages::{RetainedTopic, RetainedTopicDetails};
+use isthmus_broker::retained::{Retained, RetainedMessage};
+use isthmus_broker::{Access, decide};
+use isthmus_model::{Action, CommandError, Resource, Time};
+use serde::Deserialize;
+
+use super::MqttMapping;
+use crate::api::caller::Caller;
+use crate::api::pages::{Key, Part, Row};
+use crate::api::signature::List;
+use crate::api::view::spawn_blocking;
+use crate::api::{ApiError, ApiState};
+use crate::pace;
+use crate::resources::exchanges::retained;
+use crate::resources::messages;
+
+/// Bytes of each payload that a list shows.
+const PREVIEW_BYTES: usize = 200;
+
+impl MqttMapping {
+    fn exchange_of(&self, topic: &str) -> &str {
+        if topic.starts_with('$') { &self.system_exchange } else { &self.exchange }
+    }
+
+    /// The retained messages of `vhosts`, ordered by the levels of their topics.
+    pub(crate) fn topics<'a>(
+        &'a self,
+        retained: &'a Retained,
+        vhosts: &'a [Arc<str>],
+        with_system: bool,
+    ) -> impl Iterator<Item = Topic<'a>> {
+        let exchanges = [Some(&self.exchange), with_system.then_some(&self.system_exchange)];
+        let places = vhosts.iter().flat_map(move |vhost| {
+            exchanges.into_iter().flatten().map(move |exchange| (vhost, exchange))
+        });
+        pace::each(places.flat_map(move |(vhost, exchange)| {
+            let messages = retained.iter_from(vhost, exchange, None);
+            messages.map(move |(key, message)| Topic { vhost, name: (self.swap)(&key), message })
+        }))
+    }
+}
+
+/// A topic with its retained message.
+pub(crate) struct Topic<'a> {
+    pub(crate) vhost: &'a Arc<str>,
+    pub(crate) name: String,
+    message: &'a RetainedMessage,
+}
+
+impl Topic<'_> {
+    pub(crate) fn payload_bytes(&self) -> u32 {
+        self.message.batch.records[0].body.len
+    }
+
+    /// Without its payload, which needs a permission.
+    fn show(&self, mqtt: &MqttMapping) -> RetainedTopic {
+        let expires_at = self.message.expires_at();
+        RetainedTopic {
+            topic: self.name.clone(),
+            vhost: Arc::clone(self.vhost),
+            qos: (mqtt.qos)(&self.message.batch),
+            payload_bytes: self.payload_bytes(),
+            since: self.message.since.as_millis(),
+            expires_at: (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
+            payload: None,
+            payload_encoding: None,
+        }
+    }
+}
+
+fn add_payload(row: &mut RetainedTopic, message: &RetainedMessage, truncate: usize) {
+    let body = message.batch.body(&message.batch.records[0]);
+    let (payload, encoding) = messages::browse::payload(body, truncate, false);
+    row.payload = Some(payload);
+    row.payload_encoding = Some(encoding);
+}
+
+/// Reading a payload needs the permissions of a subscriber to its topic.
+async fn check_read(
+    access: &mut dyn Access,
+    mqtt: &MqttMapping,
+    topic: &str,
+) -> Result<(), CommandError> {
+    let (exchange, key) = (mqtt.exchange_of(topic), (mqtt.swap)(topic));
+    decide(access, |access| {
+        access.check(Action::Read, Resource::Exchange(exchange))?;
+        access.check_topic(Action::Read, exchange, &key)
+    })
+    .await
+}
+
+/// A topic in a list.
+struct Listed<'a> {
+    topic: Topic<'a>,
+    mqtt: &'a MqttMapping,
+    /// The filter by name, if it has wildcards.
+    pattern: Option<&'a str>,
+}
+
+impl Row for Listed<'_> {
+    type Shown = RetainedTopic;
+
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.topic.name)
+    }
+
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        match self.pattern {
+            Some(pattern) => (self.mqtt.matches)(pattern, &self.topic.name),
+            None => filter(&self.topic.name),
+        }
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        const TOPIC: &str = field!(RetainedTopic, topic);
+        const VHOST: &str = field!(RetainedTopic, vhost);
+        const QOS: &str = field!(RetainedTopic, qos);
+        const PAYLOAD_BYTES: &str = field!(RetainedTopic, payload_bytes);
+        const SINCE: &str = field!(RetainedTopic, since);
+        let Topic { vhost, message, .. } = self.topic;
+        Some(match field {
+            TOPIC => Key::Text(self.name()),
+            VHOST => Key::Text(Cow::Borrowed(vhost)),
+            QOS => Key::Number((self.mqtt.qos)(&message.batch).into()),
+            PAYLOAD_BYTES => Key::Number(self.topic.payload_bytes().into()),
+            SINCE => Key::Number(message.since.as_millis() as f64),
+            _ => return None,
+        })
+    }
+
+    fn show(&self) -> RetainedTopic {
+        self.topic.show(self.mqtt)
+    }
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Filters {
+    /// With `+` or `#` it is a topic filter; otherwise [`Part`] applies it.
+    #[serde(default)]
+    name: String,
+    use_regex: Option<String>,
+    /// `false` leaves out topics that start with `$`.
+    system: Option<bool>,
+}
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    Query(filters): Query<Filters>,
+    part: Part,
+) -> Result<List<RetainedTopic>, ApiError> {
+    let vhosts = caller.vhosts(&api, vhost).await?;
+    let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
+    let mqtt = api.mqtt()?;
+    let chosen = spawn_blocking(move || {
+        let is_regex = filters.use_regex.as_deref() == Some("true");
+        let pattern = Some(&*filters.name).filter(|name| !is_regex && name.contains(['+', '#']));
+        let topics = mqtt.topics(&retained, &vhosts, filters.system != Some(false));
+        let rows: Vec<_> = topics.map(|topic| Listed { topic, mqtt: &mqtt, pattern }).collect();
+        let chosen = part.choose(&rows)?;
+        let shown = pace::each(&chosen.places)
+            .map(|at| (rows[*at].show(), rows[*at].topic.message.clone()));
+        let shown: Vec<_> = shown.collect();
+        Ok::<_, ApiError>((part, chosen, shown))
+    });
+    let (part, chosen, mut shown) = chosen.await??;
+    let (mqtt, mut accesses) = (api.mqtt()?, HashMap::new());
+    for (row, message) in &mut shown {
+        let vhost = &row.vhost;
+        if !accesses.contains_key(vhost) {
+            let access = caller.user.enter(vhost).await.ok();
+            accesses.insert(Arc::clone(vhost), access);
+        }
+        if let Some(Some(access)) = accesses.get_mut(vhost)
+            && check_read(&mut **access, &mqtt, &row.topic).await.is_ok()
+        {
+            add_payload(row, message, PREVIEW_BYTES);
+        }
+        tokio::task::consume_budget().await;
+    }
+    spawn_blocking(move || part.answer_shown(&chosen, shown.into_iter().map(|(row, _)| row))).await
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Reading {
+    /// Bytes of the payload to return; all if not given.
+    truncate: Option<usize>,
+}
+
+pub(super) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(Reading { truncate }): Query<Reading>,
+) -> Result<Json<RetainedTopicDetails>, ApiError> {
+    caller.must_see(&api, &vhost).await?;
+    let (mqtt, vhost): (_, Arc<str>) = (api.mqtt()?, vhost.into());
+    let mut access = caller.user.enter(&vhost).await?;
+    check_read(&mut *access, &mqtt, &name).await?;
+    let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
+    let encodings = api.broker()?.encodings();
+    spawn_blocking(move || {
+        let found = retained.get(&vhost, mqtt.exchange_of(&name), &(mqtt.swap)(&name));
+        let message = found.ok_or(ApiError::NotFound)?;
+        let mut shown = Topic { vhost: &vhost, name, message }.show(&mqtt);
+        add_payload(&mut shown, message, truncate.unwrap_or(usize::MAX));
+        let head = message.batch.head(&message.batch.records[0]);
+        let properties = encodings.get(message.batch.encoding).map(|its| its.properties(head));
+        let content_type = properties.and_then(|all| all.content_type);
+        Ok(Json(RetainedTopicDetails { topic: shown, content_type }))
+    })
+    .await?
+}
+
+pub(super) async fn delete(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, topic)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    let mqtt = api.mqtt()?;
+    let names = (vhost, mqtt.exchange_of(&topic).to_owned(), (mqtt.swap)(&topic));
+    retained::delete(State(api), caller, Path(names)).await
+}

@@ -1,0 +1,82 @@
+//! Continuous SQL queries.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use isthmus_api::queries::{QueryState, QueryStatus};
+
+use crate::api::findings::finding::{About, Finding, GRACE, Kind, Name};
+use crate::api::findings::trend::{Growth, Increase};
+use crate::api::findings::words::{counted, growing, quoted};
+
+/// How long rejected and missed records are reported.
+const MEMORY: Duration = Duration::from_secs(15 * 60);
+
+#[derive(Debug, Default)]
+struct Trends {
+    lag: Growth,
+    rejected: Increase,
+    missed: Increase,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Checks(HashMap<Name, Trends>);
+
+impl Checks {
+    pub(crate) fn check(&mut self, all: &[QueryStatus], now: Instant) -> Vec<Finding> {
+        let (mut before, mut found) = (std::mem::take(&mut self.0), Vec::new());
+        for query in all {
+            let name: Name = (query.vhost.as_str().into(), query.name.as_str().into());
+            let mut trends = before.remove(&name).unwrap_or_default();
+            let finding = |kind, what: &str, reason: String, advice| {
+                let title = format!("Query {} {what}", query.name);
+                Finding::new(kind, About::Query(name.clone()), title, reason, advice)
+            };
+            let lag = if query.state == QueryState::Running { query.lag } else { 0 };
+            let rate = trends.lag.of_backlog(lag, now);
+            let error = query.error.as_ref().map(|error| quoted(&error.to_string()));
+            let lags = format!("It lags by {}.", counted(query.lag, "record"));
+            found.extend(match query.state {
+                QueryState::Failed => {
+                    let reason = format!("{lags} Last error: {}", error.unwrap_or_default());
+                    let advice = "Fix the cause. The query keeps retrying from its last commit.";
+                    Some(finding(Kind::QueryFailed, "is failing", reason, advice).after(GRACE))
+                }
+                QueryState::Waiting if query.worker.is_none() => {
+                    let why = error.unwrap_or_else(|| "no SQL worker has room for it.".to_owned());
+                    let advice =
+                        "Install isthmus-sql, start another worker, or raise sql.max_queries.";
+                    let reason = format!("{lags} Cause: {why}");
+                    Some(
+                        finding(Kind::QueryWithoutWorker, "has no worker", reason, advice)
+                            .after(GRACE),
+                    )
+                }
+                _ => rate.map(|rate| {
+                    let advice = "Simplify or split the query, or give its worker more CPU.";
+                    finding(Kind::QueryBehind, "is falling behind", growing(rate, lag), advice)
+                }),
+            });
+            let counts = query.counts_of_term;
+            let missed = trends.missed.observe(counts.missed, MEMORY, now);
+            found.extend((missed > 0).then(|| {
+                let missed = counted(missed, "record");
+                let reason = format!("Retention removed {missed} before the query read them.");
+                let advice = "Raise the retention of its sources, or keep the query running.";
+                finding(Kind::QueryMissed, "has missed records", reason, advice)
+            }));
+            let rejected = [counts.late, counts.unreadable, counts.failed];
+            let rejected = rejected.into_iter().fold(0, u64::saturating_add);
+            let rejected = trends.rejected.observe(rejected, MEMORY, now);
+            found.extend((rejected > 0).then(|| {
+                let (rejected, stream) = (counted(rejected, "record"), &query.rejected_stream);
+                let reason = format!("It has written {rejected} to the stream {stream}.");
+                let advice = "Read their reasons there. Fix the table or the publisher, or for late \
+                              records increase the watermark's delay.";
+                finding(Kind::QueryRejects, "rejects records", reason, advice)
+            }));
+            self.0.insert(name, trends);
+        }
+        found
+    }
+}
