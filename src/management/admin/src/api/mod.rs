@@ -29,10 +29,13 @@ pub(crate) mod stats;
 pub(crate) mod tests;
 pub(crate) mod view;
 
+use std::borrow::Borrow;
+use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::Request;
+use futures_util::future::BoxFuture;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use isthmus_api::aws::{AwsStreams, Sqs, Topics};
@@ -60,7 +63,20 @@ use crate::resources::{encryption, queries, queues};
 use crate::{Metrics, Status, erased};
 
 /// The management API.
-pub struct Api {
+// The trait object hides the fields from the compiler's `Send` and drop checks, which would visit
+// all of the broker's types several times for each handler.
+pub struct Api(Box<dyn Borrow<Shared> + Send + Sync>);
+
+impl Deref for Api {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        (*self.0).borrow()
+    }
+}
+
+/// The state that all handlers share.
+pub struct Shared {
     pub(crate) broker: OnceLock<Broker>,
     pub(crate) bridges: OnceLock<Arc<dyn Bridges>>,
     pub(crate) queries: OnceLock<isthmus_queries::Queries>,
@@ -114,7 +130,7 @@ impl Api {
         status: Arc<Status>,
     ) -> Api {
         let logins = Logins::new(logins);
-        Api {
+        Api(Box::new(Shared {
             broker: OnceLock::new(),
             bridges: OnceLock::new(),
             queries: OnceLock::new(),
@@ -146,7 +162,7 @@ impl Api {
             matching: Arc::default(),
             jobs: jobs::Jobs::default(),
             findings: findings::Watch::default(),
-        }
+        }))
     }
 
     /// Connects the API to the broker, and begins to keep its statistics. To be called within a tokio
@@ -169,11 +185,14 @@ impl Api {
     }
 
     /// Runs `look` on the broker's state, between two commands.
-    pub(crate) async fn inspect<T: Send + 'static>(
+    pub(crate) fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
-    ) -> Result<T, ApiError> {
-        erased::inspect(self.broker()?, look).await.ok_or(ApiError::Unavailable)
+    ) -> BoxFuture<'_, Result<T, ApiError>> {
+        match self.broker() {
+            Ok(broker) => view::or_unavailable(erased::inspect(broker, look)),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
     }
 
     pub(crate) async fn settings(&self) -> Result<Settings, ApiError> {
@@ -206,7 +225,7 @@ impl Api {
     }
 }
 
-/// Checks and writes a setting. The caller holds [`Api::changing`].
+/// Checks and writes a setting. The caller holds [`Shared::changing`].
 pub(crate) async fn set_with(
     operator: &mut Client,
     key: SettingKey,

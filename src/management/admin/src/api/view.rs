@@ -1,5 +1,6 @@
 //! What exists in the broker at one moment.
 
+use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_broker::{Effective, Policies, Settings, Topology};
 use isthmus_model::{SettingKey, SettingKind, Value as ModelValue, json as convert};
@@ -30,10 +31,16 @@ impl Api {
 
 /// Runs what may take milliseconds where it holds up no other request. Long loops in it count
 /// their steps ([`crate::pace`]).
-pub(crate) async fn spawn_blocking<T: Send + 'static>(
+pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ApiError> {
-    erased::spawn_blocking(work).await.ok_or(ApiError::Unavailable)
+) -> BoxFuture<'static, Result<T, ApiError>> {
+    or_unavailable(erased::spawn_blocking(work))
+}
+
+pub(super) fn or_unavailable<T: 'static>(
+    output: BoxFuture<'_, Option<T>>,
+) -> BoxFuture<'_, Result<T, ApiError>> {
+    Box::pin(async { output.await.ok_or(ApiError::Unavailable) })
 }
 
 impl View {

@@ -26,7 +26,7 @@ pub(crate) fn refused(error: RingError) -> ApiError {
 }
 
 /// Stores the first ring, or the present one encrypted with another secret, if that is due. The caller
-/// holds [`Api::changing`].
+/// holds [`crate::api::Shared::changing`].
 pub(crate) async fn repair(api: &Api) -> Result<(), ApiError> {
     if api.key_ring().repaired().map_err(refused)?.is_none() {
         return Ok(());
