@@ -43,6 +43,8 @@ export function deleteQueues(all, then) {
       messages + consumers > 0 && notice('warning',
         messages > 0 && `${counted(messages, 'message')} will be deleted permanently. `,
         consumers > 0 && `${counted(consumers, 'consumer')} will be cancelled.`),
+      all.some((queue) => !('messages_delayed' in queue))
+        && el('p', {}, 'Delayed messages are deleted too, and are not counted here.'),
       el('p', {}, isRestorable
         ? 'For one hour, an administrator can restore the definition and the bindings from the Audit log. '
         : 'The bindings are deleted too. ', 'Messages cannot be restored.')],
