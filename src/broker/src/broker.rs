@@ -194,8 +194,9 @@ pub(crate) struct Inner {
     settings: watch::Receiver<Settings>,
     notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
-    /// What makes it a member of a cluster, if it is one.
-    membership: Option<Membership>,
+    /// Set in a cluster. Behind a trait object, because the compiler would otherwise examine all of
+    /// openraft's types again for each future that holds a broker.
+    membership: Option<Box<dyn std::borrow::Borrow<Membership> + Send + Sync>>,
     threads: Threads,
 }
 
@@ -325,7 +326,7 @@ impl Broker {
 
     /// What makes it a member of a cluster, if it is one.
     pub fn membership(&self) -> Option<&Membership> {
-        self.0.membership.as_ref()
+        self.0.membership.as_deref().map(std::borrow::Borrow::borrow)
     }
 
     /// The format of the log, and what keeps a later one from beginning.
@@ -614,7 +615,7 @@ impl Broker {
         self.0.checkpoints_end.lock().recv().unwrap_or_default();
         let node = ask(&self.0.threads, &*self.0.driver, Engine::stop).flatten();
         self.0.traced.end();
-        if let Some(membership) = &self.0.membership {
+        if let Some(membership) = self.membership() {
             return membership.stop();
         }
         node.map_or(Ok(()), |node| node.shutdown())

@@ -292,7 +292,7 @@ impl Assembly {
             settings: self.settings.subscribe(),
             notices: self.notices,
             traced: self.traced,
-            membership,
+            membership: membership.map(|it| Box::new(it) as _),
             threads,
         })))
     }
