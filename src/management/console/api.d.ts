@@ -267,7 +267,7 @@ export interface BridgeSourceQueue {
   type?: BridgeSourceType | null
   vhost: string
 }
-/** The keys of the definition that identify the ends, without passwords. */
+/** The state and statistics of a bridge. */
 export interface BridgeStatus {
   /** Messages waiting at the source, if known. */
   backlog: number | null
@@ -1812,7 +1812,7 @@ export interface PutIamRole {
   /** In seconds. */
   max_session_duration?: number | null
   /** Policy documents by name. */
-  policies: Record<string, unknown>
+  policies?: Record<string, unknown>
   tags?: Record<string, string>
   /** Who may assume the role. */
   trust_policy: unknown
@@ -1821,7 +1821,7 @@ export interface PutIamRole {
 }
 export interface PutIamUser {
   /** Policy documents by name. */
-  policies: Record<string, unknown>
+  policies?: Record<string, unknown>
   /** For `aws:PrincipalTag`. */
   tags?: Record<string, string>
   /** The virtual host that they apply to. */
@@ -2041,7 +2041,7 @@ export interface QueryWorker {
   /** Who it has logged in as; null for the local worker. */
   user: string | null
 }
-/** The messages in one queue, or in all queues and streams. */
+/** A queue or stream, as lists show it. */
 export interface Queue {
   arguments: Record<string, unknown>
   auto_delete: boolean
@@ -2087,7 +2087,7 @@ export interface Queue {
   type: string
   vhost: string
 }
-/** The messages in one queue, or in all queues and streams. */
+/** A queue with the fields that lists omit. */
 export interface QueueDetails {
   arguments: Record<string, unknown>
   /** As stored. Absent for exclusive queues. */
@@ -2293,7 +2293,7 @@ export interface SearchGroup {
   /** Including those that are not returned. */
   total: number
 }
-/** What identifies a match besides its name. */
+/** An object that a search has found. */
 export interface SearchMatch {
   /** The name of a connection in the API. */
   connection?: string | null

@@ -77,7 +77,7 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # They need a provider; test_single_sign_on.py sends them.
                     sent.add(name)
                     continue
-                if name == "EncryptionRotation":
+                if name == "RotateEncryptionKey":
                     # It needs a master key; test_encryption_management.py sends it.
                     sent.add(name)
                     continue
@@ -89,9 +89,9 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # They need an SQL worker; queries/test_service.py sends them.
                     sent.add(name)
                     continue
-                if name == "Backup":
+                if name == "CreateBackup":
                     example = {"directory": str(tmp_path / "backup")}
-                elif name == "DeleteMessage":
+                elif name == "DeleteSqsMessage":
                     example = {"receipt_handle": last["messages"][0]["receipt_handle"]}
                 usual = (
                     USUAL | {"id": last_id} | ({"name": "uploads"} if "/topics/" in path else {})
@@ -104,4 +104,5 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     last_id = answer.json.get("id") or arn.rpartition("/")[2] or last_id
                 last = answer.json
                 sent.add(name)
-        assert sent == set(document["components"]["schemas"])
+        schemas = document["components"]["schemas"]
+        assert sent == {name for name, schema in schemas.items() if "examples" in schema}

@@ -138,8 +138,8 @@ def test_the_examples_of_the_openapi_document_are_accepted(sql):
     schemas = sql.api("GET", "openapi.json")["components"]["schemas"]
     sql.create_stream("orders")
     sql.api("PUT", "queues/%2F/large-orders", {"durable": True})
-    sql.api("PUT", "queries/%2F/example", schemas["Query"]["examples"][0])
-    assert "warning" not in sql.api("POST", "query-checks/%2F", schemas["Sql"]["examples"][0])
+    sql.api("PUT", "queries/%2F/example", schemas["PutQuery"]["examples"][0])
+    assert "warning" not in sql.api("POST", "query-checks/%2F", schemas["QuerySql"]["examples"][0])
 
 
 def test_metrics_and_findings_show_rejected_records(sql):

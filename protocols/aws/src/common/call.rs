@@ -15,7 +15,7 @@ use crate::common::protocol::{Protocol, wants_json};
 use crate::common::service::{Request, Service};
 use crate::common::transport::{Head, Headers};
 
-/// See the module's documentation.
+/// One authenticated request.
 pub(crate) struct Call<'c> {
     pub(crate) connection: &'c Connection,
     pub(crate) caller: &'c Arc<Caller>,

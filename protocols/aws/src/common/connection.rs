@@ -111,7 +111,7 @@ struct Entered {
     client: Client,
 }
 
-/// See the module's documentation.
+/// The state that the requests of one HTTP connection share.
 pub(crate) struct Connection {
     pub(crate) shared: Arc<Shared>,
     pub(crate) closing: Closing,

@@ -45,7 +45,7 @@ pub struct LoginPage {
     pub logout_url: Option<String>,
 }
 
-/// See the module's documentation.
+/// The console's sessions from an OpenID Connect provider.
 pub struct SingleSignOn {
     provider: Provider,
     page: LoginPage,

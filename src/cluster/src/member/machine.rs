@@ -23,7 +23,7 @@ type Snapshot = SnapshotOf<RaftTypes, SnapshotData>;
 /// How many entries are passed on at once.
 const ENTRIES_MAX: usize = 256;
 
-/// See the module's documentation.
+/// Adapts a [`StateMachine`] to openraft.
 pub struct Machine {
     state_machine: Arc<dyn StateMachine>,
     /// Whether openraft is built. Before that it requests a snapshot only to read its metadata,

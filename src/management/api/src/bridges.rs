@@ -78,6 +78,7 @@ pub enum BridgeType {
     Dynamic,
 }
 
+/// The state and statistics of a bridge.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct BridgeStatus {
     pub name: String,

@@ -40,6 +40,7 @@ pub struct IamRole {
 #[schemars(example = json!({ "policies": { "send": example_policy() } }))]
 pub struct PutIamUser {
     /// Policy documents by name.
+    #[schemars(default)]
     pub policies: Object,
     /// The virtual host that they apply to.
     pub vhost: Option<String>,
@@ -64,6 +65,7 @@ pub struct PutIamRole {
     /// Who may assume the role.
     pub trust_policy: Value,
     /// Policy documents by name.
+    #[schemars(default)]
     pub policies: Object,
     /// The user whose permissions its sessions have.
     pub user: Option<String>,

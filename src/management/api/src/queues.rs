@@ -12,6 +12,7 @@ use crate::lenient::{flag, object, yes};
 use crate::sqs::SqsQueue;
 use crate::stats::{MessageStats, QueueLengths};
 
+/// A queue or stream, as lists show it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Queue {
     pub name: String,
@@ -76,6 +77,7 @@ pub enum DeliveryLimit {
     Count(u64),
 }
 
+/// A queue with the fields that lists omit.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QueueDetails {
     #[serde(flatten)]

@@ -39,6 +39,7 @@ pub enum SearchKind {
     Policy,
 }
 
+/// An object that a search has found.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SearchMatch {
     pub name: String,

@@ -118,10 +118,10 @@ async fn add_attributes(source: &Definitions, queues: &mut [Value]) -> Result<()
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let names: Vec<_> =
         queues.iter().map(|queue| (text(&queue["vhost"]), text(&queue["name"]))).collect();
-    let found = source.inspect(move |shard| {
+    let found = source.inspect(move |leader| {
         let attributes = |(vhost, name): &(String, String)| {
-            let id = shard.dispatcher().topology().queue(vhost, name).ok()?.id;
-            Some(Arc::clone(&shard.ledger().queue(id)?.attributes))
+            let id = leader.dispatcher().topology().queue(vhost, name).ok()?.id;
+            Some(Arc::clone(&leader.ledger().queue(id)?.attributes))
         };
         names.iter().map(attributes).collect::<Vec<_>>()
     });

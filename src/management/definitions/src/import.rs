@@ -103,7 +103,7 @@ impl Definitions {
     ) -> BoxFuture<'a, Result<Option<Vec<LeftOut>>, Error>> {
         Box::pin(async move {
             let key = || SettingKey::global(SettingKind::Parameter, IMPORTED);
-            let last = self.inspect(move |shard| shard.ledger().settings().get(&key()).cloned());
+            let last = self.inspect(move |leader| leader.ledger().settings().get(&key()).cloned());
             let last = last.await?;
             let digest = Value::String(format!("{:x}", Sha256::digest(file)));
             if last.is_some_and(|last| last.get("sha256") == Some(&digest)) {
@@ -121,10 +121,10 @@ impl Definitions {
 
     async fn existing(&self, reserved_users: HashMap<String, String>) -> Result<Existing, Error> {
         let (vhosts, topic_permissions, vhost_properties, parameters) = self
-            .inspect(|shard| {
-                let vhosts = shard.dispatcher().topology().vhosts().into_iter().cloned().collect();
+            .inspect(|leader| {
+                let vhosts = leader.dispatcher().topology().vhosts().into_iter().cloned().collect();
                 let of_kind = |kind| {
-                    let settings = shard.ledger().settings().of_kind(kind);
+                    let settings = leader.ledger().settings().of_kind(kind);
                     settings.map(|(key, table)| (key.clone(), Arc::clone(table))).collect()
                 };
                 let [topics, properties] =

@@ -10,14 +10,14 @@ mod vault;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use isthmus_broker::storage::encryption::{
     self as stored, EncryptionOptions, KeyError, KeyId, Keyring, MasterKey, Mode, Randomness,
     Secret,
 };
 use isthmus_broker::storage::{Error, RealStorage, SharedStorage, Storage};
-use isthmus_model::unix_ms;
+use isthmus_model::now_ms;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::time::Instant;
 
@@ -240,8 +240,4 @@ fn require_outside(path: &Path, data_dir: &Path) -> Result<(), String> {
         )),
         _ => Ok(()),
     }
-}
-
-fn now_ms() -> u64 {
-    unix_ms(SystemTime::now())
 }

@@ -38,7 +38,7 @@ const LINE_BYTES_MAX: u64 = 8_192;
 /// Connections beyond those of queries: for polls, checks and previews.
 const SPARE_CONNECTIONS: usize = 256;
 
-/// See the module's documentation.
+/// A SQL worker that this broker runs as a child process.
 pub(super) struct LocalWorker {
     pub(super) config: Sql,
     pub(super) name: String,

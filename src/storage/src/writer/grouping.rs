@@ -49,7 +49,6 @@ impl Group {
     }
 }
 
-/// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct Grouping {
     /// How many groups go without a wait after one that was in vain.

@@ -81,7 +81,6 @@ impl MeshTally {
     }
 }
 
-/// See the module's documentation.
 #[derive(Default, Hash)]
 pub(super) struct History {
     /// A message's id is its index.

@@ -109,7 +109,6 @@ impl Replay {
     }
 }
 
-/// See the module's documentation.
 #[derive(Default)]
 pub(super) struct History {
     /// By their numbers, from 1.

@@ -42,7 +42,7 @@ enum Streaming {
     Broken,
 }
 
-/// See the module's documentation.
+/// A socket with its read and write buffers.
 pub(crate) struct Wire {
     stream: Stream,
     /// Bytes that were read and not taken yet.

@@ -21,7 +21,7 @@ pub(super) fn needed(records: u64, bytes: u64) -> u64 {
     records.saturating_mul(RECORD_BYTES).saturating_add(bytes.saturating_mul(COPIES))
 }
 
-/// See the module's documentation.
+/// The memory budget of all deliveries.
 pub(in crate::firehose) struct Memory {
     all: Semaphore,
     /// The share of failing deliveries. They hold it in addition.

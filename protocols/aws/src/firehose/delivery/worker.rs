@@ -42,7 +42,7 @@ const OUTDATED_MS_MAX: u64 = 10 * 60_000;
 /// The limit of [`Worker::failure_allowance`].
 const FAILURE_ALLOWANCE_MAX: u32 = 63;
 
-/// See the module's documentation.
+/// Delivers one delivery stream.
 pub(super) struct Worker {
     shared: Arc<Shared>,
     stream: Arc<DeliveryStream>,

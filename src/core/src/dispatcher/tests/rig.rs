@@ -93,7 +93,6 @@ fn death(text: &str) -> Value {
     Value::Map(table(&[("queue", queue), ("reason", reason), ("count", count)]))
 }
 
-/// See the module's documentation.
 pub(super) struct Rig {
     pub(super) ledger: Ledger,
     pub(super) dispatcher: Dispatcher,

@@ -47,7 +47,7 @@ pub(crate) use self::search::QueueSearch;
 /// About how many bytes a declaration has in the log.
 pub(crate) const DECLARATION_BYTES: u64 = 256;
 
-/// See the module's documentation.
+/// The topology and the policies that apply to it.
 pub(crate) struct Catalog {
     topology: Topology,
     next_queue: QueueId,

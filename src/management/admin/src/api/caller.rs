@@ -152,7 +152,7 @@ impl Caller {
     pub(crate) async fn client(&self, api: &Api, vhost: &str) -> Result<Client, ApiError> {
         let vhost: Arc<str> = vhost.into();
         let exists = Arc::clone(&vhost);
-        if !api.inspect(move |shard| shard.dispatcher().has_vhost(&exists)).await? {
+        if !api.inspect(move |leader| leader.dispatcher().has_vhost(&exists)).await? {
             return Err(ApiError::NotFound);
         }
         let access = self.user.enter(&vhost).await?;
@@ -169,7 +169,7 @@ impl Caller {
     /// Refuses if `vhost` does not exist or the user may not see what is in it.
     pub(crate) async fn must_see(&self, api: &Api, vhost: &str) -> Result<(), ApiError> {
         let exists: Arc<str> = vhost.into();
-        if !api.inspect(move |shard| shard.dispatcher().has_vhost(&exists)).await? {
+        if !api.inspect(move |leader| leader.dispatcher().has_vhost(&exists)).await? {
             return Err(ApiError::NotFound);
         }
         if self.sees(vhost).await {

@@ -217,7 +217,7 @@ impl Api {
     ) -> Result<bool, ApiError> {
         let _guard = self.changing.lock().await;
         let wanted = key.clone();
-        let before = self.inspect(move |shard| shard.ledger().settings().get(&wanted).cloned());
+        let before = self.inspect(move |leader| leader.ledger().settings().get(&wanted).cloned());
         let before = before.await?;
         let value = change(before.as_deref())?;
         set_with(&mut self.operator().await?, key, value).await?;

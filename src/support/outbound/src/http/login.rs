@@ -49,7 +49,7 @@ impl Login {
         let mut random = [0; 16];
         rand::fill(&mut random).ok()?;
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let (target, cnonce) = (format!("{}{query}", uri.path()), hex::encode(&random));
+        let (target, cnonce) = (format!("{}{query}", uri.path()), hex::encode(random));
         let mut digests = all.iter().filter(|(scheme, _)| scheme == "digest");
         let digest = digests.find_map(|(_, given)| self.digest(given, method, &target, &cnonce));
         digest.or_else(|| all.iter().any(|(scheme, _)| scheme == "basic").then(|| self.basic()))
@@ -67,7 +67,7 @@ impl Login {
         let algorithm = given.get("algorithm").map_or("MD5", String::as_str);
         let lower = algorithm.to_ascii_lowercase();
         let hash: fn(&str) -> String = match lower.strip_suffix("-sess").unwrap_or(&lower) {
-            "md5" => |text| hex::encode(&Md5::digest(text)),
+            "md5" => |text| hex::encode(Md5::digest(text)),
             "sha-256" => {
                 |text| hex::encode(digest::digest(&digest::SHA256, text.as_bytes()).as_ref())
             }

@@ -226,7 +226,7 @@ async fn put(
     let client = caller.client(&api, &vhost).await?;
     let asked = name.clone();
     let is_new = api
-        .inspect(move |shard| shard.dispatcher().topology().exchange(&vhost, &asked).is_err())
+        .inspect(move |leader| leader.dispatcher().topology().exchange(&vhost, &asked).is_err())
         .await?;
     let change = TopologyChange::DeclareExchange(exchange::definition(name.into(), body)?);
     client.ask(|token| Command::Topology { token, change }).await?;
@@ -248,7 +248,7 @@ async fn delete(
     let client = caller.client(&api, &vhost).await?;
     let asked = name.clone();
     if api
-        .inspect(move |shard| shard.dispatcher().topology().exchange(&vhost, &asked).is_err())
+        .inspect(move |leader| leader.dispatcher().topology().exchange(&vhost, &asked).is_err())
         .await?
     {
         return Err(ApiError::NotFound);

@@ -34,8 +34,8 @@ pub(super) async fn list(
     Query(page): Query<PageQuery>,
 ) -> Result<Json<RetainedPage>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let found = api.inspect(move |shard| {
-        let dispatcher = shard.dispatcher();
+    let found = api.inspect(move |leader| {
+        let dispatcher = leader.dispatcher();
         dispatcher.topology().exchange(&vhost, &exchange).ok()?;
         let kept = dispatcher.retained();
         let count = page.count.unwrap_or(COUNT_MAX).clamp(1, COUNT_MAX);
@@ -71,9 +71,9 @@ pub(crate) async fn delete(
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
     let place = (vhost.clone(), exchange.clone(), key.clone());
-    let exists = api.inspect(move |shard| {
+    let exists = api.inspect(move |leader| {
         let (vhost, exchange, key) = &place;
-        shard.dispatcher().retained().get(vhost, exchange, key).is_some()
+        leader.dispatcher().retained().get(vhost, exchange, key).is_some()
     });
     if !exists.await? {
         return Err(ApiError::NotFound);

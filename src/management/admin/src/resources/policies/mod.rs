@@ -161,7 +161,8 @@ async fn put(
     let key = SettingKey::of_vhost(kind, &vhost, &name);
     api.definitions()?.check_policy_author(&*caller.user, &key, &table).await?;
     let asked = key.clone();
-    let is_new = api.inspect(move |shard| shard.ledger().settings().get(&asked).is_none()).await?;
+    let is_new =
+        api.inspect(move |leader| leader.ledger().settings().get(&asked).is_none()).await?;
     api.set(key, Some(table)).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
@@ -175,7 +176,7 @@ async fn delete(
     caller.must_manage(&api, &vhost).await?;
     let key = SettingKey::of_vhost(kind, &vhost, &name);
     let asked = key.clone();
-    if api.inspect(move |shard| shard.ledger().settings().get(&asked).is_none()).await? {
+    if api.inspect(move |leader| leader.ledger().settings().get(&asked).is_none()).await? {
         return Err(ApiError::NotFound);
     }
     api.set(key, None).await?;

@@ -425,7 +425,7 @@ async fn put(
     let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
     let asked = Arc::clone(&name);
     let is_new = api
-        .inspect(move |shard| shard.dispatcher().topology().queue(&vhost, &asked).is_err())
+        .inspect(move |leader| leader.dispatcher().topology().queue(&vhost, &asked).is_err())
         .await?;
     if condition.if_absent && !is_new {
         return Err(ApiError::Precondition(format!("A queue named '{name}' already exists")));

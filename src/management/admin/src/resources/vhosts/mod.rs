@@ -40,7 +40,8 @@ async fn list(State(api): ApiState, caller: Caller, part: Part) -> Result<List<V
 
 /// The names of all virtual hosts, sorted.
 pub(crate) async fn names(api: &Api) -> Result<Vec<Arc<str>>, ApiError> {
-    api.inspect(|shard| shard.dispatcher().topology().vhosts().into_iter().cloned().collect()).await
+    api.inspect(|leader| leader.dispatcher().topology().vhosts().into_iter().cloned().collect())
+        .await
 }
 
 /// The names of the virtual hosts that `caller` may see, sorted.
@@ -137,7 +138,7 @@ fn or_later(vhost: &str, described: Result<(), ApiError>) -> Result<(), ApiError
 async fn describe(api: &Api, vhost: &str, given: &Object) -> Result<(), ApiError> {
     let key = vhost::key(vhost);
     let asked = key.clone();
-    let before = api.inspect(move |shard| shard.ledger().settings().get(&asked).cloned()).await?;
+    let before = api.inspect(move |leader| leader.ledger().settings().get(&asked).cloned()).await?;
     let before = before.as_deref();
     if vhost::merged(vhost, before, given)?.as_ref() == before {
         return Ok(());
@@ -179,7 +180,7 @@ async fn declare(api: &Api, vhost: &str) -> Result<bool, ApiError> {
     vhost::check_name(vhost)?;
     let name: Arc<str> = vhost.into();
     let asked = Arc::clone(&name);
-    let there = api.inspect(move |shard| shard.dispatcher().has_vhost(&asked)).await?;
+    let there = api.inspect(move |leader| leader.dispatcher().has_vhost(&asked)).await?;
     let op = ManageOp::DeclareVhost { name };
     api.operator().await?.ask(|token| Command::Manage { token, op }).await?;
     Ok(!there)

@@ -104,7 +104,7 @@ export async function editRole(role) {
         throw new Error(`The role “${name.value}” already exists.`)
       }
       return [{ method: 'PUT', path: path`iam/roles/${vhost.value()}/${name.value}`,
-        body: /** @satisfies {Partial<Api.PutIamRole>} */ ({ trust_policy: trust.value(),
+        body: /** @satisfies {Api.PutIamRole} */ ({ trust_policy: trust.value(),
           policies: role?.policies, tags: role?.tags, user: user.value() || null, max_session_duration: seconds.value() }) }]
     },
     then: role ? undefined : () => { location.hash = link('users', 'roles', vhost.value(), name.value) },
