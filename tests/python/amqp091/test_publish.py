@@ -241,5 +241,5 @@ def test_a_message_is_on_its_way_at_once(channel, queue):
         consumer.wait_for(number + 1)
         took_s.append(time.monotonic() - started)
     # What waits for a timer does so each time, a busy machine only now and then. TCP acknowledges the
-    # first ones at once, so they say nothing.
-    assert sorted(took_s[25:])[5] < time_limit(0.01), took_s
+    # first ones at once, so they say nothing. A delayed acknowledgement takes 40 ms.
+    assert sorted(took_s[25:])[5] < min(0.035, time_limit(0.01)), took_s

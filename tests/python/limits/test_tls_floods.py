@@ -168,6 +168,7 @@ def test_a_flood_of_handshakes_leaves_memory_and_others_alone(secured, certifica
         print(f"{shaken:.0f} handshakes/s, {flooded:.0f} round trips/s; {rss.grown_kib} KiB grown")
         assert shaken > 10, "this was no flood"
         assert rss.grown_kib < FLOOD_KIB_MAX
+        assert flooded > 1, "the flood starves other clients"
         if not IS_BENCHMARK:
             return
         quiet = trips_a_second(trips, 2)
