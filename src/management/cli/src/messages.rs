@@ -186,11 +186,15 @@ mod tests {
     fn null_ids_are_shown() {
         let message = json!({
             "exchange": "", "routing_key": "", "redelivered": false,
-            "properties": { "message_id": null, "correlation_id": null }, "payload_bytes": 0,
+            "properties": { "message_id": null, "correlation_id": null, "delivery_mode": 1 },
+            "payload_bytes": 0,
             "payload": "", "payload_encoding": "string",
         });
         let shown = text(&serde_json::from_value(message).expect("a message"));
-        assert!(shown.ends_with("  correlation_id: -\n  message_id: -\n"), "{shown}");
+        assert!(
+            shown.ends_with("  correlation_id: -\n  delivery_mode: 1\n  message_id: -\n"),
+            "{shown}"
+        );
     }
 
     #[test]

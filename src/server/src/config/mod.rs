@@ -217,7 +217,7 @@ settings! {
         /// or "uri" (the first of the certificate's alternative names).
         certificate_user: CertificateUser = "common_name";
         /// The authentication backends. A login tries them in this order until one accepts it; that
-        /// one also decides what the user may do: "internal" (the users above), "oauth2"
+        /// one also decides what the user may do: "internal" (its own users), "oauth2"
         /// ([auth.oauth2]), "ldap" ([auth.ldap]), "http" ([auth.http]).
         backends: Backends = ["internal"];
         /// A file with the secret that encrypts access keys and console sessions; it must be the
