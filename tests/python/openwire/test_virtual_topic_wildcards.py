@@ -7,6 +7,7 @@ import rawamqp10
 import rawopenwire as wire
 from helpers import eventually, get_all
 from rawstomp import Stomp
+from test_management import ask
 from test_mqtt import api, permit
 
 TOPICS = ["eu.paid", "eu.paid.late", "eu.secret", "us.paid", "alerts"]
@@ -110,3 +111,15 @@ def test_a_policy_with_a_higher_priority_excludes_its_topics(broker):
     assert collected(broker, "Sub.a.>") == ["us.paid", "alerts"]
     api(broker, "DELETE", "policies/%2F/eu")
     assert collected(broker, "Sub.a.>") == ["eu.paid", "us.paid", "alerts"]
+
+
+def test_a_policymaker_cannot_get_around_the_permission(broker):
+    permit(broker, "dora", read=r"^(Sub|Late)\.dora\.(?!eu)")
+    api(broker, "PUT", "users/dora/tags", {"tags": ["policymaker"]})
+    harmless = {"pattern": "^none$", "definition": {"expires": 1000}}
+    tap = {"pattern": r"^Late\.dora\.>$", "apply-to": "queues", "definition": {"forward-to": [{"queue": "tap"}]}}
+    for method, name, body, status in [
+        ("DELETE", "paid", None, 403), ("PUT", "paid", harmless, 403), ("PUT", "tap", tap, 403),
+        ("PUT", "tap", tap | {"pattern": r"^Late\.dora\.us\.>$"}, 201), ("DELETE", "tap", None, 204),
+    ]:
+        assert ask(broker, method, f"policies/%2F/{name}", body, "dora:secret").status == status, (name, body)

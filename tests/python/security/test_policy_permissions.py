@@ -35,6 +35,7 @@ def set_policy(broker, user, pattern, definition, apply_to="all"):
     ("^payroll$", {DLX: "shop.dead"}, "read access to queue 'payroll'"),
     ("^payroll$", {"message-ttl": 0}, "read access to queue 'payroll'"),
     (".*", {"max-length": 0}, "read access"),
+    (r"^Consumer\.shop\.", {"max-length": 0}, "all queues, exchanges and topics"),
     ("^shop", {DLX: "shop.dead"}, "read access"),
     (r"shop\.", {DLX: "shop.dead"}, "read access"),
     (r"^(shop\.a|later)$", {DLX: "shop.dead"}, "queue 'later'"),

@@ -42,6 +42,14 @@ pub struct Need {
 }
 
 impl Need {
+    /// A later policy can let a wildcard queue collect the virtual topics of all that it matches.
+    fn behind_wildcard(&self) -> Option<Need> {
+        let (Names::Exactly(name) | Names::StartingWith(name)) = &self.names;
+        let reads_queues = (self.action, self.subject) == (Action::Read, Subject::Queues);
+        let end = name.find(['*', '>', '#']).filter(|_| reads_queues && is_pattern(name))?;
+        Some(Need { names: Names::StartingWith(name[..end].to_owned()), ..*self })
+    }
+
     /// For a key whose source of messages cannot be narrowed down.
     pub fn read_everything(key: &'static str) -> Need {
         let names = Names::StartingWith(String::new());
@@ -126,16 +134,16 @@ impl Policy {
                 }
             }
         }
+        if has_queues && let Some(key) = self.dead_lettering_key() {
+            add(key, Action::Read, Subject::Queues, &matched);
+        }
+        needs.extend(Vec::from_iter(needs.iter().filter_map(Need::behind_wildcard)));
         let private = needs.iter().find(|need| {
             (need.action, need.subject) == (Action::Read, Subject::Queues)
                 && can_be_private(&need.names)
         });
         let everything = private.map(|need| Need::read_everything(need.key));
         needs.extend(everything);
-        if has_queues && let Some(key) = self.dead_lettering_key() {
-            let need = |names| Need { key, action: Action::Read, subject: Subject::Queues, names };
-            needs.extend(matched.into_iter().map(need));
-        }
         needs
     }
 

@@ -56,6 +56,25 @@ impl Definitions {
         Ok(())
     }
 
+    /// Checks that `user` may delete or replace the policy `table`. A policy for virtual topics
+    /// guards the backlog of its wildcard queues.
+    ///
+    /// # Errors
+    /// As for [`Definitions::check_policy_author`].
+    pub async fn check_policy_removal(
+        &self,
+        user: &dyn User,
+        key: &SettingKey,
+        table: &Table,
+    ) -> Result<(), CommandError> {
+        let is_guard = Policy::has_virtual_topics(table)
+            && self.broker.settings().borrow().is_enabled(Behaviour::VirtualTopicWildcards);
+        if !is_guard || is_administrator(user) {
+            return Ok(());
+        }
+        self.check_policy_author(user, key, table).await
+    }
+
     /// Checks that `user` may define an upstream set. It can point existing policies at any queue that
     /// another user's upstream may read.
     ///

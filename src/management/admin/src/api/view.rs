@@ -55,7 +55,14 @@ impl View {
             let Some(ModelValue::Map(definition)) = table.and_then(|t| t.get("definition")) else {
                 continue;
             };
+            let keeps_messages =
+                kind == SettingKind::OperatorPolicy && policies.operator_keeps_messages;
             for (key, value) in &definition.0 {
+                if keeps_messages
+                    && matches!(&**key, "message-ttl" | "expires" | "delivery-limit" | "overflow")
+                {
+                    continue;
+                }
                 let value = convert::json(value);
                 let is_weaker = joined.get(key).is_some_and(|other| {
                     matches!((other.as_f64(), value.as_f64()), (Some(a), Some(b)) if a <= b)

@@ -160,9 +160,7 @@ async fn put(
     let table = policy::table(body.0?);
     let key = SettingKey::of_vhost(kind, &vhost, &name);
     api.definitions()?.check_policy_author(&*caller.user, &key, &table).await?;
-    let asked = key.clone();
-    let is_new =
-        api.inspect(move |leader| leader.ledger().settings().get(&asked).is_none()).await?;
+    let is_new = !check_existing(&api, &caller, &key).await?;
     api.set(key, Some(table)).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
@@ -175,10 +173,16 @@ async fn delete(
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
     let key = SettingKey::of_vhost(kind, &vhost, &name);
-    let asked = key.clone();
-    if api.inspect(move |leader| leader.ledger().settings().get(&asked).is_none()).await? {
+    if !check_existing(&api, &caller, &key).await? {
         return Err(ApiError::NotFound);
     }
     api.set(key, None).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Whether the policy exists. Fails if the caller may not remove it.
+async fn check_existing(api: &Api, caller: &Caller, key: &SettingKey) -> Result<bool, ApiError> {
+    let Some(table) = api.settings().await?.get(key).cloned() else { return Ok(false) };
+    api.definitions()?.check_policy_removal(&*caller.user, key, &table).await?;
+    Ok(true)
 }
