@@ -37,10 +37,6 @@ pub(crate) fn decode<T: DeserializeOwned>(body: Body<Unchecked<T>>) -> Result<T,
 }
 
 pub(crate) fn decode_json<T: DeserializeOwned>(json: Value) -> Result<T, ApiError> {
-    // serde would read an array as the fields in their order.
-    if json.is_array() {
-        return Err(ApiError::Invalid("invalid type: sequence, expected an object".to_owned()));
-    }
     serde_json::from_value(json).map_err(|error| ApiError::Invalid(error.to_string()))
 }
 
