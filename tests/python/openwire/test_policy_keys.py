@@ -116,7 +116,7 @@ ALLOWED = [
     policy(r"^(team\.a|one)$", forward(queue="team.b")),
     policy(r"^team\.", forward(topic="team.b"), "topics"),
     policy(r"^team\.x\.team\.", {"virtual-topic-prefix": "team.*."}),
-    policy(".*", {"max-length": 1_000_000}, "quorum_queues"),
+    policy(r"^team\.", {"max-length": 1_000_000}, "quorum_queues"),
 ]
 REFUSED = [
     policy(r"^team\.", {"dead-letter-queue": "other"}),

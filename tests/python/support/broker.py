@@ -54,6 +54,8 @@ class Broker:
         self.settings = {f"listeners.{name}": "127.0.0.1:0" for name in LISTENERS}
         self.settings["listeners.amqp"] = amqp
         self.settings |= {f"listeners.{name}": "off" for name in ("mqtts", "stomps", "anys", "awss")}
+        if "tls.certificate" in (settings or {}):
+            self.settings |= {f"listeners.{name}": "127.0.0.1:0" for name in ("amqps", "https")}
         self.settings |= QUICK_PASSWORDS | SMALL_SEGMENTS | (settings or {})
         # Another binary than the one under test.
         self.program = None
