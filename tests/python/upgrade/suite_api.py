@@ -202,6 +202,9 @@ def answers(site, asked):
         if status in (404, 405):
             asked.remove((method, route))
         else:
+            if route == "openapi.json":
+                # Its schemas are generated, and named after Rust types.
+                del answer["components"]
             found[f"{method} {route}"] = {"status": status, "fields": shape(answer)}
     return found
 

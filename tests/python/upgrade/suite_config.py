@@ -332,7 +332,8 @@ def test_ports_of_new_listeners_may_be_in_use(tmp_path, commit):
 @pytest.mark.parametrize("name", ["isthmus", "development", "production", "tls-edge", "cluster"])
 def test_shipped_files_pass_the_check(tmp_path, commit, name):
     file = tmp_path / f"{name}.toml"
-    file.write_text(release_file(commit, f"config/{file.name}"))
+    # "auto" needs this machine's name in cluster.nodes.
+    file.write_text(release_file(commit, f"config/{file.name}").replace('node = "auto"', "node = 1"))
     done = subprocess.run(
         [binary(), "check", file], cwd=tmp_path, capture_output=True, text=True, check=False
     )
