@@ -277,8 +277,10 @@ impl Broker {
             let is_leaving = Arc::clone(&is_leaving);
             let driver = Arc::downgrade(&driver);
             let formats = prepared.services.formats.clone();
+            let (threads, interval) = (threads.clone(), member.election_timeout / 2);
             async move {
                 let member = Member::start(member, network, log, state_machine).await?;
+                tokio::spawn(member.clone().exchange_health(threads, interval));
                 tokio::spawn(end_with(member.role_state(), on_failure, stop));
                 tokio::spawn(formats::agree(member.clone(), Weak::clone(&driver), formats));
                 tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving));

@@ -15,6 +15,7 @@
 //!   entry must state its position, and the embedder must skip entries that do not follow the one
 //!   before.
 
+mod health;
 mod history;
 mod lease;
 mod machine;
@@ -35,7 +36,7 @@ use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::peer::{Cutoff, Directory, Network};
+use crate::peer::{Cutoff, Dialer, Directory, Network};
 use crate::raft::convert::id_to_log;
 use crate::raft::{Outgoing, RaftLog, RaftTypes, settings};
 
@@ -126,6 +127,7 @@ pub struct Member {
     role_state: watch::Receiver<RoleState>,
     lease: Arc<Lease>,
     directory: Directory,
+    dialer: Dialer,
     /// The newest log format that this node reads.
     newest_format: u16,
     history: Arc<Mutex<History>>,
@@ -181,8 +183,9 @@ impl Member {
         let (history, cutoff) = (Arc::clone(&machine.history), network.cutoff().clone());
         let id = options.id.0;
         let heard = network.heard().clone();
-        let directory = network.local().directory.clone();
-        let newest_format = *network.local().options.versions.log_format.end();
+        let dialer = network.dialer().clone();
+        let directory = dialer.local().directory.clone();
+        let newest_format = *dialer.local().options.versions.log_format.end();
         let raft = Raft::build(id, config, network, log, machine).await;
         let raft = raft.map_err(io::Error::other)?;
         is_built.store(true, Ordering::Release);
@@ -195,6 +198,7 @@ impl Member {
             role_state,
             lease,
             directory,
+            dialer,
             newest_format,
             history,
             cutoff,

@@ -111,6 +111,7 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handshake;
+mod health;
 mod identity;
 mod last_contact;
 mod network;
@@ -134,6 +135,7 @@ pub use self::{
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
     divergence::Divergence,
     handshake::{PeerError, Random},
+    health::{Condition, Health, PeerHealth},
     identity::{ClusterId, Directory, Identity, MemberId},
     network::{Link, Network},
     options::{Local, PeerOptions, Security, Token, Versions},

@@ -9,6 +9,7 @@ use super::{
     conn::{Conn, unexpected},
     frame::{CONTROL_MAX, Kind},
     handshake::Agreed,
+    health,
     server::Shared,
 };
 
@@ -34,7 +35,12 @@ pub(super) async fn serve(mut conn: Conn, agreed: &Agreed, shared: &Shared) -> i
         if frame.kind != Kind::ControlRequest {
             return Err(unexpected(&frame));
         }
-        let answer = shared.handler.control(agreed.peer, frame.body).await;
+        let report =
+            (frame.body == health::REQUEST).then(|| shared.local.directory.health().report());
+        let answer = match report.flatten() {
+            Some(report) => report,
+            None => shared.handler.control(agreed.peer, frame.body).await,
+        };
         if answer.len() > CONTROL_MAX {
             let text =
                 format!("the response has {} bytes; the limit is {CONTROL_MAX}", answer.len());

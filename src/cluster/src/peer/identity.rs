@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
+    health::Health,
     preface::{Purpose, Refusal, RefusalCode},
     prior_acks::PriorAcks,
     wire::{Malformed, Reader},
@@ -107,7 +108,7 @@ impl Identity {
 /// The embedder keeps it up to date: it calls [`Directory::set_own`] when the node joins a cluster,
 /// and [`Directory::learn`] for every member that appears in the membership.
 #[derive(Debug, Clone)]
-pub struct Directory(Arc<Mutex<Known>>, Arc<PriorAcks>);
+pub struct Directory(Arc<Mutex<Known>>, Arc<PriorAcks>, Arc<Health>);
 
 #[derive(Debug)]
 struct Known {
@@ -133,7 +134,7 @@ impl Directory {
             format: 0,
             led_at: None,
         };
-        Self(Arc::new(Mutex::new(known)), Arc::default())
+        Self(Arc::new(Mutex::new(known)), Arc::default(), Arc::default())
     }
 
     /// The identity of this node.
@@ -209,6 +210,12 @@ impl Directory {
     #[must_use]
     pub fn has_reported(&self, member: MemberId) -> bool {
         self.1.has_reported(member)
+    }
+
+    /// The condition of this node, and the reports of the other members.
+    #[must_use]
+    pub fn health(&self) -> &Health {
+        &self.2
     }
 
     /// What members had acknowledged before they restarted.

@@ -27,7 +27,6 @@ use super::{
     frame::Kind,
     identity::MemberId,
     last_contact::LastContact,
-    options::Local,
     pool::Peer,
     pre_vote::{PreVote, PreVoteGuard},
     replica::{self, Cutoff, Heartbeats},
@@ -84,9 +83,9 @@ impl Network {
         (Self { pre_vote_guard: Some(guard), ..self }, watch)
     }
 
-    /// What this node tells its peers, and knows of them.
-    pub(crate) fn local(&self) -> &Local {
-        self.dialer.local()
+    /// Makes this node's connections.
+    pub(crate) fn dialer(&self) -> &Dialer {
+        &self.dialer
     }
 
     /// When the followers last acknowledged this leader.

@@ -1,0 +1,40 @@
+//! Collects the health reports of the current members.
+
+use std::time::Duration;
+
+use isthmus_storage::Threads;
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::{Member, MemberAddress};
+use crate::peer::Health;
+
+impl Member {
+    /// The condition of this node, and the reports of the other members.
+    pub fn health(&self) -> &Health {
+        self.directory.health()
+    }
+
+    /// Exchanges reports with all other members at every `interval`, until consensus ends.
+    pub async fn exchange_health(self, threads: Threads, interval: Duration) {
+        self.health().start(threads);
+        let mut tasks = JoinSet::new();
+        let mut polled: Vec<(MemberAddress, AbortHandle)> = Vec::new();
+        while self.role_state.borrow().ended.is_none() {
+            let members = self.status().peers.into_iter().map(|status| status.peer);
+            let others: Vec<_> = members.filter(|peer| peer.id != self.id).collect();
+            for (peer, task) in polled.extract_if(.., |(peer, _)| !others.contains(peer)) {
+                task.abort();
+                self.health().forget(peer.id);
+            }
+            while tasks.try_join_next().is_some() {}
+            for peer in others {
+                if polled.iter().all(|(known, _)| *known != peer) {
+                    let poll =
+                        self.dialer.clone().poll_health(peer.id, peer.addr.clone(), interval);
+                    polled.push((peer, tasks.spawn(poll)));
+                }
+            }
+            tokio::time::sleep(interval).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Health reports, which members request from each other outside of consensus.
+//!
+//! A report is built from memory, so a node with a hanging disk still sends it. It travels as JSON
+//! in a control request, which earlier releases refuse: they have no report.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::OnceLock;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use isthmus_storage::Threads;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Dialer, MemberId, Purpose, frame::Kind};
+
+/// The control request for a report.
+pub(super) const REQUEST: &[u8] = br#""health""#;
+
+/// How long a member may take to respond.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a node reports about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Condition {
+    /// Its wall clock disagrees with the majority's.
+    pub has_wrong_clock: bool,
+
+    /// Its disk alarm is raised.
+    pub has_disk_alarm: bool,
+
+    /// It has damaged data that is not repaired yet.
+    pub is_damaged: bool,
+}
+
+/// The latest report of another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerHealth {
+    /// What it reported.
+    pub condition: Condition,
+    /// Its wall clock when it responded, as Unix time.
+    pub wall_clock: Duration,
+    /// How long the request took.
+    pub round_trip: Duration,
+    /// When the response arrived.
+    pub received: Instant,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    condition: Condition,
+    unix_ms: u64,
+}
+
+/// The condition of this node, and the reports of the other members.
+#[derive(Debug, Default)]
+pub struct Health {
+    /// The source of wall-clock time; set when the member starts.
+    threads: OnceLock<Threads>,
+    own: Mutex<Condition>,
+    peers: Mutex<BTreeMap<MemberId, Option<PeerHealth>>>,
+}
+
+impl Health {
+    /// The condition of this node.
+    pub fn own(&self) -> Condition {
+        self.own.lock().clone()
+    }
+
+    /// Changes the condition of this node.
+    pub fn update(&self, change: impl FnOnce(&mut Condition)) {
+        change(&mut self.own.lock());
+    }
+
+    /// The report of `member`; `None` if it is unreachable, is starting, or runs an earlier release.
+    pub fn of(&self, member: MemberId) -> Option<PeerHealth> {
+        self.peers.lock().get(&member).cloned().flatten()
+    }
+
+    /// Whether `member` responded to the last request, with or without a report.
+    pub fn is_reachable(&self, member: MemberId) -> bool {
+        self.peers.lock().contains_key(&member)
+    }
+
+    pub(crate) fn start(&self, threads: Threads) {
+        self.threads.get_or_init(|| threads);
+    }
+
+    pub(crate) fn forget(&self, member: MemberId) {
+        self.peers.lock().remove(&member);
+    }
+
+    /// The response to [`REQUEST`]; `None` until the member has started.
+    pub(super) fn report(&self) -> Option<Bytes> {
+        let now = self.threads.get()?.wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let report = Report { condition: self.own(), unix_ms: now.as_millis() as u64 };
+        serde_json::to_vec(&report).ok().map(Bytes::from)
+    }
+}
+
+impl Dialer {
+    /// Requests a report from `member` at every `interval`, until the future is dropped.
+    pub(crate) async fn poll_health(self, member: MemberId, address: String, interval: Duration) {
+        loop {
+            if let Err(error) = self.request_reports(member, &address, interval).await {
+                tracing::trace!(%member, %error, "no health report");
+            }
+            self.local().directory.health().forget(member);
+            sleep(interval).await;
+        }
+    }
+
+    async fn request_reports(
+        &self,
+        member: MemberId,
+        address: &str,
+        interval: Duration,
+    ) -> io::Result<()> {
+        let connecting = self.connect(address, Purpose::Control, member);
+        let (mut conn, _) = timeout(TIMEOUT, connecting).await??;
+        loop {
+            let sent = Instant::now();
+            let request = conn.ask(Kind::ControlRequest, REQUEST.into(), Kind::ControlAnswer);
+            let response = timeout(TIMEOUT, request).await??;
+            let health = serde_json::from_slice(&response).ok().map(|report: Report| PeerHealth {
+                condition: report.condition,
+                wall_clock: Duration::from_millis(report.unix_ms),
+                round_trip: sent.elapsed(),
+                received: Instant::now(),
+            });
+            self.local().directory.health().peers.lock().insert(member, health);
+            sleep(interval).await;
+        }
+    }
+}
