@@ -9,6 +9,7 @@ import os
 import ssl
 import subprocess
 import uuid
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,6 +17,7 @@ import pika
 import pytest
 
 from broker import Broker, binary
+from faults import CannotMount, SmallDisk
 from helpers import VIA
 from java import ActiveMq, Java
 from sides import Servers, Sites
@@ -109,6 +111,18 @@ def own_isthmus(tmp_path):
     """A broker of the test's own, started, which the test may stop, kill and restart."""
     with Broker(tmp_path / "data") as broker:
         yield broker
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    """Creates a `SmallDisk` of a size in MiB, which lasts until the test ends."""
+    with ExitStack() as disks:
+        def create(size_mib):
+            try:
+                return disks.enter_context(SmallDisk(tmp_path / uuid.uuid4().hex[:8], size_mib))
+            except CannotMount as error:
+                pytest.skip(f"this user may not mount a file system: {error}")
+        yield create
 
 
 @pytest.fixture(scope="session")

@@ -11,7 +11,7 @@ from collections import defaultdict
 import pytest
 
 from faultproxy import FaultProxy
-from faults import FAULTS
+from amqp091.faults import FAULTS
 from helpers import VIA
 
 OUTCOMES = defaultdict(lambda: defaultdict(list))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from faults import FAULTS
+from amqp091.faults import FAULTS
 from test_conformance import FILES
 
 HERE = Path(__file__).resolve().parent

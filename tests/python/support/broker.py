@@ -59,6 +59,7 @@ class Broker:
         self.settings |= QUICK_PASSWORDS | SMALL_SEGMENTS | (settings or {})
         # Another binary than the one under test.
         self.program = None
+        self.extra_env = {}
         self.process = None
         self.ports = {}
         self.output = []
@@ -85,7 +86,7 @@ class Broker:
         self._started_at = time.monotonic()
         self.process = subprocess.Popen(
             self.command(), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE, text=True, errors="replace",
+            stderr=subprocess.PIPE, text=True, errors="replace", env=os.environ | self.extra_env,
         )
         self._reader = threading.Thread(target=self._read_log, args=(self.process,), daemon=True)
         self._reader.start()
