@@ -17,7 +17,10 @@ mod simulation;
 use std::{
     fmt, io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
     thread,
     time::{Duration, Instant, SystemTime},
 };
@@ -31,8 +34,8 @@ pub use self::simulation::{Host, Next, Simulation};
 #[derive(Clone, Debug, Default)]
 pub struct Threads {
     simulation: Option<Simulation>,
-    /// How far this machine's wall clock is ahead of the simulation's.
-    ahead: Duration,
+    /// How far this machine's wall clock is ahead of the simulation's, in milliseconds.
+    clock_offset_ms: Option<Arc<AtomicI64>>,
 }
 
 impl Threads {
@@ -45,14 +48,14 @@ impl Threads {
     /// Threads that `simulation` runs one at a time.
     #[must_use]
     pub fn simulated(simulation: &Simulation) -> Self {
-        Self { simulation: Some(simulation.clone()), ahead: Duration::ZERO }
+        Self { simulation: Some(simulation.clone()), clock_offset_ms: None }
     }
 
-    /// The same threads on a machine whose wall clock is ahead by `ahead`. Has no effect on real
-    /// threads.
+    /// The same threads on a machine whose wall clock is ahead by `offset_ms`, which may be negative
+    /// and may change. Has no effect on real threads.
     #[must_use]
-    pub fn with_clock_ahead(self, ahead: Duration) -> Self {
-        Self { ahead, ..self }
+    pub fn with_clock_offset(self, offset_ms: Arc<AtomicI64>) -> Self {
+        Self { clock_offset_ms: Some(offset_ms), ..self }
     }
 
     /// Whether the threads are simulated.
@@ -105,8 +108,10 @@ impl Threads {
     /// The time of the wall clock. In a simulation it advances with virtual time.
     #[must_use]
     pub fn wall_clock(&self) -> SystemTime {
-        let simulated = self.simulation.as_ref();
-        simulated.map_or_else(SystemTime::now, |simulation| simulation.wall_clock() + self.ahead)
+        let Some(simulation) = &self.simulation else { return SystemTime::now() };
+        let ms = self.clock_offset_ms.as_ref().map_or(0, |ms| ms.load(Ordering::Relaxed));
+        let (now, offset) = (simulation.wall_clock(), Duration::from_millis(ms.unsigned_abs()));
+        if ms < 0 { now - offset } else { now + offset }
     }
 }
 
@@ -205,6 +210,11 @@ impl Signal {
 /// Lets other threads run first, if the current thread is a simulated one.
 pub fn pause() {
     simulation::pause();
+}
+
+/// Sleeps in virtual time if the current thread is a simulated one; returns whether it is.
+pub fn pause_for(time: Duration) -> bool {
+    simulation::rest(time)
 }
 
 /// Measures elapsed time: virtual time on a simulated thread, real time on others.

@@ -229,7 +229,8 @@ impl Node {
         simulation: &Simulation,
         on_failure: OnFailure,
     ) -> Result<Node, RecoveryError> {
-        let threads = Threads::simulated(simulation).with_clock_ahead(ahead);
+        let threads = Threads::simulated(simulation)
+            .with_clock_offset(Arc::new((ahead.as_millis() as i64).into()));
         let member = incarnation.member();
         let rng = Mutex::new(Rng::new(seed));
         let local = Local {
