@@ -62,7 +62,10 @@ impl Definitions {
                 plan;
             // Logged first, because an import can be interrupted after it has changed a flag.
             for flag in disables {
-                tracing::warn!(flag = flag.name(), "the import disables a behaviour flag");
+                tracing::warn!(
+                    flag = flag.name(),
+                    "the import disables a behaviour flag; `isthmus behaviours enable` enables it again"
+                );
             }
             self.store(disowned).await?;
             let is_policy = |job: &mut Job| matches!(job.change, Change::Policy(..));
