@@ -48,6 +48,7 @@ use crate::recovery::{RecoveryError, recover};
 use crate::refusals::RefusalLog;
 use crate::registry::ConnectionStatus;
 use crate::scrub::ScrubOptions;
+use crate::space::{DiskStatus, Space};
 use crate::stream::Stream;
 use crate::trace::{Feed, Trace};
 
@@ -184,6 +185,7 @@ pub(crate) struct Inner {
     log_syncs: Arc<AtomicU64>,
     longest_look_ns: Arc<AtomicU64>,
     pressure: Arc<Pressure>,
+    space: Arc<Space>,
     stop: watch::Sender<bool>,
     backups: Backups,
     encryption: Arc<Encryption>,
@@ -576,6 +578,14 @@ impl Broker {
     /// than to their next publish; everything else goes on.
     pub fn set_shortage(&self, shortage: Shortage) {
         self.0.pressure.set(shortage);
+        if let Some(membership) = self.membership() {
+            self.0.space.report_alarm(membership.member());
+        }
+    }
+
+    /// Whether this node's disk is full, and which other nodes' disks block publishers.
+    pub fn disk_status(&self) -> DiskStatus {
+        self.0.space.status()
     }
 
     /// Statistics of now. Blocks for a turn: not for async code.

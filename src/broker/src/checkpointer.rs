@@ -42,6 +42,7 @@ use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::pressure::Pressure;
 use crate::rounds::{Latest, Rounds};
+use crate::space::Space;
 
 /// How often it is asked whether a round is due.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -90,6 +91,7 @@ pub(crate) struct Checkpointer {
     pub(crate) pager: Arc<Pager>,
     pub(crate) encryption: Arc<Encryption>,
     pub(crate) pressure: Arc<Pressure>,
+    pub(crate) space: Arc<Space>,
     pub(crate) encodings: Encodings,
     pub(crate) options: PagingOptions,
     /// Bytes of the checkpoint there is.
@@ -155,6 +157,7 @@ impl Checkpointer {
         let mut cost_bytes = self.last_bytes;
         let mut last = Instant::now();
         let mut paged_len = 0;
+        let mut tidied_upto = 0;
         let mut purge_wanted = None;
         let mut failures = Failures::default();
         loop {
@@ -173,10 +176,14 @@ impl Checkpointer {
             let Some(due) = look(&driver, young_bytes).await else { return };
             let is_much = due.is_disk_short || due.paged_len < paged_len / 2;
             let after = if is_much { TIDY_SOON_AFTER } else { TIDY_AFTER };
-            let is_tidy = self.pager.is_empty() || due.log_bytes == 0 || last.elapsed() < after;
+            // A snapshot or a failed round leaves files behind although the log has not grown.
+            let may_free = (due.is_disk_short && due.applied != tidied_upto)
+                || (!self.pager.is_empty() && due.log_bytes > 0);
+            let is_tidy = !may_free || last.elapsed() < after;
             // The round states the format, and the sooner the clearer is what an old release says.
             let is_tidy = is_tidy && sparse.is_empty() && due.format == self.format;
-            purge_wanted = self.encryption.take_purge().or(purge_wanted);
+            purge_wanted =
+                self.encryption.take_purge().or(purge_wanted).max(self.space.take_purge());
             let purge = purge_wanted.filter(|upto| *upto <= due.applied);
             let is_tidy = is_tidy && purge.is_none();
             let Some(logged_upto) = self.upto(due, is_tidy) else { continue };
@@ -188,12 +195,16 @@ impl Checkpointer {
             if with_checkpoint {
                 last = Instant::now();
             }
+            let mut options = self.options;
+            if self.space.status().is_full {
+                options.log_kept_bytes = 0;
+            }
             let round = Round {
                 driver,
                 storage: self.storage.clone(),
                 pager: Arc::clone(&self.pager),
                 encodings: self.encodings,
-                options: self.options,
+                options,
                 numbers: Arc::clone(&self.numbers),
                 sparse: std::mem::take(&mut sparse),
                 purge_upto: purge.unwrap_or(0),
@@ -227,6 +238,7 @@ impl Checkpointer {
                 Ok(None) => {}
                 Ok(Some(outcome)) => {
                     self.format = due.format;
+                    tidied_upto = due.applied;
                     purge_wanted = purge_wanted.filter(|_| purge.is_none());
                     if failures.are_any() {
                         failures.end();

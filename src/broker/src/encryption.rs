@@ -282,7 +282,7 @@ impl Conversion {
 
     async fn rewrite(&self, file: Arc<PageFile>) -> Result<(), Error> {
         let (encryption, number, salt) = (&*self.encryption, file.number(), file.salt());
-        if self.pressure.shortage().disk {
+        if self.pressure.has_disk_alarm() {
             // The copy would take space that the log needs.
             let source = io::Error::other("the disk alarm is active; free some space").into();
             let file = file.name().to_owned();

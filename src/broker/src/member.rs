@@ -41,6 +41,7 @@ use crate::log_owner::LogOwner;
 use crate::pager::Pager;
 use crate::recovery::{RecoveryError, recover_member};
 use crate::rounds::{Latest, Rounds};
+use crate::space::Space;
 use crate::transfer::{self, ChunkReader, Target};
 
 /// Bytes of entries that are committed and wait for the engine, in units of [`ROOM_BYTES`].
@@ -263,6 +264,7 @@ impl Broker {
             storage: SharedStorage::clone(assembly.storage()),
             room: Arc::new(Semaphore::new(ROOM)),
             rounds: assembly.rounds.clone(),
+            space: Arc::clone(&assembly.space),
             checkpoint: Arc::clone(&assembly.checkpoint),
             on_failure: Arc::clone(&assembly.on_failure),
             threads: assembly.options().threads.clone(),
@@ -344,6 +346,7 @@ struct Applier {
     /// Room for entries that wait for the engine.
     room: Arc<Semaphore>,
     rounds: Rounds,
+    space: Arc<Space>,
     checkpoint: Arc<Latest>,
     on_failure: Arc<OnFailure>,
     threads: Threads,
@@ -418,6 +421,7 @@ impl Applier {
     }
 
     async fn stage(self: &Arc<Self>, at: LogId, incoming: Incoming) -> io::Result<Install> {
+        self.space.admit_snapshot()?;
         // Kept until it is installed, or is not going to be.
         let permit = self.rounds.permit().await;
         let driver = self.driver.upgrade().ok_or_else(stopped)?;
@@ -426,11 +430,15 @@ impl Applier {
         self.pager.keep_received_until(at.index);
         let (storage, pager) = (SharedStorage::clone(&self.storage), Arc::clone(&self.pager));
         let chunks = ChunkReader::start(&self.threads, incoming.chunks);
+        let space = Arc::clone(&self.space);
         let receive = move || {
+            let space = space.for_snapshot(&own.ledger);
             let received = Target::new(storage, &pager, own).and_then(|target| {
                 // Nobody listens if the sender is an earlier release.
                 incoming.inventory.send(target.inventory()).ok();
-                target.receive(at, chunks)
+                let received = target.receive(at, chunks)?;
+                space.map_or(Ok(()), |space| space.check(received.ledger(), &pager))?;
+                Ok(received)
             });
             // The thread holds the permit, because it outlives a cancelled transfer.
             (received, permit)

@@ -11,6 +11,8 @@ use crate::registry::Registry;
 const MEMORY: u8 = 1;
 const DISK: u8 = 2;
 const PAGING: u8 = 4;
+const DISK_FULL: u8 = 8;
+const PEER_DISKS: u8 = 16;
 
 /// The shortage of now; connections are woken when it changes. A connection looks each time it is
 /// polled, for the price of one load.
@@ -31,7 +33,19 @@ impl Pressure {
     /// What the node is short of.
     pub(crate) fn shortage(&self) -> Shortage {
         let bits = self.shortage.load(Ordering::Acquire);
-        Shortage { memory: bits & MEMORY != 0, disk: bits & DISK != 0, paging: bits & PAGING != 0 }
+        let disk = bits & (DISK | DISK_FULL | PEER_DISKS) != 0;
+        Shortage { memory: bits & MEMORY != 0, disk, paging: bits & PAGING != 0 }
+    }
+
+    /// Whether this node's own disk is short of space.
+    pub(crate) fn has_disk_alarm(&self) -> bool {
+        self.shortage.load(Ordering::Acquire) & (DISK | DISK_FULL) != 0
+    }
+
+    /// Sets whether this node's disk is full, and whether other nodes' disks block publishers.
+    pub(crate) fn set_disks(&self, is_full: bool, peers_block: bool) {
+        let bits = u8::from(is_full) * DISK_FULL + u8::from(peers_block) * PEER_DISKS;
+        self.change(DISK_FULL | PEER_DISKS, bits);
     }
 
     /// Says what lasting shortages there are from now on, and wakes every connection if that is

@@ -262,6 +262,10 @@ fn receive_page_file(
 }
 
 impl Received {
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.snapshot.ledger
+    }
+
     /// Makes the snapshot the newest checkpoint. Blocks.
     ///
     /// # Errors

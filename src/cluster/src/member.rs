@@ -23,6 +23,7 @@ mod membership;
 mod proposer;
 mod replicas;
 mod role_state;
+mod space;
 
 use std::io;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ use self::machine::Machine;
 pub use self::membership::{ChangeError, ClusterStatus, MemberAddress, MemberFormats, PeerStatus};
 pub use self::proposer::{Encode, Proposer};
 pub use self::role_state::{Role, RoleState};
+pub use self::space::ClusterSpace;
 pub use crate::peer::MemberId;
 pub use crate::raft::Drain;
 

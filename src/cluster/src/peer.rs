@@ -127,6 +127,7 @@ mod rpc;
 mod serve_raft;
 mod server;
 mod snapshot;
+mod space;
 mod tls;
 mod wire;
 
@@ -143,6 +144,7 @@ pub use self::{
     prefixed_stream::PrefixedStream,
     server::{Handler, PeerServer},
     snapshot::SnapshotMeta,
+    space::Allowance,
     tls::{PeerTls, TlsError},
 };
 pub(crate) use self::{last_contact::LastContact, replica::Cutoff};

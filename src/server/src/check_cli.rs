@@ -83,6 +83,7 @@ fn examine(config: &Arc<Config>) -> Vec<String> {
     if data_dir.exists() && !data_dir.is_dir() {
         errors.push(format!("data_dir: {} is not a directory", data_dir.display()));
     }
+    errors.extend(error_of(crate::empty_dir::check(config)));
     for (name, addrs) in config.open_listeners() {
         let key = format!("listeners.{name}");
         errors.extend(addrs.0.iter().filter_map(|addr| try_address(&key, addr)));

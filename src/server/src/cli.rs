@@ -195,7 +195,7 @@ fn with_config(sources: &Sources, run: impl FnOnce(Config) -> Result<(), String>
     exit_code(config.map_err(|problems| summary(&problems)).and_then(run))
 }
 
-fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+pub(crate) fn exit_code(result: Result<(), impl Display>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

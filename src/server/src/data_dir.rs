@@ -26,6 +26,22 @@ pub(crate) enum DataDirError {
         /// What the system says.
         source: io::Error,
     },
+    /// It has no data, which `storage.require_data` forbids.
+    #[error(
+        "data directory {path} has no data, and storage.require_data is set: check that its volume \
+         is mounted. For a first start or a replaced disk, run `isthmus storage init {path}` as \
+         the broker's user"
+    )]
+    Empty {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// It cannot be initialised.
+    #[error("data directory {path} already has data; nothing was changed")]
+    NotEmpty {
+        /// The directory.
+        path: PathBuf,
+    },
     /// Another process holds it.
     #[error("data directory {path} is in use by another isthmus{holder}")]
     Locked {
@@ -97,7 +113,11 @@ impl DataDir {
     pub(crate) fn write_process_id(&self) -> Result<(), DataDirError> {
         let mut lock = &self.lock;
         let written = lock.set_len(0).and_then(|()| writeln!(lock, "{}", std::process::id()));
-        written.map_err(io_error(&self.path, "writing to it"))
+        match written {
+            // The id is only for messages, and a node must start on a full disk.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            written => written.map_err(io_error(&self.path, "writing to it")),
+        }
     }
 }
 
@@ -132,7 +152,7 @@ fn is_running(pid: i32) -> bool {
     pid.is_some_and(|pid| test_kill_process(pid) != Err(rustix::io::Errno::SRCH))
 }
 
-fn io_error(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> DataDirError {
+pub(crate) fn io_error(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> DataDirError {
     move |source| DataDirError::Io { path: path.to_owned(), doing, source }
 }
 

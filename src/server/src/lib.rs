@@ -20,6 +20,7 @@ mod data_dir;
 mod default_user;
 mod definitions;
 mod descriptors;
+mod empty_dir;
 mod encryption;
 mod federation;
 mod firehose;

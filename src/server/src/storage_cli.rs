@@ -4,7 +4,7 @@
 mod keys;
 mod text;
 
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -31,6 +31,13 @@ const EXIT_UNREADABLE: u8 = 2;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {
+    /// Allow one start with an empty data directory, although storage.require_data is set
+    Init {
+        /// The data directory; it is created if it is missing. By default the one that --data-dir or
+        /// the configuration names
+        #[arg(value_name = "DATA_DIR")]
+        dir: Option<PathBuf>,
+    },
     /// Read and verify all data; exits with 0 if nothing is damaged, 1 if something is, and 2 if
     /// the directory cannot be read
     Verify(DirArgs),
@@ -72,6 +79,7 @@ pub(crate) fn run(
     config: impl Fn() -> Result<Config, String>,
 ) -> ExitCode {
     let (args, content) = match command {
+        StorageCommand::Init { dir } => return init(dir.clone(), config),
         StorageCommand::Verify(args) => (args, true),
         StorageCommand::Inspect(args) => (args, false),
     };
@@ -91,6 +99,15 @@ pub(crate) fn run(
             ExitCode::from(EXIT_UNREADABLE)
         }
     }
+}
+
+fn init(dir: Option<PathBuf>, config: impl Fn() -> Result<Config, String>) -> ExitCode {
+    let dir = dir.map_or_else(|| config().map(|config| config.data_dir().to_owned()), Ok);
+    crate::cli::exit_code(dir.and_then(|dir| {
+        crate::empty_dir::allow(&dir).map_err(|error| error.to_string())?;
+        writeln!(io::stdout(), "{}: the broker may start once without data", dir.display()).ok();
+        Ok(())
+    }))
 }
 
 /// Reads the directory and prints a report.

@@ -14,6 +14,7 @@ mod paced;
 mod pooled;
 mod real;
 mod recording;
+mod reserve;
 mod sim;
 
 use std::{fmt::Debug, io, sync::Arc};
@@ -24,6 +25,7 @@ pub(crate) use paced::PacedWriter;
 pub use pooled::PooledStorage;
 pub use real::{RealStorage, create_directory};
 pub use recording::{Op, Recording, RecordingStorage};
+pub use reserve::{Reserve, ReserveLoan, ReserveOptions, ReservedStorage};
 pub use sim::{CountedOp, Fault, OpKind, Rng, SECTOR_BYTES, SimStorage, SyncSite};
 
 use crate::{
@@ -62,6 +64,10 @@ pub trait Storage: Send + Sync + 'static {
     fn keyring(&self) -> Option<&Keyring> {
         None
     }
+    /// The reserve of a [`ReservedStorage`], or of a storage that wraps one.
+    fn reserve(&self) -> Option<&Arc<Reserve>> {
+        None
+    }
 }
 
 /// An open file.
@@ -78,6 +84,15 @@ pub trait File: Send + Sync + Debug {
     /// Extends the file to `len` bytes by writing zeros, so that later writes neither allocate
     /// blocks nor change metadata.
     fn preallocate(&self, len: u64) -> io::Result<()>;
+    /// Makes an empty file occupy `len` bytes of the disk, if possible without writing them.
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        self.preallocate(len)?;
+        self.sync_data()
+    }
+    /// Whether a write may fail because an earlier one was lost, so that it must not be repeated.
+    fn defers_write_errors(&self) -> bool {
+        false
+    }
 }
 
 /// The lock of a data directory; dropping it unlocks the directory.
@@ -113,6 +128,9 @@ impl<S: Storage + ?Sized> Storage for Arc<S> {
     }
     fn keyring(&self) -> Option<&Keyring> {
         (**self).keyring()
+    }
+    fn reserve(&self) -> Option<&Arc<Reserve>> {
+        (**self).reserve()
     }
 }
 

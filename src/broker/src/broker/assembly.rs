@@ -39,6 +39,7 @@ use crate::recovery::{RecoveredLedger, RecoveryError};
 use crate::registry::Registry;
 use crate::rounds::{Latest, Rounds};
 use crate::scrub::Scrub;
+use crate::space::Space;
 use crate::stream_reads::{self, StreamReaders};
 use crate::trace::Feed;
 
@@ -53,6 +54,7 @@ pub(crate) struct Assembly {
     notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     pressure: Arc<Pressure>,
+    pub(crate) space: Arc<Space>,
     stop: watch::Sender<bool>,
     prefilter: Arc<Prefilter>,
     settings: watch::Sender<Settings>,
@@ -88,6 +90,8 @@ impl Assembly {
         let on_log_failure = std::mem::replace(&mut options.on_log_failure, Box::new(|_| {}));
         let on_log_failure = noted::noting(Arc::clone(&options.storage), on_log_failure);
         let registry = Arc::<Registry>::default();
+        let pressure = Arc::new(Pressure::new(Arc::clone(&registry)));
+        let space = Arc::new(Space::new(&*options.storage, Arc::clone(&pressure)));
         let readers = Readers {
             encodings: options.encodings,
             filters: options.filters,
@@ -100,7 +104,8 @@ impl Assembly {
             start: Instant::now(),
             on_failure: Arc::new(OnFailure(Mutex::new(Some(on_log_failure)))),
             log_syncs: Arc::default(),
-            pressure: Arc::new(Pressure::new(Arc::clone(&registry))),
+            pressure,
+            space,
             registry,
             changes: Arc::default(),
             notices: Arc::default(),
@@ -236,7 +241,10 @@ impl Assembly {
             on_failure: Arc::clone(&on_failure),
         };
         tokio::spawn(scrub.run());
+        let member = membership.as_ref().map(|membership| membership.member().clone());
+        Arc::clone(&self.space).start(member, threads.clone(), stop.subscribe());
         let checkpointer = Checkpointer {
+            space: Arc::clone(&self.space),
             driver: Arc::downgrade(&driver),
             storage: options.storage,
             pager,
@@ -283,6 +291,7 @@ impl Assembly {
             log_syncs,
             longest_look_ns: Arc::default(),
             pressure,
+            space: self.space,
             stop,
             backups,
             encryption,

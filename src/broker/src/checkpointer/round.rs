@@ -41,7 +41,8 @@ pub(super) struct Round {
     pub(super) numbers: Arc<PageNumbers>,
     /// Files that are to become empty.
     pub(super) sparse: HashSet<u64>,
-    /// Entries up to this one are not kept for nodes that lag: their segments have an outdated key.
+    /// Entries up to this one are not kept for nodes that lag: their segments have an outdated key,
+    /// or a node has no space for them.
     pub(super) purge_upto: u64,
     /// How fast to write: where memory is needed, as fast as the disk allows.
     pub(super) pace: Pace,
@@ -90,7 +91,13 @@ impl Round {
             files: self.sparse.clone(),
             page_bytes: self.options.page_bytes,
         });
-        self.page_out(&wanted)?;
+        if let Err(ended) = self.page_out(&wanted) {
+            // Only a checkpoint frees the files of consumed messages, and it may use the reserve.
+            if matches!(&ended, Ended::Storage(error) if error.is_disk_full()) {
+                self.write_checkpoint()?;
+            }
+            return Err(ended);
+        }
         let paging_us = begun.elapsed().as_micros();
         let outcome = with_checkpoint.then(|| self.write_checkpoint()).transpose()?;
         tracing::debug!(paging_us, total_us = begun.elapsed().as_micros(), "round finished");

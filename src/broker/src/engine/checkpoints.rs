@@ -51,7 +51,7 @@ impl Engine {
             log_bytes: state_machine.log_positions.bytes() - state_machine.checkpointed_at_bytes,
             unpaged_bytes: state_machine.ledger.unpaged_bytes(),
             paged_len: state_machine.ledger.paged_len(),
-            is_disk_short: self.pressure.shortage().disk,
+            is_disk_short: self.pressure.has_disk_alarm(),
             format: state_machine.ledger.format(),
             applied: state_machine.applied,
             is_committed: self.committed >= state_machine.applied,
@@ -145,7 +145,7 @@ impl Engine {
 
     /// The last entry that is not kept for replicas: `kept_bytes` follow it, or disk space is short.
     pub(crate) fn expendable_upto(&self, kept_bytes: u64) -> u64 {
-        let is_disk_short = self.pressure.shortage().disk;
+        let is_disk_short = self.pressure.has_disk_alarm();
         self.state_machine.log_positions.index_before(if is_disk_short { 0 } else { kept_bytes })
     }
 

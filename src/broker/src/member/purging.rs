@@ -15,7 +15,8 @@ pub(crate) struct Checkpointed {
     pub(crate) index: u64,
     /// The last entry that may be purged.
     pub(crate) purged_to: u64,
-    /// Entries up to this one are kept for nobody: their segments have an outdated key.
+    /// Entries up to this one are kept for nobody: their segments have an outdated key, or a node
+    /// has no space for them.
     pub(crate) outdated_upto: u64,
 }
 

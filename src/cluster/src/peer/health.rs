@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Dialer, MemberId, Purpose, frame::Kind};
+use super::{Dialer, MemberId, Purpose, frame::Kind, space::SpaceGate};
 
 /// The control request for a report.
 pub(super) const REQUEST: &[u8] = br#""health""#;
@@ -31,6 +31,12 @@ pub struct Condition {
 
     /// Its disk alarm is raised.
     pub has_disk_alarm: bool,
+    /// Its disk is so full that it accepts entries only if the leader needs it for a majority.
+    pub is_disk_full: bool,
+    /// The entry that it has no space for.
+    pub refused_index: Option<u64>,
+    /// It leads, blocks publishers, and has no majority without voters whose disks are full.
+    pub needs_full_voters: bool,
 
     /// It has damaged data that is not repaired yet.
     pub is_damaged: bool,
@@ -61,6 +67,7 @@ pub struct Health {
     /// The source of wall-clock time; set when the member starts.
     threads: OnceLock<Threads>,
     own: Mutex<Condition>,
+    pub(crate) space: SpaceGate,
     peers: Mutex<BTreeMap<MemberId, Option<PeerHealth>>>,
 }
 

@@ -124,15 +124,21 @@ where
 
 /// A run of appends, up to its end or the first refusal.
 struct Run {
-    input: mpsc::UnboundedSender<Append>,
+    /// Each append with its size in bytes.
+    input: mpsc::UnboundedSender<(Append, u64)>,
     answers: BoxStream<'static, io::Result<Appended>>,
 }
 
 impl Run {
-    fn begin(consensus: &dyn Consensus) -> Self {
-        let (input, mut appends) = mpsc::unbounded_channel();
-        let appends = stream::poll_fn(move |cx| appends.poll_recv(cx)).boxed();
-        Self { input, answers: consensus.append(appends) }
+    fn begin(consensus: &dyn Consensus, directory: Directory) -> Self {
+        let (input, appends) = mpsc::unbounded_channel();
+        let admitted =
+            stream::unfold((appends, directory), |(mut appends, directory)| async move {
+                let (append, bytes) = appends.recv().await?;
+                let append = directory.health().space.admit(append, bytes).await?;
+                Some((append, (appends, directory)))
+            });
+        Self { input, answers: consensus.append(admitted.boxed()) }
     }
 }
 
@@ -172,7 +178,7 @@ pub(super) async fn serve(
             Ok(true) => {}
             Ok(false) => return Ok(()),
             Err(Ended::Consensus(request, error)) => {
-                // This node is shutting down; the other end tries again later.
+                // This node is shutting down or full; the other end tries again later.
                 conn.fail(request, &error.to_string()).await;
                 return Err(error);
             }
@@ -248,7 +254,14 @@ impl Session<'_> {
     ) -> Result<(), Ended> {
         let Some((request, bytes)) = self.appends.pop_front() else { return Ok(()) };
         self.bytes -= bytes;
-        let answer = answer.unwrap_or_else(|| Err(io::Error::other("consensus has stopped")));
+        let answer = answer.unwrap_or_else(|| {
+            let is_full = self.directory.health().space.refused_index().is_some();
+            Err(io::Error::other(if is_full {
+                "the disk is full"
+            } else {
+                "consensus has stopped"
+            }))
+        });
         let appended = answer.map_err(|error| Ended::Consensus(request, error))?;
         if let Ok(matching) = &appended {
             self.directory.note_leader();
@@ -275,13 +288,13 @@ impl Session<'_> {
                         let text = "the peer began a run of appends before the previous one ended";
                         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                     }
-                    self.run = Some(Run::begin(self.consensus));
+                    self.run = Some(Run::begin(self.consensus, self.directory.clone()));
                 }
                 if let Some(run) = &self.run {
                     self.appends.push_back((request, bytes));
                     self.bytes += bytes;
                     // If openraft has ended, the answer has the reason.
-                    drop(run.input.send(append));
+                    drop(run.input.send((append, bytes as u64)));
                 }
             }
             Kind::Vote | Kind::PreVote => {

@@ -41,6 +41,8 @@ pub struct Status {
     ready: AtomicBool,
     memory_alarm: AtomicBool,
     disk_alarm: AtomicBool,
+    /// The other nodes whose disk alarms block publishers.
+    blocking_nodes: parking_lot::Mutex<Vec<u16>>,
     setup: OnceLock<Setup>,
     reason: Option<&'static str>,
 }
@@ -59,6 +61,7 @@ impl Status {
             ready: AtomicBool::new(false),
             memory_alarm: AtomicBool::new(false),
             disk_alarm: AtomicBool::new(false),
+            blocking_nodes: parking_lot::Mutex::default(),
             setup: OnceLock::new(),
             reason: None,
         }
@@ -92,6 +95,15 @@ impl Status {
     pub fn set_alarms(&self, memory: bool, disk: bool) {
         self.memory_alarm.store(memory, Ordering::Relaxed);
         self.disk_alarm.store(disk, Ordering::Relaxed);
+    }
+
+    /// Sets the numbers of the other nodes whose disk alarms block publishers.
+    pub fn set_blocking_nodes(&self, nodes: Vec<u16>) {
+        *self.blocking_nodes.lock() = nodes;
+    }
+
+    pub(crate) fn blocking_nodes(&self) -> Vec<u16> {
+        self.blocking_nodes.lock().clone()
     }
 
     /// Sets the listeners that are open, and how many clients may connect. A listener is its name,
@@ -162,8 +174,17 @@ impl Status {
         self.started.elapsed()
     }
 
-    /// The names of the alarms that are set.
+    /// The names of this node's alarms, and of those that block publishers from other nodes.
     pub(crate) fn alarms(&self) -> Vec<&'static str> {
+        let mut alarms = self.local_alarms();
+        if !alarms.contains(&"disk") && !self.blocking_nodes.lock().is_empty() {
+            alarms.push("disk");
+        }
+        alarms
+    }
+
+    /// The names of this node's alarms.
+    pub(crate) fn local_alarms(&self) -> Vec<&'static str> {
         [(&self.memory_alarm, "memory"), (&self.disk_alarm, "disk")]
             .into_iter()
             .filter(|(alarm, _)| alarm.load(Ordering::Relaxed))
@@ -179,6 +200,7 @@ impl Status {
             version: self.version.to_owned(),
             uptime_s: self.uptime().as_secs(),
             alarms: self.alarms().into_iter().map(str::to_owned).collect(),
+            blocking_nodes: self.blocking_nodes(),
             reason: self.reason.map(str::to_owned),
         }
     }

@@ -13,6 +13,9 @@ pub struct HealthReport {
     pub uptime_s: u64,
     /// `memory` and `disk`, if they are set.
     pub alarms: Vec<String>,
+    /// On the leader: the numbers of the other nodes whose disk alarms block publishers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocking_nodes: Vec<u16>,
     /// Why the node is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

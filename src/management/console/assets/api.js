@@ -261,7 +261,7 @@ export async function alarms() {
     const found = error instanceof ApiError
       ? /** @type {Extract<Api.HealthCheck, { alarms: unknown }> | null} */ (error.body)?.alarms : null
     if (!Array.isArray(found)) throw error
-    return found.map((alarm) => alarm.resource)
+    return [...new Set(found.map((alarm) => alarm.resource))]
   }
 }
 

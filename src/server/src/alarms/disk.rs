@@ -3,7 +3,7 @@
 use std::path::Path;
 
 /// Bytes that an ordinary process may still write to the file system of `directory`.
-pub(super) fn disk_free_bytes(directory: &Path) -> Option<u64> {
+pub(crate) fn disk_free_bytes(directory: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(directory).ok()?;
     stat.f_bavail.checked_mul(stat.f_frsize)
 }

@@ -11,10 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use self::disk::disk_free_bytes;
 use crate::broker::Broker;
 use crate::config::{self, ByteSize, Config, MemoryLimit, VolumeSizes};
 use crate::memory;
 use isthmus_admin::{Alarms as Stats, Status};
+use isthmus_broker::DiskStatus;
 use isthmus_contract::Shortage;
 use parking_lot::Mutex;
 
@@ -67,7 +69,13 @@ impl Alarms {
 
     /// The statistics for operators.
     pub(crate) fn stats(&self) -> Stats {
-        self.state.lock().stats
+        let State { stats, disk } = &*self.state.lock();
+        Stats {
+            disk: stats.disk || disk.is_full,
+            blocking_nodes: disk.blocking.len() as u64,
+            disk_reserve_bytes: disk.reserve_bytes,
+            ..*stats
+        }
     }
 
     /// The same with the size of the disk, which may be resized. Blocks.
@@ -86,18 +94,23 @@ impl Alarms {
             // Blocking: a file system may be slow.
             let measured = tokio::task::spawn_blocking(move || Measured {
                 resident_bytes: memory::resident_bytes(),
-                disk_free_bytes: disk::disk_free_bytes(&data_dir),
+                disk_free_bytes: disk_free_bytes(&data_dir),
             });
             let Ok(measured) = measured.await else { continue };
             let changed = self.state.lock().look(measured);
+            let disk = broker.inner().disk_status();
+            status.set_blocking_nodes(disk.blocking.iter().map(|id| id.node()).collect());
+            self.state.lock().disk = disk;
             let stats = self.stats();
-            if let Some(until_filled) = until_filled(&stats, measured) {
+            for until_filled in
+                until_filled(&stats, measured).into_iter().chain(until_disk_full(&stats))
+            {
                 pause = pause.min((until_filled / 2).max(PAUSE_MIN));
             }
             if let Some(shortage) = changed {
                 broker.set_shortage(shortage);
-                status.set_alarms(stats.memory, stats.disk);
             }
+            status.set_alarms(stats.memory, stats.disk);
             if stats.memory && given_back.elapsed() >= GIVE_BACK_INTERVAL {
                 given_back = Instant::now();
                 memory::give_back_everywhere();
@@ -117,12 +130,13 @@ struct Measured {
 #[derive(Debug)]
 struct State {
     stats: Stats,
+    disk: DiskStatus,
 }
 
 impl State {
     fn new(memory_limit_bytes: Option<u64>, disk_free_limit_bytes: u64) -> Self {
         let stats = Stats { memory_limit_bytes, disk_free_limit_bytes, ..Stats::default() };
-        Self { stats }
+        Self { stats, disk: DiskStatus::default() }
     }
 
     /// Sets and clears the alarms by a check; returns the shortage if it has changed. An alarm
@@ -173,6 +187,12 @@ fn until_filled(stats: &Stats, measured: Measured) -> Option<Duration> {
     let (resident, limit) = measured.resident_bytes.zip(stats.memory_limit_bytes)?;
     let room = set_above(limit).saturating_sub(resident);
     (!stats.memory).then(|| Duration::from_secs_f64(room as f64 / FILLING_BYTES_PER_S as f64))
+}
+
+/// How soon the disk can be full, while its alarm is not set.
+fn until_disk_full(stats: &Stats) -> Option<Duration> {
+    let free = stats.disk_free_bytes.filter(|_| !stats.disk)?;
+    Some(Duration::from_secs_f64(free as f64 / FILLING_BYTES_PER_S as f64))
 }
 
 /// In whole mebibytes, for people.

@@ -4,11 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use isthmus_broker::cluster::SingleOptions;
-use isthmus_broker::storage::fs::PooledStorage;
+use isthmus_broker::storage::fs::{PooledStorage, ReserveOptions, ReservedStorage};
 use isthmus_broker::storage::{self, LogOptions, RealStorage, SharedStorage, Threads};
 use isthmus_broker::{BrokerOptions, Combining, PagingOptions, RecoveryError, ScrubOptions};
 use isthmus_contract::model::{BindingFilters, Encodings, binding};
 
+use crate::alarms::disk_free_bytes;
 use crate::cluster::Peers;
 use crate::config::{Config, VolumeSizes};
 use crate::default_user::CreateError;
@@ -81,7 +82,12 @@ pub(crate) enum BrokerError {
 ///
 /// If it cannot be opened.
 pub(crate) fn open_storage(config: &Config) -> Result<SharedStorage, BrokerError> {
-    match RealStorage::open(config.data_dir()) {
+    let reserved = RealStorage::open(config.data_dir()).and_then(|storage| {
+        let (sizes, path) = (VolumeSizes::of(config), config.data_dir().to_owned());
+        let options = ReserveOptions { bytes: sizes.reserve.0, headroom_bytes: sizes.headroom.0 };
+        ReservedStorage::new(Arc::new(storage), options, move || disk_free_bytes(&path))
+    });
+    match reserved {
         Ok(storage) => {
             Ok(Arc::new(PooledStorage::new(Arc::new(storage), crate::descriptors::for_storage())))
         }
@@ -112,7 +118,7 @@ pub(super) fn start(
     let mut name_seed = [0; 32];
     getrandom::fill(&mut name_seed)?;
     let options = BrokerOptions {
-        storage,
+        storage: Arc::clone(&storage),
         node: SingleOptions { log: log.clone(), writer: crate::workers::writer_options() },
         encodings,
         filters: FILTERS,
@@ -153,6 +159,10 @@ pub(super) fn start(
     if let (Ok(broker), Some(http)) = (&started, &users.http) {
         http.set_exchanges(broker.exchange_kinds());
     }
+    let started = started.and_then(|broker| {
+        crate::empty_dir::remove_marker(&*storage)?;
+        Ok(broker)
+    });
     started.map_err(|source| {
         let path = config.data_dir().display().to_string();
         BrokerError::Recovery { path, source }

@@ -349,6 +349,13 @@ settings! {
         /// A checkpoint is written when the log has grown by this much; at least one segment.
         /// "auto" is 512 MiB, or 1/8 of a volume below 4 GiB.
         checkpoint_after_bytes: AutoSize = "auto", auto_or("1 MiB"..="64 GiB");
+        /// Disk space that is set aside, so that the node can start, deliver and purge on a full
+        /// disk; 0 for none. "auto" is four segments and at least 16 MiB, but at most 256 MiB and
+        /// 1/16 of the volume. See docs/guides/alarms.md.
+        reserve_bytes: AutoSize = "auto", auto_or("0"..="64 GiB");
+        /// Refuses to start with a missing or empty data directory, as after a failed mount. Run
+        /// `isthmus storage init` before the first start, and after replacing a disk.
+        require_data: bool = false;
         /// Memory for messages of durable queues. Recent messages are only in the log: when they
         /// use a tenth of it, they are paged to disk, and at a fifth publishers wait for that. A
         /// quarter caches pages that were read. The rest is for messages in flight. It is never

@@ -26,6 +26,8 @@ pub(super) const CHECKPOINT_AFTER: ByteSize = ByteSize::mib(512);
 const LOG_KEPT: ByteSize = ByteSize::mib(256);
 const REPLICA_LOG: ByteSize = ByteSize::gib(4);
 const DISK_FREE: ByteSize = ByteSize::gib(1);
+const RESERVE: ByteSize = ByteSize::mib(256);
+const HEADROOM: ByteSize = ByteSize::mib(512);
 
 /// The configured sizes, with `"auto"` resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,10 @@ pub(crate) struct VolumeSizes {
     pub(crate) replica_log: ByteSize,
     /// `alarms.disk_free`
     pub(crate) disk_free: ByteSize,
+    /// `storage.reserve_bytes`
+    pub(crate) reserve: ByteSize,
+    /// The free space below which the disk counts as full.
+    pub(crate) headroom: ByteSize,
 }
 
 impl VolumeSizes {
@@ -57,12 +63,16 @@ impl VolumeSizes {
         };
         let segment = config.storage.segment_bytes.0.unwrap_or(share(64, SEGMENT));
         let checkpoint_after = share(8, CHECKPOINT_AFTER).max(segment);
+        let disk_free = config.alarms.disk_free.0.unwrap_or(share(10, DISK_FREE));
+        let reserve = share(16, RESERVE).min(ByteSize(4 * segment.0).max(ByteSize::mib(16)));
         Self {
             segment,
             checkpoint_after: config.storage.checkpoint_after_bytes.0.unwrap_or(checkpoint_after),
             log_kept: config.cluster.log_kept_bytes.0.unwrap_or(share(16, LOG_KEPT)),
             replica_log: config.cluster.replica_log_bytes.0.unwrap_or(share(8, REPLICA_LOG)),
-            disk_free: config.alarms.disk_free.0.unwrap_or(share(10, DISK_FREE)),
+            disk_free,
+            reserve: config.storage.reserve_bytes.0.unwrap_or(reserve),
+            headroom: share(8, HEADROOM).min(ByteSize(disk_free.0 / 2)),
         }
     }
 }

@@ -63,6 +63,7 @@ impl Locked {
     /// Takes the lock if the directory has a lock file, and reads the key file.
     pub(super) fn open(config: &Config) -> Result<Locked, RunError> {
         let path = config.data_dir();
+        crate::empty_dir::check(config)?;
         data_dir::create(path)?;
         let data_dir = data_dir::has_lock_file(path).then(|| DataDir::open(path)).transpose()?;
         if config.encryption.current().is_some() {

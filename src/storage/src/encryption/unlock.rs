@@ -146,6 +146,9 @@ impl Storage for EncryptedStorage {
     fn location(&self) -> String {
         self.0.storage.location()
     }
+    fn reserve(&self) -> Option<&Arc<fs::Reserve>> {
+        self.0.storage.reserve()
+    }
     fn keyring(&self) -> Option<&Keyring> {
         Some(&self.0)
     }

@@ -16,7 +16,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::{File, Lock, SharedStorage, Storage};
+use super::{File, Lock, Reserve, SharedStorage, Storage};
 use crate::threads::rest;
 
 /// The prefix of removed files that are still being read, for example by a backup.
@@ -277,6 +277,10 @@ impl Storage for PooledStorage {
 
     fn entropy(&self) -> u64 {
         self.pool.storage.entropy()
+    }
+
+    fn reserve(&self) -> Option<&Arc<Reserve>> {
+        self.pool.storage.reserve()
     }
 
     fn location(&self) -> String {

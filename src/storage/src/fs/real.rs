@@ -205,6 +205,20 @@ impl File for RealFile {
         Ok(self.file.metadata()?.len())
     }
 
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len) {
+            Err(rustix::io::Errno::NOTSUP) => self.preallocate(len).and_then(|()| self.sync_data()),
+            allocated => Ok(allocated?),
+        }
+    }
+
+    /// NFS reports a failed writeback to the next write, and then no longer to the sync.
+    #[cfg(target_os = "linux")]
+    fn defers_write_errors(&self) -> bool {
+        let stat = rustix::fs::fstatfs(&self.file).ok();
+        stat.is_none_or(|stat| stat.f_type == rustix::fs::NFS_SUPER_MAGIC)
+    }
+
     fn preallocate(&self, len: u64) -> io::Result<()> {
         if self.read_only {
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());

@@ -88,6 +88,24 @@ impl SimStorage {
         Self { disk: Arc::new(Mutex::new(self.disk.lock().fork())) }
     }
 
+    /// Limits the total size of the files, also after a crash: growing beyond it fails with ENOSPC.
+    /// `u64::MAX` removes the limit. To fill the disk, pass [`SimStorage::used`].
+    pub fn set_capacity(&self, bytes: u64) {
+        self.disk.lock().capacity = bytes;
+    }
+
+    /// The total size of the files, in bytes. Removed files do not count, even if they are open.
+    #[must_use]
+    pub fn used(&self) -> u64 {
+        self.disk.lock().used()
+    }
+
+    /// The capacity that is not used, in bytes.
+    #[must_use]
+    pub fn free(&self) -> u64 {
+        self.disk.lock().free()
+    }
+
     /// Schedules `fault` for operation `number`, counted from 0 since the disk was made.
     pub fn inject(&self, number: u64, fault: Fault) {
         self.disk.lock().faults.insert(number, fault);

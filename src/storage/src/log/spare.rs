@@ -253,10 +253,12 @@ impl Spares {
     pub(crate) fn recycle(&self, retired: Vec<(Spare, bool)>) -> Result<()> {
         let mut renamed = Vec::new();
         let key = active_key(&*self.storage);
+        let is_disk_full = self.storage.reserve().is_some_and(|reserve| reserve.is_disk_full());
+        let kept_max = if is_disk_full { self.wanted } else { self.kept_max };
         for (spare, still_read) in retired {
             let is_reusable = !still_read && spare.suits(key);
             let Spare { name, file, remains } = spare;
-            let room = self.pool.lock().ready.len() + renamed.len() < self.kept_max;
+            let room = self.pool.lock().ready.len() + renamed.len() < kept_max;
             if !is_reusable || !room || !self.fill_up(&*file, &name)? {
                 self.remove(&name)?;
                 continue;

@@ -254,6 +254,10 @@ pub struct Alarms {
     pub memory: bool,
     /// Free disk space is below its limit.
     pub disk: bool,
+    /// How many other nodes block publishers with their disk alarms.
+    pub blocking_nodes: u64,
+    /// What is left of the disk reserve, in bytes.
+    pub disk_reserve_bytes: u64,
     /// The limit of resident memory, in bytes, if there is one.
     pub memory_limit_bytes: Option<u64>,
     /// The limit of free disk space, in bytes; 0 if there is none.

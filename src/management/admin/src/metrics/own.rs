@@ -154,6 +154,10 @@ fn alarms(page: &mut Page, now: &Alarms) {
     }
     let help = "Free disk space below which publishers are blocked";
     page.measure("isthmus_disk_free_limit_bytes", help, now.disk_free_limit_bytes as f64);
+    let help = "Standbys whose disk alarms block publishers, because a majority needs them";
+    page.measure("isthmus_disk_blocking_nodes", help, now.blocking_nodes as f64);
+    let help = "Disk space that is set aside for a full disk";
+    page.measure("isthmus_disk_reserve_bytes", help, now.disk_reserve_bytes as f64);
     if let Some(bytes) = now.disk_free_bytes {
         let help = "Free disk space on the file system of the data directory";
         page.measure("isthmus_disk_free_bytes", help, bytes as f64);

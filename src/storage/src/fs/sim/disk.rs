@@ -119,6 +119,7 @@ pub(super) struct Disk {
     pub(super) trace: Vec<CountedOp>,
     pub(super) locked: bool,
     pub(super) cut: bool,
+    pub(super) capacity: u64,
     /// Of all operations, reads included.
     pub(super) digest: u64,
     /// Whether a short write left the disk full for the next write.
@@ -232,6 +233,7 @@ impl Disk {
             trace: Vec::new(),
             locked: false,
             cut: false,
+            capacity: u64::MAX,
             digest: 0,
             full: false,
             inodes: BTreeMap::new(),
@@ -265,17 +267,37 @@ impl Disk {
             after.inodes.insert(id, inode);
             after.names.insert(name, id);
         }
+        after.capacity = self.capacity;
         after.platter_names.clone_from(&after.names);
         after
     }
 
     pub(super) fn fork(&self) -> Self {
         let mut copy = Self::new(self.rng.clone().next_u64());
+        copy.capacity = self.capacity;
         copy.inodes.clone_from(&self.inodes);
         copy.names.clone_from(&self.names);
         copy.platter_names.clone_from(&self.platter_names);
         copy.dirty_names.clone_from(&self.dirty_names);
         copy
+    }
+
+    pub(super) fn used(&self) -> u64 {
+        let files = self.names.values().filter_map(|id| self.inodes.get(id));
+        files.map(|inode| inode.cache.len() as u64).sum()
+    }
+
+    pub(super) fn free(&self) -> u64 {
+        self.capacity.saturating_sub(self.used())
+    }
+
+    /// Fails if a file cannot grow to `len` bytes.
+    fn check_capacity(&mut self, id: InodeId, len: u64) -> io::Result<()> {
+        let growth = len.saturating_sub(self.inode(id).cache.len() as u64);
+        if self.capacity < u64::MAX && growth > self.free() {
+            return Err(os_error(libc::ENOSPC));
+        }
+        Ok(())
     }
 
     /// Numbers an operation and returns its fault, if one is scheduled.
@@ -412,6 +434,7 @@ impl Disk {
             Some(Fault::Enospc | Fault::ShortWrite | Fault::ShortWriteThenFull) => buf.len() / 2,
             _ => buf.len(),
         };
+        self.check_capacity(id, offset + len as u64)?;
         self.full = fault == Some(Fault::ShortWriteThenFull);
         let inode = self.inode(id);
         put(&mut inode.cache, offset, &buf[..len]);
@@ -424,6 +447,7 @@ impl Disk {
         let have = self.inode(id).cache.len() as u64;
         let about = About { offset: have, len, ..About::default() };
         self.begin_whole(OpKind::Preallocate, &name, about)?;
+        self.check_capacity(id, len)?;
         let inode = self.inode(id);
         if have < len {
             let zeros = vec![0; (len - have) as usize];

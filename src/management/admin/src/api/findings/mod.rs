@@ -178,6 +178,9 @@ impl Api {
 
         let mut found = state.node.check(&snapshot, &usage, now);
         found.extend(cluster::findings::check(&members));
+        if !snapshot.alarms.disk {
+            found.extend(cluster::findings::blocked_by(&self.blocking_node_names()));
+        }
         found.extend(cluster::security_findings::check(self, &snapshot));
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));

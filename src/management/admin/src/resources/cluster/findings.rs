@@ -70,12 +70,33 @@ fn down(member: &Member, (running, all): (usize, usize), spare: usize) -> Findin
     finding.after(grace).graded(Severity::Warning, spare > 0 || !member.is_voter)
 }
 
+/// Publishers are blocked by the disk alarms of these standbys.
+pub(crate) fn blocked_by(nodes: &[String]) -> Option<Finding> {
+    (!nodes.is_empty()).then(|| {
+        Finding::new(
+            Kind::DiskAlarm,
+            About::Broker,
+            "Publishers are blocked by a disk alarm",
+            format!(
+                "Disk space is low on {}, and the other running nodes are not a majority.",
+                nodes.join(" and ")
+            ),
+            "Consume or purge the backlog, add disk space, or start the nodes that are down. \
+             Publishing resumes automatically.",
+        )
+    })
+}
+
 fn alarm(member: &Member, resource: &str) -> Finding {
+    let reason = match resource {
+        "disk" => "It is a standby. When its disk is full, it stops replicating.",
+        _ => "It is a standby. If it became the leader, publishers would be blocked.",
+    };
     Finding::new(
         Kind::NodeShort,
         about(member),
         format!("Node {} has a {resource} alarm", member.name),
-        "It is a standby. If it became the leader, publishers would be blocked.",
+        reason,
         "Free up or add capacity before it has to take over.",
     )
 }

@@ -37,26 +37,28 @@ pub(super) async fn core(State(api): ApiState) -> Result<Outcome, ApiError> {
     Ok(ok())
 }
 
-/// Fails while publishers are blocked. The leader serves all of them, so its alarms are the
-/// cluster's.
+/// Fails while publishers are blocked: by the leader's alarms, or by the disk alarms of voters that
+/// it needs for a majority.
 pub(super) async fn alarms(State(api): ApiState) -> Result<Outcome, ApiError> {
     api.inspect(|_| ()).await?;
-    Ok(unless_alarmed(&api, "There are alarms in effect in the cluster"))
+    Ok(unless_alarmed(&api, api.blocking_node_names(), "There are alarms in effect in the cluster"))
 }
 
 /// Fails while an alarm of this node is set, on standbys too.
 pub(super) async fn local_alarms(State(api): ApiState) -> Outcome {
-    unless_alarmed(&api, "There are alarms in effect on the node")
+    unless_alarmed(&api, Vec::new(), "There are alarms in effect on the node")
 }
 
-fn unless_alarmed(api: &Api, reason: &'static str) -> Outcome {
-    let resources = api.status.alarms();
-    if resources.is_empty() {
+fn unless_alarmed(api: &Api, blocking_nodes: Vec<String>, reason: &'static str) -> Outcome {
+    let resources = api.status.local_alarms();
+    if resources.is_empty() && blocking_nodes.is_empty() {
         return ok();
     }
     let node = api.node_name();
     let alarm = |resource| NodeAlarm { node: node.clone(), resource };
-    failed(reason, Details::Alarms { alarms: resources.into_iter().map(alarm).collect() })
+    let others = blocking_nodes.into_iter().map(|node| NodeAlarm { node, resource: "disk" });
+    let alarms = resources.into_iter().map(alarm).chain(others).collect();
+    failed(reason, Details::Alarms { alarms })
 }
 
 /// Declares a queue and looks it up, which needs the log to work.

@@ -111,6 +111,14 @@ impl Api {
         Ok(nodes)
     }
 
+    /// The names of the other members whose disk alarms block publishers.
+    pub(crate) fn blocking_node_names(&self) -> Vec<String> {
+        let blocking = self.status.blocking_nodes();
+        let nodes = self.all_node_names().unwrap_or_default().into_iter();
+        let blocks = |node: &NodeName| node.number.is_some_and(|it| blocking.contains(&it));
+        nodes.filter(blocks).map(|node| node.name).collect()
+    }
+
     /// The names of the members that are running.
     pub(crate) fn running_node_names(&self) -> Vec<String> {
         let membership = self.broker().ok().and_then(|broker| broker.membership());
