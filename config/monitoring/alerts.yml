@@ -27,6 +27,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a {{ $labels.kind }} alarm, which blocks publishers while it leads"
+      - alert: IsthmusStandbyDisksBlockPublishers
+        expr: isthmus_disk_blocking_nodes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Publishers of {{ $labels.job }} are blocked, because no majority of the nodes has disk space"
       - alert: IsthmusDiskFills
         expr: predict_linear(isthmus_disk_free_bytes[1h], 4 * 3600) < isthmus_disk_free_limit_bytes
         for: 10m

@@ -8,14 +8,14 @@ from anywhere import SHARED_SECRET, wait_for_sqs
 from cluster import STABLE_LEADER, Cluster
 from distant import replica_of, wait_caught_up
 from encrypted import key_file, new_key
+from faults import Shim, SmallDisk
 from firehose.objects import settings as firehose_settings
 from firehose.soak_kills import KEY, Minio
-from members import Member
+from members import Member, until
 from querying import Client, sql_settings
 from relay import Relay
 from wire import connect
 
-from . import disks
 from .clients import Endpoint
 
 DISK_FREE_MIB = 64
@@ -42,16 +42,18 @@ class Deployment(ExitStack):
         super().__init__()
         self.directory, self.disk_mib = directory, disk_mib
         self.master_keys = {}
+        self.disks, self.shims = {}, {}
 
     def start(self):
-        disks.enter_mount_namespace()
         self.cluster = Cluster(self.directory, CLUSTER, is_proxied=True)
         self.cluster.lay_out()
         self.voters = list(self.cluster.nodes.values())
         self.survivor, *self.victims = self.voters
         for node in self.voters:
             disk = self.directory / f"disk-{node.number}"
-            node.data_dir = self.enter_context(disks.mounted(disk, self.disk_mib)) / "data"
+            self.disks[node] = self.enter_context(SmallDisk(disk, self.disk_mib))
+            node.data_dir = self.disks[node].path / "data"
+            self.shims[node] = Shim(node)
         self.callback(self.cluster.close)
         self.replica = self.enter_context(replica_of(self.cluster))
         self.peer = Member(self.directory / "peer", STORAGE)
@@ -108,9 +110,11 @@ class Deployment(ExitStack):
 
     def lead(self, node):
         self.cluster.wait_whole(WITHIN_S)
-        leader = self.cluster.transfer(node.number)
+        # A transfer is refused for a while after the node's fault has ended.
+        until(lambda: self.cluster.leader(WITHIN_S).cli("transfer", node.number),
+              lambda _: self.cluster.leads(node), WITHIN_S)
         self.cluster.wait_whole(WITHIN_S)
-        return leader
+        return node
 
     def restart(self, *brokers):
         """Starts brokers that have ended, and keeps the logs of their previous processes."""

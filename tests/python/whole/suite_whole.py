@@ -1,6 +1,7 @@
 """Every feature under load through every fault, checked by an independent ledger.
 
 ISTHMUS_SOAK_SECONDS sets the duration of the faults; each kind happens at least once.
+ISTHMUS_FAULTS selects kinds by name, separated by commas; `half_broken` is a group of them.
 ISTHMUS_SEED repeats their order and the messages, but not the timing.
 """
 
@@ -25,7 +26,8 @@ from .workload import Kind, Workload
 
 DURATION_S = int(os.environ.get("ISTHMUS_SOAK_SECONDS", "1800"))
 SEED = int(os.environ.get("ISTHMUS_SEED") or random.randrange(10**6))
-DISK_MIB = 400 + DURATION_S // 3
+SELECTED = os.environ.get("ISTHMUS_FAULTS", "").replace(",", " ").split()
+DISK_MIB = 600 + DURATION_S // 3
 # Far below the publishers' rates, which faults and a busy machine reduce.
 LEAST_MESSAGES_PER_S = 2
 
@@ -133,7 +135,7 @@ def audit_deliveries(workload):
 
 @pytest.mark.timeout(DURATION_S + 1800)
 def test_nothing_confirmed_is_lost_or_changed(deployment, workload):
-    faults, problems = Faults(deployment, workload, SEED), []
+    faults, problems = Faults(deployment, workload, SEED, SELECTED), []
 
     def report(found):
         # At once, because a later step may raise.
