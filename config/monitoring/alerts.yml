@@ -15,6 +15,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is running but not serving clients; check its log"
+      - alert: IsthmusFenced
+        expr: isthmus_cluster_fenced == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} serves no clients: a promoted or recovered node has replaced its cluster"
       - alert: IsthmusNoLeader
         expr: sum by (job) (isthmus_cluster_leader unless isthmus_cluster_replica == 1) == 0
         for: 30s
@@ -87,6 +93,13 @@ groups:
         labels: *by_severity
         annotations:
           summary: "The cluster has two nodes, and stops if either fails"
+          description: *details
+      - alert: IsthmusOldClusterRunning
+        expr: isthmus_findings{kind="old_cluster_running", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Fenced nodes of the cluster that this one has replaced are still running"
           description: *details
       - alert: IsthmusReplicaUnreachable
         expr: isthmus_findings{kind="replica_unreachable", severity!="note"} > 0

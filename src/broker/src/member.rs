@@ -284,6 +284,7 @@ impl Broker {
                 let member = Member::start(member, network, log, state_machine).await?;
                 tokio::spawn(member.clone().exchange_health(threads, interval));
                 tokio::spawn(end_with(member.role_state(), on_failure, stop));
+                tokio::spawn(member.clone().maintain_membership());
                 tokio::spawn(formats::agree(member.clone(), Weak::clone(&driver), formats));
                 tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving));
                 tokio::spawn(purging::report(member.clone(), driver, reported, replica_log_bytes));

@@ -15,6 +15,8 @@
 //!   entry must state its position, and the embedder must skip entries that do not follow the one
 //!   before.
 
+mod changes;
+mod fencing;
 mod health;
 mod history;
 mod lease;
@@ -24,6 +26,8 @@ mod proposer;
 mod replicas;
 mod role_state;
 mod space;
+mod survivor;
+mod upkeep;
 
 use std::io;
 use std::sync::Arc;
@@ -41,6 +45,7 @@ use crate::peer::{Cutoff, Dialer, Directory, Network};
 use crate::raft::convert::id_to_log;
 use crate::raft::{Outgoing, RaftLog, RaftTypes, settings};
 
+use self::changes::Changes;
 use self::history::History;
 pub use self::history::Lag;
 pub use self::lease::Lease;
@@ -49,6 +54,7 @@ pub use self::membership::{ChangeError, ClusterStatus, MemberAddress, MemberForm
 pub use self::proposer::{Encode, Proposer};
 pub use self::role_state::{Role, RoleState};
 pub use self::space::ClusterSpace;
+pub use self::survivor::Survey;
 pub use crate::peer::MemberId;
 pub use crate::raft::Drain;
 
@@ -130,6 +136,7 @@ pub struct Member {
     lease: Arc<Lease>,
     directory: Directory,
     dialer: Dialer,
+    changes: Arc<Changes>,
     /// The newest log format that this node reads.
     newest_format: u16,
     history: Arc<Mutex<History>>,
@@ -192,7 +199,7 @@ impl Member {
         let raft = raft.map_err(io::Error::other)?;
         is_built.store(true, Ordering::Release);
         let lease = Arc::new(Lease::new(options.lease()));
-        let role_state = role_state::watch(&raft, heard, &lease);
+        let role_state = role_state::watch(&raft, heard, &lease, directory.succession());
         raft.run();
         Ok(Member {
             raft,
@@ -201,6 +208,7 @@ impl Member {
             lease,
             directory,
             dialer,
+            changes: Arc::new(Changes::new(options.election_timeout)),
             newest_format,
             history,
             cutoff,

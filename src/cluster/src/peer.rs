@@ -53,7 +53,8 @@
 //! `isthmus peer dialler` or `isthmus peer acceptor`, followed by the hello and the challenge as
 //! sent. So it covers both nonces, both identities and the versions. The dialler proves first:
 //! somebody without the token gets nothing from which the token could be guessed. Both ends check
-//! the identity of the other, the acceptor after the proof.
+//! the identity of the other, the acceptor after the proof. An acceptor with two tokens responds with
+//! the one that the dialler used.
 //!
 //! ## Frames
 //!
@@ -101,6 +102,7 @@
 //! until one begins a new run. A connection carries one run or one other request at a time; the
 //! dialler opens more connections as needed. So heartbeats and votes never wait behind entries.
 
+mod addresses;
 mod append;
 mod client;
 mod conn;
@@ -128,10 +130,12 @@ mod serve_raft;
 mod server;
 mod snapshot;
 mod space;
+mod succession;
 mod tls;
 mod wire;
 
 pub use self::{
+    addresses::Addresses,
     client::{ClientHeader, ClientStream},
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
     divergence::Divergence,
@@ -145,6 +149,7 @@ pub use self::{
     server::{Handler, PeerServer},
     snapshot::SnapshotMeta,
     space::Allowance,
+    succession::Succession,
     tls::{PeerTls, TlsError},
 };
 pub(crate) use self::{last_contact::LastContact, replica::Cutoff};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 static RESTORES_LEADERS: AtomicBool = AtomicBool::new(false);
 static IGNORES_LEASES: AtomicBool = AtomicBool::new(false);
+static SKIPS_MEMBERSHIP_GUARDS: AtomicBool = AtomicBool::new(false);
 static FORGETS_PRIOR_ACKS: AtomicBool = AtomicBool::new(false);
 static REFUSES_ONE_IN: AtomicU64 = AtomicU64::new(0);
 
@@ -24,6 +25,15 @@ pub fn ignore_leases(is_planted: bool) {
 
 pub(crate) fn ignores_leases() -> bool {
     IGNORES_LEASES.load(Ordering::SeqCst)
+}
+
+/// Whether a removal may lose the majority, and an empty node may evict a running member.
+pub fn skip_membership_guards(is_planted: bool) {
+    SKIPS_MEMBERSHIP_GUARDS.store(is_planted, Ordering::SeqCst);
+}
+
+pub(crate) fn skips_membership_guards() -> bool {
+    SKIPS_MEMBERSHIP_GUARDS.load(Ordering::SeqCst)
 }
 
 /// Whether restarted nodes ignore what they had acknowledged before.

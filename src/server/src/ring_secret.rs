@@ -70,10 +70,7 @@ pub(crate) fn key_ring(config: &Config) -> Result<KeyRing, SecretError> {
     if !file.as_os_str().is_empty() {
         secrets.extend(read("auth.secret_file", file)?);
     }
-    let token = config.cluster.token.0.reveal();
-    if !token.is_empty() {
-        secrets.push(token.as_bytes().to_vec());
-    }
+    secrets.extend(config.cluster.tokens().map(|token| token.reveal().as_bytes().to_vec()));
     // Also beside others: the node may have been alone before.
     let own = config.data_dir().join(OWN_FILE);
     if own.exists() {

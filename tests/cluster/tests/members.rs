@@ -139,6 +139,18 @@ async fn join_waits_for_a_running_change() {
 }
 
 #[tokio::test]
+async fn running_member_is_not_evicted() {
+    let (one, two) = (Node::start(1, 0).await, Node::start(2, 0).await);
+    one.lead(&[&two]).await;
+    for node in [1, 2] {
+        let empty = Node::start(node, 7).await;
+        let refused = one.member.join(&empty.peer()).await.expect_err("the member runs");
+        assert!(refused.to_string().contains("is already running"), "{refused}");
+    }
+    assert_eq!(one.members(), [(one.member.id(), true), (two.member.id(), true)]);
+}
+
+#[tokio::test]
 async fn absent_replica_never_votes_and_delays_no_change() {
     let one = Node::start(1, 0).await;
     one.lead(&[]).await;

@@ -125,7 +125,7 @@ fn three_nodes_over_plain_tcp() {
 fn three_nodes_over_mutual_tls_with_a_token() {
     let root = tempfile::tempdir().expect("a directory");
     let token = Some(Token(Bytes::from_static(b"an agreed secret")));
-    let security = Security { tls: Some(tls(&authority())), token };
+    let security = Security { tls: Some(tls(&authority())), token, secondary_token: None };
     run(life_of_a_cluster(root.path(), security));
 }
 

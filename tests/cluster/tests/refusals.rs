@@ -85,7 +85,7 @@ fn member(id: u64) -> Local {
 }
 
 fn token(text: &'static [u8]) -> Security {
-    Security { token: Some(Token(Bytes::from_static(text))), tls: None }
+    Security { token: Some(Token(Bytes::from_static(text))), ..Security::default() }
 }
 
 fn authority() -> CertifiedIssuer<'static, KeyPair> {
@@ -110,7 +110,7 @@ fn tls(
 }
 
 fn with(tls: &PeerTls) -> Security {
-    Security { tls: Some(tls.clone()), token: None }
+    Security { tls: Some(tls.clone()), ..Security::default() }
 }
 
 #[tokio::test]

@@ -150,11 +150,12 @@ def test_a_replica_promoted_under_load_has_a_prefix_of_the_primary(tmp_path):
         promoted = held(replica, "load")
         assert replicated <= set(promoted)
 
-        # The old primary returns with its data, and still takes the node for its replica.
-        wait_serving(primary.start())
+        # The old primary returns with its data, and is fenced before it serves a client.
+        words(primary.start(), "the fence is stored")
+        assert "this node was elected" not in primary.log()
+        succeeds(primary, "resume", "--force")
         assert held(primary, "load")[:len(promoted)] == promoted
         publish(primary, [], 5)
-        words(primary, "a member is not following the leader", "belongs to cluster")
         assert held(replica, "load") == promoted
         assert ask(replica, "GET", "queues/%2F/kept").status == 404
         assert [member["node"] for member in replica.status()["members"]] == [9]

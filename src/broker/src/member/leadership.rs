@@ -26,6 +26,7 @@ pub(super) async fn lead(
     hold: Duration,
     is_leaving: Arc<AtomicBool>,
 ) {
+    member.check_for_successor().await;
     let mut role_state = member.role_state();
     loop {
         if role_state.wait_for(|role_state| role_state.role == Role::Leader).await.is_err() {

@@ -8,18 +8,16 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant};
 use thiserror::Error;
 
+use super::changes::replaced_by;
+use super::fencing::drain_with_fence;
 use super::replicas::drained;
 use super::{Lag, Member, MemberId, Role};
 use crate::raft::convert::id_to_log;
-use crate::raft::{Drain, MemberNode, drain_of};
+use crate::raft::{Drain, MemberNode, Membership, drain_of};
 
 /// How many entries a learner may lack when it becomes a voter: as many as are in flight under
 /// load.
 const LEARNER_LAG_MAX: u64 = 256;
-
-/// How long a change waits for another one to finish, and how often it tries.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-const CHANGE_AGAIN: Duration = Duration::from_millis(200);
 
 /// A member and its address for other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +31,7 @@ pub struct MemberAddress {
 /// The state of a member as this node knows it. Only the leader knows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Its id and address.
+    /// Its id, and the address at which this node last reached it, or else the stored one.
     pub peer: MemberAddress,
     /// Whether it votes.
     pub is_voter: bool,
@@ -88,6 +86,15 @@ pub enum ChangeError {
     /// Another change is in progress.
     #[error("another membership change is in progress: try again in a moment")]
     Busy,
+    /// No entry can be committed.
+    #[error("a majority of the voters does not respond: see `isthmus cluster status`")]
+    NoMajority,
+    /// The node with this number has replaced the cluster.
+    #[error(
+        "this cluster is fenced, because node {0} was promoted or recovered and has replaced it. \
+         Use the new cluster, or run `isthmus cluster resume --force` to serve clients beside it"
+    )]
+    Fenced(u16),
     /// The change is invalid.
     #[error("{0}")]
     Refused(String),
@@ -121,72 +128,62 @@ impl Member {
     }
 
     /// Adds `peer` to the cluster: as a learner until it has caught up, then as a voter. It
-    /// replaces earlier incarnations of the same node.
+    /// replaces earlier incarnations of the same node, unless one is running.
     ///
     /// # Errors
     /// See [`ChangeError`]. Also fails if a later incarnation of the node joins meanwhile.
     pub async fn join(&self, peer: &MemberAddress) -> Result<(), ChangeError> {
         self.check_join(peer.id, false)?;
-        let node = MemberNode::new(peer.addr.clone());
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(peer.id.0, node)]))).await?;
-        let status = self.caught_up(peer.id).await?;
-        // Again: the same node may have joined as a replica meanwhile.
-        self.check_join(peer.id, false)?;
-        let ids = |earlier: Vec<&PeerStatus>| earlier.iter().map(|peer| peer.peer.id.0).collect();
-        let earlier = status.peers.iter().filter(|other| is_later(peer.id, other.peer.id));
-        let (voters, learners) = earlier.partition(|earlier| earlier.is_voter);
-        // One step, so that the cluster never lacks a voter in between. It lists only the changes,
-        // because other members may have joined since.
-        self.change(ChangeMembers::Batch(vec![
-            ChangeMembers::RemoveVoters(ids(voters)),
-            // Incarnations that never became voters.
-            ChangeMembers::RemoveNodes(ids(learners)),
-            ChangeMembers::AddVoterIds(BTreeSet::from([peer.id.0])),
-        ]))
+        let stopped = self.check_eviction(peer.id).await?;
+        // Checked for each step, because other changes may come in between.
+        let replaced = |members: &Membership| {
+            self.check_join(peer.id, false)?;
+            replaced_by(peer.id, members, &stopped)
+        };
+        let add = |members: &Membership| {
+            let node = MemberNode::new(peer.addr.clone());
+            replaced(members).map(|_| ChangeMembers::AddNodes(BTreeMap::from([(peer.id.0, node)])))
+        };
+        if stopped.is_empty() {
+            self.change(add).await?;
+        } else {
+            // This locks out the earlier incarnations, so the majority must not depend on them.
+            self.change_voters(|members| Ok((add(members)?, members.voter_ids().collect())))
+                .await?;
+        }
+        self.caught_up(peer.id).await?;
+        self.change_voters(|members| {
+            node_of(members, peer.id)?;
+            let (earlier, before) =
+                (replaced(members)?, members.voter_ids().collect::<BTreeSet<_>>());
+            let mut voters = &before - &earlier;
+            voters.insert(peer.id.0);
+            // One step, so that the cluster never lacks a voter in between.
+            let change = ChangeMembers::Batch(vec![
+                ChangeMembers::ReplaceAllVoters(voters.clone()),
+                // Incarnations that never became voters.
+                ChangeMembers::RemoveNodes(&earlier - &before),
+            ]);
+            Ok((change, voters))
+        })
         .await
     }
 
-    /// Changes the address of the voter `peer`. Connections to the old address stay open.
-    ///
-    /// # Errors
-    /// See [`ChangeError`].
-    pub async fn readdress(&self, peer: &MemberAddress) -> Result<(), ChangeError> {
-        // openraft warns about this change, because another node may answer at the new address.
-        // Here the handshake checks which member answers.
-        let node = MemberNode::new(peer.addr.clone());
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(peer.id.0, node)]))).await
-    }
-
-    /// Changes the membership. Waits a while if another change is in progress.
-    pub(super) async fn change(
-        &self,
-        change: ChangeMembers<u64, MemberNode>,
-    ) -> Result<(), ChangeError> {
-        let until = tokio::time::Instant::now() + CHANGE_TIMEOUT;
-        loop {
-            let changed = self.raft.change_membership(change.clone(), false).await;
-            match changed.map_err(refused) {
-                Ok(_) => return Ok(()),
-                Err(ChangeError::Busy) if tokio::time::Instant::now() < until => {
-                    tokio::time::sleep(CHANGE_AGAIN).await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
+    pub(super) fn leader_status(&self) -> Result<ClusterStatus, ChangeError> {
+        Some(self.status())
+            .filter(|status| status.role == Role::Leader)
+            .ok_or(ChangeError::NotLeader)
     }
 
     /// Waits until a learner lacks no more than the entries in flight. openraft itself would accept
     /// a lag of a few thousand entries. Here an entry is a batch of up to megabytes, and even a new
     /// node without data may lack fewer than that.
-    async fn caught_up(&self, id: MemberId) -> Result<ClusterStatus, ChangeError> {
+    async fn caught_up(&self, id: MemberId) -> Result<(), ChangeError> {
         let mut metrics = self.raft.metrics();
         loop {
             // Marked as seen before the check, so that no change is missed.
             drop(metrics.borrow_and_update());
-            let status = self.status();
-            if status.role != Role::Leader {
-                return Err(ChangeError::NotLeader);
-            }
+            let status = self.leader_status()?;
             let Some(peer) = status.peers.iter().find(|peer| peer.peer.id == id) else {
                 return Err(ChangeError::Refused(format!("member {id} was removed")));
             };
@@ -195,31 +192,46 @@ impl Member {
             }
             let is_there = |matched: u64| matched + LEARNER_LAG_MAX >= status.last;
             if peer.matched.is_some_and(is_there) {
-                return Ok(status);
+                return Ok(());
             }
             metrics.changed().await.map_err(|_| ChangeError::Ended)?;
         }
     }
 
-    /// Removes a member permanently.
+    /// Removes a member permanently, unless the remaining voters would have no working majority.
     ///
     /// # Errors
     /// See [`ChangeError`].
     pub async fn remove(&self, id: MemberId) -> Result<(), ChangeError> {
-        let status = self.status();
-        let Some(known) = status.peers.iter().find(|peer| peer.peer.id == id) else {
-            return Err(ChangeError::Refused(format!("there is no member {id}")));
-        };
-        if known.is_replica && status.drain != Drain::Off {
-            return Err(drained());
-        }
-        let gone = BTreeSet::from([id.0]);
-        let change = if known.is_voter {
-            ChangeMembers::RemoveVoters(gone)
-        } else {
-            ChangeMembers::RemoveNodes(gone)
-        };
-        self.change(change).await
+        self.remove_if(id, |members| {
+            self.check_not_fenced(members)?;
+            if node_of(members, id)?.is_replica() && drain_of(members) != Drain::Off {
+                return Err(drained());
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn remove_if(
+        &self,
+        id: MemberId,
+        check: impl Fn(&Membership) -> Result<(), ChangeError>,
+    ) -> Result<(), ChangeError> {
+        self.change_voters(|members| {
+            check(members)?;
+            let mut voters: BTreeSet<u64> = members.voter_ids().collect();
+            let change = match voters.remove(&id.0) {
+                true => ChangeMembers::RemoveVoters(BTreeSet::from([id.0])),
+                false => ChangeMembers::RemoveNodes(BTreeSet::from([id.0])),
+            };
+            if voters.is_empty() {
+                let reason = format!("node {} is the only voter, and cannot be removed", id.node());
+                return Err(ChangeError::Refused(reason));
+            }
+            Ok((change, voters))
+        })
+        .await
     }
 
     /// Hands leadership to another member, if this one leads. It stops acting as the leader at
@@ -287,8 +299,12 @@ impl Member {
             Some(heard.elapsed())
         };
         let lag = |matched| self.history.lock().lag(matched, tokio::time::Instant::now());
+        let addresses = self.directory.addresses();
         let peers = stored.membership().nodes().map(|(id, node)| PeerStatus {
-            peer: MemberAddress { id: MemberId(*id), addr: node.addr.clone() },
+            peer: MemberAddress {
+                id: MemberId(*id),
+                addr: addresses.reached(MemberId(*id)).unwrap_or_else(|| node.addr.clone()),
+            },
             is_voter: voters.contains(id),
             is_replica: node.is_replica(),
             lag: matched(id).filter(|_| node.is_replica()).map(lag),
@@ -301,7 +317,7 @@ impl Member {
             term: metrics.current_term,
             leader: metrics.current_leader.map(MemberId),
             leader_silent: self.directory.leader_silent(),
-            drain: drain_of(stored.membership()),
+            drain: drain_with_fence(stored.membership(), &self.directory.succession()),
             last: metrics.last_log_index.map_or(0, |index| index + 1),
             committed: metrics.local_committed.map_or(0, |id| id.index + 1),
             peers: peers.collect(),
@@ -314,7 +330,12 @@ fn is_later(a: MemberId, b: MemberId) -> bool {
     a.node() == b.node() && a > b
 }
 
-fn refused(
+pub(super) fn node_of(members: &Membership, id: MemberId) -> Result<MemberNode, ChangeError> {
+    let node = members.get_node(&id.0).cloned();
+    node.ok_or_else(|| ChangeError::Refused(format!("there is no member {id}")))
+}
+
+pub(super) fn refused(
     error: openraft::errors::RaftError<
         crate::raft::RaftTypes,
         openraft::errors::ClientWriteError<crate::raft::RaftTypes>,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use openraft::ChangeMembers;
 
+use super::changes::replaced_by;
 use super::{ChangeError, Member, MemberAddress, MemberId, Role};
-use crate::raft::{Drain, MemberNode};
+use crate::raft::{Drain, MemberNode, drain_of};
 
 /// The first log format whose readers all decode a membership with replicas.
 const REPLICA_FORMAT: u16 = 4;
@@ -17,6 +18,9 @@ impl Member {
     /// # Errors
     /// [`ChangeError::Refused`], with the reason.
     pub fn check_join(&self, id: MemberId, as_replica: bool) -> Result<(), ChangeError> {
+        if let Some(successor) = self.fenced_by() {
+            return Err(ChangeError::Fenced(successor.node()));
+        }
         let (status, node) = (self.status(), id.node());
         let mut same_node = status.peers.iter().filter(|peer| peer.peer.id.node() == node);
         let reason = match (same_node.any(|peer| peer.is_replica != as_replica), as_replica) {
@@ -38,19 +42,22 @@ impl Member {
         Err(ChangeError::Refused(reason))
     }
 
-    /// Adds `peer` as a replica. It replaces earlier incarnations of the same node.
+    /// Adds `peer` as a replica. It replaces earlier incarnations of the same node, unless one is
+    /// running.
     ///
     /// # Errors
     /// See [`ChangeError`].
     pub async fn add_replica(&self, peer: &MemberAddress) -> Result<(), ChangeError> {
         self.check_join(peer.id, true)?;
-        let ids = self.status().peers.into_iter().map(|other| other.peer.id);
-        let earlier = ids.filter(|id| id.node() == peer.id.node() && *id < peer.id);
-        let node = MemberNode { addr: peer.addr.clone(), replica: Some(Drain::Off) };
-        self.change(ChangeMembers::Batch(vec![
-            ChangeMembers::RemoveNodes(earlier.map(|id| id.0).collect()),
-            ChangeMembers::AddNodes(BTreeMap::from([(peer.id.0, node)])),
-        ]))
+        let stopped = self.check_eviction(peer.id).await?;
+        self.change(|members| {
+            self.check_join(peer.id, true)?;
+            let node = MemberNode { addr: peer.addr.clone(), replica: Some(Drain::Off) };
+            Ok(ChangeMembers::Batch(vec![
+                ChangeMembers::RemoveNodes(replaced_by(peer.id, members, &stopped)?),
+                ChangeMembers::AddNodes(BTreeMap::from([(peer.id.0, node)])),
+            ]))
+        })
         .await
     }
 
@@ -59,18 +66,22 @@ impl Member {
     /// # Errors
     /// See [`ChangeError`]. Also fails if the cluster has no replica.
     pub async fn set_drain(&self, drain: Drain) -> Result<(), ChangeError> {
-        let status = self.status();
-        if status.role != Role::Leader {
-            return Err(ChangeError::NotLeader);
-        }
-        let replicas = status.peers.into_iter().filter(|peer| peer.is_replica);
-        let nodes: BTreeMap<u64, MemberNode> = replicas
-            .map(|peer| (peer.peer.id.0, MemberNode { addr: peer.peer.addr, replica: Some(drain) }))
-            .collect();
-        if nodes.is_empty() {
-            return Err(ChangeError::Refused("the cluster has no replica".to_owned()));
-        }
-        self.change(ChangeMembers::SetNodes(nodes)).await
+        self.leader_status()?;
+        self.change(|members| {
+            self.check_not_fenced(members)?;
+            if drain == Drain::Complete && drain_of(members) == Drain::Off {
+                return Err(ChangeError::Refused("the cluster has been resumed".to_owned()));
+            }
+            let replicas = members.nodes().filter(|(_, node)| node.is_replica());
+            let nodes: BTreeMap<u64, MemberNode> = replicas
+                .map(|(id, node)| (*id, MemberNode { replica: Some(drain), ..node.clone() }))
+                .collect();
+            if nodes.is_empty() {
+                return Err(ChangeError::Refused("the cluster has no replica".to_owned()));
+            }
+            Ok(ChangeMembers::SetNodes(nodes))
+        })
+        .await
     }
 
     /// The last entry that all replicas are known to have; `None` unless this member leads a

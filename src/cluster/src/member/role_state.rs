@@ -8,9 +8,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::fencing::drain_with_fence;
 use super::{Lease, MemberId, Raft};
-use crate::peer::LastContact;
-use crate::raft::{Drain, drain_of};
+use crate::peer::{LastContact, Succession};
+use crate::raft::Drain;
 
 /// The role of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +46,7 @@ pub(super) fn watch(
     raft: &Raft,
     heard: LastContact,
     lease: &Arc<Lease>,
+    succession: Arc<Succession>,
 ) -> watch::Receiver<RoleState> {
     let (tell, told) = watch::channel(RoleState::default());
     let mut metrics = raft.metrics();
@@ -88,7 +90,7 @@ pub(super) fn watch(
                     },
                     term: metrics.current_term,
                     leader: leader.filter(|_| metrics.running_state.is_ok()),
-                    drain: drain_of(members),
+                    drain: drain_with_fence(members, &succession),
                     ended: metrics.running_state.as_ref().err().map(ToString::to_string),
                 }
             };

@@ -280,7 +280,7 @@ mod tests {
         let own = Identity { cluster: ClusterId([1; 16]), member, node: member.node() };
         let local = Local {
             directory: Directory::new(own),
-            security: Security { tls: None, token: None },
+            security: Security::default(),
             options: PeerOptions::default(),
             random: Arc::new(|_| {}),
         };

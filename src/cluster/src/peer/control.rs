@@ -1,8 +1,9 @@
-//! Control requests, which the embedder defines.
+//! Control requests. The embedder defines most of them.
 
 use std::io;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::{
@@ -10,8 +11,43 @@ use super::{
     frame::{CONTROL_MAX, Kind},
     handshake::Agreed,
     health,
+    identity::{ClusterId, Directory, Identity},
     server::Shared,
 };
+
+/// The requests that this crate handles itself.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Request {
+    /// The sender's address; the response is the receiver's.
+    Address(String),
+    /// Whether the receiver has replaced this cluster.
+    Replaces([u8; 16]),
+}
+
+impl Request {
+    /// Returns the response; `None` if the peer's release does not know the request.
+    pub(super) async fn send<T: DeserializeOwned>(self, conn: &mut Conn) -> io::Result<Option<T>> {
+        let body = Bytes::from(serde_json::to_vec(&self)?);
+        let response = conn.ask(Kind::ControlRequest, body, Kind::ControlAnswer).await?;
+        Ok(serde_json::from_slice(&response).ok())
+    }
+
+    /// `None` if `body` is another request.
+    fn respond(body: &[u8], peer: Identity, directory: &Directory) -> Option<Bytes> {
+        let response = match serde_json::from_slice(body).ok()? {
+            Request::Address(address) => {
+                let addresses = directory.addresses();
+                addresses.note_announced(peer.member, address);
+                serde_json::to_vec(&addresses.configured(directory.own().node))
+            }
+            Request::Replaces(cluster) => {
+                serde_json::to_vec(&directory.succession().respond(ClusterId(cluster), peer.node))
+            }
+        };
+        response.ok().map(Bytes::from)
+    }
+}
 
 /// Sends a request and returns the answer.
 pub(super) async fn request(mut conn: Conn, request: Bytes) -> io::Result<Bytes> {
@@ -37,7 +73,8 @@ pub(super) async fn serve(mut conn: Conn, agreed: &Agreed, shared: &Shared) -> i
         }
         let report =
             (frame.body == health::REQUEST).then(|| shared.local.directory.health().report());
-        let answer = match report.flatten() {
+        let respond = || Request::respond(&frame.body, agreed.peer, &shared.local.directory);
+        let answer = match report.flatten().or_else(respond) {
             Some(report) => report,
             None => shared.handler.control(agreed.peer, frame.body).await,
         };

@@ -16,8 +16,8 @@ use super::{
     control,
     handshake::{self, Agreed, PeerError},
     identity::{Identity, MemberId},
-    options::Local,
-    preface::Purpose,
+    options::{Local, Token},
+    preface::{Purpose, RefusalCode},
 };
 
 /// A bidirectional stream of bytes.
@@ -146,20 +146,45 @@ impl Dialer {
         opened.unwrap_or_else(|_| Err(late("the response to a client's connection")))
     }
 
-    /// Connects and does the handshake.
-    pub(super) async fn connect(
+    /// A dialer that presents this node as belonging to no cluster.
+    pub(super) fn without_cluster(&self) -> Self {
+        let mut dialer = self.clone();
+        dialer.local.directory = self.local.directory.without_cluster();
+        dialer
+    }
+
+    async fn connect_with(
+        &self,
+        address: &str,
+        purpose: Purpose,
+        target: MemberId,
+        token: Option<&Token>,
+    ) -> Result<(Conn, Agreed), PeerError> {
+        let mut stream = self.dial.dial(address).await?;
+        if let Some(tls) = &self.local.security.tls {
+            stream = tls.connect(address, stream).await?;
+        }
+        let agreed = handshake::dial(&self.local, &mut stream, purpose, target, token).await?;
+        Ok((Conn::new(stream), agreed))
+    }
+
+    /// Connects to exactly this address, and does the handshake.
+    pub(super) async fn connect_at(
         &self,
         address: &str,
         purpose: Purpose,
         target: MemberId,
     ) -> io::Result<(Conn, Agreed)> {
         let connect = async {
-            let mut stream = self.dial.dial(address).await?;
-            if let Some(tls) = &self.local.security.tls {
-                stream = tls.connect(address, stream).await?;
+            let security = &self.local.security;
+            let secondary = security.secondary_token.as_ref();
+            match self.connect_with(address, purpose, target, security.token.as_ref()).await {
+                // The peer may have only one token, as in earlier releases.
+                Err(PeerError::RefusedByPeer(refusal))
+                    if refusal.code == RefusalCode::Token && secondary.is_some() => {}
+                result => return result,
             }
-            let agreed = handshake::dial(&self.local, &mut stream, purpose, target).await?;
-            Ok::<_, PeerError>((Conn::new(stream), agreed))
+            self.connect_with(address, purpose, target, secondary).await
         };
         let connected = timeout(self.local.options.dial, connect).await;
         let connected = connected.unwrap_or(Err(PeerError::Slow)).map_err(io::Error::from);

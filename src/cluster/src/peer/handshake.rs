@@ -164,6 +164,7 @@ pub(super) async fn dial(
     stream: &mut BoxedStream,
     purpose: Purpose,
     target: MemberId,
+    token: Option<&Token>,
 ) -> Result<Agreed, PeerError> {
     let versions = local.versions();
     let hello = Message::Hello(Hello {
@@ -185,7 +186,6 @@ pub(super) async fn dial(
     {
         return Err(PeerError::Malformed("it chose a version that was not offered".to_owned()));
     }
-    let token = local.security.token.as_ref();
     if token.is_some() && !challenge.has_token {
         return refused(RefusalCode::Token, "the peer has no join token, but this node has one");
     }
@@ -273,9 +273,9 @@ async fn try_accept(local: &Local, stream: &mut BoxedStream) -> Result<Agreed, P
         (Message::Proof(proof), _) => proof,
         (message, _) => return out_of_turn(&message),
     };
-    if let Some(token) = token
-        && !proves(token, DIALLER, &hello_bytes, &challenge, &proof)
-    {
+    let mut valid = token.into_iter().chain(&local.security.secondary_token);
+    let proven = valid.find(|token| proves(token, DIALLER, &hello_bytes, &challenge, &proof));
+    if token.is_some() && proven.is_none() {
         let reason = if proof == [0; 32] {
             "the caller has no join token, but this node has one"
         } else {
@@ -291,7 +291,7 @@ async fn try_accept(local: &Local, stream: &mut BoxedStream) -> Result<Agreed, P
     }
     local.directory.note_format(hello.identity.member, log_format);
     handle_report(local, hello.purpose, &hello.identity, hello.acks);
-    let proof = prove(token, ACCEPTOR, &hello_bytes, &challenge);
+    let proof = prove(proven, ACCEPTOR, &hello_bytes, &challenge);
     send(stream, &Message::Welcome(proof)).await?;
     Ok(Agreed { peer: hello.identity, purpose: hello.purpose, protocol })
 }

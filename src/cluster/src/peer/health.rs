@@ -26,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
+    /// How many running nodes of a replaced cluster it fences. This is not a fault of the node.
+    pub fenced_nodes: usize,
+
     /// Its wall clock disagrees with the majority's.
     pub has_wrong_clock: bool,
 
@@ -128,6 +131,7 @@ impl Dialer {
     ) -> io::Result<()> {
         let connecting = self.connect(address, Purpose::Control, member);
         let (mut conn, _) = timeout(TIMEOUT, connecting).await??;
+        timeout(TIMEOUT, self.exchange_addresses(&mut conn, member)).await??;
         loop {
             let sent = Instant::now();
             let request = conn.ask(Kind::ControlRequest, REQUEST.into(), Kind::ControlAnswer);

@@ -7,9 +7,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
+    addresses::Addresses,
     health::Health,
     preface::{Purpose, Refusal, RefusalCode},
     prior_acks::PriorAcks,
+    succession::Succession,
     wire::{Malformed, Reader},
 };
 
@@ -113,6 +115,8 @@ pub struct Directory(Arc<Mutex<Known>>, Arc<PriorAcks>, Arc<Health>);
 #[derive(Debug)]
 struct Known {
     own: Identity,
+    addresses: Arc<Addresses>,
+    succession: Arc<Succession>,
     /// The latest member id of each node.
     newest: BTreeMap<u16, MemberId>,
     /// The newest log format that this node and the member both read, as of the last handshake.
@@ -129,6 +133,8 @@ impl Directory {
     pub fn new(own: Identity) -> Self {
         let known = Known {
             own,
+            addresses: Arc::default(),
+            succession: Arc::default(),
             newest: BTreeMap::new(),
             formats: BTreeMap::new(),
             format: 0,
@@ -141,6 +147,25 @@ impl Directory {
     #[must_use]
     pub fn own(&self) -> Identity {
         self.0.lock().own
+    }
+
+    /// Where the members may be found.
+    #[must_use]
+    pub fn addresses(&self) -> Arc<Addresses> {
+        Arc::clone(&self.0.lock().addresses)
+    }
+
+    /// Which cluster this node has replaced, and which members have replaced its own.
+    #[must_use]
+    pub fn succession(&self) -> Arc<Succession> {
+        Arc::clone(&self.0.lock().succession)
+    }
+
+    /// A directory with the same addresses, in which this node belongs to no cluster.
+    pub(super) fn without_cluster(&self) -> Self {
+        let directory = Self::new(Identity { node: self.own().node, ..Identity::default() });
+        directory.0.lock().addresses = self.addresses();
+        directory
     }
 
     /// Changes the identity of this node. Open connections are not affected.

@@ -98,6 +98,8 @@ pub struct Security {
     pub tls: Option<PeerTls>,
     /// If given, both ends of every connection must prove that they know it.
     pub token: Option<Token>,
+    /// Also valid, while `token` is being rotated.
+    pub secondary_token: Option<Token>,
 }
 
 /// The configuration that both directions share.

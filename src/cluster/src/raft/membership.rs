@@ -7,7 +7,7 @@
 //! u32  nodes, voters and learners
 //!        u64 node id, u32 length of the address, the address in UTF-8
 //!        in version 2, u8 role: 0 not a replica; a replica, with a drain that is
-//!        1 off, 2 requested, 3 complete
+//!        1 off, 2 requested, 3 complete, 4 fenced (from data format 5)
 //! ```
 //!
 //! All numbers are little-endian. This version refuses other versions: a partly understood
@@ -66,6 +66,7 @@ pub(crate) fn encode(membership: &Membership) -> Vec<u8> {
                 Some(Drain::Off) => 1,
                 Some(Drain::Requested) => 2,
                 Some(Drain::Complete) => 3,
+                Some(Drain::Fenced) => 4,
             });
         }
     }
@@ -121,6 +122,7 @@ fn take_role(bytes: &mut &[u8]) -> Result<Option<Drain>, DecodeError> {
         [1] => Ok(Some(Drain::Off)),
         [2] => Ok(Some(Drain::Requested)),
         [3] => Ok(Some(Drain::Complete)),
+        [4] => Ok(Some(Drain::Fenced)),
         [role] => Err(DecodeError::Role(role)),
     }
 }
@@ -158,14 +160,14 @@ mod tests {
 
     #[test]
     fn replicas_round_trip() {
-        for drain in [Drain::Off, Drain::Requested, Drain::Complete] {
+        for drain in [Drain::Off, Drain::Requested, Drain::Complete, Drain::Fenced] {
             let replica = MemberNode { replica: Some(drain), ..MemberNode::new("far:1") };
             let nodes = BTreeMap::from([(1, MemberNode::new("a:1")), (2, replica)]);
             let members = Membership::new(vec![[1].into()], nodes).expect("valid");
             let mut bytes = encode(&members);
             assert_eq!((bytes[0], decode(&bytes)), (VERSION_WITH_REPLICAS, Ok(members)));
-            *bytes.last_mut().expect("the role") = 4;
-            assert_eq!(decode(&bytes), Err(DecodeError::Role(4)));
+            *bytes.last_mut().expect("the role") = 5;
+            assert_eq!(decode(&bytes), Err(DecodeError::Role(5)));
         }
     }
 

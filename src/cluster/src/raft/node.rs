@@ -11,6 +11,8 @@ pub enum Drain {
     Requested,
     /// The leader has stopped: everything that was confirmed precedes this membership in the log.
     Complete,
+    /// The member with this state has replaced the cluster. It may have been a voter.
+    Fenced,
 }
 
 /// A member in the membership.

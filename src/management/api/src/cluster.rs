@@ -42,6 +42,10 @@ pub struct ClusterView {
     pub leader_silent_ms: Option<u64>,
     pub serving: bool,
     pub drain: ClusterDrain,
+    /// The promoted or recovered node that has replaced this cluster.
+    pub fenced_by: Option<u16>,
+    /// How many nodes of the cluster that this one has replaced are running.
+    pub fenced_nodes: usize,
     /// The index of the last log entry.
     pub last: u64,
     pub committed: u64,
@@ -117,7 +121,7 @@ pub struct RemoveMember {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ResumeCluster {
-    /// Resume even if a replica does not respond.
+    /// Resume even if a replica does not respond, or the cluster is fenced.
     #[serde(default)]
     pub force: bool,
 }
@@ -127,7 +131,7 @@ pub struct PromoteReplica {
     /// The operator confirms that the old site is off or drained.
     #[serde(default)]
     pub confirm: bool,
-    /// Promote even if the old site responds.
+    /// Promote even if the old site responds, and do not fence it.
     #[serde(default)]
     pub force: bool,
 }
@@ -137,6 +141,24 @@ pub struct ReplicaPromotion {
     /// The id of the new cluster.
     pub cluster: String,
     pub drained: OldSiteDrained,
+    /// Whether the old cluster is fenced when it reaches this node.
+    #[serde(default)]
+    pub fences: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RecoverCluster {
+    /// The operator confirms that the majority is permanently lost.
+    #[serde(default)]
+    pub confirm: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterRecovery {
+    /// The id of the new cluster.
+    pub cluster: String,
+    /// Which nodes were unreachable, and what may be lost.
+    pub warning: String,
 }
 
 /// What a replica knows about the drain of its old cluster.

@@ -57,7 +57,7 @@ enum ClusterCommand {
         /// The peer address of any member, such as a.example:7001
         address: String,
     },
-    /// Remove a member permanently
+    /// Remove a member permanently, unless the cluster would lose its majority
     Remove {
         /// The node's number, as `status` shows it
         #[arg(value_name = "NODE")]
@@ -75,9 +75,9 @@ enum ClusterCommand {
         #[arg(long, value_name = "SECONDS", default_value_t = 300)]
         timeout: u64,
     },
-    /// Serve clients again after `drain`
+    /// Serve clients again after `drain` or a fence
     Resume {
-        /// Resume even if a replica does not respond, and may have been promoted
+        /// Resume even if the cluster is fenced, or a replica does not respond and may have been promoted
         #[arg(long)]
         force: bool,
     },
@@ -86,9 +86,15 @@ enum ClusterCommand {
         /// Confirm that the old site is off or drained
         #[arg(long)]
         yes: bool,
-        /// Promote even if the old site still responds
+        /// Promote even if the old site still responds, and never fence it, as in a drill
         #[arg(long)]
         force: bool,
+    },
+    /// Make this surviving node the only node of a new cluster, after the majority was lost
+    Recover {
+        /// Confirm that the other nodes are permanently lost; without it, show what may be lost
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -109,21 +115,10 @@ pub enum ClusterCliError {
         /// What went wrong.
         what: String,
     },
-    /// The number is that of a node, and of an earlier member that this node was.
-    #[error(
-        "member {node} no longer exists: node {node} lost its data and is now member {member}; to \
-         remove it, specify that member id"
-    )]
-    Later {
-        /// The number that was given.
-        node: u64,
-        /// The member that the node is now.
-        member: u64,
-    },
     /// A promotion needs a confirmation.
     #[error(
-        "a promotion cannot be undone, and does not stop the old site: make sure that the old site \
-         is off or drained, then run this command with --yes"
+        "a promotion cannot be undone, and cannot stop an unreachable site: make sure that the old \
+         site is off or drained, then run this command with --yes"
     )]
     Unconfirmed,
     /// The request was accepted, but its result did not come in time.
@@ -167,10 +162,6 @@ pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
         }
         ClusterCommand::Remove { member } => {
             let (id, name) = node.member(*member);
-            // The old member may have been meant, which goes by itself once the new one has joined.
-            if id != *member && !node.is_replica(id) {
-                return Err(ClusterCliError::Later { node: *member, member: id });
-            }
             node.post("/remove", &RemoveMember { member: id })?;
             say(&format!("{name} removed"));
         }
@@ -183,6 +174,7 @@ pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
         ClusterCommand::Drain { timeout } => node.drain(Duration::from_secs(*timeout))?,
         ClusterCommand::Resume { force } => node.resume(*force)?,
         ClusterCommand::Promote { yes, force } => node.promote(*yes, *force)?,
+        ClusterCommand::Recover { yes } => node.recover(*yes)?,
     }
     Ok(())
 }
@@ -225,11 +217,6 @@ impl Node {
                 (number, exact.map_or_else(|| format!("member {number}"), |one| name(one, members)))
             }
         }
-    }
-
-    fn is_replica(&self, id: u64) -> bool {
-        let members = self.view("").unwrap_or_default().members;
-        members.iter().any(|one| one.member == id && one.replica)
     }
 
     /// Who leads instead of the member `before`. The node that is asked may learn of it a moment

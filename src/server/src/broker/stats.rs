@@ -71,6 +71,7 @@ impl Broker {
                 let format = self.broker.format();
                 Cluster {
                     format: format.in_use.into(),
+                    fenced_nodes: membership.member().fenced_nodes() as u64,
                     members_without_newest_format: format.waits_for.len() as u64,
                     ..cluster(&membership.status())
                 }
@@ -115,6 +116,7 @@ fn cluster(status: &ClusterStatus) -> Cluster {
         replicas: replicas().filter(|_| is_leader).map(state).collect(),
         is_replica,
         leader_silent: status.leader_silent.filter(|_| is_replica),
+        is_fenced: status.drain == Drain::Fenced,
         is_drained: status.drain != Drain::Off,
         ..Cluster::default()
     }

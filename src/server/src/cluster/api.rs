@@ -16,8 +16,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use isthmus_api::cluster::{
-    ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRefusal, ClusterState, ClusterView,
-    JoinCluster, PromoteReplica, RemoveMember, ReplicaPromotion, ResumeCluster, TransferLeadership,
+    ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRecovery, ClusterRefusal, ClusterState,
+    ClusterView, JoinCluster, PromoteReplica, RecoverCluster, RemoveMember, ReplicaPromotion,
+    ResumeCluster, TransferLeadership,
 };
 use isthmus_broker::cluster::member::{ChangeError, Drain, PeerStatus, Role};
 use isthmus_broker::cluster::peer::MemberId;
@@ -27,6 +28,7 @@ use isthmus_ldap::Secret;
 use super::clients::Clients;
 use super::forming::Forming;
 use super::replica::check_promotion;
+use super::survivor::check_recovery;
 
 /// How long handing over leadership may take.
 const HAND_OVER: Duration = Duration::from_secs(5);
@@ -39,7 +41,7 @@ const REPLICA_SILENT_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the routes.
 pub(crate) struct Operations {
-    token: Secret,
+    tokens: Vec<Secret>,
     forming: Arc<Forming>,
     broker: OnceLock<Broker>,
     clients: OnceLock<Clients>,
@@ -88,7 +90,7 @@ impl IntoResponse for Refusal {
             Refusal::Token | Refusal::Elsewhere => StatusCode::UNAUTHORIZED,
             Refusal::NoMember
             | Refusal::NobodyLeads
-            | Refusal::Change(ChangeError::Busy | ChangeError::Ended) => {
+            | Refusal::Change(ChangeError::Busy | ChangeError::NoMajority | ChangeError::Ended) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Refusal::Conflict(_) | Refusal::Change(_) => StatusCode::CONFLICT,
@@ -98,8 +100,8 @@ impl IntoResponse for Refusal {
 }
 
 impl Operations {
-    pub(crate) fn new(token: Secret, forming: Arc<Forming>) -> Operations {
-        Operations { token, forming, broker: OnceLock::new(), clients: OnceLock::new() }
+    pub(crate) fn new(tokens: Vec<Secret>, forming: Arc<Forming>) -> Operations {
+        Operations { tokens, forming, broker: OnceLock::new(), clients: OnceLock::new() }
     }
 
     pub(crate) fn set_broker(&self, broker: Broker) {
@@ -135,6 +137,7 @@ pub(crate) fn router(operations: Arc<Operations>) -> Router {
         .route("/api/cluster/drain", post(drain))
         .route("/api/cluster/resume", post(resume))
         .route("/api/cluster/promote", post(promote))
+        .route("/api/cluster/recover", post(recover))
         .layer(middleware::from_fn_with_state(Arc::clone(&operations), authorize))
         .with_state(operations)
 }
@@ -145,14 +148,16 @@ async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
-    let token = operations.token.reveal();
+    let tokens = &operations.tokens;
+    let is_valid =
+        |given: &str| tokens.iter().any(|it| is_same(given.as_bytes(), it.reveal().as_bytes()));
     let given = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let given = given.and_then(|value| value.strip_prefix("Bearer "));
-    if token.is_empty() {
+    if tokens.is_empty() {
         if !peer.address.ip().to_canonical().is_loopback() {
             return Refusal::Elsewhere.into_response();
         }
-    } else if !given.is_some_and(|given| is_same(given.as_bytes(), token.as_bytes())) {
+    } else if !given.is_some_and(is_valid) {
         return Refusal::Token.into_response();
     }
     next.run(request).await
@@ -206,8 +211,10 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
         drain: match status.drain {
             Drain::Off => ClusterDrain::Off,
             Drain::Requested => ClusterDrain::Requested,
-            Drain::Complete => ClusterDrain::Complete,
+            Drain::Complete | Drain::Fenced => ClusterDrain::Complete,
         },
+        fenced_by: membership.member().fenced_by().map(MemberId::node),
+        fenced_nodes: membership.member().fenced_nodes(),
         last: status.last,
         committed: status.committed,
         format: format.as_ref().map(|format| format.in_use),
@@ -218,6 +225,9 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
 }
 
 async fn init(State(operations): State<Arc<Operations>>) -> Result<StatusCode, Refusal> {
+    if operations.forming.identity().is_none() && !operations.forming.is_replica() {
+        operations.forming.check_no_cluster().await.map_err(Refusal::Conflict)?;
+    }
     operations.forming.begin_alone().map_err(Refusal::Conflict)?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -256,6 +266,9 @@ async fn drain(
     if status.role != Role::Leader {
         return Err(Refusal::NobodyLeads);
     }
+    if let Some(successor) = membership.member().fenced_by() {
+        return Err(ChangeError::Fenced(successor.node()).into());
+    }
     if status.drain == Drain::Off {
         let is_following = |peer: &PeerStatus| {
             peer.lag.is_some() && peer.silent.is_some_and(|silent| silent < REPLICA_SILENT_MAX)
@@ -277,7 +290,13 @@ async fn resume(
 ) -> Result<StatusCode, Refusal> {
     let membership = operations.membership()?;
     let status = membership.status();
-    if status.drain != Drain::Off {
+    if let Some(successor) = membership.member().fenced_by() {
+        if !force {
+            return Err(ChangeError::Fenced(successor.node()).into());
+        }
+        membership.member().unfence().await?;
+        tracing::warn!(address = %peer.address, node = successor.node(), "an operator has ended the fence: this cluster serves clients beside its successor");
+    } else if status.drain != Drain::Off {
         let is_silent = |peer: &PeerStatus| {
             peer.is_replica && peer.silent.is_none_or(|silent| silent >= PROMOTED_IF_SILENT)
         };
@@ -304,12 +323,38 @@ async fn promote(
     let (forming, status) = (&operations.forming, operations.membership()?.status());
     let replica = forming.identity().ok_or(Refusal::NoMember)?;
     let drained = check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
-    let cluster = forming.promote(replica).map_err(|error| Refusal::Conflict(error.to_string()))?;
+    // A drill must never stop the primary, even if the link is down at this moment.
+    let fences = !force;
+    let cluster =
+        forming.promote(replica, fences).map_err(|error| Refusal::Conflict(error.to_string()))?;
     tracing::warn!(
         address = %peer.address, old_cluster = %replica.cluster, %cluster, ?drained, force,
         "an operator is promoting this replica"
     );
-    Ok(Json(ReplicaPromotion { cluster: cluster.to_string(), drained }))
+    Ok(Json(ReplicaPromotion { cluster: cluster.to_string(), drained, fences }))
+}
+
+async fn recover(
+    State(operations): State<Arc<Operations>>,
+    Extension(peer): Extension<Peer>,
+    Json(RecoverCluster { confirm }): Json<RecoverCluster>,
+) -> Result<Json<ClusterRecovery>, Refusal> {
+    let (forming, member) = (&operations.forming, operations.membership()?.member());
+    let old = forming.identity().ok_or(Refusal::NoMember)?;
+    let warning = check_recovery(forming, member).await?;
+    if !confirm {
+        return Err(Refusal::Conflict(format!(
+            "a recovery cannot be undone. If the other nodes are permanently lost, confirm it with \
+             --yes (in the API, \"confirm\": true)\n{warning}"
+        )));
+    }
+    let cluster =
+        forming.promote(old, true).map_err(|error| Refusal::Conflict(error.to_string()))?;
+    tracing::warn!(
+        address = %peer.address, old_cluster = %old.cluster, %cluster,
+        "an operator is recovering the cluster from this node"
+    );
+    Ok(Json(ClusterRecovery { cluster: cluster.to_string(), warning }))
 }
 
 #[cfg(test)]

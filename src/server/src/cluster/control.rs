@@ -112,6 +112,9 @@ pub(super) struct Hello {
     /// The last entry of its log. Earlier releases do not send it.
     #[serde(default)]
     pub(super) last: Option<u64>,
+    /// The term of that entry. Earlier releases do not send it.
+    #[serde(default)]
+    pub(super) last_term: Option<u64>,
     /// Whether it stores new data unencrypted. Earlier releases do not send it.
     #[serde(default)]
     pub(super) is_unencrypted: bool,

@@ -88,11 +88,6 @@ impl Forming {
         &self.nodes
     }
 
-    /// This node's address for peers.
-    pub(super) fn addr(&self) -> &str {
-        &self.addr
-    }
-
     /// Whether this node forms the cluster: its number is the lowest.
     fn is_first(&self) -> bool {
         self.nodes.iter().all(|(number, _)| *number >= self.node)
@@ -130,18 +125,23 @@ impl Forming {
         self.known().map_or(self.role == NodeRole::Replica, |known| known.kind == Kind::Replica)
     }
 
-    /// Writes the identity that this replica has from its next start on. Returns its new cluster.
+    /// Writes the identity that this replica or survivor has from its next start on. Returns its
+    /// new cluster. With `fences`, the old cluster stops serving when it reaches this node.
     ///
     /// # Errors
     /// If the identity cannot be written to disk.
-    pub(super) fn promote(&self, replica: Identity) -> Result<ClusterId, StorageError> {
+    pub(super) fn promote(&self, old: Identity, fences: bool) -> Result<ClusterId, StorageError> {
         let _deciding = self.deciding.lock();
         if let Some(cluster) = *self.promoted.borrow() {
             return Ok(cluster);
         }
         // It keeps its member id, from which the numbers of its page files are derived.
-        let identity = Identity { cluster: new_id(), ..replica };
-        identity::save(&*self.storage, &Known { identity, kind: Kind::Promoting })?;
+        let identity = Identity { cluster: new_id(), ..old };
+        if fences {
+            identity::save_predecessor(&*self.storage, identity.cluster, old.cluster)?;
+        }
+        let kind = if self.is_replica() { Kind::Promoting } else { Kind::Recovering };
+        identity::save(&*self.storage, &Known { identity, kind })?;
         self.promoted.send_replace(Some(identity.cluster));
         Ok(identity.cluster)
     }
@@ -307,6 +307,31 @@ impl Forming {
         identity::save(&*self.storage, &known)?;
         self.decided.send_replace(Some(known));
         Ok(known)
+    }
+
+    /// Checks that no other known node has a cluster, which a new one would serve beside.
+    pub(super) async fn check_no_cluster(&self) -> Result<(), String> {
+        let request = serde_json::to_vec(&Question::Hello).map_err(|error| error.to_string())?;
+        let (addrs, _) = self.others();
+        let requests = addrs.iter().map(|addr| {
+            tokio::time::timeout(TIMEOUT, self.dialer.control(addr, request.clone().into()))
+        });
+        for response in join_all(requests).await.into_iter().flatten() {
+            let found = match response {
+                Ok((peer, _)) if peer.cluster != ClusterId::NONE => {
+                    format!("node {} already belongs to cluster {}", peer.node, peer.cluster)
+                }
+                Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                    format!("another node is running, and may have a cluster ({error})")
+                }
+                _ => continue,
+            };
+            return Err(format!(
+                "{found}: this node's log says why it has not joined. To form a separate cluster, \
+                 remove the other nodes from cluster.nodes"
+            ));
+        }
+        Ok(())
     }
 
     /// Forms a cluster of this node alone, for an operator.

@@ -1,7 +1,8 @@
 //! The node's identity in its data directory.
 //!
 //! ```text
-//! u8 kind, see Kind; 16 cluster id; u64 member id
+//! MEMBER       u8 kind, see Kind; 16 cluster id; u64 member id
+//! PREDECESSOR  16 cluster id; 16 id of the cluster that it has replaced, and fences
 //! ```
 
 use isthmus_broker::cluster::peer::{ClusterId, Identity, MemberId};
@@ -9,6 +10,8 @@ use isthmus_broker::storage::{Error, Storage, small};
 
 /// The file's name.
 const NAME: &str = "MEMBER";
+
+const PREDECESSOR: &str = "PREDECESSOR";
 
 /// How a node belongs to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,10 +26,18 @@ pub(super) enum Kind {
     Promoting = 4,
     /// A voter that began its cluster by a promotion.
     Promoted = 5,
+    /// As `Promoting`, for a surviving voter, which keeps all entries of its log.
+    Recovering = 6,
 }
 
-const KINDS: [Kind; 5] =
-    [Kind::OneOfSeveral, Kind::Alone, Kind::Replica, Kind::Promoting, Kind::Promoted];
+const KINDS: [Kind; 6] = [
+    Kind::OneOfSeveral,
+    Kind::Alone,
+    Kind::Replica,
+    Kind::Promoting,
+    Kind::Promoted,
+    Kind::Recovering,
+];
 
 /// A node's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +81,24 @@ pub(super) fn save(storage: &dyn Storage, known: &Known) -> Result<(), Error> {
     content.extend(known.identity.cluster.0);
     content.extend(known.identity.member.0.to_le_bytes());
     small::write(storage, NAME, &content)
+}
+
+/// Records that `new` replaces `old`. It has no effect until the identity names `new`.
+pub(super) fn save_predecessor(
+    storage: &dyn Storage,
+    new: ClusterId,
+    old: ClusterId,
+) -> Result<(), Error> {
+    small::write(storage, PREDECESSOR, &[new.0, old.0].concat())
+}
+
+/// The cluster that `own` has replaced, if it is to be fenced.
+pub(super) fn load_predecessor(
+    storage: &dyn Storage,
+    own: ClusterId,
+) -> Result<Option<ClusterId>, Error> {
+    let content = small::read(storage, PREDECESSOR)?.unwrap_or_default();
+    Ok(content.strip_prefix(&own.0[..]).and_then(|old| old.try_into().ok()).map(ClusterId))
 }
 
 /// Removes the identity, durably.

@@ -20,6 +20,7 @@ mod peers;
 mod replica;
 mod runtime;
 mod standalone;
+mod survivor;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -124,8 +125,8 @@ pub(crate) enum ClusterError {
     },
     /// The data is not completely converted.
     #[error(
-        "a promotion or --force-standalone was interrupted: to finish it, start the node with its \
-         [cluster] section or with --force-standalone, as before"
+        "a promotion, recovery or --force-standalone was interrupted: to finish it, start the node \
+         with its [cluster] section or with --force-standalone, as before"
     )]
     Converting,
     /// The data of a member cannot be read or converted.
@@ -193,16 +194,22 @@ impl Peers {
             return Err(ClusterError::OtherNode { configured: cluster.node, found: own.node });
         }
         let certificates = Arc::new(Certificates::load(config)?);
-        let token = cluster.token.0.reveal();
-        let token = (!token.is_empty()).then(|| Token(token.as_bytes().to_vec().into()));
+        let mut tokens = cluster.tokens().map(|it| Token(it.reveal().as_bytes().to_vec().into()));
+        let (token, secondary_token) = (tokens.next(), tokens.next());
         let local = Local {
             directory: isthmus_broker::cluster::peer::Directory::new(own),
-            security: Security { tls: certificates.tls(), token },
+            security: Security { tls: certificates.tls(), token, secondary_token },
             options: PeerOptions::default(),
             random: Arc::new(fill),
         };
+        match identity::load_predecessor(&*storage, own.cluster) {
+            Ok(Some(old)) => local.directory.succession().set_predecessor(old),
+            Ok(None) => {}
+            Err(error) => tracing::error!(%error, "this node cannot fence its old cluster"),
+        }
         let dialer = Dialer::new(local.clone(), TcpDial);
         let forming = Forming::new(config, storage, dialer.clone(), known);
+        local.directory.addresses().configure(forming.nodes().iter().cloned());
         let forming = Arc::new(forming);
         let handling = Arc::new(Handling::new(Arc::clone(&forming)));
         let server = PeerServer::new(local, Arc::clone(&handling) as _);

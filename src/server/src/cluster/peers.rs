@@ -43,6 +43,10 @@ const NO_MASTER_KEY: &str = "the cluster is encrypted, but the joining node has 
 /// How long members may take to report their encryption. The joining node waits slightly longer.
 const ENCRYPTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// How long a joining node waits for the check that it evicts no running member. If that takes
+/// longer, it gets an id, and the check is repeated before it is added.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The number of different refusals that are logged in that interval.
 const SAID_MAX: usize = 64;
 
@@ -139,9 +143,20 @@ impl Handling {
             let peer = status.peers.iter().find(|peer| peer.peer.id == leader)?;
             Some(peer.peer.addr.clone())
         });
-        let last = status.map(|status| status.last);
+        let entry = match membership {
+            Some(membership) => Some(membership.member().last_entry().await),
+            None => None,
+        };
+        let (last, last_term) = entry.map(|entry| (entry.index, entry.term)).unzip();
         let is_unencrypted = self.broker.get().is_some_and(|broker| !broker.is_encrypted());
-        Hello { cluster, has_begun: self.has_begun().await, leader, last, is_unencrypted }
+        Hello {
+            cluster,
+            has_begun: self.has_begun().await,
+            leader,
+            last,
+            last_term,
+            is_unencrypted,
+        }
     }
 
     /// Whether this node has entries of its cluster's log.
@@ -160,7 +175,14 @@ impl Handling {
                 refused(NO_FOUNDER)
             }
             Question::Found { .. } if self.forming.is_replica() => refused(NO_FOUNDER),
-            Question::Hello => Answer::Hello(self.hello().await),
+            Question::Hello => {
+                let membership = self.broker.get().and_then(Broker::membership);
+                match membership.and_then(|membership| membership.member().fenced_by()) {
+                    // Empty nodes must join the new cluster.
+                    Some(successor) => refused(ChangeError::Fenced(successor.node()).to_string()),
+                    None => Answer::Hello(self.hello().await),
+                }
+            }
             Question::Found { cluster } => self.found(&cluster).await,
             Question::Join(join) => self.take_in(join, false).await,
             Question::JoinAsReplica(join) => self.take_in(join, true).await,
@@ -260,6 +282,18 @@ impl Handling {
         }
         if let Err(error) = membership.member().check_join(id, is_replica) {
             return refused(error.to_string());
+        }
+        let eviction = membership.member().check_eviction(id);
+        if let Ok(Err(error)) = tokio::time::timeout(EVICTION_TIMEOUT, eviction).await {
+            if self.is_news(&addr, &error) {
+                tracing::warn!(node, addr, "refusing a node: {error}");
+            }
+            return refused(error.to_string());
+        }
+        // Replacements for a lost majority stay empty, so that they can join after a recovery.
+        let is_replacement = status.peers.iter().any(|peer| peer.peer.id.node() == node);
+        if is_replacement && !membership.member().lease().holds() {
+            return refused(ChangeError::NoMajority.to_string());
         }
         let peer = MemberAddress { id, addr };
         let cluster = own.cluster.to_string();

@@ -25,6 +25,10 @@ pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
              primary site",
         ),
         (false, Drain::Off) => None,
+        (false, Drain::Fenced) => Some(
+            "this cluster is drained and fenced, because a promoted or recovered node has replaced \
+             it: connect to the new cluster",
+        ),
         (false, _) => Some("this cluster is drained for a switchover to another site"),
     }
 }
@@ -33,7 +37,9 @@ pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
 pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterError> {
     match (role, known.kind) {
         (NodeRole::Voter, Kind::Replica) => Err(ClusterError::ReplicasData),
-        (NodeRole::Replica, Kind::OneOfSeveral | Kind::Alone) => Err(ClusterError::NotReplicasData),
+        (NodeRole::Replica, Kind::OneOfSeveral | Kind::Alone | Kind::Recovering) => {
+            Err(ClusterError::NotReplicasData)
+        }
         (NodeRole::Replica, Kind::Promoting | Kind::Promoted) => {
             tracing::warn!(
                 "this node was promoted and is a voter; cluster.role = \"replica\" applies again \
@@ -59,6 +65,11 @@ pub(super) async fn check_promotion(
     }
     if !status.peers.iter().any(|peer| peer.peer.id == status.id) {
         return Err("this replica has not received a complete copy of the data yet".to_owned());
+    }
+    if status.drain == Drain::Fenced && !force {
+        return Err("another node has already replaced this cluster: with --force both serve \
+                    clients"
+            .to_owned());
     }
     // The last entry may be the drain itself, whose commit is still on its way.
     let ends_drained = status.drain == Drain::Complete && status.committed + 1 >= status.last;
@@ -86,21 +97,25 @@ pub(super) async fn check_promotion(
     }
 }
 
-/// Converts the data if a promotion has begun. Blocks.
+/// Converts the data if a promotion or recovery has begun. Blocks.
 pub(super) fn finish_promotion(
     forming: &Forming,
     storage: &SharedStorage,
     log: &RaftLogOptions,
 ) -> Result<(), RecoveryError> {
-    let Some(Known { identity, kind: Kind::Promoting }) = forming.known() else { return Ok(()) };
-    let Promoted { index, time_ms } =
-        isthmus_broker::promote(storage, log.clone(), identity.member)?;
+    let Some(Known { identity, kind }) = forming.known() else { return Ok(()) };
+    let (log, member) = (log.clone(), identity.member);
+    let (Promoted { index, time_ms }, what) = match kind {
+        Kind::Promoting => (isthmus_broker::promote(storage, log, member)?, "replica was promoted"),
+        Kind::Recovering => (isthmus_broker::detach(storage, log, member)?, "node was recovered"),
+        _ => return Ok(()),
+    };
     identity::save(&**storage, &Known { identity, kind: Kind::Promoted })?;
     tracing::warn!(
         cluster = %identity.cluster,
         last_entry = index,
         last_entry_unix_ms = time_ms,
-        "this replica was promoted, and is the only node of a new cluster"
+        "this {what}, and is the only node of a new cluster"
     );
     Ok(())
 }

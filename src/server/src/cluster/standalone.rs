@@ -24,7 +24,7 @@ pub(crate) fn prepare_standalone(
     match kind {
         Kind::Replica => return Err(ClusterError::ReplicasData),
         _ if config.force_standalone => return detach(config, storage, identity),
-        Kind::Promoting => return Err(ClusterError::Converting),
+        Kind::Promoting | Kind::Recovering => return Err(ClusterError::Converting),
         Kind::OneOfSeveral | Kind::Alone | Kind::Promoted => {}
     }
     let Identity { cluster, member, node } = identity;

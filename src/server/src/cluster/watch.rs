@@ -10,7 +10,6 @@ use isthmus_broker::cluster::member::{
 };
 use isthmus_broker::cluster::peer::{Dialer, MemberId};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::control::{Answer, Question, ask};
@@ -58,7 +57,7 @@ pub(crate) async fn follow(
     let (mut leads, mut role_state) = (broker.leads(), member.role_state());
     let mut asked_at = Instant::now();
     let mut say_at = Instant::now() + SAY_AFTER;
-    let mut moving: Option<JoinHandle<()>> = None;
+    let mut has_voted = false;
     let (is_replica, mut was_added) = (peers.forming().is_replica(), false);
     loop {
         let is_leading = *leads.borrow_and_update();
@@ -84,16 +83,11 @@ pub(crate) async fn follow(
             peers.dialer.local().directory.learn(peer.peer.id);
         }
         let own = status.peers.iter().find(|peer| peer.peer.id == member.id());
-        // A node that formed its cluster alone had no address, and addresses may be changed.
-        let addr = peers.forming().addr();
-        let has_moved = own.is_some_and(|own| own.peer.addr != addr) && !addr.is_empty();
-        if is_leading && has_moved && moving.as_ref().is_none_or(JoinHandle::is_finished) {
-            let own = MemberAddress { id: member.id(), addr: addr.to_owned() };
-            moving = Some(tokio::spawn(move_to(member.clone(), own)));
-        }
         let votes = own.is_some_and(|own| own.is_voter);
         was_added |= own.is_some_and(|own| own.is_replica);
-        if !votes && !was_added && asked_at.elapsed() >= ASK_AGAIN_AFTER {
+        has_voted |= votes;
+        let is_removed = has_voted && own.is_none();
+        if !votes && !was_added && !is_removed && asked_at.elapsed() >= ASK_AGAIN_AFTER {
             asked_at = Instant::now();
             let leader = now.leader.map(|(_, addr)| addr).filter(|_| !is_replica);
             // In the background as well. A node that was removed has a log: see `removed`.
@@ -160,7 +154,7 @@ pub(crate) async fn removed(peers: Option<&Peers>, broker: &Broker) {
     }
 }
 
-/// Returns once this node, a replica, has been promoted and must restart.
+/// Returns once this node has been promoted or recovered, and must restart.
 pub(crate) async fn promoted(peers: Option<&Peers>) {
     match peers {
         Some(peers) => peers.forming().promoted().await,
@@ -193,13 +187,6 @@ async fn begin(peers: &Peers, member: &Member) {
         && let Err(error) = member.elect().await
     {
         tracing::error!(%error, "this node cannot start an election");
-    }
-}
-
-/// Tells the other nodes the new address of this node, which leads.
-async fn move_to(member: Member, own: MemberAddress) {
-    if let Err(error) = member.readdress(&own).await {
-        tracing::debug!(%error, "cannot tell the other nodes this node's new address yet");
     }
 }
 

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use isthmus_ldap::Secret;
+
 use super::backends::Password;
 use super::declare::{settings, within};
 use super::listen::{ListenAddr, ListenAddrs};
@@ -23,7 +25,8 @@ settings! {
         role: NodeRole = "voter";
         /// The nodes that form the cluster, including this one, with their addresses for other
         /// nodes: ["1@a.example:7001", "2@b.example:7001", "3@c.example:7001"]. A node that joins
-        /// later needs itself and some of the members.
+        /// later needs itself and some of the members. A changed address takes effect at the next
+        /// start.
         nodes: Nodes = [];
         /// The address at which this node listens for other nodes. "off" means its address in
         /// `nodes`. Set it if this machine cannot bind that one, for example behind NAT.
@@ -40,6 +43,8 @@ settings! {
         /// The secret that all nodes share: 16 random bytes or more. Prefer setting it in the
         /// environment (ISTHMUS__CLUSTER__TOKEN).
         token: Password = "";
+        /// A second valid token, for rotating `token` without downtime. See docs/guides/cluster.md.
+        secondary_token: Password = "";
         /// The interval of the leader's heartbeats.
         heartbeat: TimeSpan = "100ms", range("10ms"..="10s");
         /// A leader that is silent for 1.3 to 1.6 times this long is replaced. A leader that has
@@ -75,6 +80,11 @@ impl Cluster {
     /// Whether this node belongs to a cluster, or is to join one.
     pub(crate) fn is_on(&self) -> bool {
         self.node != 0
+    }
+
+    /// The valid tokens, the primary one first.
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Secret> {
+        [&self.token.0, &self.secondary_token.0].into_iter().filter(|it| !it.reveal().is_empty())
     }
 
     /// This node's address for peers.
@@ -119,6 +129,9 @@ impl Cluster {
     /// Contradictions between settings, by key.
     pub(super) fn check(&self) -> Vec<(&'static str, String)> {
         let mut problems = Vec::new();
+        if self.token.0.reveal().is_empty() && self.tokens().next().is_some() {
+            problems.push(("cluster.secondary_token", "requires cluster.token".to_owned()));
+        }
         if !self.is_on() {
             if !self.nodes.0.is_empty() || self.role == NodeRole::Replica {
                 let message = "must be this node's number in cluster.nodes, 1 to 65535";

@@ -77,8 +77,8 @@ impl Management {
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
         let router = isthmus_admin::router(admin, super::console::files(), Some(Arc::clone(&api)));
         let operations = peers.map(|peers| {
-            let token = config.cluster.token.0.clone();
-            Arc::new(Operations::new(token, Arc::clone(peers.forming())))
+            let tokens = config.cluster.tokens().cloned().collect();
+            Arc::new(Operations::new(tokens, Arc::clone(peers.forming())))
         });
         let router = match &operations {
             Some(operations) => {

@@ -105,7 +105,7 @@ pub(crate) enum RunError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     Exit,
-    /// A promoted replica starts again.
+    /// A promoted replica or recovered voter starts again.
     Restart,
 }
 

@@ -234,6 +234,10 @@ pub struct Cluster {
     pub leader_silent: Option<Duration>,
     /// Whether the cluster is drained for a switchover.
     pub is_drained: bool,
+    /// Whether a promoted or recovered node has replaced the cluster.
+    pub is_fenced: bool,
+    /// Running nodes of the cluster that this one has replaced.
+    pub fenced_nodes: u64,
 }
 
 /// A disaster-recovery replica as the leader sees it.

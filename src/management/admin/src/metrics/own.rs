@@ -196,6 +196,8 @@ fn write_replicas(page: &mut Page, now: &Cluster) {
     page.gauge("isthmus_cluster_replica", help, u64::from(now.is_replica));
     let help = "Whether the cluster is drained for a switchover";
     page.gauge("isthmus_cluster_drained", help, u64::from(now.is_drained));
+    let help = "Whether a promoted or recovered node has replaced the cluster";
+    page.gauge("isthmus_cluster_fenced", help, u64::from(now.is_fenced));
     if let Some(silent) = now.leader_silent {
         let help = "Time since a leader last reached this replica";
         page.measure("isthmus_replica_last_contact_seconds", help, silent.as_secs_f64());

@@ -1,10 +1,10 @@
-//! The commands that switch to a disaster-recovery replica, and its lines in `status`.
+//! The commands that switch to a replica or a surviving node, and their lines in `status`.
 
 use std::time::{Duration, Instant};
 
 use isthmus_api::cluster::{
-    ClusterDrain, ClusterMember, ClusterMemberRole, ClusterView, OldSiteDrained, PromoteReplica,
-    ReplicaPromotion, ResumeCluster,
+    ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRecovery, ClusterView, OldSiteDrained,
+    PromoteReplica, RecoverCluster, ReplicaPromotion, ResumeCluster,
 };
 use isthmus_api::common::Object;
 
@@ -13,6 +13,8 @@ use crate::api_client::Reply;
 
 /// How long a node may take to serve clients after a promotion or a drain. It reads its log first.
 const SERVING_WITHIN: Duration = Duration::from_secs(600);
+
+const PAUSED: &str = "bridges and outgoing deliveries are paused until `isthmus resume-outgoing`";
 
 impl Node {
     /// Stops all clients, and waits until the running replicas have everything.
@@ -48,12 +50,9 @@ impl Node {
             return Err(ClusterCliError::Unconfirmed);
         }
         let promoted = self.post("/promote", &PromoteReplica { confirm: true, force })?;
-        let ReplicaPromotion { cluster, drained } = Reply::decode(&self.base, promoted)?.body;
-        let is_serving = || self.view("").filter(|now| now.serving);
-        wait(SERVING_WITHIN, is_serving).ok_or(ClusterCliError::Unfinished(
-            "the promotion is stored, but the node does not serve clients yet: see its log, and \
-             start it if it is not running",
-        ))?;
+        let ReplicaPromotion { cluster, drained, fences } =
+            Reply::decode(&self.base, promoted)?.body;
+        self.wait_until_serving(&cluster)?;
         say(&format!("promoted: this node leads the new cluster {cluster} and serves clients"));
         say(match drained {
             OldSiteDrained::Confirmed => {
@@ -67,8 +66,33 @@ impl Node {
                 "the old cluster was not drained: changes within the replica's lag are missing"
             }
         });
-        say("bridges and outgoing deliveries are paused until `isthmus resume-outgoing`");
+        say(match fences {
+            true => "the old cluster is fenced as soon as it reaches this node",
+            false => "the old cluster is not fenced, and may continue to serve clients",
+        });
+        say(PAUSED);
         Ok(())
+    }
+
+    /// Recovers the cluster from this node, and waits until it serves clients.
+    pub(super) fn recover(&self, confirm: bool) -> Result<(), ClusterCliError> {
+        let recovered = self.post("/recover", &RecoverCluster { confirm })?;
+        let ClusterRecovery { cluster, warning } = Reply::decode(&self.base, recovered)?.body;
+        say(&warning);
+        self.wait_until_serving(&cluster)?;
+        say(&format!("recovered: this node leads the new cluster {cluster} and serves clients"));
+        say("to restore redundancy, start the other nodes with empty data directories");
+        say(PAUSED);
+        Ok(())
+    }
+
+    fn wait_until_serving(&self, cluster: &str) -> Result<(), ClusterCliError> {
+        let is_serving =
+            || self.view("").filter(|now| now.serving && now.cluster.as_deref() == Some(cluster));
+        wait(SERVING_WITHIN, is_serving).map(drop).ok_or(ClusterCliError::Unfinished(
+            "the new cluster is stored, but the node does not serve clients yet: see its log, and \
+             start it if it is not running",
+        ))
     }
 }
 
@@ -113,7 +137,15 @@ pub(super) fn lines(status: &ClusterView) -> Vec<String> {
             None => "this replica has not heard from a leader since it started".to_owned(),
         });
     }
-    if status.drain != ClusterDrain::Off {
+    if status.fenced_nodes > 0 {
+        lines.push(format!("fenced nodes of the old cluster: {}", status.fenced_nodes));
+    }
+    if let Some(node) = status.fenced_by {
+        lines.push(format!(
+            "the cluster is fenced and serves no clients: node {node} was promoted or recovered, \
+             and has replaced it"
+        ));
+    } else if status.drain != ClusterDrain::Off {
         let text = "the cluster is drained and serves no clients until `isthmus cluster resume`";
         lines.push(text.to_owned());
     }

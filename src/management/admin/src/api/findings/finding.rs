@@ -45,6 +45,7 @@ kinds! {
     NodeShort "node_short" Urgent,
     NodeBehind "node_behind" Warning,
     NoFaultTolerance "no_fault_tolerance" Warning,
+    OldClusterRunning "old_cluster_running" Warning,
     ReplicaUnreachable "replica_unreachable" Warning,
     ReplicaBehind "replica_behind" Warning,
     DiskFills "disk_fills" Warning,

@@ -130,7 +130,8 @@ fn replica(member: &Member) -> Option<Finding> {
             about(member),
             format!("Replica {} is unreachable", member.name),
             format!("The leader has not heard from it{}. {at_risk}", silent.unwrap_or_default()),
-            "Clients are not affected. Start the replica, or check the network between the sites.",
+            "Start the replica, or check the network between the sites. If it was promoted after a \
+             disaster, stop this cluster.",
         );
         // A new leader has not heard from anybody yet.
         return Some(finding.after(if member.silent.is_some() { Duration::ZERO } else { GRACE }));

@@ -33,6 +33,7 @@ impl Checks {
             connections(snapshot),
             usage.open_fds.zip(usage.max_fds).and_then(|(open, max)| files(open, max)),
             restore(snapshot),
+            old_cluster(snapshot),
             cloudwatch(snapshot),
         ];
         found.into_iter().flatten().collect()
@@ -110,9 +111,26 @@ fn restore(snapshot: &Snapshot) -> Option<Finding> {
             Kind::PausedAfterRestore,
             About::Broker,
             "Bridges and outgoing deliveries are paused",
-            "This broker was restored from a backup, or promoted from a replica. Messages are \
-             waiting in their queues.",
+            "This broker was restored from a backup, promoted from a replica, or recovered from one \
+             node. Messages are waiting in their queues.",
             "Make sure that the original broker is stopped, then resume them.",
+        )
+    })
+}
+
+fn old_cluster(snapshot: &Snapshot) -> Option<Finding> {
+    let nodes = snapshot.cluster.as_ref()?.fenced_nodes;
+    (nodes > 0).then(|| {
+        Finding::new(
+            Kind::OldClusterRunning,
+            About::Broker,
+            "The old cluster is still running",
+            format!(
+                "This cluster has replaced it, and has fenced {}. Their data may include messages \
+                 that are missing here.",
+                counted(nodes, "node")
+            ),
+            "Stop the old nodes, and move their data directories away before you reuse them.",
         )
     })
 }
