@@ -16,7 +16,7 @@
 #                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
 #                   mosquitto_pub, mosquitto_sub and bridges of mosquitto; rabbitmqadmin and the
 #                   checks for Nagios; ActiveMQ's Java client and Spring JMS; Qpid Proton and uamqp;
-#                   AWS's SDK for Go
+#                   AWS's SDK for Go; mbedTLS, wolfSSL, BearSSL and HAProxy
 # make peers-rabbitmq-all
 #                   all AMQP tests against rabbitmq-server, and a note that these have passed
 # make tools        the client libraries and linters, which are also fetched when they are missing
@@ -37,7 +37,7 @@ PYTEST_AWS = cd $(PYTHON_TESTS)/aws && $(NAMESPACE) $(VENV)/bin/pytest
 PYTEST_BRIDGES = cd $(PYTHON_TESTS)/bridges && $(NAMESPACE) $(VENV)/bin/pytest
 NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 # The markers of tests that need Debian's packages.
-PEER_MARKERS := browser or jms or mosquitto or qpid or tools or reference
+PEER_MARKERS := browser or devices or jms or mosquitto or qpid or tools or reference
 PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench \
   --sql $(TARGET)/release/isthmus-sql
 RABBITMQ_4 = $${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}
@@ -121,7 +121,7 @@ test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	$(PYTEST_BRIDGES) -n 6 --dist=loadfile -m 'not quick' \
 	  --ignore=suite_{peers,tinyproxy,minio,prometheus,alerts}.py --junitxml $(RESULTS)/bridges.xml
 
-TEST_PEERS := $(addprefix peers-,rabbitmq ldap bridges browser go clients)
+TEST_PEERS := $(addprefix peers-,rabbitmq ldap bridges browser go devices clients)
 .PHONY: test-peers peers-rabbitmq-all $(TEST_PEERS)
 test-peers: $(TEST_PEERS)
 
@@ -162,6 +162,12 @@ peers-clients: build sql $(VENV)/requirements.txt | $(RESULTS)
 .PHONY: peers-reference
 peers-reference: peers-clients
 	$(PYTEST) -n 2 -m reference
+
+# Clients on embedded TLS libraries, and HAProxy as a TLS proxy.
+peers-devices: build $(VENV)/requirements.txt | $(RESULTS)
+	tools/build/apt-install gcc libbearssl-dev libmbedtls-dev libwolfssl-dev haproxy
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider security/test_tls_peers.py \
+	  --junitxml $(RESULTS)/devices.xml
 
 # SQS with AWS's SDK for Go.
 peers-go: build $(VENV)/requirements.txt | $(RESULTS)
@@ -230,14 +236,18 @@ deb: build sql-release
 BENCH_INSTALLING := $(addprefix bench-,peers kinesis sql)
 BENCH_LOADS := $(BENCH_INSTALLING) $(addprefix bench-,cluster streams federation bridges encryption \
   rotation backlog growth syncs sqs sns sns_scale scheduler console import lists)
-.PHONY: bench-micro bench-timing $(BENCH_LOADS)
+.PHONY: bench-micro bench-devices bench-timing $(BENCH_LOADS)
 bench:
-	$(MAKE) --jobs=1 --keep-going $(BENCH_LOADS) bench-timing bench-micro
+	$(MAKE) --jobs=1 --keep-going $(BENCH_LOADS) bench-devices bench-timing bench-micro
 
 # The client tests that have upper bounds on elapsed time, one at a time and with the bounds enforced.
 bench-timing: export ISTHMUS_TIMING := 1
 bench-timing: build $(VENV)/requirements.txt $(NODE_MODULES)
 	$(PYTEST) -m 'not ($(PEER_MARKERS))' $$(grep -lE '(time_limit|allowed_p99_s)\(' */test_*.py)
+
+bench-devices: build $(VENV)/requirements.txt
+	tools/build/apt-install mosquitto
+	$(NAMESPACE) tools/python tools/load/load_devices.py $(DEVICES)
 
 bench-micro:
 	cargo bench --workspace --bench '*'

@@ -104,7 +104,7 @@ pub use peer::{CertificateIdentity, Peer, TlsPeer};
 pub use prefilter::ExchangeKinds;
 pub use promotion::{Promoted, detach, promote};
 pub use recovery::RecoveryError;
-pub use refusals::{Refusal, RefusalKind, RefusalLog};
+pub use refusals::{RecentRefusal, Refusal, RefusalKind, RefusalLog};
 pub use registry::ConnectionStatus;
 pub use restore::RestorePause;
 pub use scheduler::{JobFilter, Manage, Scheduler};

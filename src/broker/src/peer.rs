@@ -1,7 +1,7 @@
 //! The remote end of a connection.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use isthmus_contract::LoginTarget;
 
@@ -16,12 +16,15 @@ pub struct Peer {
     pub anonymous_user: Option<Arc<str>>,
     /// Set only for a login, and only if the protocol tells it by then.
     pub login_target: Option<Box<LoginTarget>>,
+    /// Set only for a login whose caller logs failures. It receives the cause, which the client must
+    /// not learn.
+    pub login_failure: Option<Arc<OnceLock<String>>>,
 }
 
 impl Peer {
     /// A client that connects in plain text.
     pub fn plain(address: SocketAddr) -> Peer {
-        Peer { address, tls: None, anonymous_user: None, login_target: None }
+        Peer { address, tls: None, anonymous_user: None, login_target: None, login_failure: None }
     }
 }
 
@@ -32,6 +35,8 @@ pub struct TlsPeer {
     pub version: String,
     /// The cipher suite, by its name in the standards.
     pub cipher: String,
+    /// The host name that the client requested (SNI), if the server's certificate is valid for it.
+    pub server_name: Option<Box<str>>,
     /// The client's certificate.
     pub certificate: Option<CertificateIdentity>,
 }

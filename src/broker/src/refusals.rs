@@ -4,6 +4,8 @@
 //! Thousands may fail at once, so only [`IN_FULL`] of each kind are logged per [`SPAN`]. The rest
 //! are counted, and the count is logged at the first refusal or disconnect after that interval.
 
+mod recent;
+
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +15,9 @@ use isthmus_contract::CloseReason;
 use isthmus_model::CommandError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use self::recent::Recent;
+pub use self::recent::RecentRefusal;
 
 /// Refusals of one kind that are logged in a span.
 const IN_FULL: u64 = 10;
@@ -125,6 +130,8 @@ pub struct Refusal<'a> {
     pub peer: SocketAddr,
     /// The protocol, as far as it is known.
     pub protocol: Option<&'a str>,
+    /// The client ID, or the subject of a refused certificate.
+    pub client: Option<&'a str>,
     /// The user's name, if the client gave one.
     pub user: Option<&'a str>,
     /// The virtual host, if the client named one.
@@ -138,7 +145,16 @@ pub struct Refusal<'a> {
 impl<'a> Refusal<'a> {
     /// A refusal of a client of which only the address is known.
     pub fn new(kind: RefusalKind, peer: SocketAddr, reason: &'a str) -> Refusal<'a> {
-        Refusal { kind, peer, protocol: None, user: None, vhost: None, reason, remedy: None }
+        Refusal {
+            kind,
+            peer,
+            protocol: None,
+            client: None,
+            user: None,
+            vhost: None,
+            reason,
+            remedy: None,
+        }
     }
 
     fn write(&self) {
@@ -147,10 +163,12 @@ impl<'a> Refusal<'a> {
         let (protocol, user) = (self.protocol.map(printable), self.user.map(printable));
         let (vhost, reason) = (self.vhost.map(printable), printable(self.reason));
         let (protocol, user, vhost) = (protocol.as_deref(), user.as_deref(), vhost.as_deref());
+        let client = self.client.map(printable);
         let remedy = self.remedy.or(self.kind.remedy());
         tracing::warn!(
             peer,
             protocol,
+            client = client.as_deref(),
             user,
             vhost,
             reason = &*reason,
@@ -224,6 +242,7 @@ pub struct RefusalLog {
     counts: Mutex<[Count; RefusalKind::ALL.len()]>,
     /// Whether there may be refusals whose number is still to be logged.
     has_unlogged: AtomicBool,
+    recent: Recent,
 }
 
 impl RefusalLog {
@@ -232,6 +251,7 @@ impl RefusalLog {
     pub fn log(&self, refusal: &Refusal<'_>) -> bool {
         let now = Instant::now();
         self.log_unlogged_at(now);
+        self.recent.add(refusal, now);
         let is_logged = self.count(refusal.kind, now);
         if is_logged {
             refusal.write();
@@ -245,6 +265,11 @@ impl RefusalLog {
         if self.has_unlogged.load(Ordering::Relaxed) {
             self.log_unlogged_at(Instant::now());
         }
+    }
+
+    /// The latest refusals, logged or not.
+    pub fn recent(&self) -> Vec<RecentRefusal> {
+        self.recent.list()
     }
 
     /// How many refusals of this kind there were since the start, logged or not.

@@ -367,7 +367,8 @@ fn clients_that_are_revoked_before_their_first_words_are_disconnected() {
     let timeout = ("limits.handshake_timeout", "8s".to_owned());
     // Here the broker waits for the first words to know the protocol.
     let any = ("listeners.anys", "127.0.0.1:0".to_owned());
-    let program = authority.start("server", &[auth, ca, crls, names, timeout, any]);
+    let tickets = ("listeners.tls13_tickets", "anys=true".to_owned());
+    let program = authority.start("server", &[auth, ca, crls, names, timeout, any, tickets]);
     manage(&program, &["users", "add", "CN=lost", "--certificate", "--full-access", "/"]);
     let client = authority.client(Some((&authority, "lost")));
     let name = ServerName::try_from("localhost").expect("a name");
@@ -394,20 +395,20 @@ fn clients_that_are_revoked_before_their_first_words_are_disconnected() {
 }
 
 #[test]
-fn sessions_are_not_resumed_where_expired_lists_count() {
+fn sessions_are_resumed_while_the_revocation_list_is_valid() {
     let authority = Authority::new();
     authority.issue("server", &["localhost"], 1);
     authority.issue("device", &[], 2);
     authority.revoke(99);
     let crls = ("tls.crls", authority.path("crl.pem").display().to_string());
-    for (expired, kind) in [("accept", HandshakeKind::Resumed), ("refuse", HandshakeKind::Full)] {
+    for expired in ["accept", "refuse"] {
         let [auth, ca] = authority.asks_for_certificates("required");
         let expired = ("tls.expired_crls", expired.to_owned());
         let program = authority.start("server", &[auth, ca, crls.clone(), expired]);
         let client = authority.client(Some((&authority, "device")));
         let greeted = || greet(program.port("amqps"), &client, "localhost").expect("greeted");
         assert_eq!(greeted().conn.handshake_kind(), Some(HandshakeKind::Full));
-        assert_eq!(greeted().conn.handshake_kind(), Some(kind));
+        assert_eq!(greeted().conn.handshake_kind(), Some(HandshakeKind::Resumed));
     }
 }
 
@@ -531,7 +532,7 @@ fn slow_handshakes_are_closed() {
         let began = Instant::now();
         let mut answer = Vec::new();
         slow.read_to_end(&mut answer).ok();
-        // By default it is 5 s.
+        // By default it is 30 s.
         assert!(began.elapsed() < Duration::from_millis(4500), "{:?}", began.elapsed());
     }
 }

@@ -12,6 +12,8 @@ use bytes::BytesMut;
 use isthmus_front::first::{FIRST_BYTES_MAX, FirstBytes, tell};
 use isthmus_front::frames::{Frames, Payload};
 use isthmus_front::proxy::{Header, Source};
+use isthmus_front::proxy_tls::ProxyTls;
+use isthmus_front::records::{align_to_messages, max_fragment_length};
 use isthmus_front::upgrade::{Accepted, Agreed, Subprotocol, accept};
 use libfuzzer_sys::fuzz_target;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -122,10 +124,19 @@ fn proxy(data: &[u8], piece: usize) -> Option<(Option<Source>, usize)> {
     Some((None, at))
 }
 
+fn tls(data: &[u8]) {
+    let aligned = align_to_messages(data);
+    assert_eq!(align_to_messages(&aligned), aligned);
+    assert_eq!(max_fragment_length(&aligned), max_fragment_length(data));
+    if let Ok(Some(_)) = ProxyTls::read(data) {
+        assert!(ProxyTls::read(&data.repeat(2)).is_err(), "two identities");
+    }
+}
+
 fn websocket(data: &[u8], piece: usize) -> Option<(Agreed, Vec<u8>, bool)> {
     let client = Client { data, piece, heard: Vec::new() };
     let accepted = Accepted { subprotocols: SUBPROTOCOLS.to_vec(), origins: Vec::new() };
-    let upgraded = run(accept(client, &accepted)).ok()?;
+    let upgraded = run(accept(client, &accepted, Some("a"))).ok()?;
     let (mut frames, subprotocol) = (upgraded.frames, upgraded.agreed);
     let (bytes, is_well) = read_all(&mut frames);
     Some((subprotocol, bytes, is_well))
@@ -198,6 +209,7 @@ fuzz_target!(|data: &[u8]| {
     match choice % 4 {
         0 => {
             first(data);
+            tls(data);
             assert_eq!(proxy(data, piece), proxy(data, usize::MAX));
         }
         1 => {

@@ -28,7 +28,6 @@ from timing import IS_BENCHMARK, time_limit
 pytestmark = [pytest.mark.serial, pytest.mark.usefixtures(many_descriptors.__name__)]
 
 PORTS = ["amqps", "mqtts", "stomps", "anys", "https"]
-# What limits.handshake_timeout leaves TLS of by default.
 HANDSHAKE_S_MAX = 5
 # All HTTP listeners together take 256 connections.
 HALF_SHAKEN = {"amqps": 300, "mqtts": 300, "stomps": 300, "anys": 300, "https": 100}
@@ -43,7 +42,8 @@ FLOOD_KIB_MAX = 32 * KIB
 @pytest.fixture
 def secured(tmp_path, certificates):
     settings = {f"listeners.{port}": "127.0.0.1:0" for port in PORTS} | {
-        "tls.certificate": certificates / "server.pem", "tls.key": certificates / "server.key"}
+        "tls.certificate": certificates / "server.pem", "tls.key": certificates / "server.key",
+        "tls.handshake_timeout": f"{HANDSHAKE_S_MAX}s"}
     with Broker(tmp_path / "data", settings) as broker:
         yield broker
         assert broker.stop() == 0, broker.log()

@@ -135,7 +135,7 @@ impl Internal {
                 return Err(Refusal::unknown("the client has no certificate"));
             };
             return Err(Refusal::unknown(format!(
-                "the client certificate '{}' has no {} to take the user name from",
+                "the client certificate '{}' has no {} to take the user name from (auth.certificate_user)",
                 certificate.subject.escape_debug(),
                 self.certificate_name.description()
             )));

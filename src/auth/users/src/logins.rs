@@ -81,6 +81,11 @@ async fn ask_all(
             None => {}
         }
     }
+    if let Some(failure) = &peer.login_failure {
+        // The caller's log is rate-limited.
+        failure.set(reasons).ok();
+        return Err(if is_unavailable { unavailable() } else { refused() });
+    }
     let (user, peer): (_, IpAddr) = (shown(credentials), peer.address.ip());
     if is_unavailable {
         // The backend that did not answer might have accepted the credentials.

@@ -1,6 +1,6 @@
 //! Authenticates a connection and opens its virtual host.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use isthmus_contract::{CloseReason, Credentials, Event};
 use isthmus_model::{CommandError, Reply, Token};
@@ -20,6 +20,8 @@ pub(super) struct LoggingIn {
     pub(super) login: Login,
     /// Whom the client claims to be.
     claimed_name: Option<Arc<str>>,
+    /// See [`Peer::login_failure`].
+    failure: Arc<OnceLock<String>>,
 }
 
 impl Connection {
@@ -27,6 +29,7 @@ impl Connection {
     pub(super) fn authenticate(&mut self, token: Token, credentials: Credentials) {
         let peer = &self.registered.connection.peer;
         let claimed_name = claimed_name(&credentials, peer);
+        let failure = Arc::default();
         let login = match (&self.user, &credentials) {
             (Some(user), Credentials::Password { password, .. }) => {
                 user.refresh(&password.0).unwrap_or_else(|| {
@@ -36,16 +39,20 @@ impl Connection {
             }
             _ => {
                 let login_target = self.session.login_target().map(Box::new);
-                self.common.authenticate.login(credentials, &Peer { login_target, ..peer.clone() })
+                let login_failure = Some(Arc::clone(&failure));
+                let peer = Peer { login_target, login_failure, ..peer.clone() };
+                self.common.authenticate.login(credentials, &peer)
             }
         };
-        self.rare().login = Some(Box::new(LoggingIn { token, login, claimed_name }));
+        self.rare().login = Some(Box::new(LoggingIn { token, login, claimed_name, failure }));
     }
 
     /// Handles the result of authentication.
     pub(super) fn login_done(&mut self, result: Result<Arc<dyn User>, CommandError>) {
         let login = self.rare.as_mut().and_then(|rare| rare.login.take());
-        let Some(LoggingIn { token, claimed_name, .. }) = login.map(|login| *login) else { return };
+        let Some(LoggingIn { token, claimed_name, failure, .. }) = login.map(|login| *login) else {
+            return;
+        };
         let address = self.registered.connection.peer.address.ip();
         let name = claimed_name.as_deref().unwrap_or_default();
         // Only the leader is sure to know the current users and passwords.
@@ -58,7 +65,8 @@ impl Connection {
         }
         let result = result.and_then(|user| self.logged_in(user));
         if let Err(error) = &result {
-            self.login_refused(error, claimed_name);
+            let cause = failure.get().filter(|_| *self.common.leads.borrow()).cloned();
+            self.login_refused(error, claimed_name, cause);
         }
         let now = self.now();
         self.session.handle_event(now, Event::Done { token, result });

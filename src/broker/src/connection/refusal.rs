@@ -37,10 +37,15 @@ pub(super) fn claimed_name(credentials: &Credentials, peer: &Peer) -> Option<Arc
 
 impl Connection {
     /// The client's login was refused.
-    pub(super) fn login_refused(&mut self, error: &CommandError, user: Option<Arc<str>>) {
+    pub(super) fn login_refused(
+        &mut self,
+        error: &CommandError,
+        user: Option<Arc<str>>,
+        cause: Option<String>,
+    ) {
         self.refused(Pending {
             kind: RefusalKind::Login.or_limit(error),
-            reason: error.to_string(),
+            reason: cause.unwrap_or_else(|| error.to_string()),
             user,
             vhost: None,
             request: None,
@@ -130,7 +135,9 @@ impl Connection {
 
     fn log(&self, refusal: &Pending) {
         let user = self.user.as_ref().map(|user| &**user.name());
+        let target = self.session.login_target();
         self.common.refusals.log(&Refusal {
+            client: target.as_ref().map(|target| &*target.client).filter(|id| !id.is_empty()),
             protocol: Some(self.session.protocol()),
             user: refusal.user.as_deref().or(user),
             vhost: refusal.vhost.as_deref().or(self.vhost.as_deref()),

@@ -184,3 +184,22 @@ pub struct ChannelRef {
     pub peer_host: String,
     pub peer_port: u16,
 }
+
+/// The recent refusals of one client for one reason.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RefusedClient {
+    pub node: String,
+    /// The log message, such as `TLS handshake failed` or `login refused`.
+    pub event: String,
+    pub peer_host: String,
+    /// The listener, until the protocol is known.
+    pub protocol: Option<String>,
+    /// The MQTT client ID, or the subject of a refused certificate. Not verified.
+    pub client: Option<String>,
+    pub user: Option<String>,
+    pub reason: String,
+    pub remedy: Option<String>,
+    pub count: u64,
+    /// In milliseconds since 1970.
+    pub last_at: u64,
+}

@@ -1,7 +1,9 @@
 //! Connections and consumers.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use clap::{Args, Subcommand};
-use isthmus_api::connections::{Connection, Consumer};
+use isthmus_api::connections::{Connection, Consumer, RefusedClient};
 use serde_json::{Map, Value};
 
 use super::{Broker, ManageError, Target, say};
@@ -18,6 +20,8 @@ pub struct ConnectionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConnectionsCommand {
+    /// List recently refused clients, with the cause
+    Refused,
     /// Close a connection
     Close {
         /// The connection name, as shown in the list
@@ -61,6 +65,20 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
                 "client" => connection.user_provided_name,
             });
             broker.show(&connections, &text);
+        }
+        Some(ConnectionsCommand::Refused) => {
+            let clients = broker.get::<Vec<RefusedClient>>("/api/refused-clients")?;
+            let age = |ms| (UNIX_EPOCH + Duration::from_millis(ms)).elapsed().unwrap_or_default();
+            let text = table!(clients, |refused| {
+                "age" => uptime(age(refused.last_at).as_secs()),
+                "attempts" => refused.count,
+                "address" => refused.peer_host,
+                "client" => refused.client,
+                "user" => refused.user,
+                "reason" => refused.reason,
+                "remedy" => refused.remedy,
+            });
+            broker.show(&clients, &text);
         }
         Some(ConnectionsCommand::Close { name }) => {
             broker.delete(&format!("/api/connections/{}", segment(name)))?;

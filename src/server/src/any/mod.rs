@@ -139,9 +139,10 @@ async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
         Ok::<_, Undetected>(match first {
             First::Protocol(protocol) => Detected { protocol, name: "", stream },
             First::Http => {
-                let Upgraded { frames, agreed, is_local } = upgrade::accept(stream, websockets)
-                    .await
-                    .map_err(|error| match error.kind() {
+                let server_name = peer.tls.as_ref().and_then(|tls| tls.server_name.as_deref());
+                let upgraded = upgrade::accept(stream, websockets, server_name).await;
+                let Upgraded { frames, agreed, is_local } =
+                    upgraded.map_err(|error| match error.kind() {
                         io::ErrorKind::InvalidData => {
                             Undetected::Refused(RefusalKind::Connection, error.to_string())
                         }

@@ -56,7 +56,8 @@ async fn upgrade(
     Extension(peer): Extension<Peer>,
     mut request: Request,
 ) -> Response {
-    let (answer, agreed) = upgrade::answer(&request, &gate.detection.websockets);
+    let server_name = peer.tls.as_ref().and_then(|tls| tls.server_name.as_deref());
+    let (answer, agreed) = upgrade::answer(&request, &gate.detection.websockets, server_name);
     let open = gate.open.get().cloned();
     let Some(agreed) = agreed else {
         // Other requests are no WebSocket, and their clients see the answer.

@@ -339,6 +339,8 @@ async fn copy_down<F: Future<Output = bool>>(
 struct Tls {
     version: String,
     cipher: String,
+    #[serde(default)]
+    server_name: Option<Box<str>>,
     certificate: Option<Certificate>,
 }
 
@@ -399,7 +401,12 @@ impl From<Certificate> for CertificateIdentity {
 fn encode_tls(tls: Option<&TlsPeer>) -> Bytes {
     let Some(tls) = tls else { return Bytes::new() };
     let certificate = tls.certificate.clone().map(Certificate::from);
-    let tls = Tls { version: tls.version.clone(), cipher: tls.cipher.clone(), certificate };
+    let tls = Tls {
+        version: tls.version.clone(),
+        cipher: tls.cipher.clone(),
+        server_name: tls.server_name.clone(),
+        certificate,
+    };
     // Plain strings can always be serialized.
     serde_json::to_vec(&tls).unwrap_or_default().into()
 }
@@ -409,7 +416,12 @@ fn encode_tls(tls: Option<&TlsPeer>) -> Bytes {
 pub(super) fn peer_of(address: SocketAddr, tls: &[u8]) -> Peer {
     let tls = serde_json::from_slice::<Tls>(tls).ok().map(|tls| {
         let certificate = tls.certificate.map(CertificateIdentity::from);
-        Arc::new(TlsPeer { version: tls.version, cipher: tls.cipher, certificate })
+        Arc::new(TlsPeer {
+            version: tls.version,
+            cipher: tls.cipher,
+            server_name: tls.server_name,
+            certificate,
+        })
     });
     Peer { tls, ..Peer::plain(address) }
 }
@@ -431,6 +443,7 @@ mod tests {
         let tls = TlsPeer {
             version: "TLSv1.3".to_owned(),
             cipher: "TLS_AES_128_GCM_SHA256".to_owned(),
+            server_name: Some("broker.example".into()),
             certificate: Some(identity),
         };
         let address = SocketAddr::from(([192, 0, 2, 1], 5));

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use isthmus_admin::{EncryptionOperation, EncryptionResult};
+use isthmus_api::connections::RefusedClient;
 use isthmus_api::nodes::NodeStats;
 use isthmus_broker::cluster::peer::{Dialer, Identity};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub(super) enum Question {
     /// How are your memory and disk?
     #[serde(rename = "figures")]
     Stats,
+    /// Which clients have you refused recently?
+    RefusedClients,
     /// Report or rotate your encryption keys.
     Encryption(EncryptionOperation),
 }
@@ -89,6 +92,8 @@ pub(super) enum Answer {
     /// To [`Question::Stats`]: what the management API shows of the node.
     #[serde(rename = "figures")]
     Stats(Box<NodeStats>),
+    /// To [`Question::RefusedClients`].
+    RefusedClients(Vec<RefusedClient>),
     /// To [`Question::Encryption`].
     Encryption(EncryptionResult),
     /// The request is refused.

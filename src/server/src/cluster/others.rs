@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use isthmus_admin::{EncryptionFailure, EncryptionOperation, EncryptionResult, OtherNodes};
+use isthmus_api::connections::RefusedClient;
 use isthmus_api::nodes::NodeStats;
 use isthmus_broker::Broker;
 use isthmus_broker::cluster::member::MemberAddress;
@@ -109,6 +110,22 @@ impl OtherNodes for Others {
                     false => request_stats(&self.dialer, &peer.peer.addr, TIMEOUT).await,
                 };
                 Some((peer.peer.id.0, stats?))
+            });
+            join_all(asked).await.into_iter().flatten().collect()
+        })
+    }
+
+    fn refused_clients(&self) -> BoxFuture<'_, Vec<RefusedClient>> {
+        Box::pin(async move {
+            let Some(membership) = self.broker.membership() else { return Vec::new() };
+            let status = membership.status();
+            let others = status.peers.iter().filter(|peer| peer.peer.id != status.id);
+            let asked = others.map(|peer| async move {
+                let question = Question::RefusedClients;
+                match timeout(TIMEOUT, ask(&self.dialer, &peer.peer.addr, &question)).await {
+                    Ok(Ok((_, Answer::RefusedClients(clients)))) => clients,
+                    _ => Vec::new(),
+                }
             });
             join_all(asked).await.into_iter().flatten().collect()
         })

@@ -191,6 +191,10 @@ impl Handling {
                 Some(api) => Answer::Stats(Box::new(api.node_stats().await)),
                 None => refused(STARTS),
             },
+            Question::RefusedClients => match self.api.get() {
+                Some(api) => Answer::RefusedClients(api.refused_clients()),
+                None => refused(STARTS),
+            },
             Question::Encryption(operation) => match self.api.get() {
                 Some(api) => Answer::Encryption(api.encryption_operation(operation).await),
                 None => refused(STARTS),

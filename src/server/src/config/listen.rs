@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use super::declare::{Key, Section, doc_text, settings};
 use super::per_listener::PerListener;
-use super::tls::ClientAuth;
+use super::proxies::ProxyNetworks;
+use super::tls::{ClientAuth, RecordSize};
 use super::value::{Setting, Value};
+use super::{ByteSize, Config};
 use crate::any::WEBSOCKET;
 use crate::aws::AWS;
 use crate::protocols::{Listener, ListenerPair, Protocols};
@@ -68,9 +70,19 @@ settings! {
         server_names: ServerNames = [],
             custom(|config, value| ServerNames::read(value, config.protocols));
         /// Proxies that send the address of their client with the PROXY protocol (version 1 or 2):
-        /// networks or addresses, like ["10.0.0.0/8"]. They must send a PROXY header at every
-        /// listener; other clients must not. See docs/guides/listeners.md.
-        proxy_protocol_from: Networks = [];
+        /// networks or addresses, like ["10.0.0.0/8"]. A list applies to every listener, and a table
+        /// to those that it names: { mqtts = ["10.0.0.0/8"] }. These proxies must send a PROXY
+        /// header; other clients must not. See docs/guides/listeners.md.
+        proxy_protocol_from: ProxyNetworks = [],
+            custom(|config, value| ProxyNetworks::read(value, &config.listeners));
+        /// Plain-text listeners whose proxies terminate TLS and verify client certificates:
+        /// { mqtt = true }. The common name in the PROXY header (version 2) then logs in like a
+        /// certificate, so these proxies can act as any user. See docs/guides/device-tls.md.
+        proxy_certificates: PerListener<bool> = {}, custom(|config, value| {
+            PerListener::read(value, &config.listeners, |name| {
+                !config.listeners.is_tls(name) && name != HTTP.plain.name && name != AWS.plain.name
+            })
+        });
         /// The user of MQTT, STOMP, OpenWire and AMQP 1.0 clients that send no credentials, by
         /// listener: { mqtt = "devices", any = "apps" }. It must not have a management tag. Other
         /// listeners refuse them.
@@ -79,12 +91,26 @@ settings! {
             PerListener::read(value, &config.listeners, |name| !crate::aws::is_listener(name))
         });
         /// Overrides tls.client_auth per listener: { mqtts = "required", https = "off" }.
-        client_auth: PerListener<ClientAuth> = {}, custom(|config, value| {
-            PerListener::read(value, &config.listeners, |name| config.listeners.is_tls(name))
-        });
+        client_auth: PerListener<ClientAuth> = {}, custom(per_tls_listener);
+        /// The largest payload of an encrypted TLS record, from 512 bytes to 16 KiB, for clients
+        /// with small buffers that do not send max_fragment_length: { mqtts = "1 KiB" }.
+        tls_record_bytes_max: PerListener<RecordSize> = {}, custom(per_tls_listener);
+        /// Whether TLS 1.3 clients get session tickets: { mqtts = true }. Off by default at mqtts,
+        /// anys and https, which serve MQTT, because some builds of wolfSSL fail on them.
+        tls13_tickets: PerListener<bool> = {}, custom(per_tls_listener);
+        /// The memory limit for resumable TLS sessions: { mqtts = "256 MiB" }. The default is 32 MiB
+        /// at mqtts and anys, and 1 MiB elsewhere. 0 disables resumption.
+        tls_session_cache_bytes: PerListener<ByteSize> = {}, custom(per_tls_listener);
         /// In the order of the `ready` line.
         all: Vec<Configured> = (at_default_ports(Protocols::default()));
     }
+}
+
+fn per_tls_listener<T: Setting>(
+    config: &mut Config,
+    value: &Value,
+) -> Result<PerListener<T>, String> {
+    PerListener::read(value, &config.listeners, |name| config.listeners.is_tls(name))
 }
 
 /// The listeners of `protocols`, and `any`, `http` and `aws`.
@@ -319,6 +345,10 @@ impl FromStr for Network {
 pub(crate) struct Networks(Vec<Network>);
 
 impl Networks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether `address` is in one of them. An IPv4-mapped IPv6 address counts as the IPv4 address.
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();

@@ -27,6 +27,7 @@ mod oidc;
 mod openwire;
 mod outgoing;
 mod per_listener;
+mod proxies;
 pub(crate) mod secret_file;
 mod sources;
 mod sql;
@@ -57,9 +58,9 @@ pub(crate) use cluster::{Cluster, NodeRole, Nodes, PeerTls, StandbyClients};
 use declare::settings;
 pub(crate) use isthmus_api::units::{ByteSize, TimeSpan};
 use keys::Keys;
-pub(crate) use listen::{
-    ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, Networks, ServerNames,
-};
+#[cfg(test)]
+pub(crate) use listen::Networks;
+pub(crate) use listen::{ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, ServerNames};
 pub(crate) use mqtt::Mqtt;
 pub(crate) use outgoing::OutgoingError;
 pub(crate) use sources::{Origin, Problem, Sources};
@@ -474,6 +475,7 @@ impl Config {
             .tls
             .check(&self.listeners)
             .into_iter()
+            .chain(proxies::check(self))
             .chain(self.cluster.check())
             .chain(self.bridges.check())
             .chain(self.mesh.check(&self.bridges))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::listen::Listeners;
+use super::structured::given;
 use super::value::{Setting, Value};
 
 /// Values by the name of their listener.
@@ -35,6 +36,9 @@ impl<T: Setting> PerListener<T> {
         };
         let entries = match value {
             Value::Table(entries) => entries.clone(),
+            Value::Given(text) if text.trim_start().starts_with('{') => {
+                return Self::read(&given(text)?, listeners, applies);
+            }
             Value::Given(_) | Value::List(_) => {
                 Vec::<String>::read(value)?.iter().map(pair).collect::<Result<_, _>>()?
             }

@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::TimeSpan;
+use isthmus_front::records::PAYLOAD_BYTES_MAX;
+
 use super::declare::settings;
 use super::listen::Listeners;
 use super::value::{Setting, Value, read_word};
+use super::{ByteSize, TimeSpan};
 
 /// The names of a certificate and its key in `tls.directory`: Kubernetes' and `isthmus certs dev`'s.
 const MOUNTED: [[&str; 2]; 2] = [["tls.crt", "tls.key"], ["server.pem", "server.key"]];
@@ -35,10 +37,17 @@ settings! {
         expired_crls: ExpiredCrls = "accept";
         /// Whether a reload closes the connections of clients whose certificates have been revoked.
         close_revoked: bool = true;
+        /// Also accept client certificates of X.509 version 1, with CA:TRUE or with critical
+        /// policies. Every client certificate must then be issued directly by a CA in client_ca, so
+        /// list intermediate CAs there too. See docs/guides/device-tls.md.
+        legacy_client_certificates: bool = false;
+        /// Client certificates that are trusted individually, such as self-signed ones (PEM; one
+        /// path or a list). They are not trusted as CAs.
+        pinned_client_certificates: Paths = "";
         /// The oldest accepted version: "1.2" or "1.3".
         min_version: TlsVersion = "1.2";
         /// How long a handshake may take.
-        handshake_timeout: TimeSpan = "5s", range("100ms"..="1m");
+        handshake_timeout: TimeSpan = "30s", range("100ms"..="5m");
     }
 }
 
@@ -68,7 +77,13 @@ impl Tls {
 
     /// All configured files.
     pub(crate) fn files(&self) -> impl Iterator<Item = &Path> {
-        let lists = [&self.certificate, &self.key, &self.client_ca, &self.crls];
+        let lists = [
+            &self.certificate,
+            &self.key,
+            &self.client_ca,
+            &self.crls,
+            &self.pinned_client_certificates,
+        ];
         lists.into_iter().flat_map(|paths| paths.0.iter().map(PathBuf::as_path))
     }
 
@@ -88,15 +103,23 @@ impl Tls {
         let asks_by_default = self.client_auth != ClientAuth::Off;
         let asks =
             asks_by_default || listeners.client_auth.values().any(|auth| *auth != ClientAuth::Off);
-        let names_some = !self.client_ca.0.is_empty() || !self.crls.0.is_empty();
-        if asks && self.client_ca.0.is_empty() {
+        let has_pins = !self.pinned_client_certificates.0.is_empty();
+        if self.legacy_client_certificates && self.client_ca.0.is_empty() {
+            let message = "needs tls.client_ca, the CAs that issued them";
+            problems.push(("tls.legacy_client_certificates", message.to_owned()));
+        }
+        if asks && self.client_ca.0.is_empty() && !has_pins {
             problems.push((
                 if asks_by_default { "tls.client_auth" } else { "listeners.client_auth" },
                 "needs tls.client_ca, the CAs whose certificates are accepted".to_owned(),
             ));
         }
-        if !asks && names_some {
-            let key = if self.crls.0.is_empty() { "tls.client_ca" } else { "tls.crls" };
+        let files = [
+            ("tls.crls", &self.crls),
+            ("tls.client_ca", &self.client_ca),
+            ("tls.pinned_client_certificates", &self.pinned_client_certificates),
+        ];
+        if !asks && let Some((key, _)) = files.into_iter().find(|(_, paths)| !paths.0.is_empty()) {
             let message = "has no effect: set tls.client_auth to \"wanted\" or \"required\"";
             problems.push((key, message.to_owned()));
         }
@@ -116,6 +139,20 @@ impl Setting for Paths {
             other => Vec::<String>::read(other)?,
         };
         Ok(Self(parts.into_iter().map(PathBuf::from).collect()))
+    }
+}
+
+/// The largest payload of a TLS record, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RecordSize(pub(crate) usize);
+
+impl Setting for RecordSize {
+    fn read(value: &Value) -> Result<Self, String> {
+        let size = ByteSize::read(value)?;
+        match usize::try_from(size.0) {
+            Ok(bytes @ 512..=PAYLOAD_BYTES_MAX) => Ok(Self(bytes)),
+            _ => Err(format!("must be from 512 bytes to 16 KiB, not {size}")),
+        }
     }
 }
 

@@ -30,6 +30,7 @@ pub(crate) struct HttpServer {
     accepting: JoinSet<()>,
     connections: Connections,
     secure_connections: Connections,
+    pub(crate) refusals: Arc<RefusalLog>,
 }
 
 impl HttpServer {
@@ -62,7 +63,7 @@ impl HttpServer {
                 &refusals,
                 move |stream, peer, closing| {
                     let connection = make_room(&open, &idle);
-                    let peer = Peer { anonymous_user: user.clone(), ..Peer::plain(peer) };
+                    let peer = Peer { anonymous_user: user.clone(), ..peer };
                     let router = router.clone();
                     let place = Some(Arc::clone(&connection));
                     until_evicted(connection, serve(stream.into(), peer, router, place, closing))
@@ -87,7 +88,7 @@ impl HttpServer {
                     let place = Some(Arc::clone(&connection));
                     let anonymous_user = user.clone();
                     until_evicted(connection, async move {
-                        let secured = handshake(&tls, "https", stream, peer, &log).await;
+                        let secured = handshake(&tls, "https", stream, peer.address, &log).await;
                         if let Some((stream, peer)) = secured {
                             let peer = Peer { anonymous_user, ..peer };
                             serve(Stream::new(stream), peer, router, place, closing).await;
@@ -96,7 +97,7 @@ impl HttpServer {
                 },
             );
         }
-        Self { accepting, connections, secure_connections }
+        Self { accepting, connections, secure_connections, refusals }
     }
 
     /// Stops accepting, and gives open requests a moment to be answered.

@@ -165,7 +165,7 @@ impl Accepting {
         for listener in listeners {
             let (broker, clients) = (self.broker.clone(), self.clients.clone());
             let anonymous_user = self.settings.anonymous_users.get(name).cloned();
-            let serve = move |mut stream, peer, closing: Closing| {
+            let serve = move |mut stream, peer: Peer, closing: Closing| {
                 let (broker, clients) = (broker.clone(), clients.clone());
                 let anonymous_user = anonymous_user.clone();
                 async move {
@@ -177,13 +177,14 @@ impl Accepting {
                     };
                     if begun.first() == Some(&first::TLS_HANDSHAKE) {
                         let reason = first::Unrecognised::Tls.to_string();
-                        let refusal = Refusal::new(RefusalKind::UnknownProtocol, peer, &reason);
+                        let refusal =
+                            Refusal::new(RefusalKind::UnknownProtocol, peer.address, &reason);
                         broker.inner().refusals().log(&Refusal { protocol: Some(name), ..refusal });
                         return Next::END;
                     }
                     let advertised = broker.advertised(name, &stream, None);
                     let stream = Stream::from(stream).preceded_by(begun);
-                    let peer = Peer { anonymous_user, ..Peer::plain(peer) };
+                    let peer = Peer { anonymous_user, ..peer };
                     let client = (stream, peer, advertised, started.elapsed());
                     take(broker, clients, name, client, closing).await
                 }
@@ -198,15 +199,16 @@ impl Accepting {
             let (broker, clients) = (self.broker.clone(), self.clients.clone());
             let (tls, server_names) = (tls.clone(), self.settings.server_names.clone());
             let anonymous_user = self.settings.anonymous_users.get(name).cloned();
-            let serve = move |stream, peer, closing| {
+            let serve = move |stream, peer: Peer, closing: Closing| {
                 let (broker, clients, tls) = (broker.clone(), clients.clone(), tls.clone());
                 let (server_names, anonymous_user) = (server_names.clone(), anonymous_user.clone());
                 async move {
                     let refusals = broker.inner().refusals();
-                    let Some((stream, peer)) = handshake(&tls, name, stream, peer, refusals).await
-                    else {
-                        return Next::END;
+                    let secured = tokio::select! {
+                        secured = handshake(&tls, name, stream, peer.address, refusals) => secured,
+                        () = closing.clone().requested() => None,
                     };
+                    let Some((stream, peer)) = secured else { return Next::END };
                     let requested = match name == ANY.tls.name {
                         true => requested_protocol(&stream, broker.protocols(), &server_names),
                         false => None,
@@ -224,7 +226,7 @@ impl Accepting {
 
     fn accept<S, F>(&mut self, name: &'static str, listener: TcpListener, serve: S)
     where
-        S: Fn(TcpStream, SocketAddr, Closing) -> F + Send + Sync + 'static,
+        S: Fn(TcpStream, Peer, Closing) -> F + Send + Sync + 'static,
         F: Future<Output: Into<Next>> + Send + 'static,
     {
         let (connections, proxies) = (&self.connections, &self.proxies);
@@ -333,9 +335,10 @@ async fn handshake(
             tracing::debug!(listener = name, %peer, "client disconnected during the TLS handshake");
             None
         }
-        Err(Failure::Refused { reason, remedy }) => {
+        Err(Failure::Refused { client, reason, remedy }) => {
+            let client = client.as_deref();
             let refusal = Refusal::new(RefusalKind::Tls, peer, &reason);
-            refusals.log(&Refusal { protocol: Some(name), remedy, ..refusal });
+            refusals.log(&Refusal { protocol: Some(name), client, remedy, ..refusal });
             None
         }
     }
@@ -373,7 +376,7 @@ fn accept_into<S, F>(
     refusals: &Arc<RefusalLog>,
     serve: S,
 ) where
-    S: Fn(TcpStream, SocketAddr, Closing) -> F + Send + Sync + 'static,
+    S: Fn(TcpStream, Peer, Closing) -> F + Send + Sync + 'static,
     F: Future<Output: Into<Next>> + Send + 'static,
 {
     let (connections, proxies) = (connections.clone(), proxies.clone());

@@ -5,11 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_broker::{Refusal, RefusalKind, RefusalLog};
+use isthmus_broker::{Peer, Refusal, RefusalKind, RefusalLog, TlsPeer};
 use isthmus_front::proxy::{Header, Source};
+use isthmus_front::proxy_tls::{ProxyCertificate, ProxyTls};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::config::{Config, Networks};
+use crate::config::{Config, Listeners};
+use crate::tls;
 
 /// The bytes of a header that are read at a time.
 const PIECE_BYTES: usize = 512;
@@ -20,7 +22,7 @@ pub(crate) struct Proxies(Arc<Trusted>);
 
 #[derive(Debug)]
 struct Trusted {
-    networks: Networks,
+    listeners: Listeners,
     /// How long a header may take.
     timeout: Duration,
 }
@@ -28,11 +30,11 @@ struct Trusted {
 impl Proxies {
     /// As configured.
     pub(crate) fn new(config: &Config) -> Proxies {
-        let networks = config.listeners.proxy_protocol_from.clone();
-        Proxies(Arc::new(Trusted { networks, timeout: config.limits.handshake_timeout.0 }))
+        let listeners = config.listeners.clone();
+        Proxies(Arc::new(Trusted { listeners, timeout: config.limits.handshake_timeout.0 }))
     }
 
-    /// The client's address of a connection from `address` to the listener called `name`. If that
+    /// The client of a connection from `address` to the listener called `name`. If that
     /// is a trusted proxy, it must send a PROXY header, which gives the address; `None` if it is
     /// missing or malformed. From other addresses nothing is read.
     pub(super) async fn client<S>(
@@ -41,19 +43,24 @@ impl Proxies {
         stream: &mut S,
         address: SocketAddr,
         refusals: &RefusalLog,
-    ) -> Option<SocketAddr>
+    ) -> Option<Peer>
     where
         S: AsyncRead + Unpin,
     {
-        if !self.0.networks.contains(address.ip()) {
-            return Some(address);
+        if !self.0.listeners.proxy_protocol_from.at(name).contains(address.ip()) {
+            return Some(Peer::plain(address));
         }
-        let error = match tokio::time::timeout(self.0.timeout, read(stream)).await {
-            Ok(Ok(Source::Client(client))) => return Some(client),
-            Ok(Ok(Source::Proxy)) => return Some(address),
+        let trusts_certificates = self.0.listeners.proxy_certificates.get(name) == Some(&true);
+        let mut header = Header::default();
+        let error = match tokio::time::timeout(self.0.timeout, read(stream, &mut header)).await {
+            Ok(Ok(Source::Client(client))) if trusts_certificates => {
+                return tls_client(name, client, &header, refusals);
+            }
+            Ok(Ok(Source::Client(client))) => return Some(Peer::plain(client)),
+            Ok(Ok(Source::Proxy)) => return Some(Peer::plain(address)),
             // Not the proxy's own address: it may be on this machine, from where `guest` may log
             // in.
-            Ok(Ok(Source::Unknown)) => return Some((Ipv4Addr::UNSPECIFIED, 0).into()),
+            Ok(Ok(Source::Unknown)) => return Some(Peer::plain((Ipv4Addr::UNSPECIFIED, 0).into())),
             // The proxy has disconnected, or was only checking the port.
             Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidData => {
                 tracing::debug!(listener = name, proxy = %address, %error, "a proxy disconnected before it sent a PROXY header");
@@ -70,8 +77,43 @@ impl Proxies {
     }
 }
 
-async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Source> {
-    let mut header = Header::default();
+/// The client of a proxy that terminates TLS; `None` if it is refused, which is logged.
+fn tls_client(
+    listener: &str,
+    address: SocketAddr,
+    header: &Header,
+    refusals: &RefusalLog,
+) -> Option<Peer> {
+    let refuse = |client: Option<&str>, reason: &str| {
+        let remedy = Some(
+            "listeners.proxy_certificates needs a verified certificate and its common name \
+             (HAProxy: verify required, send-proxy-v2-ssl-cn)",
+        );
+        let refusal = Refusal::new(RefusalKind::Tls, address, reason);
+        refusals.log(&Refusal { protocol: Some(listener), client, remedy, ..refusal });
+        None
+    };
+    let ProxyTls { version, cipher, certificate } = match ProxyTls::read(header.tlvs()) {
+        Ok(Some(reported)) => reported,
+        Ok(None) => return Some(Peer::plain(address)),
+        Err(error) => return refuse(None, &error.to_string()),
+    };
+    let certificate = match certificate {
+        None => None,
+        Some(ProxyCertificate { common_name, is_verified: false }) => {
+            return refuse(Some(common_name), "the proxy could not verify the client certificate");
+        }
+        Some(ProxyCertificate { common_name: "", .. }) => {
+            return refuse(None, "the proxy sent no common name for the client certificate");
+        }
+        Some(ProxyCertificate { common_name, .. }) => Some(tls::proxy_identity(common_name)),
+    };
+    let (version, cipher) = (version.to_owned(), cipher.to_owned());
+    let tls = TlsPeer { version, cipher, server_name: None, certificate };
+    Some(Peer { tls: Some(Arc::new(tls)), ..Peer::plain(address) })
+}
+
+async fn read<S: AsyncRead + Unpin>(stream: &mut S, header: &mut Header) -> io::Result<Source> {
     let mut piece = [0; PIECE_BYTES];
     loop {
         let wants = header.wants().min(piece.len());
@@ -91,16 +133,17 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Source> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Networks;
 
     async fn client(from: &str, mut bytes: &[u8]) -> (Option<String>, Vec<u8>) {
         let mut config = Config::default();
-        config.listeners.proxy_protocol_from = Networks::of("192.0.2.0/24");
+        config.listeners.proxy_protocol_from.everywhere = Networks::of("192.0.2.0/24");
         let address = format!("{from}:5");
         let proxies = Proxies::new(&config);
         let client = proxies
             .client("amqp", &mut bytes, address.parse().expect("one"), &RefusalLog::default())
             .await;
-        (client.map(|client| client.to_string()), bytes.to_vec())
+        (client.map(|client| client.address.to_string()), bytes.to_vec())
     }
 
     #[tokio::test]

@@ -25,12 +25,17 @@ use crate::config::{Config, Nodes};
 /// topics that begin with `$`.
 pub(crate) const SYSTEM_EXCHANGE: &str = "amq.mqtt.system";
 
+/// Its listeners.
+pub(crate) const MQTT: ListenerPair =
+    ListenerPair::new(("mqtt", 1883), ("mqtts", 8883), "MQTT 3.1, 3.1.1 and 5.0");
+
 pub(super) const ROW: Protocol = Protocol {
     name: "mqtt",
-    listeners: Some(ListenerPair::new(("mqtt", 1883), ("mqtts", 8883), "MQTT 3.1, 3.1.1 and 5.0")),
+    listeners: Some(MQTT),
     // The first byte of a CONNECT (MQTT 5.0, section 3.1.1), and of one of 3.1 with QoS 1.
     first_bytes: &[FirstBytes::word(b"\x10"), FirstBytes::word(b"\x12")],
-    alpn: &["mqtt"],
+    // AWS's IoT device SDKs send the second name on port 443.
+    alpn: &["mqtt", "x-amzn-mqtt-ca"],
     subprotocols: &[
         // [MQTT-6.0.0-3], and the name that clients of version 3.1 know.
         Subprotocol { name: "mqtt", payload: Payload::Bytes },

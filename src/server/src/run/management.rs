@@ -92,6 +92,7 @@ impl Management {
         let websockets = Gate::new(Detection::new(config), connections);
         let router = router.merge(any::router(websockets.clone()));
         let server = HttpServer::start(http, https, tls, &router, config);
+        api.set_http_refusals(Arc::clone(&server.refusals));
         Management { server, api, router, stats, operations, websockets }
     }
 

@@ -1,28 +1,23 @@
-//! Why TLS handshakes fail, in words for the log.
+//! Explains failed TLS handshakes: which client, which cause, which setting.
 
-use std::cell::RefCell;
 use std::io;
-use std::sync::Arc;
 
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
-    InvalidMessage, SignatureScheme,
+    AlertDescription, CertificateError, CipherSuite, Error, InvalidMessage, PeerIncompatible,
 };
-use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+use x509_parser::prelude::X509Certificate;
 
-use super::name;
-use super::revocation::Revocations;
+use super::{legacy, name};
 
 /// A handshake that failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The client has disconnected, as port scans and health checks do.
+    /// The client disconnected before its ClientHello, as port scans and health checks do.
     Disconnected,
     /// The client was refused, or refuses the server.
     Refused {
+        /// The subject of its certificate, which may be forged.
+        client: Option<String>,
         /// Why.
         reason: String,
         /// What an operator can do about it.
@@ -30,68 +25,39 @@ pub(crate) enum Failure {
     },
 }
 
-tokio::task_local! {
-    /// The client certificate that the current handshake has refused, for the log. rustls keeps
-    /// only verified ones, and its verifier does not know the connection.
-    static REFUSED: RefCell<Option<Refused>>;
+const USE_A_PROXY: &str = "if the client cannot be changed, terminate TLS at a proxy and set \
+     listeners.proxy_certificates: see docs/guides/device-tls.md";
+
+pub(super) fn refused(reason: impl Into<String>, remedy: &'static str) -> Failure {
+    Failure::Refused { client: None, reason: reason.into(), remedy: Some(remedy) }
 }
 
-/// A client certificate that was refused.
-struct Refused {
-    /// Its subject and serial number.
-    name: String,
-    /// Whether it is of a version of X.509 before the third. rustls does not name that reason.
-    is_old: bool,
-}
-
-/// Runs a handshake, and explains its failure.
-///
-/// # Errors
-///
-/// See [`Failure`].
-pub(super) async fn explained<T>(
-    handshake: impl Future<Output = io::Result<T>>,
-) -> Result<T, Failure> {
-    REFUSED
-        .scope(RefCell::default(), async {
-            let result = handshake.await;
-            result.map_err(|error| explain(&error, REFUSED.with(RefCell::take)))
-        })
-        .await
-}
-
-fn explain(error: &io::Error, certificate: Option<Refused>) -> Failure {
-    let refused = |reason: &str, remedy| Failure::Refused { reason: reason.to_owned(), remedy };
-    let tls = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
-    match tls {
-        None if error.kind() == io::ErrorKind::TimedOut => {
-            refused("the handshake took longer than tls.handshake_timeout", None)
-        }
-        None => Failure::Disconnected,
+/// `offered` has the client's preferred cipher suites, if its ClientHello has arrived.
+pub(super) fn explain(error: &io::Error, offered: &[CipherSuite]) -> Failure {
+    match error.get_ref().and_then(|error| error.downcast_ref::<Error>()) {
+        None if error.kind() == io::ErrorKind::TimedOut => refused(
+            "the handshake took longer than tls.handshake_timeout",
+            "raise tls.handshake_timeout if the client is on a slow link",
+        ),
+        None if offered.is_empty() => Failure::Disconnected,
+        None => refused(
+            "the client disconnected during the handshake",
+            "check that it trusts tls.certificate and that its clock is set; if it has small \
+             buffers, set listeners.tls_record_bytes_max",
+        ),
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => refused(
             "plain text at a TLS listener",
-            Some("turn on TLS in the client, or connect to the plain-text listener"),
+            "turn on TLS in the client, or connect to the plain-text listener",
         ),
         Some(Error::NoCertificatesPresented) => refused(
             "no client certificate",
-            Some(
-                "give the client a certificate, or set tls.client_auth or listeners.client_auth to \"wanted\"",
-            ),
+            "give the client a certificate, or set tls.client_auth or listeners.client_auth to \"wanted\"",
         ),
-        Some(Error::InvalidCertificate(error)) => {
-            let (what, remedy) = match &certificate {
-                Some(Refused { is_old: true, .. }) => (
-                    "client certificate of X.509 version 1, which TLS does not accept".to_owned(),
-                    Some(
-                        "reissue it with `openssl x509 -req -extfile FILE` and an extension in \
-                         FILE, or with `isthmus certs client`",
-                    ),
-                ),
-                _ => explain_certificate(error),
-            };
-            let name = certificate.map_or_else(|| "unreadable".to_owned(), |refused| refused.name);
-            refused(&format!("{what}: {name}"), remedy)
-        }
+        Some(Error::NoApplicationProtocol) => refused(
+            "the client offers only unknown ALPN names",
+            "connect to the protocol's own listener, such as listeners.mqtts, which ignores ALPN",
+        ),
+        Some(Error::PeerIncompatible(why)) => incompatible(why, offered),
         Some(Error::AlertReceived(alert)) => {
             let remedy = match alert {
                 AlertDescription::UnknownCA
@@ -100,115 +66,104 @@ fn explain(error: &io::Error, certificate: Option<Refused>) -> Failure {
                 | AlertDescription::CertificateExpired => {
                     Some("the client does not trust the server's certificate: see tls.certificate")
                 }
+                AlertDescription::RecordOverflow => Some("set listeners.tls_record_bytes_max"),
                 _ => None,
             };
-            refused(&format!("the client sent the alert {alert:?}"), remedy)
+            let reason = format!("the client sent the alert {alert:?}");
+            Failure::Refused { client: None, reason, remedy }
         }
-        Some(error) => refused(&error.to_string(), None),
+        Some(error) => Failure::Refused { client: None, reason: error.to_string(), remedy: None },
     }
 }
+
+fn incompatible(why: &PeerIncompatible, offered: &[CipherSuite]) -> Failure {
+    match why {
+        PeerIncompatible::NoCipherSuitesInCommon
+        | PeerIncompatible::NoKxGroupsInCommon
+        | PeerIncompatible::NoSignatureSchemesInCommon => refused(
+            format!(
+                "no cipher suite, curve or signature scheme in common for the key of \
+                 tls.certificate ({why:?}); the client prefers {offered:?}"
+            ),
+            USE_A_PROXY,
+        ),
+        PeerIncompatible::SupportedVersionsExtensionRequired
+        | PeerIncompatible::Tls12NotOfferedOrEnabled => refused(
+            "the client's TLS version is below tls.min_version",
+            "set tls.min_version to \"1.2\"; older versions need a TLS proxy",
+        ),
+        PeerIncompatible::Tls12NotOffered
+        | PeerIncompatible::SignatureAlgorithmsExtensionRequired => {
+            refused("the client supports only TLS 1.1 or older, SHA-1 or PSK", USE_A_PROXY)
+        }
+        _ => refused(format!("incompatible client ({why:?})"), USE_A_PROXY),
+    }
+}
+
+fn naming(certificate: &X509Certificate<'_>, what: &str, remedy: &'static str) -> Failure {
+    let (subject, issuer) = (name::text(certificate.subject()), name::text(certificate.issuer()));
+    let serial = certificate.raw_serial_as_string();
+    let reason =
+        format!("client certificate {what}: {subject}, serial number {serial}, issuer {issuer}");
+    Failure::Refused { client: Some(subject), reason, remedy: Some(remedy) }
+}
+
+const REVOKED: &str = "give the client a new certificate; this one is listed in tls.crls";
 
 /// A client whose certificate was revoked during its handshake.
 pub(super) fn revoked(subject: &str) -> Failure {
-    let (what, remedy) = explain_certificate(&CertificateError::Revoked);
-    Failure::Refused { reason: format!("{what}: {subject}"), remedy }
+    let reason = format!("client certificate revoked: {subject}");
+    Failure::Refused { client: Some(subject.to_owned()), reason, remedy: Some(REVOKED) }
 }
 
-/// What is wrong with a client's certificate, and what helps.
-fn explain_certificate(error: &CertificateError) -> (String, Option<&'static str>) {
-    let (what, remedy) = match error {
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            ("client certificate expired", Some("renew the client's certificate"))
-        }
-        CertificateError::Revoked => {
-            ("client certificate revoked", Some("give the client a new certificate"))
-        }
-        CertificateError::ExpiredRevocationList => (
-            "the revocation list for the client certificate has expired",
-            Some("install the CA's current list (tls.crls), or set tls.expired_crls to \"accept\""),
-        ),
-        // A bad signature: another authority has the same name, as one that was created anew has.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => (
-            "client certificate issued by an unknown CA",
-            Some("add the CA to tls.client_ca, or give the client another certificate"),
-        ),
-        other => return (format!("client certificate refused ({other})"), None),
+/// A client whose handshake signature is invalid.
+pub(super) fn of_private_key(certificate: &X509Certificate<'_>) -> Failure {
+    let remedy = "check that the client has the key of this certificate; RSA keys need 2048 bits";
+    naming(certificate, "sent without proof of its private key", remedy)
+}
+
+/// A certificate that was refused with `error`.
+#[allow(deprecated, reason = "rustls has two variants for an unsupported signature algorithm")]
+pub(super) fn of_certificate(
+    certificate: &X509Certificate<'_>,
+    error: &Error,
+    allows_legacy: bool,
+) -> Failure {
+    use CertificateError::*;
+    const REISSUE: &str = "reissue the client's certificate";
+    let Error::InvalidCertificate(error) = error else {
+        return naming(certificate, &format!("refused ({error})"), REISSUE);
     };
-    (what.to_owned(), remedy)
-}
-
-/// Verifies client certificates, and notes those that it refuses.
-#[derive(Clone, Debug)]
-pub(super) struct Verifier {
-    /// Verifies everything but revocation.
-    pub(super) chains: Arc<dyn ClientCertVerifier>,
-    pub(super) revocations: Arc<Revocations>,
-    /// Whether clients without a certificate are refused.
-    pub(super) is_mandatory: bool,
-}
-
-impl ClientCertVerifier for Verifier {
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let verified = self.chains.verify_client_cert(end_entity, intermediates, now);
-        let verified = verified.and_then(|verified| {
-            self.revocations.check(end_entity, intermediates, now)?;
-            Ok(verified)
-        });
-        if verified.is_err() {
-            // Outside of a handshake of a listener nobody asks for it.
-            let _ = REFUSED.try_with(|refused| refused.replace(describe(end_entity)));
+    let is_self_signed = certificate.subject() == certificate.issuer();
+    let (what, remedy) = match (error, legacy::kind(certificate).filter(|_| !allows_legacy)) {
+        (Expired | ExpiredContext { .. }, _) => ("expired", "renew the client's certificate"),
+        (NotValidYet | NotValidYetContext { .. }, _) => {
+            ("not valid yet", "check the clocks of the broker and the CA")
         }
-        verified
-    }
-
-    fn offer_client_auth(&self) -> bool {
-        self.chains.offer_client_auth()
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        self.is_mandatory
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
-    }
-}
-
-fn describe(certificate: &[u8]) -> Option<Refused> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let subject = name::text(certificate.subject());
-    let serial = certificate.raw_serial_as_string();
-    Some(Refused {
-        name: format!("{subject}, serial number {serial}"),
-        is_old: certificate.version() != X509Version::V3,
-    })
+        (Revoked, _) => ("revoked", REVOKED),
+        (ExpiredRevocationList, _) => (
+            "refused because its revocation list has expired",
+            "install the CA's current list (tls.crls), or set tls.expired_crls to \"accept\"",
+        ),
+        (UnknownIssuer | BadSignature, _) | (_, Some(_)) if is_self_signed => {
+            ("is self-signed", "to trust it, add it to tls.pinned_client_certificates")
+        }
+        (_, Some(kind)) => (kind, "reissue it, or set tls.legacy_client_certificates"),
+        // A bad signature usually means a recreated CA with the same name.
+        (UnknownIssuer | BadSignature, _) => (
+            "issued by an unknown CA",
+            "add its issuer to tls.client_ca, or give the client another certificate",
+        ),
+        (InvalidPurpose | InvalidPurposeContext { .. }, _) => {
+            ("lacks the extended key usage clientAuth", REISSUE)
+        }
+        (UnsupportedSignatureAlgorithm | UnsupportedSignatureAlgorithmContext { .. }, _) => (
+            "signed with an unsupported algorithm, such as SHA-1",
+            "reissue it, or add it to tls.pinned_client_certificates",
+        ),
+        _ => return naming(certificate, &format!("refused ({error})"), REISSUE),
+    };
+    naming(certificate, what, remedy)
 }
 
 #[cfg(test)]
@@ -218,8 +173,8 @@ mod tests {
     #[test]
     fn disconnected_clients_are_not_refused() {
         let ended = io::Error::from(io::ErrorKind::UnexpectedEof);
-        assert_eq!(explain(&ended, None), Failure::Disconnected);
+        assert_eq!(explain(&ended, &[]), Failure::Disconnected);
         let slow = io::Error::from(io::ErrorKind::TimedOut);
-        assert!(matches!(explain(&slow, None), Failure::Refused { .. }));
+        assert!(matches!(explain(&slow, &[]), Failure::Refused { .. }));
     }
 }

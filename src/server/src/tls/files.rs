@@ -1,22 +1,24 @@
 //! Reading certificates, keys and revocation lists.
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
 
 use super::dates::{Dated, Kind};
-use super::failure::Verifier;
+use super::legacy::Issuers;
 use super::resolver::BySni;
 use super::revocation::Revocations;
-use crate::config::{ClientAuth, ExpiredCrls, Listeners, Tls as TlsConfig, TlsVersion};
+use super::verifier::Verifier;
+use crate::config::{ClientAuth, Listeners, Tls as TlsConfig, TlsVersion};
 
 /// A file that cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,7 @@ impl TlsError {
 pub(super) struct Loaded {
     /// The configuration of handshakes at each TLS listener.
     pub(super) configs: Vec<(&'static str, ServerConfig)>,
+    pub(super) resolver: Arc<BySni>,
     /// `None` if clients are not asked for certificates.
     pub(super) revocations: Option<Arc<Revocations>>,
     /// When each file expires.
@@ -69,12 +72,10 @@ pub(super) fn load(config: &TlsConfig, listeners: &Listeners) -> Result<Loaded, 
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)
         .map_err(|e| TlsError::new("tls.min_version", Path::new("-"), e))?;
-    let has_authorities = !config.client_ca.0.is_empty();
-    let verifier =
-        has_authorities.then(|| client_verifier(config, provider, &mut dates)).transpose()?;
+    let verifies =
+        !config.client_ca.0.is_empty() || !config.pinned_client_certificates.0.is_empty();
+    let verifier = verifies.then(|| client_verifier(config, provider, &mut dates)).transpose()?;
     let resolver = Arc::new(resolver);
-    // Each listener has its own session cache, so that no client skips the certificate by resuming
-    // a session of another listener.
     let for_listener = |name: &'static str| {
         let client_auth = listeners.client_auth.get(name).copied().unwrap_or(config.client_auth);
         let verifier = verifier.clone().filter(|_| client_auth != ClientAuth::Off);
@@ -85,18 +86,16 @@ pub(super) fn load(config: &TlsConfig, listeners: &Listeners) -> Result<Loaded, 
                 .with_client_cert_verifier(Arc::new(Verifier { is_mandatory, ..verifier })),
             None => builder.clone().with_no_client_auth(),
         };
-        let mut server = builder.with_cert_resolver(resolver.clone());
-        if client_auth != ClientAuth::Off && config.expired_crls == ExpiredCrls::Refuse {
-            // The certificate of a client that resumes its session is not looked at again, but its
-            // list may have expired since.
-            server.session_storage = Arc::new(NoServerSessionStorage {});
-            server.send_tls13_tickets = 0;
-        }
-        (name, server)
+        (name, builder.with_cert_resolver(resolver.clone()))
     };
     let secure = listeners.iter().filter(|each| each.is_tls);
     let configs = secure.map(|each| for_listener(each.listener.name)).collect();
-    Ok(Loaded { configs, revocations: verifier.map(|verifier| verifier.revocations), dates })
+    Ok(Loaded {
+        configs,
+        resolver,
+        revocations: verifier.map(|verifier| verifier.revocations),
+        dates,
+    })
 }
 
 fn first(paths: &[PathBuf]) -> PathBuf {
@@ -133,10 +132,27 @@ fn client_verifier(
     let revocations = Revocations::new(&lists, &authorities, config.expired_crls)
         .map_err(|(path, why)| TlsError::new("tls.crls", &path, why))?;
     dates.extend(revocations.dates());
-    let chains = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-        .build()
+    let mut pinned = HashSet::new();
+    for path in &config.pinned_client_certificates.0 {
+        let key = "tls.pinned_client_certificates";
+        for certificate in certificates(key, path)? {
+            X509Certificate::from_der(&certificate).map_err(|e| TlsError::new(key, path, e))?;
+            pinned.insert(certificate.to_vec());
+        }
+    }
+    let algorithms = provider.signature_verification_algorithms;
+    let chains = (!roots.is_empty())
+        .then(|| WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build())
+        .transpose()
         .map_err(|e| TlsError::new("tls.client_ca", &first(&config.client_ca.0), e))?;
-    Ok(Verifier { chains, revocations: Arc::new(revocations), is_mandatory: true })
+    Ok(Verifier {
+        chains,
+        legacy: config.legacy_client_certificates.then(|| Arc::new(Issuers::new(&authorities))),
+        pinned: Arc::new(pinned),
+        revocations: Arc::new(revocations),
+        algorithms,
+        is_mandatory: true,
+    })
 }
 
 fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -7,7 +7,7 @@ use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificat
 use super::name;
 
 /// What the handshake says about the client.
-pub(super) fn of_connection(connection: &ServerConnection) -> TlsPeer {
+pub(super) fn of_connection(connection: &ServerConnection, server_name: Option<&str>) -> TlsPeer {
     let word = |text: Option<String>| text.unwrap_or_default();
     let version = connection.protocol_version();
     let cipher = connection.negotiated_cipher_suite();
@@ -16,6 +16,7 @@ pub(super) fn of_connection(connection: &ServerConnection) -> TlsPeer {
     TlsPeer {
         version: word(version.and_then(|v| v.as_str()).map(str::to_owned)),
         cipher: word(cipher.and_then(|c| c.suite().as_str()).map(str::to_owned)),
+        server_name: server_name.map(Box::from),
         certificate: leaf.and_then(|leaf| of_certificate(leaf)),
     }
 }
@@ -49,6 +50,15 @@ fn of_certificate(der: &[u8]) -> Option<CertificateIdentity> {
         }
     }
     Some(identity)
+}
+
+/// The identity of a client whose certificate a proxy has verified.
+pub(crate) fn proxy_identity(common_name: &str) -> CertificateIdentity {
+    CertificateIdentity {
+        subject: name::of_common_name(common_name),
+        common_name: Some(common_name.to_owned()),
+        ..CertificateIdentity::default()
+    }
 }
 
 /// A serial number without leading zeros, which some authorities write and others do not.

@@ -2,43 +2,55 @@
 //! without a restart.
 //!
 //! [`files`] reads and checks the configured files, [`resolver`] selects the certificate for a
-//! client, [`revocation`] and [`identity`] read client certificates, and [`reload`] watches the
+//! client, [`verifier`] and [`identity`] read client certificates, and [`reload`] watches the
 //! files. A reload replaces the configuration of handshakes as a whole; of the open connections it
 //! closes those of clients whose certificates have been revoked.
 
 mod dates;
+mod deadline;
 mod failure;
 mod files;
+mod handshake;
+mod hello;
 mod identity;
+mod legacy;
 mod name;
 mod reload;
 mod resolver;
 mod revocation;
+mod sessions;
+mod verifier;
 
 use std::collections::HashMap;
 use std::num::NonZero;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 use std::{io, thread};
 
 use arc_swap::ArcSwap;
 use isthmus_broker::{Broker, CertificateIdentity, TlsPeer};
+use isthmus_front::records;
 use rustls::ServerConfig;
-use rustls::server::Acceptor;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 pub(crate) use dates::{Dated, Kind, keep_warning, warn_of};
 pub(crate) use failure::Failure;
 pub(crate) use files::TlsError;
+pub(crate) use identity::proxy_identity;
 pub(crate) use reload::{Files, at_each_change, reload, reload_at_change};
 
+use self::deadline::Deadline;
 use self::files::Loaded;
+use self::handshake::Handshake;
+use self::hello::Hello;
+use self::resolver::BySni;
 use self::revocation::Revocations;
+use self::sessions::SessionCache;
 use crate::aws::AWS;
-use crate::config::{ANY, Config};
+use crate::config::{ANY, ByteSize, Config, HTTP, Listeners};
+use crate::protocols::MQTT;
 
 /// One signature may be made at a time for so many cores. With RSA one takes about a millisecond of
 /// a core, and a flood of handshakes must not take all cores from messaging.
@@ -51,7 +63,7 @@ pub(crate) struct Tls {
     /// Held while the server signs, and never while it waits for a client: slow clients would keep
     /// others out.
     signatures: Arc<Semaphore>,
-    timeout: Duration,
+    deadline: Arc<Deadline>,
     files: Arc<Files>,
 }
 
@@ -59,6 +71,7 @@ pub(crate) struct Tls {
 struct Current {
     /// By the name of the listener.
     configs: HashMap<&'static str, Arc<ServerConfig>>,
+    resolver: Arc<BySni>,
     /// `None` if clients are not asked for certificates.
     revocations: Option<Arc<Revocations>>,
     dates: Vec<Dated>,
@@ -66,7 +79,8 @@ struct Current {
 
 impl Current {
     fn load(config: &Config) -> Result<Current, TlsError> {
-        let Loaded { configs, revocations, dates } = files::load(&config.tls, &config.listeners)?;
+        let Loaded { configs, resolver, revocations, dates } =
+            files::load(&config.tls, &config.listeners)?;
         let finish = |(listener, mut server): (&'static str, ServerConfig)| {
             // Only at `anys` and `awss` may the client select its protocol. It is refused if it
             // offers only unknown ones (RFC 7301, section 3.2).
@@ -76,9 +90,31 @@ impl Current {
             } else if listener == AWS.tls.name {
                 server.alpn_protocols = ALPN_AWS.map(|name| name.as_bytes().to_vec()).into();
             }
+            let record_size = config.listeners.tls_record_bytes_max.get(listener);
+            server.max_fragment_size = record_size.map(|size| size.0 + records::HEADER_BYTES);
+            configure_resumption(&mut server, listener, &config.listeners);
             (listener, Arc::new(server))
         };
-        Ok(Current { configs: configs.into_iter().map(finish).collect(), revocations, dates })
+        Ok(Current {
+            configs: configs.into_iter().map(finish).collect(),
+            resolver,
+            revocations,
+            dates,
+        })
+    }
+}
+
+fn configure_resumption(server: &mut ServerConfig, listener: &str, settings: &Listeners) {
+    let serves_devices = listener == MQTT.tls.name || listener == ANY.tls.name;
+    let default = ByteSize::mib(if serves_devices { 32 } else { 1 });
+    let cache = settings.tls_session_cache_bytes.get(listener).unwrap_or(&default);
+    server.session_storage = Arc::new(SessionCache::new(cache.0.try_into().unwrap_or(usize::MAX)));
+    match settings.tls13_tickets.get(listener) {
+        // A device has one connection, so a second ticket would only fill the cache.
+        Some(&is_enabled) => server.send_tls13_tickets = is_enabled.into(),
+        // rustls's ticket nonces have 32 bytes, and wolfSSL fails on more than 8.
+        None if serves_devices || listener == HTTP.tls.name => server.send_tls13_tickets = 0,
+        None => {}
     }
 }
 
@@ -101,7 +137,7 @@ impl Tls {
         Ok(Self {
             current: Arc::new(ArcSwap::from_pointee(Current::load(config)?)),
             signatures: Arc::new(Semaphore::new((cores / CORES_PER_SIGNATURE).max(1))),
-            timeout: config.tls.handshake_timeout.0,
+            deadline: Arc::new(Deadline::new(config)),
             files,
         })
     }
@@ -146,25 +182,32 @@ impl Tls {
     /// See [`Failure`].
     pub(crate) async fn accept(
         &self,
-        stream: TcpStream,
+        mut stream: TcpStream,
         listener: &str,
     ) -> Result<(TlsStream<TcpStream>, TlsPeer), Failure> {
-        let handshake = async {
-            let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        // Pinned here, so that the futures around it do not each reserve room for it.
+        let exchange = pin!(async {
+            let hello = Hello::read(&mut stream).await?;
+            Handshake::with(|handshake| handshake.offered = hello.cipher_suites());
             let permit = self.signatures.acquire().await.map_err(io::Error::other)?;
             let current = self.current.load_full();
             let config = current.configs.get(listener).ok_or(io::ErrorKind::Unsupported)?;
-            // This answers the client's hello, for which it signs.
-            let answered = hello.into_stream(Arc::clone(config));
+            let response = hello.respond(stream, Arc::clone(config));
             drop(permit);
-            Ok::<_, io::Error>((answered.await?, current))
-        };
-        let stream = failure::explained(async {
-            let done = tokio::time::timeout(self.timeout, handshake).await;
-            done.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+            Ok::<_, io::Error>((response.await?, current))
         });
-        let (stream, used) = stream.await?;
-        let peer = identity::of_connection(stream.get_ref().1);
+        let limited = handshake::run(async {
+            tokio::select! {
+                biased;
+                done = exchange => done,
+                () = self.deadline.reached() => Err(io::ErrorKind::TimedOut.into()),
+            }
+        });
+        let (stream, used) = limited.await?;
+        let connection = stream.get_ref().1;
+        let server_name =
+            connection.server_name().filter(|name| used.resolver.valid_for(name).is_some());
+        let peer = identity::of_connection(connection, server_name);
         if let Some(certificate) = &peer.certificate
             && self.has_revoked_since(&used, certificate)
         {

@@ -35,6 +35,11 @@ pub(super) fn unescaped(name: &X509Name<'_>) -> Option<String> {
     text.filter(|text| !text.starts_with('<'))
 }
 
+/// The name that has only this common name.
+pub(super) fn of_common_name(common_name: &str) -> String {
+    format!("CN={}", escaped(common_name, Form::Unicode))
+}
+
 fn written(name: &X509Name<'_>, form: Form) -> String {
     let mut parts: Vec<String> = name
         .iter_rdn()

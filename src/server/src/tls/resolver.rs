@@ -27,22 +27,22 @@ impl BySni {
         named.collect::<Result<_, String>>().map(BySni)
     }
 
-    /// The certificate for a client that asks for `name`: one for exactly that name, then a
-    /// wildcard certificate of its domain, then the default.
+    /// The certificate for a client that asks for `name`, or else the default.
     fn pick(&self, name: Option<&str>) -> Option<&Arc<CertifiedKey>> {
-        let wanted = name.map(str::to_ascii_lowercase);
+        name.and_then(|name| self.valid_for(name)).or_else(|| self.0.first().map(|(_, key)| key))
+    }
+
+    /// A certificate for exactly `name`, or else a wildcard certificate of its domain.
+    pub(super) fn valid_for(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
+        let wanted = name.to_ascii_lowercase();
         let matches = |accept: &dyn Fn(&str, &str) -> bool| {
-            let wanted = wanted.as_deref()?;
-            self.0.iter().find(|(names, _)| names.iter().any(|n| accept(n, wanted)))
+            self.0.iter().find(|(names, _)| names.iter().any(|n| accept(n, &wanted)))
         };
         let of_domain = |pattern: &str, wanted: &str| {
             let domain = pattern.strip_prefix("*.");
             domain.is_some_and(|d| wanted.split_once('.').is_some_and(|(_, rest)| rest == d))
         };
-        matches(&|name, wanted| name == wanted)
-            .or_else(|| matches(&of_domain))
-            .or_else(|| self.0.first())
-            .map(|(_, key)| key)
+        matches(&|name, wanted| name == wanted).or_else(|| matches(&of_domain)).map(|(_, key)| key)
     }
 }
 

@@ -161,6 +161,12 @@ impl Revocations {
         })
     }
 
+    /// The next time at which an expiring list starts to refuse clients, in seconds since 1970.
+    pub(super) fn next_expiry(&self, now: i64) -> Option<i64> {
+        let expiries = self.lists.iter().filter_map(|list| list.next_update);
+        expiries.filter(|at| self.expired == ExpiredCrls::Refuse && *at >= now).min()
+    }
+
     /// When each list expires.
     pub(super) fn dates(&self) -> impl Iterator<Item = Dated> {
         self.lists.iter().filter_map(|list| {

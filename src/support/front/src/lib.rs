@@ -12,4 +12,6 @@ mod head;
 pub mod messages;
 pub mod origin;
 pub mod proxy;
+pub mod proxy_tls;
+pub mod records;
 pub mod upgrade;

@@ -58,21 +58,24 @@ pub enum Wrong {
     /// A length beyond the limit.
     #[error("a PROXY header of version 2 announces more than 16 KiB")]
     Long,
+    /// Unreadable TLS details.
+    #[error("a PROXY header of version 2 has a truncated, repeated or non-UTF-8 TLV")]
+    Tlv,
 }
 
 /// Decodes a header.
 #[derive(Clone, Debug)]
 pub struct Header {
-    /// The bytes so far, without those that are skipped.
+    /// The bytes so far, up to the end of the TCP addresses.
     bytes: [u8; LINE_BYTES_MAX],
     len: usize,
-    /// The number of skipped bytes.
-    passed: usize,
+    /// The bytes after them.
+    rest: Vec<u8>,
 }
 
 impl Default for Header {
     fn default() -> Header {
-        Header { bytes: [0; LINE_BYTES_MAX], len: 0, passed: 0 }
+        Header { bytes: [0; LINE_BYTES_MAX], len: 0, rest: Vec::new() }
     }
 }
 
@@ -88,7 +91,7 @@ impl Header {
             [b'P', ..] => (LINE_BYTES_MAX - self.len).min(2),
             _ if self.len < FIXED_BYTES => FIXED_BYTES - self.len,
             _ if self.len < FIXED_BYTES + self.kept() => FIXED_BYTES + self.kept() - self.len,
-            _ => self.announced() - self.kept() - self.passed,
+            _ => self.announced() - self.kept() - self.rest.len(),
         }
     }
 
@@ -103,7 +106,7 @@ impl Header {
     pub fn take(&mut self, bytes: &[u8]) -> Result<Option<Source>, Wrong> {
         assert!(bytes.len() <= self.wants(), "took {} bytes", bytes.len());
         if self.is_binary() && self.len == FIXED_BYTES + self.kept() {
-            self.passed += bytes.len();
+            self.rest.extend_from_slice(bytes);
         } else {
             self.bytes[self.len..][..bytes.len()].copy_from_slice(bytes);
             self.len += bytes.len();
@@ -113,6 +116,11 @@ impl Header {
             [b'P', ..] => self.line(),
             _ => self.binary(),
         }
+    }
+
+    /// The TLVs of a complete header. Empty unless it has version 2 and a TCP client.
+    pub fn tlvs(&self) -> &[u8] {
+        if self.is_binary() && self.kept() > 0 { &self.rest } else { &[] }
     }
 
     /// Whether this is a header of version 2 with a complete fixed part.
@@ -172,7 +180,7 @@ impl Header {
         if announced > REST_BYTES_MAX {
             return Err(Wrong::Long);
         }
-        if self.len < FIXED_BYTES + kept || self.passed < announced - kept {
+        if self.len < FIXED_BYTES + kept || self.rest.len() < announced - kept {
             return Ok(None);
         }
         Ok(Some(self.source(command)))

@@ -79,8 +79,13 @@ impl Accepted {
 type Refusal = (StatusCode, String);
 
 /// Answers any `request`. Returns the answer, and what was agreed on unless the request is refused.
-pub fn answer<B>(request: &Request<B>, accepted: &Accepted) -> (Response<String>, Option<Agreed>) {
-    let (agreed, key) = match check(request, accepted) {
+/// `server_name` is the host name that the server has proved with its TLS certificate.
+pub fn answer<B>(
+    request: &Request<B>,
+    accepted: &Accepted,
+    server_name: Option<&str>,
+) -> (Response<String>, Option<Agreed>) {
+    let (agreed, key) = match check(request, accepted, server_name) {
         Ok(found) => found,
         Err(refusal) => return (refuse(refusal, accepted), None),
     };
@@ -135,13 +140,17 @@ pub struct Upgraded<S> {
 ///
 /// # Errors
 /// If it is refused, with [`io::ErrorKind::InvalidData`]: the client has been told why.
-pub async fn accept<S>(stream: S, accepted: &Accepted) -> io::Result<Upgraded<S>>
+pub async fn accept<S>(
+    stream: S,
+    accepted: &Accepted,
+    server_name: Option<&str>,
+) -> io::Result<Upgraded<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let outcome = Mutex::new(None);
     let service = service_fn(|request| {
-        let (response, agreed) = answer(&request, accepted);
+        let (response, agreed) = answer(&request, accepted, server_name);
         let why = || format!("{} {}", response.status(), response.body().trim_end());
         let told = agreed.map(|agreed| (agreed, origin::is_local(&request))).ok_or_else(why);
         *outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
@@ -175,6 +184,7 @@ where
 fn check<'a, B>(
     request: &'a Request<B>,
     accepted: &Accepted,
+    server_name: Option<&str>,
 ) -> Result<(Agreed, &'a [u8]), Refusal> {
     let headers = request.headers();
     if request.method() != Method::GET {
@@ -197,7 +207,7 @@ fn check<'a, B>(
     let host = headers.get(HOST);
     let is_allowed = |origin: &HeaderValue| {
         accepted.origins.iter().any(|known| known == "*" || known.as_bytes() == origin.as_bytes())
-            || host.is_some_and(|host| is_own_address(origin, host))
+            || host.is_some_and(|host| is_own_address(origin, host, server_name))
     };
     if let Some(origin) = headers.get_all(ORIGIN).iter().find(|origin| !is_allowed(origin)) {
         let origin = origin.to_str().unwrap_or("(not text)");
@@ -234,14 +244,21 @@ fn names(headers: &HeaderMap, header: HeaderName, word: &str) -> bool {
 }
 
 /// Whether `origin` is the address that the client has connected to, which clients outside of
-/// browsers send. A host name does not count: whoever owns one can point it to this node's address
-/// once a browser has loaded his page from another (DNS rebinding).
-fn is_own_address(origin: &HeaderValue, host: &HeaderValue) -> bool {
+/// browsers send. A host name counts only if the server's certificate has it: the owner of any other
+/// name can point it at this node after a browser has loaded a page from it (DNS rebinding).
+fn is_own_address(origin: &HeaderValue, host: &HeaderValue, server_name: Option<&str>) -> bool {
     let (Ok(origin), Ok(host)) = (origin.to_str(), host.to_str()) else { return false };
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
+    if server_name.is_some_and(|proved| proved.eq_ignore_ascii_case(name))
+        && let Some(("https" | "wss", authority)) = origin.split_once("://")
+    {
+        return authority
+            .trim_end_matches(":443")
+            .eq_ignore_ascii_case(host.trim_end_matches(":443"));
+    }
     let address = name.trim_start_matches('[').trim_end_matches(']');
     let is_address = name == "localhost" || address.parse::<IpAddr>().is_ok();
     is_address && origin.split_once("://").is_some_and(|(_, authority)| authority == host)
@@ -285,7 +302,7 @@ mod tests {
 
     fn asked(headers: &[(&str, &str)], origins: &[&str]) -> Result<&'static str, u16> {
         let request = request("GET", &[&ASKED[..], headers].concat());
-        let (answer, agreed) = answer(&request, &accepted(origins));
+        let (answer, agreed) = answer(&request, &accepted(origins), None);
         assert_eq!(agreed.is_some(), answer.status() == 101);
         let told = answer.headers().get("sec-websocket-protocol");
         match agreed {
@@ -319,7 +336,7 @@ mod tests {
     #[test]
     fn incomplete_requests_are_refused_with_the_reason() {
         let status = |method, headers: &[(&str, &str)]| {
-            answer(&request(method, headers), &accepted(&[])).0.status().as_u16()
+            answer(&request(method, headers), &accepted(&[]), None).0.status().as_u16()
         };
         assert_eq!(status("GET", &[]), 426);
         assert_eq!(status("POST", &ASKED), 405);
@@ -333,7 +350,7 @@ mod tests {
         assert_eq!(status("GET", &[&ASKED[..], &[MQTT]].concat()), 101);
         let short = [&ASKED[..3], &[("sec-websocket-key", "dGhlIHNhbXBsZQ=="), MQTT]].concat();
         assert_eq!(status("GET", &short), 400);
-        let (refused, _) = answer(&request("GET", &[]), &accepted(&[]));
+        let (refused, _) = answer(&request("GET", &[]), &accepted(&[]), None);
         let names = "v12.stomp, v11.stomp, v10.stomp, mqtt, mqttv3.1, amqp";
         assert!(refused.body().contains(names));
         assert_eq!(refused.headers()["sec-websocket-protocol"], names);
@@ -370,7 +387,7 @@ mod tests {
         let frame = b"\x82\x84\0\0\0\0AMQP";
         client.write_all(&[request.as_bytes(), frame].concat()).await.expect("room");
         let Upgraded { mut frames, agreed, .. } =
-            accept(server, &accepted(&[])).await.expect("let in");
+            accept(server, &accepted(&[]), None).await.expect("let in");
         assert!(matches!(agreed, Agreed::On(Subprotocol { name: "amqp", .. })), "{agreed:?}");
         let mut read = [0; 4];
         frames.read_exact(&mut read).await.expect("read");
@@ -389,7 +406,7 @@ mod tests {
     async fn refused_client_gets_an_answer() {
         let (mut client, server) = duplex(1024);
         client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("room");
-        let refused = accept(server, &accepted(&[])).await.map(|_| ()).expect_err("refused");
+        let refused = accept(server, &accepted(&[]), None).await.map(|_| ()).expect_err("refused");
         assert!(refused.to_string().starts_with("426"), "{refused}");
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.expect("answered");

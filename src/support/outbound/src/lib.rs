@@ -21,7 +21,7 @@ pub use http::{
 };
 pub use network::{Network, NetworkSettings};
 pub use proxy::Proxy;
-pub use tls::Tls;
+pub use tls::{Tls, verify_tls12_signature_with_raw_key};
 
 /// Work under way. It is boxed so that it is compiled here, and not in each crate that awaits it.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;

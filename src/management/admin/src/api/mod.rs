@@ -96,6 +96,7 @@ pub struct Shared {
     pub(crate) metrics: OnceLock<Arc<dyn Metrics>>,
     /// `None` inside without a cluster.
     pub(crate) others: OnceLock<Arc<dyn OtherNodes>>,
+    pub(crate) http_refusals: OnceLock<Arc<isthmus_broker::RefusalLog>>,
     pub(crate) topics: OnceLock<Arc<dyn Topics>>,
     pub(crate) sqs: OnceLock<Arc<dyn Sqs>>,
     pub(crate) aws_streams: OnceLock<Arc<dyn AwsStreams>>,
@@ -148,6 +149,7 @@ impl Api {
             mirror: Arc::default(),
             metrics: OnceLock::new(),
             others: OnceLock::new(),
+            http_refusals: OnceLock::new(),
             topics: OnceLock::new(),
             sqs: OnceLock::new(),
             aws_streams: OnceLock::new(),

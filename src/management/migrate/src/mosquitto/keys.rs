@@ -92,7 +92,8 @@ const GROUPS: &[Group] = &[
     ),
     Group(
         Changed,
-        "Isthmus uses its own cipher suites, all with forward secrecy",
+        "Isthmus has only ECDHE with AES-GCM or ChaCha20; clients that need CBC, CCM or RSA key \
+         exchange need a TLS proxy and listeners.proxy_certificates",
         "ciphers ciphers_tls1.3 dhparamfile",
     ),
     Group(
@@ -126,7 +127,8 @@ const GROUPS: &[Group] = &[
     Group(Manual, "list the allowed origins in websocket.origins", "websockets_origin"),
     Group(
         Manual,
-        "list the proxies in listeners.proxy_protocol_from",
+        "list this listener's proxies in listeners.proxy_protocol_from; if they verify client \
+         certificates, also set listeners.proxy_certificates",
         "enable_proxy_protocol proxy_protocol_v2_require_tls",
     ),
     Group(Manual, "configures a plugin, which Isthmus cannot load", "plugin_opt auth_opt"),
@@ -142,7 +144,8 @@ const GROUPS: &[Group] = &[
     ),
     Group(
         Unsupported,
-        "TLS-PSK is not supported; use passwords or client certificates",
+        "TLS-PSK is not supported; use passwords or client certificates, or keep these devices on \
+         Mosquitto behind a bridge",
         "psk_{file,hint} bridge_{identity,psk}",
     ),
     Group(Unsupported, "keys must be PEM files", "tls_{engine,engine_kpass_sha1,keyform}"),

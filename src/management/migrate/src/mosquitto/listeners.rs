@@ -276,8 +276,12 @@ fn describe_options(
 ) {
     let same = |key, setting| section.say(key, Outcome::Same, &format!("becomes {setting}"));
     if section.get("protocol").and_then(Entry::text) == Some("websockets") {
-        let detail =
-            "browsers are refused until websocket.origins lists the origins of their pages";
+        let detail = if has_tls {
+            "browsers are refused until websocket.origins lists the origins of their pages"
+        } else {
+            "browsers, and libraries such as Paho that send the broker's host name as origin, are \
+             refused until websocket.origins lists their origins"
+        };
         section.say("protocol", Outcome::Manual, detail);
     }
     same("protocol", "part of [listeners]");
@@ -291,11 +295,14 @@ fn describe_options(
     if !has_tls {
         return;
     }
-    same("certfile", "tls.certificate");
+    same("certfile", "tls.certificate; clients without AES-GCM or ChaCha20 need a TLS proxy");
     same("keyfile", "tls.key");
     same("require_certificate", "listeners.client_auth");
     if listener.needs_certificate {
-        same("cafile", "tls.client_ca");
+        let detail = "becomes tls.client_ca. Client certificates of X.509 version 1, with CA:TRUE or \
+             with critical policies need tls.legacy_client_certificates; move self-signed ones to \
+             tls.pinned_client_certificates";
+        section.say("cafile", Outcome::Changed, detail);
         same("crlfile", "tls.crls");
         section.say("capath", Outcome::Manual, "add these CAs to tls.client_ca");
     }

@@ -14,6 +14,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 
 use self::pinned::Verifier;
+pub use self::pinned::verify_tls12_signature_with_raw_key;
 use crate::Error;
 
 static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
@@ -93,9 +94,15 @@ impl Tls {
             true => "the private key is encrypted; decrypt it with `openssl pkey -in KEY -out NEW`",
             false => "there is no PEM private key",
         })?;
-        let identity =
-            CertifiedKey::from_der(certificates(chain)?, key, &isthmus_ciphers::provider());
-        let identity = SingleCertAndKey::from(identity.map_err(|error| error.to_string())?);
+        let key = isthmus_ciphers::provider().key_provider.load_private_key(key);
+        let (key, chain) = (key.map_err(|error| error.to_string())?, certificates(chain)?);
+        // rustls's own comparison cannot parse version 1 certificates.
+        let (_, leaf) = x509_parser::parse_x509_certificate(&chain[0])
+            .map_err(|error| format!("the client certificate is invalid: {error}"))?;
+        if key.public_key().is_some_and(|public| public[..] != *leaf.public_key().raw) {
+            return Err("the private key does not match the client certificate".to_owned());
+        }
+        let identity = SingleCertAndKey::from(CertifiedKey::new(chain, key));
         Ok(self.changed(|config| config.client_auth_cert_resolver = Arc::new(identity)))
     }
 

@@ -17,6 +17,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
@@ -68,15 +69,7 @@ impl ServerCertVerifier for Verifier {
         let Some(pinned) = self.pinned(presented) else {
             return verify_tls12_signature(message, presented, signed, &self.algorithms);
         };
-        // rustls has no function for a raw key in TLS 1.2, where a scheme does not name the curve.
-        let key = &pinned.public_key().subject_public_key.data;
-        let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let mut candidates = schemes.flat_map(|(_, algorithms)| *algorithms);
-        match candidates.any(|each| each.verify_signature(key, message, signed.signature()).is_ok())
-        {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
-        }
+        verify_tls12_signature_with_raw_key(message, pinned.public_key(), signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -96,6 +89,27 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+/// Verifies a TLS 1.2 handshake signature for a certificate that webpki cannot parse. rustls has
+/// such a function only for TLS 1.3.
+///
+/// # Errors
+/// If `key` did not sign `message`.
+pub fn verify_tls12_signature_with_raw_key(
+    message: &[u8],
+    key: &SubjectPublicKeyInfo<'_>,
+    signed: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = &key.subject_public_key.data;
+    // In TLS 1.2 a scheme does not name the curve.
+    let schemes = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    let mut candidates = schemes.flat_map(|(_, algorithms)| *algorithms);
+    match candidates.any(|each| each.verify_signature(key, message, signed.signature()).is_ok()) {
+        true => Ok(HandshakeSignatureValid::assertion()),
+        false => Err(CertificateError::BadSignature.into()),
     }
 }
 

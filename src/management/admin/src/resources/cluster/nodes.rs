@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use futures_util::future::BoxFuture;
+use isthmus_api::connections::RefusedClient;
 use isthmus_api::encryption::EncryptionSummary;
 use isthmus_api::nodes::{
     ExchangeTypeInfo, NodeApplication, NodeClusterRole, NodeDetails, NodeReplication, NodeStats,
@@ -31,6 +32,9 @@ pub trait OtherNodes: Send + Sync + 'static {
     /// What [`Api::node_stats`] says on each of them, by member id. Nodes that do not answer within a
     /// moment are left out.
     fn stats(&self) -> BoxFuture<'_, HashMap<u64, NodeStats>>;
+
+    /// [`Api::refused_clients`] of those that respond in time.
+    fn refused_clients(&self) -> BoxFuture<'_, Vec<RefusedClient>>;
 
     /// The result of [`Api::encryption_operation`] on one of them.
     fn encryption(

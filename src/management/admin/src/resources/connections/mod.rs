@@ -3,6 +3,7 @@
 mod channels;
 pub(crate) mod consumers;
 mod groups;
+mod refused;
 pub(crate) mod search;
 
 use std::borrow::Cow;
@@ -45,6 +46,7 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/connections/username/{user}" management close_of_user "Close all connections of a user";
     get    "/api/connection-groups/{by}" management groups::list "The largest groups of connections by application, user or address";
     get    "/api/connection-groups/{by}/connections" management groups::connections "The names of the connections in the group `name`";
+    get    "/api/refused-clients" monitoring refused::list "Recently refused clients on all nodes, with the cause";
     get    "/api/vhosts/{vhost}/connections" management list_of_vhost "The connections to a virtual host";
     get    "/api/vhosts/{vhost}/channels" management channels::list_of_vhost "The channels in a virtual host";
     get    "/api/channels" management channels::list "All channels";

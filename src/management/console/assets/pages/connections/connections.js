@@ -12,6 +12,7 @@ import { may } from '../../user.js'
 import { consumerList } from './consumers.js'
 import { groupList } from './groups.js'
 import { jmsSubscriptions } from './jms.js'
+import { refusedList } from './refused.js'
 
 const PROTOCOLS = [['amqp091', 'AMQP 0-9-1'], ['amqp10', 'AMQP 1.0'], ['mqtt', 'MQTT'], ['stomp', 'STOMP'],
   ['openwire', 'OpenWire'], ['stream', 'Stream'], ['sqs', 'AWS'], ['bridge', 'Bridges']]
@@ -70,6 +71,7 @@ export function connections({ query }) {
     { name: 'groups', label: 'Groups', open: groupList },
     { name: 'consumers', label: 'Consumers', open: () => consumerList() },
     { name: 'jms', label: 'JMS subscriptions', open: jmsSubscriptions },
+    may('monitoring') && { name: 'refused', label: 'Refused', open: refusedList },
   ], query.has('group') ? 'groups' : undefined)
   return { title: 'Connections', content: [view.node], refresh: view.refresh,
     description: may('monitoring') ? 'Connected clients of every protocol, and what they consume.'
