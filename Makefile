@@ -359,12 +359,15 @@ $(RESULTS):
 
 tools: $(VENV)/requirements.txt $(NODE_MODULES)
 
-$(VENV)/requirements.txt: tests/python/requirements.txt tests/python/requirements-query.txt
+$(VENV)/requirements.txt: tests/python/requirements.txt tests/python/requirements-query.txt \
+  tests/python/requirements-iot.txt
 	python3 -m venv $(VENV)
 	$(VENV)/bin/pip install --quiet --disable-pip-version-check --requirement $<
-	rm -rf $(VENV)/query
+	rm -rf $(VENV)/query $(VENV)/iot
 	$(VENV)/bin/pip install --quiet --disable-pip-version-check --target $(VENV)/query \
 	  --requirement tests/python/requirements-query.txt
+	$(VENV)/bin/pip install --quiet --disable-pip-version-check --target $(VENV)/iot \
+	  --requirement tests/python/requirements-iot.txt
 	cp $< $@
 
 $(NODE_MODULES): tests/clients/node/package-lock.json

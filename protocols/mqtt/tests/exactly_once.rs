@@ -292,10 +292,10 @@ fn clients_cannot_publish_to_system_topics() {
     assert_eq!(rig.send(&topic(0x32, &[0, 1])), [0x40, 3, 0, 1, 0x87]);
     assert_eq!(rig.send(&topic(0x34, &[0, 2])), [0x50, 3, 0, 2, 0x87]);
     assert_eq!(rig.send(&p(0x32, &[&s("$SYS"), &[0, 3, 0]])), [0x40, 3, 0, 3, 0x87]);
-    assert_eq!(rig.send(&p(0x32, &[&s("$own/a"), &[0, 4, 0], b"m"])), [0x40, 3, 0, 4, 0x87]);
+    assert_eq!(rig.send(&p(0x32, &[&s("$presence/a"), &[0, 4, 0], b"m"])), [0x40, 3, 0, 4, 0x87]);
     // Nor by an alias.
     let alias = props(&[&[0x23, 0, 1]]);
-    rig.send(&p(0x30, &[&s("$own/a"), &alias, b"m"]));
+    rig.send(&p(0x30, &[&s("$presence/a"), &alias, b"m"]));
     assert_eq!(rig.send(&p(0x32, &[&s(""), &[0, 5], &alias, b"m"])), [0x40, 3, 0, 5, 0x87]);
     assert!(rig.world.published.is_empty() && rig.world.notes.is_empty());
     // Nor is it left behind.

@@ -182,7 +182,7 @@ fn mqtt5_3_2_2_3_existing_sessions_are_resumed() {
         "declare mqtt-subscription-idqos1.nolocal durable",
         "declare mqtt-subscription-idqos0 exclusive",
         "bind amq.mqtt.system $SYS.# to mqtt-subscription-idqos0",
-        "bind amq.mqtt.system $own.# to mqtt-subscription-idqos1",
+        "bind amq.topic $own.# to mqtt-subscription-idqos1",
         "bind amq.topic one.* to mqtt-subscription-idqos1",
         "bind amq.topic own to mqtt-subscription-idqos1.nolocal",
         "bind amq.topic zero to mqtt-subscription-idqos0",

@@ -158,7 +158,7 @@ fn conversation() -> Vec<u8> {
         publish5(0x3C, "long/topic", &[0, 2], "3"),
         publish5(0x34, "a", &[0, 3], "4"),
         publish5(0x34, "$SYS/a", &[0, 4], "5"),
-        publish5(0x31, "$own/a", &[], "6"),
+        publish5(0x31, "$presence/a", &[], "6"),
         vec![0x62, 2, 0, 2, 0x62, 2, 0, 3, 0x62, 2, 0, 9],
         p(0xA2, &[&[0, 12, 0], &s("#"), &s("none"), &s("$share/g/x")]),
     ]

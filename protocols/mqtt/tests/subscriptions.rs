@@ -58,27 +58,28 @@ fn mqtt5_3_8_4_5_subscriptions_become_bindings() {
         "window 1000",
         "declare mqtt-subscription-idqos1 exclusive",
         "attach 1 mqtt-subscription-idqos1 exclusive",
-        "bind amq.topic a.* to mqtt-subscription-idqos1",
-        "bind amq.topic b/c.# to mqtt-subscription-idqos1",
         "declare mqtt-subscription-idqos0 exclusive",
         "attach 0 mqtt-subscription-idqos0 settled exclusive",
-        "bind amq.topic z to mqtt-subscription-idqos0",
-        "bind amq.topic secret to mqtt-subscription-idqos1",
         "declare mqtt-subscription-idqos0.nolocal exclusive",
         "attach 2 mqtt-subscription-idqos0.nolocal settled exclusive no-local",
-        "bind amq.topic n to mqtt-subscription-idqos0.nolocal",
         "declare mqtt-subscription-idqos1.nolocal exclusive",
         "attach 3 mqtt-subscription-idqos1.nolocal exclusive no-local",
+        "bind amq.topic a.* to mqtt-subscription-idqos1",
+        "bind amq.topic b/c.# to mqtt-subscription-idqos1",
+        "bind amq.topic z to mqtt-subscription-idqos0",
+        "bind amq.topic secret to mqtt-subscription-idqos1",
+        "bind amq.topic n to mqtt-subscription-idqos0.nolocal",
         "bind amq.topic m to mqtt-subscription-idqos1.nolocal",
     ];
     let asked = rig.asked();
     assert_eq!(asked[..15], expected);
-    // What was refused is not recalled.
+    // Without waiting for the bindings. The broker checks the permission of each.
     let recalls: Vec<&str> = asked[15..].iter().map(String::as_str).collect();
     let expected = [
         "recall amq.topic a.* to mqtt-subscription-idqos1",
         "recall amq.topic b/c.# to mqtt-subscription-idqos1",
         "recall amq.topic z to mqtt-subscription-idqos0",
+        "recall amq.topic secret to mqtt-subscription-idqos1",
         "recall amq.topic n to mqtt-subscription-idqos0.nolocal",
         "recall amq.topic m to mqtt-subscription-idqos1.nolocal",
     ];
@@ -224,9 +225,9 @@ fn mqtt5_4_7_2_1_leading_wildcards_do_not_match_dollar_topics() {
 fn dollar_topics_need_the_system_exchange() {
     let mut rig = Rig::accepted();
     let missing = CommandError::NotFound("no exchange".to_owned());
+    rig.refused.push(("recall amq.mqtt.system", missing.clone()));
     rig.refused.push(("bind amq.mqtt.system", missing));
     assert_eq!(rig.send(&subscribe(1, "$SYS/#", 1)), [0x90, 4, 0, 1, 0, 1]);
-    assert!(!rig.asked().iter().any(|asked| asked.starts_with("recall")));
     assert_eq!(rig.send(&subscribe(2, "$share/g/$SYS/#", 1)), [0x90, 4, 0, 2, 0, 1]);
     assert_eq!(rig.send(&unsubscribe(3, "$SYS/#")), [0xB0, 4, 0, 3, 0, 0]);
 }

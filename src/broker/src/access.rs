@@ -79,6 +79,12 @@ pub trait Authenticate: Send + Sync + 'static {
     /// Begins to verify `credentials` of the client at `peer`. Dropping the login
     /// gives it up.
     fn login(&self, credentials: Credentials, peer: &Peer) -> Login;
+
+    /// Whether the certificate of `peer` belongs to a blocked device.
+    fn is_blocked(&self, peer: &Peer) -> bool {
+        let _ = peer;
+        false
+    }
 }
 
 /// Somebody who has proven who he is.
@@ -199,6 +205,15 @@ pub trait Access: Send {
     /// Whether this is the broker itself, which alone may make and remove bindings with a mark.
     fn is_broker(&self) -> bool {
         false
+    }
+
+    /// Whether the user may open a session with this client ID.
+    ///
+    /// # Errors
+    /// [`Denied`]
+    fn check_client_id(&mut self, client: &str) -> Result<(), Denied> {
+        let _ = client;
+        Ok(())
     }
 
     /// The client has said which of its user's clients it is. Said again after each change of what

@@ -3,6 +3,7 @@
 
 mod assembly;
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,6 +93,8 @@ pub struct BrokerOptions {
     /// The topic exchange of each virtual host by which the broker tells of itself
     /// ([`Broker::announce`]), if it does.
     pub own_exchange: Option<&'static str>,
+    /// Whether offline MQTT sessions always collect QoS 0 messages.
+    pub queues_offline_qos0: bool,
     /// Called when the log has failed, on its thread, or when a checkpoint shows that the disk
     /// cannot be relied on. Nothing is confirmed any more by a log that has failed; the process is
     /// expected to end.
@@ -377,6 +380,11 @@ impl Broker {
     /// Every change of definitions that a user makes while this node leads.
     pub fn changes(&self) -> &Arc<NewChanges> {
         &self.0.connections.changes.new
+    }
+
+    /// The names of the virtual hosts. A new one is here before its author is answered.
+    pub fn vhost_names(&self) -> Arc<BTreeSet<Arc<str>>> {
+        Arc::clone(&self.0.notices.vhosts.lock())
     }
 
     /// The queues that need a service's attention.

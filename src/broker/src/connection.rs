@@ -24,6 +24,7 @@ use isthmus_contract::{
     CloseReason, Command, Event, Input as Bytes, OUTBOX_BYTES_MAX, Session, Shortage,
 };
 use isthmus_model::advisory::REPORTS;
+use isthmus_model::presence::Disconnect;
 use isthmus_model::{CommandError, Encodings, SessionId, Time, Token};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
@@ -156,6 +157,8 @@ pub(crate) struct Connection {
     read_bytes: u32,
     demand: Demand,
     eof: bool,
+    /// The socket ended before the session did.
+    was_cut_off: bool,
     events: Vec<Event>,
     commands: Vec<Command>,
     /// Made for the first publish that is to be answered.
@@ -211,6 +214,7 @@ impl Connection {
             read_bytes: STRANGER_READ_BYTES,
             demand: Demand::Quiet,
             eof: false,
+            was_cut_off: false,
             events: Vec::new(),
             commands: Vec::new(),
             publishing: None,
@@ -368,7 +372,11 @@ impl Connection {
         if self.waits_for_the_broker() || self.demand == Demand::Waiting {
             self.session.reset_idle_timer(now);
         }
+        let was_open = !self.session.is_closed() && self.session.close_reason().is_none();
         self.session.handle_timeout(now);
+        if was_open && self.session.close_reason().is_some() {
+            self.report_disconnect(Disconnect::Timeout);
+        }
         true
     }
 
@@ -468,8 +476,7 @@ impl Connection {
                 arrived = true;
                 if read == 0 {
                     self.eof = true;
-                    let now = self.now();
-                    self.session.handle_eof(now);
+                    self.end_input();
                 } else if read >= room && self.entered {
                     self.read_bytes = (self.read_bytes * 2).min(READ_BYTES_MAX);
                 }
@@ -668,8 +675,7 @@ impl Connection {
                 Ok(Poll::Pending) => return Poll::Pending,
                 Ok(Poll::Ready(())) => return Poll::Ready(Ok(())),
                 Err(error) => {
-                    let now = self.now();
-                    self.session.handle_eof(now);
+                    self.end_input();
                     self.rare().broken = Some(error);
                 }
             }
@@ -706,7 +712,7 @@ impl Future for Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         if self.entered && !self.left {
-            self.common.driver.submit(Input::Close { session: self.id() });
+            self.close_session();
         }
         self.common.refusals.log_unlogged();
     }

@@ -273,6 +273,7 @@ impl Engine {
         }
         self.state_machine.report_settings();
         self.state_machine.report_formats();
+        self.notices.follow_vhosts(&self.state_machine.ledger);
         let mut timeout = Time::NEVER;
         let unpaged_bytes = self.state_machine.ledger.unpaged_bytes();
         let moves_bound = self.unpaged_bytes_held / 4 * 3;

@@ -100,7 +100,7 @@ pub use log_owner::LogOwner;
 pub use logins::{LoginCount, LoginCounts, LoginSource};
 pub use member::{ClusterOptions, HandOverError, Membership};
 pub use notices::{Notices, QueueName, QueueNotices};
-pub use peer::{CertificateIdentity, Peer, TlsPeer};
+pub use peer::{CertificateIdentity, Peer, Template, TlsPeer};
 pub use prefilter::ExchangeKinds;
 pub use promotion::{Promoted, detach, promote};
 pub use recovery::RecoveryError;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use isthmus_core::Dispatcher;
+use isthmus_core::{Dispatcher, Ledger};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -23,6 +23,8 @@ pub struct QueueNotices {
     pub unattended: Notices,
     /// What federation links must follow.
     pub federation: FederationNotices,
+    /// The committed virtual hosts, also on a standby.
+    pub(crate) vhosts: Mutex<Arc<BTreeSet<Arc<str>>>>,
     /// Whether `redefined` has a reader; otherwise it would grow for ever.
     keeps_redefined: AtomicBool,
 }
@@ -31,6 +33,14 @@ impl QueueNotices {
     /// Fills [`QueueNotices::redefined`] from now on.
     pub fn keep_redefined(&self) {
         self.keeps_redefined.store(true, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn follow_vhosts(&self, ledger: &Ledger) {
+        let (mut known, names) = (self.vhosts.lock(), ledger.topology().vhost_names());
+        if !Arc::ptr_eq(&known, names) {
+            *known = Arc::clone(names);
+        }
     }
 
     /// Called in each turn, before clients are answered.

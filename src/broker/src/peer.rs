@@ -22,6 +22,14 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// The user whose permissions its certificate gets, if its CA has a template.
+    pub fn template(&self) -> Option<&Arc<str>> {
+        match &self.tls.as_ref()?.certificate.as_ref()?.template {
+            Template::User(user) => Some(user),
+            Template::Unknown | Template::None => None,
+        }
+    }
+
     /// A client that connects in plain text.
     pub fn plain(address: SocketAddr) -> Peer {
         Peer { address, tls: None, anonymous_user: None, login_target: None, login_failure: None }
@@ -67,4 +75,18 @@ pub struct CertificateIdentity {
     pub issuer_key: String,
     /// The serial number in hexadecimal digits.
     pub serial: String,
+    /// The permission template of its CA.
+    pub template: Template,
+}
+
+/// What the node that verified a certificate has established about its CA.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Template {
+    /// Nothing: that node has no templates, or could not tell.
+    #[default]
+    Unknown,
+    /// The CA has no template.
+    None,
+    /// The CA's certificates get the permissions of this user.
+    User(Arc<str>),
 }

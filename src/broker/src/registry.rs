@@ -70,6 +70,8 @@ struct Open {
     ended: (u64, u64),
     /// Who those were that ended last, newest first: what they have changed may not be committed yet.
     gone: VecDeque<(SessionId, Author)>,
+    /// The permission templates that connections have had.
+    templates: HashSet<Arc<str>>,
 }
 
 /// How many connections that have ended are remembered.
@@ -237,6 +239,7 @@ impl Registry {
         });
         let mut open = self.open.lock();
         open.opened += 1;
+        open.templates.extend(connection.peer.template().cloned());
         open.connections.insert(id, Arc::clone(&connection));
         drop(open);
         Registered { registry: Arc::clone(self), connection }
@@ -335,7 +338,10 @@ impl Registry {
     /// Has the connections of `users` check their consumers against the current permissions.
     pub(crate) fn request_recheck(&self, users: &HashSet<&str>) {
         // Provisioning new users must not cost a pass over all connections for each.
-        if users.iter().all(|user| self.entered.lock().of_users.connections(user) == 0) {
+        let has_template = users.iter().any(|user| self.open.lock().templates.contains(*user));
+        if !has_template
+            && users.iter().all(|user| self.entered.lock().of_users.connections(user) == 0)
+        {
             return;
         }
         self.request_recheck_where(|user| users.contains(user));
@@ -344,7 +350,9 @@ impl Registry {
     /// The same for all users that `is_affected` selects.
     pub(crate) fn request_recheck_where(&self, is_affected: impl Fn(&str) -> bool) {
         for connection in self.all() {
-            if connection.said.lock().user.as_deref().is_some_and(&is_affected) {
+            if connection.said.lock().user.as_deref().is_some_and(&is_affected)
+                || connection.peer.template().is_some_and(|template| is_affected(template))
+            {
                 connection.questions.must_recheck.store(true, Ordering::Release);
                 connection.mailbox.wake();
             }

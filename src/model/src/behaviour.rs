@@ -20,6 +20,8 @@ pub enum Behaviour {
     LinkBufferPolicies,
     /// An exchange link dead-letters the copies for a full queue that stalls other subscribers.
     LinkDiversion,
+    /// Offline MQTT sessions collect no QoS 0 messages.
+    MqttOfflineQos0,
     /// The author of a policy that redirects messages needs permissions on both ends.
     PolicyPermissions,
     /// Only its owner may use the queue of a JMS subscription with a client id.
@@ -55,6 +57,7 @@ impl Behaviour {
         Behaviour::JmsDeadLetters,
         Behaviour::LinkBufferPolicies,
         Behaviour::LinkDiversion,
+        Behaviour::MqttOfflineQos0,
         Behaviour::PolicyPermissions,
         Behaviour::PrivateSubscriptions,
         Behaviour::ProxyVariables,
@@ -78,6 +81,7 @@ impl Behaviour {
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::LinkBufferPolicies => "link-buffer-policies",
             Behaviour::LinkDiversion => "link-diversion",
+            Behaviour::MqttOfflineQos0 => "mqtt-offline-qos0",
             Behaviour::PolicyPermissions => "policy-permissions",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::ProxyVariables => "proxy-variables",
@@ -113,6 +117,9 @@ impl Behaviour {
             }
             Behaviour::LinkDiversion => {
                 "Federation and mesh links dead-letter the copies for a full queue that stalls other subscribers"
+            }
+            Behaviour::MqttOfflineQos0 => {
+                "Offline MQTT sessions collect no QoS 0 or non-persistent messages, unless mqtt.queue_qos0_messages is true"
             }
             Behaviour::PolicyPermissions => {
                 "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"
@@ -159,6 +166,7 @@ impl Behaviour {
             Behaviour::ForwardingPermissions
             | Behaviour::LinkBufferPolicies
             | Behaviour::LinkDiversion
+            | Behaviour::MqttOfflineQos0
             | Behaviour::PolicyPermissions
             | Behaviour::ReservedUserNames
             | Behaviour::StreamPolicyRetention

@@ -45,10 +45,12 @@ pub enum DiscardReason {
     Forbidden,
     /// Its consumer does not acknowledge messages, and was closed before it could be sent.
     ConsumerClosed,
+    /// It has QoS 0, and its MQTT subscriber is offline.
+    Offline,
 }
 
 /// The value of each reason in metrics.
-const LABELS: [(DiscardReason, &str); 20] = [
+const LABELS: [(DiscardReason, &str); 21] = [
     (DiscardReason::Expired, "expired"),
     (DiscardReason::Rejected, "rejected"),
     (DiscardReason::MaxLength, "maxlen"),
@@ -69,6 +71,7 @@ const LABELS: [(DiscardReason, &str); 20] = [
     (DiscardReason::InvalidTopic, "invalid_topic"),
     (DiscardReason::Forbidden, "forbidden"),
     (DiscardReason::ConsumerClosed, "consumer_closed"),
+    (DiscardReason::Offline, "offline"),
 ];
 
 impl From<DeathReason> for DiscardReason {

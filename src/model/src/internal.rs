@@ -84,7 +84,12 @@ impl Internal {
 
     /// Whether it holds a topic subscription of any protocol.
     pub fn is_subscription(self) -> bool {
-        self.is_jms_subscription() || matches!(self, Internal::MqttSession | Internal::MqttShared)
+        self.is_jms_subscription() || self.is_mqtt()
+    }
+
+    /// Whether it holds MQTT subscriptions.
+    pub fn is_mqtt(self) -> bool {
+        matches!(self, Internal::MqttSession | Internal::MqttShared)
     }
 
     /// Whether it is a subscription with JMS semantics, which STOMP's have too.

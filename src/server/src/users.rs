@@ -7,8 +7,9 @@ use arc_swap::ArcSwap;
 use isthmus_admin::Api;
 use isthmus_auth::single_sign_on::SingleSignOn;
 use isthmus_auth::{
-    AccessKeys, Authenticator, Backend as Asked, Directory, FormError, HashCost, HashError,
-    Hashing, Http, Internal, KeyRing, Ldap, Logins, OAuth2, Rehashed, SharedDirectory, StartError,
+    AccessKeys, Authenticator, Backend as Asked, Devices, Directory, FormError, HashCost,
+    HashError, Hashing, Http, Internal, KeyRing, Ldap, Logins, OAuth2, Rehashed, SharedDirectory,
+    StartError,
 };
 use isthmus_broker::OnSettings;
 use isthmus_contract::model::SettingKey;
@@ -152,6 +153,12 @@ impl Users {
         let backends = backends(config, &directory, &hashing, http.as_ref(), &sender)?;
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
+        let logins = logins.with_devices(Devices {
+            directory: Arc::clone(&directory),
+            certificate_name: auth.certificate_user.0,
+            has_templates: !auth.certificate_templates.0.is_empty(),
+            allows_any_client_id: auth.any_device_client_id,
+        });
         let key_ring = ring_secret::key_ring(config)?;
         let single_sign_on = single_sign_on(config, &key_ring, &directory)?;
         // A user who may not log in with a password may not use a key either.

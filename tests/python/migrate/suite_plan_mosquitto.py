@@ -166,6 +166,18 @@ def test_logins_and_topics_are_the_same(tmp_path):
     assert "$SYS/broker/version" in topics["root", "d8"][1]
 
 
+def test_dollar_topics_need_a_rule_that_names_them(tmp_path):
+    acl = "user root\ntopic #\ntopic +/other\npattern write $aws/%u\n"
+    old = Configured(tmp_path, WITH_ACL, acl=acl, passwd=passwords("root"))
+
+    def observe(port):
+        with connect(port, "root") as root:
+            return [root.publish(topic, b"") < 128 for topic in ("$aws/root", "$aws/other", "a")]
+
+    before, after = old.observed(observe)
+    assert after == before == [True, False, True]
+
+
 def test_client_ids_with_separators_and_wildcards(tmp_path):
     acl = "user root\ntopic #\npattern readwrite own/%c/#\npattern deny own/%c/key\n"
     old = Configured(tmp_path, WITH_ACL, acl=acl, passwd=passwords("root"))

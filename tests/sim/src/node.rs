@@ -185,6 +185,7 @@ fn broker_options(
         transaction_bytes_max: u64::MAX,
         cron_zone: Default::default(),
         own_exchange: None,
+        queues_offline_qos0: false,
         name_seed: [1; 32],
         on_log_failure: fail,
         threads,

@@ -14,8 +14,7 @@ pub struct SessionConfig {
     pub vhost: Arc<str>,
     /// The topic exchange that they publish to and subscribe at.
     pub exchange: Arc<str>,
-    /// The topic exchange of topics that begin with `$`: a filter that begins with a wildcard is
-    /// no binding of it [MQTT-4.7.2-1].
+    /// The topic exchange of the `$SYS` topics.
     pub system_exchange: Arc<str>,
     /// The largest packet that is taken, in bytes.
     pub packet_bytes_max: u32,
@@ -53,6 +52,8 @@ pub struct SessionConfig {
     pub shared_expires_ms: u64,
     /// Whether the client has shown a certificate that was verified.
     pub has_certificate: bool,
+    /// Whether a certificate decides even if the client sends a password.
+    pub prefers_certificate: bool,
     /// Whether the listener has an anonymous user.
     pub allows_anonymous: bool,
     /// Client identifiers for clients without one are made from it. It must be unpredictable and
@@ -125,6 +126,7 @@ impl SessionConfig {
             qos0_bytes_max: 64 << 20,
             shared_expires_ms: 60 * 60 * 1000,
             has_certificate: false,
+            prefers_certificate: false,
             allows_anonymous: false,
             name_secret: 0,
             replays: true,

@@ -7,6 +7,7 @@ use isthmus_contract::{
     CloseReason, Command, CommandError, Credentials, HANDSHAKE_GRACE, IdleTimer, OpenSession,
     Reply, Session,
 };
+use isthmus_model::mqtt::assigned_client_id;
 use isthmus_model::{IfOpen, NEVER_EXPIRES, Time, Token, Will};
 
 use super::MqttSession;
@@ -14,7 +15,7 @@ use super::aliases::AssignedAliases;
 use super::authenticate::{self, Method, Proof};
 use super::client_id::session_name;
 use super::incoming::{is_system, retaining};
-use super::login::{ImplicitLogin, Login, Refusal};
+use super::login::{ImplicitLogin, Login, Refusal, Vhosts};
 use crate::ReasonCode;
 use crate::codec::{
     self, ConnAck, Connect, Disconnect, Frame, Kind, Packet, PropertiesBuf, Property, Version,
@@ -27,7 +28,7 @@ use crate::fault::{Fault, Problem, TooLong};
 #[derive(Debug)]
 pub(super) enum Phase {
     /// The CONNECT is to come.
-    Connect { deadline: Time },
+    Connect { deadline: Time, vhosts: Option<Arc<Vhosts>> },
     /// The broker looks at the credentials.
     Authenticating { token: Token, deadline: Time, is_anonymous: bool },
     /// The broker opens the virtual host.
@@ -132,11 +133,12 @@ impl MqttSession {
     }
 
     fn connect(&mut self, connect: &Connect<'_>) {
-        let Phase::Connect { deadline } = self.phase else { return };
+        let Phase::Connect { deadline, vhosts } = &mut self.phase else { return };
+        let (deadline, vhosts) = (*deadline, vhosts.take());
         if let Some(reference) = self.config.elsewhere.clone() {
             return self.redirect(&reference);
         }
-        let (method, login) = match self.login(connect) {
+        let (method, login) = match self.login(connect, vhosts.as_deref()) {
             Ok(login) => login,
             Err(Refusal { reason, why }) => return self.refuse(reason, why),
         };
@@ -169,15 +171,20 @@ impl MqttSession {
     }
 
     /// Who the client says it is. An Authentication Method takes precedence over the user name.
-    fn login<'a>(&self, connect: &Connect<'a>) -> Result<(Option<Method>, Login<'a>), Refusal> {
+    fn login<'a>(
+        &self,
+        connect: &Connect<'a>,
+        vhosts: Option<&Vhosts>,
+    ) -> Result<(Option<Method>, Login<'a>), Refusal> {
         let Some(Proof { method, user, password }) = authenticate::proof(connect.properties)?
         else {
-            return Ok((None, Login::of(connect, self.implicit_login)?));
+            return Ok((None, Login::of(connect, self.implicit_login, vhosts)?));
         };
         let password = Some(password.as_bytes());
         let login = Login::of(
             &Connect { user_name: Some(user), password, ..*connect },
             ImplicitLogin::None,
+            vhosts,
         )?;
         Ok((Some(method), login))
     }
@@ -196,7 +203,7 @@ impl MqttSession {
     fn client_of(&self, connect: &Connect<'_>) -> Client {
         let is_assigned = connect.client_id.is_empty();
         let id = if is_assigned {
-            format!("isthmus-{:032x}", u128::from_le_bytes(self.name_secret)).into()
+            assigned_client_id(u128::from_le_bytes(self.name_secret)).into()
         } else {
             session_name(connect.client_id)
         };
@@ -532,7 +539,7 @@ impl MqttSession {
     /// When the client counts as gone, or has taken too long to be accepted.
     pub(super) fn next_timeout(&self) -> Time {
         match self.phase {
-            Phase::Connect { deadline }
+            Phase::Connect { deadline, .. }
             | Phase::Authenticating { deadline, .. }
             | Phase::Entering { deadline, .. }
             | Phase::Opening { deadline, .. } => deadline,

@@ -1,9 +1,10 @@
 //! What clients publish (section 3.3, 4.3): runs of whole packets where they lie, and those whose
-//! topic only an alias tells, or that go to another exchange.
+//! topic only an alias tells, or is reserved.
 
 use std::sync::Arc;
 
 use isthmus_contract::Input;
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::{Batch, DiscardReason, RecordFlags};
 
 use super::MqttSession;
@@ -91,8 +92,7 @@ struct Run {
 
 impl MqttSession {
     /// Takes the publishes that `input` begins with into one batch; returns whether there were any.
-    /// An incomplete packet ends the run, and so does a topic that is only an alias or begins with
-    /// `$`.
+    /// An incomplete packet ends the run, and so does a topic that is only an alias or is reserved.
     pub(super) fn publish_run(&mut self, input: &mut Input) -> Result<bool, Fault> {
         let mut run = Run::default();
         // The topic is that of the last draft.
@@ -113,7 +113,7 @@ impl MqttSession {
             let read =
                 Publish::read_after(&frame, self.version(), Sender::Client, topic, &mut shapes);
             let publish = match read {
-                Ok(publish) if publish.topic.is_empty() || publish.topic.starts_with('$') => break,
+                Ok(publish) if publish.topic.is_empty() || is_system(publish.topic) => break,
                 Ok(publish) => publish,
                 Err(fault) => {
                     failed = Err(fault);
@@ -148,7 +148,7 @@ impl MqttSession {
         failed.map(|()| any)
     }
 
-    /// Takes a publish whose topic an alias tells or begins with `$`.
+    /// Takes a publish whose topic an alias tells or that is reserved.
     pub(super) fn publish_one(&mut self, publish: &Publish<'_>) -> Result<(), Fault> {
         self.check_publish(publish)?;
         let known;
@@ -300,9 +300,9 @@ impl MqttSession {
     }
 }
 
-/// Whether `topic` is one of the broker's own: clients have none that begin with `$` (section 4.7.2).
+/// Whether `topic` is one of the broker's own (section 4.7.2).
 pub(super) fn is_system(topic: &str) -> bool {
-    topic.starts_with('$')
+    Reserved::of_topic(topic).is_some()
 }
 
 /// `batch`, of which the records `retained` are to be kept by the exchange.

@@ -5,13 +5,14 @@
 //! Lanes of QoS 1 and 2 last as long as the session. Lanes of QoS 0 end with the connection, and
 //! drop messages that a slow client has no room for.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use isthmus_contract::{Attach, AttachMode, Credit, Token};
 use isthmus_model::internal::MQTT_SESSION_PREFIX;
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::{
     BindingDef, ConsumerId, Destination, Lifetime, Overflow, QueueDef, QueueOptions, SharedOptions,
-    Table, WindowId,
+    Table, WindowId, presence,
 };
 
 use super::MqttSession;
@@ -135,7 +136,16 @@ impl MqttSession {
 
     /// The exchange that messages for `filter`, which has no share name, come from.
     pub(super) fn source_of(&self, filter: &str) -> &Arc<str> {
-        if filter.starts_with('$') { &self.config.system_exchange } else { &self.config.exchange }
+        self.exchange_for(Reserved::of_topic(filter))
+    }
+
+    pub(super) fn exchange_for(&self, reserved: Option<Reserved>) -> &Arc<str> {
+        static PRESENCE: LazyLock<Arc<str>> = LazyLock::new(|| presence::EXCHANGE.into());
+        match reserved {
+            None => &self.config.exchange,
+            Some(Reserved::System) => &self.config.system_exchange,
+            Some(Reserved::Presence) => &PRESENCE,
+        }
     }
 
     /// `filter`, which has no share name, as a binding of `queue`.

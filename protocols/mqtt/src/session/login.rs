@@ -1,14 +1,20 @@
 //! Who a client says it is, and where it wants to go (section 3.1.3.5, 3.1.3.6).
 //!
-//! MQTT has no field for a virtual host. As in RabbitMQ a user name may begin with one, before its
-//! last colon: `things:sensor` is the user `sensor` in the virtual host `things`. An anonymous client,
-//! or one with a certificate, gives no password, and no user name or a virtual host alone (`things:`).
+//! MQTT has no field for a virtual host. As in RabbitMQ a user name may begin with one: `things:sensor`
+//! is the user `sensor` in the virtual host `things`, if that exists. A client with a certificate and
+//! no password is whom the certificate names, whatever user name it sends.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use isthmus_contract::{Credentials, Secret};
 
 use super::OwnConfig;
 use crate::ReasonCode;
 use crate::codec::Connect;
+
+/// The names of the virtual hosts.
+pub(super) type Vhosts = BTreeSet<Arc<str>>;
 
 /// Why a client is not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,12 +30,15 @@ pub(super) struct Refusal {
 pub(super) enum ImplicitLogin {
     None,
     Certificate,
+    /// Even if it sends a password.
+    CertificateAlways,
     Anonymous,
 }
 
 impl ImplicitLogin {
-    pub(super) fn of(config: &OwnConfig) -> ImplicitLogin {
+    pub(super) fn of(config: &OwnConfig, prefers_certificate: bool) -> ImplicitLogin {
         match (config.has_certificate, config.allows_anonymous) {
+            (true, _) if prefers_certificate => ImplicitLogin::CertificateAlways,
             (true, _) => ImplicitLogin::Certificate,
             (false, true) => ImplicitLogin::Anonymous,
             (false, false) => ImplicitLogin::None,
@@ -45,10 +54,23 @@ pub(super) struct Login<'a> {
     pub(super) credentials: Credentials,
 }
 
+/// Splits `name` behind the longest prefix that is a virtual host. Without `vhosts`, every prefix is.
+fn split<'a>(name: &'a str, vhosts: Option<&Vhosts>) -> Option<(&'a str, &'a str)> {
+    let mut splits = name.rmatch_indices(':').map(|(at, _)| (&name[..at], &name[at + 1..]));
+    // `things:` names no user, so a misspelt virtual host is still refused.
+    splits.find(|(vhost, user)| {
+        vhost.is_empty() || user.is_empty() || vhosts.is_none_or(|all| all.contains(*vhost))
+    })
+}
+
 impl<'a> Login<'a> {
     /// Reads `connect`.
-    pub(super) fn of(connect: &Connect<'a>, implicit: ImplicitLogin) -> Result<Self, Refusal> {
-        let (vhost, user) = match connect.user_name.map(|name| (name, name.rsplit_once(':'))) {
+    pub(super) fn of(
+        connect: &Connect<'a>,
+        implicit: ImplicitLogin,
+        vhosts: Option<&Vhosts>,
+    ) -> Result<Self, Refusal> {
+        let (vhost, user) = match connect.user_name.map(|name| (name, split(name, vhosts))) {
             None => (None, None),
             Some((_, Some((vhost, user)))) => (Some(vhost), Some(user)),
             Some((user, None)) => (None, Some(user)),
@@ -56,8 +78,11 @@ impl<'a> Login<'a> {
         // Before the colon stands a name, if anything does.
         let vhost = vhost.filter(|vhost| !vhost.is_empty());
         let credentials = match (user, connect.password) {
+            _ if implicit == ImplicitLogin::CertificateAlways => Credentials::Certificate,
+            // AWS's SDKs send their version as the user name.
+            (_, None) if implicit == ImplicitLogin::Certificate => Credentials::Certificate,
             // Some libraries send empty strings for what is not set.
-            (None | Some(""), None | Some([])) if implicit == ImplicitLogin::Certificate => {
+            (None | Some(""), Some([])) if implicit == ImplicitLogin::Certificate => {
                 Credentials::Certificate
             }
             (None | Some(""), None | Some([])) if implicit == ImplicitLogin::Anonymous => {
@@ -110,7 +135,7 @@ mod tests {
         };
         let implicit =
             if has_certificate { ImplicitLogin::Certificate } else { ImplicitLogin::None };
-        let login = Login::of(&connect, implicit).map_err(|refusal| refusal.reason)?;
+        let login = Login::of(&connect, implicit, None).map_err(|refusal| refusal.reason)?;
         let user = match login.credentials {
             Credentials::Password { user, .. } => Some(user),
             Credentials::Certificate | Credentials::Anonymous => None,
@@ -132,12 +157,12 @@ mod tests {
     }
 
     #[test]
-    fn certificates_replace_only_a_missing_login() {
+    fn certificates_replace_only_a_missing_password() {
+        assert_eq!(login(Some("v:ann"), None, true), Ok((Some("v".to_owned()), None)));
         assert_eq!(login(None, None, true), Ok((None, None)));
         assert_eq!(login(Some("v:"), None, true), Ok((Some("v".to_owned()), None)));
         for (user, password, has_certificate) in [
-            (Some("ann"), None, true),
-            (Some("v:ann"), None, true),
+            (Some("ann"), None, false),
             (None, None, false),
             (Some("v:"), None, false),
             (None, Some(&b"x"[..]), true),

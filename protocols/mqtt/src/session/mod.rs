@@ -66,7 +66,7 @@ use connect::{Client, Peer, Phase};
 pub use describe::{own_queues, shared_queue, stored_subscription};
 use gather::{Gathered, Pendings};
 use incoming::Incoming;
-use login::ImplicitLogin;
+use login::{ImplicitLogin, Vhosts};
 use outgoing::Waiting;
 use packet_ids::Flights;
 use resume::ByToken;
@@ -122,7 +122,7 @@ impl MqttSession {
     /// The same with settings that many sessions share, except those in `own`.
     pub fn sharing(config: Arc<SessionConfig>, own: OwnConfig, now: Time) -> MqttSession {
         MqttSession {
-            phase: Phase::Connect { deadline: now + own.connect_timeout },
+            phase: Phase::Connect { deadline: now + own.connect_timeout, vhosts: None },
             peer: Peer::new(now),
             client: Client::default(),
             now,
@@ -142,11 +142,20 @@ impl MqttSession {
             assigned_aliases: AssignedAliases::default(),
             gate: PublishGate::new(),
             eof: false,
+            implicit_login: ImplicitLogin::of(&own, config.prefers_certificate),
             config,
             id: own.id,
-            implicit_login: ImplicitLogin::of(&own),
             name_secret: own.name_secret.to_le_bytes(),
         }
+    }
+
+    /// Only these virtual hosts exist, so other prefixes of a user name are part of that name.
+    #[must_use]
+    pub fn with_vhosts(mut self, names: Arc<Vhosts>) -> MqttSession {
+        if let Phase::Connect { vhosts, .. } = &mut self.phase {
+            *vhosts = Some(names);
+        }
+        self
     }
 
     fn version(&self) -> Version {

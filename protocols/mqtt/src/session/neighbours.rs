@@ -3,6 +3,7 @@
 //! they are tracked as one run.
 
 use isthmus_contract::Delivery;
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags};
 
 use super::MqttSession;
@@ -54,6 +55,7 @@ impl MqttSession {
             || delivery.redelivered
             || self.assigned_aliases.is_enabled()
             || !is_topic_name(key)
+            || Reserved::of_key(key).is_some()
         {
             return None;
         }

@@ -1,6 +1,7 @@
 //! What clients get (section 3.3 to 3.7, 4.3, 4.4, 4.9).
 
 use isthmus_contract::{Command, Delivery, Input};
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::{
     ConsumerId, DiscardReason, EncodingId, Outcome, Record, RecordFlags, Settlement, Time, Token,
 };
@@ -143,7 +144,18 @@ impl MqttSession {
         }
         let is_recalled = annotations.is_some_and(|a| a.recalled);
         let is_held = lane.is_none_or(Lane::is_acknowledged);
-        let granted = match self.granted(delivery.consumer, key, is_recalled) {
+        // Other protocols can publish any key to the ordinary exchange, where `#` is bound.
+        let is_forged = Reserved::of_key(key).is_some_and(|reserved| {
+            key != batch.routing_key(record)
+                || *batch.exchange(record) != **self.exchange_for(Some(reserved))
+        });
+        let granted = if is_forged {
+            self.report_discard(DiscardReason::InvalidTopic);
+            Err(Outcome::Accept)
+        } else {
+            self.granted(delivery.consumer, key, is_recalled)
+        };
+        let granted = match granted {
             Ok(granted) => granted,
             Err(outcome) => {
                 if is_held {

@@ -144,12 +144,14 @@ impl MqttSession {
         }
         let Err(error) = result else { return true };
         let is_system = match &what {
-            Resuming::Filter(filter, _) => filter.starts_with('$'),
-            Resuming::Group(text) => Filter::parse(text).is_ok_and(|f| f.filter.starts_with('$')),
+            Resuming::Filter(filter, _) => is_without_system(filter, error),
+            Resuming::Group(text) => {
+                Filter::parse(text).is_ok_and(|f| is_without_system(f.filter, error))
+            }
             Resuming::Lane | Resuming::Replay(_) => false,
         };
         match (&what, error) {
-            _ if is_system && is_without_system("$", error) => {}
+            _ if is_system => {}
             // Its user may not receive this any more. The rest of the session is worth having, and
             // the filter stays noted: the next connection tries again.
             (Resuming::Filter(filter, lane), CommandError::Refused(_)) => {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use isthmus_contract::{Attach, Command, CommandError, Recall, Reply, Token, TopologyChange};
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::stream::StreamCommand;
 use isthmus_model::{ConsumerId, Note};
 
@@ -68,8 +69,8 @@ struct Waiting {
 enum Step {
     /// Makes a lane.
     Lane(Lane),
-    /// Binds a lane; and what is retained is sent then, or is not.
-    Bind { filter: Box<str>, options: Options, recalls: bool },
+    /// Binds a lane.
+    Bind { filter: Box<str>, options: Options },
     /// Unbinds the lane that a filter had before it was given other options.
     Replaced { filter: Box<str>, before: Options },
     /// Unbinds a filter.
@@ -84,6 +85,16 @@ enum Step {
     Replay { consumer: ConsumerId, options: Options },
     /// Notes what was done.
     Note,
+}
+
+/// The last commands of a SUBSCRIBE. None of them waits for a commit, so no new message comes between
+/// a binding and its retained messages.
+#[derive(Default)]
+struct Grants {
+    /// With the index of their reason code.
+    bindings: Vec<(usize, Step, TopologyChange)>,
+    notes: Vec<Note>,
+    recalls: Vec<Recall>,
 }
 
 /// A SUBACK or UNSUBACK in the making.
@@ -166,7 +177,7 @@ impl MqttSession {
             return Ok(());
         }
         let request = self.request(true, packet.packet_id);
-        let mut noted = Vec::new();
+        let mut grants = Grants::default();
         for (index, subscription) in packet.subscriptions.iter().enumerate() {
             let reason = match self.check_subscription(&subscription) {
                 Ok(filter) if self.is_replay(filter.filter) => {
@@ -183,14 +194,18 @@ impl MqttSession {
                         options.no_local = filter.group.is_none();
                         options.retain_as_published = true;
                     }
-                    self.grant(request, index, subscription.filter, &filter, options, &mut noted);
+                    self.grant(request, index, subscription.filter, &filter, options, &mut grants);
                     ReasonCode(options.qos.bits())
                 }
                 Err(reason) => reason,
             };
             self.tell(request, reason);
         }
-        self.note(request, noted);
+        for (index, step, change) in grants.bindings {
+            self.ask(request, index, step, |token| Command::Topology { token, change });
+        }
+        self.note(request, grants.notes);
+        self.commands.extend(grants.recalls.into_iter().map(Command::Recall));
         self.answer_if_done(request);
         Ok(())
     }
@@ -229,8 +244,9 @@ impl MqttSession {
         text: &str,
         filter: &Filter<'_>,
         options: Options,
-        noted: &mut Vec<Note>,
+        grants: &mut Grants,
     ) {
+        let noted = &mut grants.notes;
         if filter.group.is_some() {
             return self.grant_shared(request, index, text, filter, options, noted);
         }
@@ -249,15 +265,23 @@ impl MqttSession {
             RetainHandling::SendIfNew => before.is_none(),
             RetainHandling::DoNotSend => false,
         };
-        let step = Step::Bind { filter: text.into(), options, recalls };
+        if recalls {
+            grants.recalls.push(Recall {
+                token: Token::SILENT,
+                exchange: self.source_of(text).clone(),
+                pattern: swapped_text(text).into(),
+                queue: self.lane_queue(lane),
+            });
+        }
+        let step = Step::Bind { filter: text.into(), options };
         let change = TopologyChange::Bind(self.binding(text, self.lane_queue(lane)));
-        self.ask(request, index, step, |token| Command::Topology { token, change });
+        grants.bindings.push((index, step, change));
         // The new binding first: no message falls between the two [MQTT-3.8.4-4].
         if let Some(before) = before.filter(|before| before.lane() != lane) {
             let step = Step::Replaced { filter: text.into(), before };
             let queue = self.lane_queue(before.lane());
             let change = TopologyChange::Unbind(self.binding(text, queue));
-            self.ask(request, index, step, |token| Command::Topology { token, change });
+            grants.bindings.push((index, step, change));
         }
         if before != Some(options) {
             noted.push(notes::subscription(text, Some(options)));
@@ -465,16 +489,8 @@ impl MqttSession {
                 None => self.establish_replay(request, consumer, options),
             },
             Step::Replay { consumer, options } => self.establish_replay(request, consumer, options),
-            Step::Bind { filter, options, recalls } => {
+            Step::Bind { filter, options } => {
                 self.subscriptions.filters.activate(&filter, Some(options));
-                if recalls {
-                    self.commands.push_back(Command::Recall(Recall {
-                        token: Token::SILENT,
-                        exchange: self.source_of(&filter).clone(),
-                        pattern: swapped_text(&filter).into(),
-                        queue: self.lane_queue(options.lane()),
-                    }));
-                }
             }
             Step::Replaced { filter, before } => {
                 // The new binding was refused: now there is none.
@@ -498,19 +514,18 @@ impl MqttSession {
                 self.subscriptions.lanes[lane as usize] = false;
             }
             // Where there is no exchange of the broker's own topics there are no such topics.
-            Step::Bind { filter, options, .. } if is_without_system(&filter, error) => {
+            Step::Bind { filter, options } if is_without_system(&filter, error) => {
                 self.subscriptions.filters.activate(&filter, Some(options));
                 return None;
             }
-            Step::Bind { filter, options, .. } => {
+            Step::Bind { filter, options } => {
                 let active = self.subscriptions.filters.refuse(&filter, options);
                 self.note_again(&filter, active);
             }
             Step::Replaced { .. } => {}
             Step::Unbind { filter } => self.subscriptions.filters.activate(&filter, None),
             Step::Join { filter } => {
-                let is_system = Filter::parse(&filter).is_ok_and(|f| f.filter.starts_with('$'));
-                if is_system && matches!(error, CommandError::NotFound(_)) {
+                if Filter::parse(&filter).is_ok_and(|f| is_without_system(f.filter, error)) {
                     return None;
                 }
                 if self.leave_refused(&filter) {
@@ -568,7 +583,8 @@ impl MqttSession {
     }
 }
 
-/// Whether `filter` cannot be bound because the broker has no topics that begin with `$`.
+/// Whether `filter` cannot be bound because the broker has no `$SYS` topics.
 pub(super) fn is_without_system(filter: &str, error: &CommandError) -> bool {
-    filter.starts_with('$') && matches!(error, CommandError::NotFound(_))
+    Reserved::of_topic(filter) == Some(Reserved::System)
+        && matches!(error, CommandError::NotFound(_))
 }

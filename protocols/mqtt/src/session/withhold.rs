@@ -1,6 +1,7 @@
 //! Messages that the client's user may not read, where permissions are checked at delivery.
 
 use isthmus_contract::{CommandError, Delivery, TopicSubscriber};
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::{DiscardReason, Outcome};
 
 use super::MqttSession;
@@ -11,7 +12,7 @@ use crate::ReasonCode;
 
 impl TopicSubscriber for MqttSession {
     fn exchange_of(&self, routing_key: &str) -> &str {
-        self.source_of(routing_key)
+        self.exchange_for(Reserved::of_key(routing_key))
     }
 
     fn withhold(&mut self, delivery: &Delivery) {

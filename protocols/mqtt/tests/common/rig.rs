@@ -459,7 +459,10 @@ pub fn delivery_of(consumer: u64, qos: Qos, topic: &str, first: u64) -> Delivery
         len: 1,
         epoch: LeaseEpoch(1),
         deadline: Time::NEVER,
-        batch: store(&message, "amq.topic"),
+        batch: store(
+            &message,
+            if topic.starts_with("$SYS") { "amq.mqtt.system" } else { "amq.topic" },
+        ),
         record: 0,
         redelivered: false,
         delivery_count: 0,

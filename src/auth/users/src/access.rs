@@ -6,6 +6,7 @@ use isthmus_broker::Denied;
 use isthmus_model::{Action, CommandError, Resource};
 use isthmus_pattern::NameSet;
 
+use crate::devices::Device;
 use crate::wildcards::wildcard_read;
 use crate::{Directory, Permission, SharedDirectory, TopicPermission};
 
@@ -26,6 +27,8 @@ pub struct Access {
     client: Option<Box<str>>,
     writes_everything: bool,
     is_anonymous: bool,
+    /// Set if `user` is its template.
+    device: Option<Arc<Device>>,
     /// Names already found to be allowed; the flag is true for queues and false for exchanges.
     allowed: Vec<(Action, bool, Box<str>)>,
 }
@@ -51,6 +54,7 @@ impl Access {
             client: None,
             writes_everything: false,
             is_anonymous: false,
+            device: None,
             allowed: Vec::new(),
         };
         access.load(seen);
@@ -62,6 +66,13 @@ impl Access {
         self.is_anonymous = true;
         self.load(Arc::clone(&self.seen));
         self.if_permitted()
+    }
+
+    /// The access of a device whose template is this user.
+    pub(crate) fn of_device(mut self, device: Arc<Device>) -> Access {
+        self.device = Some(device);
+        self.load(Arc::clone(&self.seen));
+        self
     }
 
     fn if_permitted(self) -> Result<Access, CommandError> {
@@ -80,7 +91,9 @@ impl Access {
             self.permission = None;
         }
         self.topics = directory.topics(&self.user, &self.vhost).cloned();
-        if let (Some(topics), Some(client)) = (&self.topics, &self.client)
+        if let (Some(topics), Some(device)) = (&self.topics, &self.device) {
+            self.topics = Some(Arc::new(topics.of_device(&device.name, self.client.as_deref())));
+        } else if let (Some(topics), Some(client)) = (&self.topics, &self.client)
             && let Some(own) = topics.of_client(client)
         {
             self.topics = Some(Arc::new(own));
@@ -100,7 +113,8 @@ impl Access {
     }
 
     fn refused(&self, action: Action, what: &str) -> CommandError {
-        refused_action(action, what, &self.vhost, &self.user)
+        let user = self.device.as_ref().map_or(&self.user, |device| &device.user);
+        refused_action(action, what, &self.vhost, user)
     }
 }
 
@@ -113,6 +127,10 @@ pub(crate) fn refused_action(action: Action, what: &str, vhost: &str, user: &str
 }
 
 impl isthmus_broker::Access for Access {
+    fn check_client_id(&mut self, client: &str) -> Result<(), Denied> {
+        Ok(self.device.as_ref().map_or(Ok(()), |device| device.check_client_id(client))?)
+    }
+
     fn identify(&mut self, client: &str) {
         if self.client.as_deref() != Some(client) {
             self.client = Some(client.into());

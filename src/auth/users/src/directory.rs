@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use isthmus_model::{Behaviour, SettingKey, SettingKind, Table};
-use rpds::HashTrieMapSync;
+use rpds::{HashTrieMapSync, HashTrieSetSync};
 
 use crate::iam::{self, Identity, Role};
 use crate::wildcards::Wildcards;
@@ -28,6 +28,7 @@ pub struct Directory {
     /// Whether [`Behaviour::ForwardingPermissions`] is enabled.
     pub(crate) checks_forwarding: bool,
     pub(crate) wildcards: Wildcards,
+    pub(crate) blocked_devices: HashTrieSetSync<Arc<str>>,
 }
 
 /// The current directory.
@@ -67,6 +68,13 @@ impl Directory {
                 unreadable(key, &error);
             }
             directory.wildcards.update(key, table);
+            match (key.blocked_device(), table) {
+                (Some(name), Some(_)) => directory.blocked_devices.insert_mut(name.into()),
+                (Some(name), None) => {
+                    directory.blocked_devices.remove_mut(name);
+                }
+                (None, _) => {}
+            }
             if key.kind == SettingKind::Behaviour && *key == Behaviour::ForwardingPermissions.key()
             {
                 directory.checks_forwarding = table.is_some();

@@ -7,6 +7,7 @@
 //! - [`Authenticator`]: verifies passwords, on one or two dedicated threads.
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
 //!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`], [`Http`].
+//! - [`Devices`]: permission templates for certificates, and blocked devices.
 //! - [`KeyRing`]: the keys that all nodes share; [`AccessKeys`]: the users' keys for signed requests.
 //! - [`single_sign_on`]: logins to the console by OpenID Connect.
 //! - [`iam`]: the IAM policies of users, and roles.
@@ -19,6 +20,7 @@ mod anonymous;
 mod authenticator;
 mod backend;
 mod cipher;
+mod devices;
 mod directory;
 mod hashers;
 mod http;
@@ -41,6 +43,7 @@ pub use access_key::{AccessKey, AccessKeys, DEFAULT_ACCESS_KEY, StoredAccessKey}
 pub use admission::LoginClass;
 pub use authenticator::{Authenticator, Rehashed, StartError};
 pub use backend::{Attempt, Backend, Refusal, RefusalKind};
+pub use devices::Devices;
 pub use directory::{Directory, SharedDirectory};
 pub use http::Http;
 pub use internal::{CertificateName, Internal};

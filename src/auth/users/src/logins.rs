@@ -8,13 +8,14 @@ use isthmus_broker::{Authenticate, Login, Peer, User};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
 
-use crate::LoginClass;
 use crate::backend::{Backend, Refusal, RefusalKind, refused, unavailable};
+use crate::{Devices, LoginClass};
 
 /// Authenticates clients: asks each backend in order until one accepts. That backend also decides
 /// what the user may do.
 pub struct Logins {
     backends: Arc<[Box<dyn Backend>]>,
+    devices: Option<Arc<Devices>>,
     /// The time limit of a login, over all backends.
     timeout: Duration,
     class: LoginClass,
@@ -23,21 +24,37 @@ pub struct Logins {
 impl Logins {
     /// Asks `backends` in this order; after `timeout` the client is told to retry.
     pub fn new(backends: Vec<Box<dyn Backend>>, timeout: Duration) -> Logins {
-        Logins { backends: backends.into(), timeout, class: LoginClass::Messaging }
+        Logins { backends: backends.into(), devices: None, timeout, class: LoginClass::Messaging }
+    }
+
+    /// Applies permission templates and blocks to clients with certificates.
+    #[must_use]
+    pub fn with_devices(self, devices: Devices) -> Logins {
+        Logins { devices: Some(Arc::new(devices)), ..self }
     }
 
     /// The same backends, with the login queue of the management API.
     #[must_use]
     pub fn for_management(&self) -> Logins {
-        Logins { backends: Arc::clone(&self.backends), class: LoginClass::Management, ..*self }
+        let (backends, devices) = (Arc::clone(&self.backends), self.devices.clone());
+        Logins { backends, devices, class: LoginClass::Management, ..*self }
     }
 }
 
 impl Authenticate for Logins {
+    fn is_blocked(&self, peer: &Peer) -> bool {
+        self.devices.as_ref().is_some_and(|devices| devices.is_blocked(peer))
+    }
+
     fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
         let (backends, timeout, peer) = (Arc::clone(&self.backends), self.timeout, peer.clone());
-        let class = self.class;
+        let (class, devices) = (self.class, self.devices.clone());
         Box::pin(async move {
+            match devices.and_then(|devices| devices.log_in(&credentials, &peer).transpose()) {
+                Some(Ok(device)) => return Ok(device),
+                Some(Err(why)) => return refuse(&credentials, &peer, why, false),
+                None => {}
+            }
             let asked = ask_all(&backends, &credentials, &peer, class);
             tokio::time::timeout(timeout, asked).await.unwrap_or_else(|_| {
                 let text = format!("the login could not be verified within {timeout:?}: try again");
@@ -81,6 +98,16 @@ async fn ask_all(
             None => {}
         }
     }
+    refuse(credentials, peer, reasons, is_unavailable)
+}
+
+/// Reports `reasons` to operators, and not to the client.
+fn refuse(
+    credentials: &Credentials,
+    peer: &Peer,
+    reasons: String,
+    is_unavailable: bool,
+) -> Result<Arc<dyn User>, CommandError> {
     if let Some(failure) = &peer.login_failure {
         // The caller's log is rate-limited.
         failure.set(reasons).ok();

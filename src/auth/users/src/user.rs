@@ -1,12 +1,13 @@
 //! Users, permissions and limits, and how they are stored as settings.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 
-use isthmus_model::{Action, Resource, Table, Value};
-use isthmus_pattern::{Pattern, PatternError};
+use isthmus_model::{Action, Resource, Table, Value, presence};
+use isthmus_pattern::{Literals, Pattern, PatternError};
 use thiserror::Error;
 
 use crate::PasswordHash;
+use crate::devices::is_one_level;
 
 /// A field of a setting is missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -101,7 +102,13 @@ impl User {
 pub struct Patterns {
     text: Box<str>,
     /// `None` inside if it cannot be compiled.
-    compiled: OnceLock<Option<Pattern>>,
+    compiled: OnceLock<Option<Compiled>>,
+}
+
+#[derive(Clone, Debug)]
+enum Compiled {
+    Literals(Literals),
+    Pattern(Pattern),
 }
 
 impl Patterns {
@@ -130,9 +137,15 @@ impl Patterns {
                     "a stored pattern cannot be read; it matches nothing"
                 );
             };
-            Pattern::new(&self.text).inspect_err(unreadable).ok()
+            Literals::new(&self.text).map(Compiled::Literals).or_else(|| {
+                Pattern::new(&self.text).inspect_err(unreadable).ok().map(Compiled::Pattern)
+            })
         };
-        self.compiled.get_or_init(compile).as_ref().is_some_and(|pattern| pattern.matches(name))
+        match self.compiled.get_or_init(compile) {
+            Some(Compiled::Literals(literals)) => literals.matches(name),
+            Some(Compiled::Pattern(pattern)) => pattern.matches(name),
+            None => false,
+        }
     }
 
     /// Whether the pattern is a known form of "everything".
@@ -194,7 +207,7 @@ impl Permission {
 }
 
 /// Which routing keys a user may use with which exchanges. Exchanges that are not listed allow any
-/// key.
+/// key, except that of presence events.
 #[derive(Clone, Debug)]
 pub struct TopicPermission(Vec<(String, TopicPatterns)>);
 
@@ -204,8 +217,8 @@ pub struct TopicPermission(Vec<(String, TopicPatterns)>);
 pub(crate) struct TopicPatterns {
     pub(crate) write: Patterns,
     pub(crate) read: Patterns,
-    /// The patterns with their variables, if they contain the client's identifier.
-    of_clients: Option<Templates>,
+    /// The patterns with their variables.
+    templates: Arc<Templates>,
 }
 
 /// Patterns with variables, and the values to fill in.
@@ -219,6 +232,8 @@ struct Templates {
 
 /// Matches nothing. Stands for the identifier of a client that has not told one.
 const NO_CLIENT: &str = "[^\\s\\S]";
+
+static NO_KEYS: LazyLock<Patterns> = LazyLock::new(|| Patterns::new(""));
 
 /// The variables for the client's identifier.
 const CLIENT_VARIABLES: [&str; 2] = ["{client_id}", "%c"];
@@ -248,15 +263,18 @@ impl Templates {
 
     /// Fills in the variables, in one pass: a value that looks like a variable is not replaced
     /// again.
-    fn fill(&self, template: &str, client: Option<&str>) -> String {
+    fn fill(&self, template: &str, client: Option<&str>, device: Option<&str>) -> String {
+        // A device gets one level, in MQTT's notation: `a.b` must not reach the topics below `a/`.
+        let in_key = if device.is_some() { in_mqtt_topic } else { in_routing_key };
+        let client = client.filter(|id| device.is_none() || is_one_level(id));
         // `%c` is Mosquitto's variable: the client `a.b` must not reach the topics below `a/`.
         let mqtt_client = client.filter(|id| !id.contains(['+', '#']));
         let mqtt_client = mqtt_client.map_or_else(|| NO_CLIENT.to_owned(), in_mqtt_topic);
         // A client chooses its id. With a wildcard it could subscribe to the topics of all others.
         let is_wildcard = |word| matches!(word, "*" | "+" | "#");
         let client = client.filter(|id| !id.split(['.', '/']).any(is_wildcard));
-        let client = client.map_or_else(|| NO_CLIENT.to_owned(), in_routing_key);
-        let (user, vhost) = (in_routing_key(&self.user), regex::escape(&self.vhost));
+        let client = client.map_or_else(|| NO_CLIENT.to_owned(), in_key);
+        let (user, vhost) = (in_key(device.unwrap_or(&self.user)), regex::escape(&self.vhost));
         let [long, short] = CLIENT_VARIABLES;
         let variables = [
             ("{username}", &user),
@@ -282,11 +300,11 @@ impl Templates {
         filled
     }
 
-    fn patterns(&self, client: Option<&str>) -> TopicPatterns {
+    fn patterns(self: &Arc<Self>, client: Option<&str>, device: Option<&str>) -> TopicPatterns {
         TopicPatterns {
-            write: Patterns::new(&self.fill(&self.write, client)),
-            read: Patterns::new(&self.fill(&self.read, client)),
-            of_clients: self.has_clients().then(|| self.clone()),
+            write: Patterns::new(&self.fill(&self.write, client, device)),
+            read: Patterns::new(&self.fill(&self.read, client, device)),
+            templates: Arc::clone(self),
         }
     }
 }
@@ -316,7 +334,7 @@ impl TopicPermission {
                 user: user.to_owned(),
                 vhost: vhost.to_owned(),
             };
-            Ok((name.clone(), templates.patterns(None)))
+            Ok((name.clone(), Arc::new(templates).patterns(None, None)))
         };
         table.0.iter().map(exchange).collect::<Result<_, _>>().map(TopicPermission)
     }
@@ -331,15 +349,25 @@ impl TopicPermission {
 
     /// The permission with `client` filled in; `None` if it does not depend on the client.
     pub(crate) fn of_client(&self, client: &str) -> Option<TopicPermission> {
-        self.0.iter().find(|(_, patterns)| patterns.of_clients.is_some())?;
+        self.0.iter().find(|(_, patterns)| patterns.templates.has_clients())?;
         let own = |(name, patterns): &(String, TopicPatterns)| {
             // An identifier that makes the pattern too large is treated as if there were none.
-            let own =
-                patterns.of_clients.as_ref().map(|templates| templates.patterns(Some(client)));
+            let own = patterns
+                .templates
+                .has_clients()
+                .then(|| patterns.templates.patterns(Some(client), None));
             let own = own.filter(|own| own.check().is_ok());
             (name.clone(), own.unwrap_or_else(|| patterns.clone()))
         };
         Some(TopicPermission(self.0.iter().map(own).collect()))
+    }
+
+    /// The permission of a template with the name of a device filled in.
+    pub(crate) fn of_device(&self, device: &str, client: Option<&str>) -> TopicPermission {
+        let own = |(name, patterns): &(String, TopicPatterns)| {
+            (name.clone(), patterns.templates.patterns(client, Some(device)))
+        };
+        TopicPermission(self.0.iter().map(own).collect())
     }
 
     /// The patterns that a routing key must match. The default exchange can have two entries,
@@ -348,11 +376,14 @@ impl TopicPermission {
         let exchange = Resource::Exchange(exchange).name();
         let entries =
             self.0.iter().filter(move |(name, _)| Resource::Exchange(name).name() == exchange);
-        entries.filter_map(move |(_, patterns)| match action {
+        // A user who is confined to some topics must not see all other clients by default.
+        let is_closed = exchange == presence::EXCHANGE && entries.clone().next().is_none();
+        let listed = entries.filter_map(move |(_, patterns)| match action {
             Action::Write => Some(&patterns.write),
             Action::Read => Some(&patterns.read),
             Action::Configure => None,
-        })
+        });
+        listed.chain(is_closed.then(|| &*NO_KEYS))
     }
 
     /// The exchanges that have patterns.

@@ -103,6 +103,10 @@ impl Access for AtDelivery {
         self.access.is_broker()
     }
 
+    fn check_client_id(&mut self, client: &str) -> Result<(), Denied> {
+        self.access.check_client_id(client)
+    }
+
     fn identify(&mut self, client: &str) {
         self.access.identify(client);
     }

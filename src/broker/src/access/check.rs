@@ -139,6 +139,10 @@ fn look_at(
             (open.token, Err(CommandError::Refused(text).into()))
         }
         Command::OpenSession(open) => {
+            if let Err(denied) = access.check_client_id(&open.client) {
+                let token = open.token;
+                return Checked::denied(None, command, token, denied);
+            }
             owned.set_client(&open.client);
             if let Some(client) = owned.client() {
                 access.identify(client);
@@ -157,7 +161,13 @@ fn look_at(
                 result => (Token::SILENT, result),
             }
         }
-        Command::Recall(recall) => (recall.token, check_recall(access, owned, recall)),
+        Command::Recall(recall) => match check_recall(access, owned, recall) {
+            // The refusal of its binding is reported.
+            Err(Denied::Refused(_)) if recall.token == Token::SILENT => {
+                return Checked { command: None, ..Checked::allowed(command) };
+            }
+            result => (recall.token, result),
+        },
         Command::Topology { token, change: change @ TopologyChange::LookUpSendTarget(def) } => {
             match check_change(access, owned, change) {
                 // A user who may not create the queue may still send to it.

@@ -1,24 +1,36 @@
-//! Tells connections when the permissions or tags of their user have changed.
+//! Tells connections when the permissions or tags of their user have changed, and closes those of
+//! blocked devices.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use isthmus_core::Settings;
 use isthmus_core::policy::Policy;
-use isthmus_model::{Behaviour, SettingKey, SettingKind};
+use isthmus_model::{Behaviour, CloseReason, SettingKey, SettingKind};
 use tokio::sync::watch;
 
+use super::Authenticate;
 use crate::registry::Registry;
 
 const KINDS: [SettingKind; 3] =
     [SettingKind::Permission, SettingKind::TopicPermission, SettingKind::User];
 
 /// Runs until the broker stops. It is a task, so that no turn iterates over the connections.
-pub(crate) fn watch_permissions(mut settings: watch::Receiver<Settings>, registry: Arc<Registry>) {
+pub(crate) fn watch_permissions(
+    mut settings: watch::Receiver<Settings>,
+    registry: Arc<Registry>,
+    authenticate: Arc<dyn Authenticate>,
+) {
     let mut before = settings.borrow_and_update().clone();
     tokio::spawn(async move {
         while settings.changed().await.is_ok() {
             let now = settings.borrow_and_update().clone();
+            if blocks_devices(&before, &now) {
+                for connection in registry.statuses().filter(|it| authenticate.is_blocked(&it.peer))
+                {
+                    registry.close(connection.id, CloseReason::Revoked);
+                }
+            }
             if may_bind_wildcards(&before, &now) {
                 registry.request_recheck_where(|_| true);
             } else {
@@ -27,6 +39,14 @@ pub(crate) fn watch_permissions(mut settings: watch::Receiver<Settings>, registr
             before = now;
         }
     });
+}
+
+fn blocks_devices(before: &Settings, now: &Settings) -> bool {
+    let is_block = |key: &SettingKey| key.blocked_device().is_some() && now.get(key).is_some();
+    match now.changed_since(before) {
+        Some(keys) => keys.into_iter().any(is_block),
+        None => now.of_kind(SettingKind::GlobalParameter).any(|(key, _)| is_block(key)),
+    }
 }
 
 /// Whether wildcard queues may collect more virtual topics, for which consumers need permissions.

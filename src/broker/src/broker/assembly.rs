@@ -174,6 +174,7 @@ impl Assembly {
                 cron_zone: options.cron_zone,
                 name_seed: options.name_seed,
                 own_exchange: options.own_exchange,
+                queues_offline_qos0: options.queues_offline_qos0,
             },
             vhosts: options.vhosts.clone(),
             timer,
@@ -265,7 +266,11 @@ impl Assembly {
             threads: threads.clone(),
         };
         tokio::spawn(checkpointer.run());
-        watch_permissions(self.settings.subscribe(), Arc::clone(&registry));
+        watch_permissions(
+            self.settings.subscribe(),
+            Arc::clone(&registry),
+            Arc::clone(&options.authenticate),
+        );
         let connections = Arc::new(Common {
             driver: Arc::clone(&driver),
             authenticate: options.authenticate,

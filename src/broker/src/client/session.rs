@@ -165,8 +165,16 @@ impl ClientSession {
         session.sort();
         let (token, answer) = session.inbox.lock().ask(0)?;
         let mailbox = MailboxHandle(Arc::clone(&session.mailbox));
-        let open =
-            Input::Open { session: id, token, user: name, vhost, protocol, refusal: None, mailbox };
+        let open = Input::Open {
+            session: id,
+            token,
+            user: name,
+            vhost,
+            protocol,
+            refusal: None,
+            arrival: None,
+            mailbox,
+        };
         session.common.driver.submit(open);
         match answer.await {
             Ok(_) => Ok(session),

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use isthmus_contract::Event;
+use isthmus_model::presence::Disconnect;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
@@ -57,8 +58,38 @@ impl Connection {
         // No answers come any more, so none may hold the connection back.
         self.publishing = None;
         if self.entered {
-            self.common.driver.submit(Input::Close { session: self.id() });
+            self.close_session();
         }
+    }
+
+    /// Ends the session in the engine.
+    pub(super) fn close_session(&self) {
+        let reason = if self.session.close_reason().is_some() {
+            Disconnect::Error
+        } else if self.was_cut_off || !self.session.is_closed() {
+            Disconnect::Lost
+        } else {
+            Disconnect::Normal
+        };
+        self.common.driver.submit(Input::Disconnect { session: self.id(), reason, closes: true });
+    }
+
+    /// Reports a reason that [`Connection::close_session`] could not tell later.
+    pub(super) fn report_disconnect(&self, reason: Disconnect) {
+        if self.entered && !self.left {
+            self.common.driver.submit(Input::Disconnect {
+                session: self.id(),
+                reason,
+                closes: false,
+            });
+        }
+    }
+
+    /// The socket was closed by the client, or has failed.
+    pub(super) fn end_input(&mut self) {
+        self.was_cut_off |= !self.session.is_closed();
+        let now = self.now();
+        self.session.handle_eof(now);
     }
 
     /// Hands over the session's last commands (a will), and closes it.

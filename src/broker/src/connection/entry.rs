@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use isthmus_contract::{CloseReason, Credentials, Event};
+use isthmus_model::presence::{Arrival, Disconnect};
 use isthmus_model::{CommandError, Reply, Token};
 
 use super::Connection;
@@ -131,6 +132,7 @@ impl Connection {
                     self.begin_recheck();
                 }
                 Err(error) => {
+                    self.report_disconnect(Disconnect::Broker(CloseReason::PermissionRevoked));
                     self.disconnected(error.to_string());
                     let now = self.now();
                     self.session.handle_event(now, Event::Closed(CloseReason::Expired));
@@ -160,7 +162,11 @@ impl Connection {
         let mailbox = MailboxHandle(Arc::clone(&self.registered.connection.mailbox));
         let (user, vhost) = (Arc::clone(user.name()), Some(vhost));
         let protocol = self.session.protocol();
-        let open = Input::Open { session, token, user, vhost, protocol, refusal, mailbox };
+        let arrival = Some(Box::new(Arrival {
+            address: self.registered.connection.peer.address,
+            awaits_client_id: self.session.login_target().is_some(),
+        }));
+        let open = Input::Open { session, token, user, vhost, protocol, refusal, arrival, mailbox };
         self.common.driver.submit(open);
     }
 

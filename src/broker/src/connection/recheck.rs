@@ -7,6 +7,7 @@ use std::task::Context;
 
 use isthmus_contract::{CloseReason, Command, Event};
 use isthmus_model::internal::SUBSCRIPTION_PREFIXES;
+use isthmus_model::presence::Disconnect;
 use isthmus_model::{Action, CommandError, Reply, Token, TopologyChange, Use};
 
 use super::Connection;
@@ -93,6 +94,7 @@ impl Connection {
 
     fn close_revoked(&mut self, cx: &mut Context<'_>, revoked: &Use, error: &CommandError) {
         let (reason, now) = (CloseReason::PermissionRevoked, self.now());
+        self.report_disconnect(Disconnect::Broker(reason));
         self.disconnected(format!("{}: {error}", why_closed(reason)));
         self.session.handle_event(now, Event::Closed(reason));
         self.submit(cx);

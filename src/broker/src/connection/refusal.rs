@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_contract::{CloseReason, Credentials};
+use isthmus_model::presence::Disconnect;
 use isthmus_model::{CommandError, Token};
 
 use super::Connection;
@@ -88,6 +89,13 @@ impl Connection {
 
     /// The broker ends the connection.
     pub(super) fn closed_by_broker(&mut self, reason: CloseReason) {
+        if reason == CloseReason::Revoked
+            && self.common.authenticate.is_blocked(&self.registered.connection.peer)
+        {
+            self.report_disconnect(Disconnect::Blocked);
+            return self.disconnected("the device has been blocked".to_owned());
+        }
+        self.report_disconnect(Disconnect::Broker(reason));
         // A shutdown is logged by itself, and ends the connections of all clients.
         if reason != CloseReason::Shutdown {
             self.disconnected(why_closed(reason).to_owned());

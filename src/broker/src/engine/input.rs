@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use isthmus_cluster::member::{Committed, Lease, Proposer};
+use isthmus_model::presence::{Arrival, Disconnect};
 use isthmus_model::{Command, CommandError, SessionId, Token, TransactionId};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -26,8 +27,19 @@ pub enum Input {
         protocol: &'static str,
         /// Why it may not enter, if so. A virtual host that does not exist is reported first.
         refusal: Option<CommandError>,
+        /// Set for a network client.
+        arrival: Option<Box<Arrival>>,
         /// Where its events go.
         mailbox: MailboxHandle,
+    },
+    /// The connection of a network client ends.
+    Disconnect {
+        /// The session.
+        session: SessionId,
+        /// Why.
+        reason: Disconnect,
+        /// Whether this includes [`Input::Close`].
+        closes: bool,
     },
     /// A session has ended.
     Close {
@@ -105,6 +117,7 @@ impl fmt::Debug for Input {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Input::Open { .. } => "Open",
+            Input::Disconnect { .. } => "Disconnect",
             Input::Close { .. } => "Close",
             Input::Commands { .. } => "Commands",
             Input::Refuse { .. } => "Refuse",

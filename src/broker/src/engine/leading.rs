@@ -174,15 +174,24 @@ impl Leading {
             return self.held.push(input);
         }
         match input {
-            Input::Open { session, token, user, vhost, protocol, refusal, mailbox } => {
+            Input::Open { session, token, user, vhost, protocol, refusal, arrival, mailbox } => {
                 let result = self.open(session, &user, vhost.as_ref(), refusal, &mailbox.0);
                 if result.is_ok() {
                     self.dispatcher.set_protocol(session, protocol);
+                    if let Some(arrival) = arrival {
+                        self.dispatcher.report_arrival(ledger, session, *arrival);
+                    }
                 }
                 if let (Some(notes), Some(vhost), Ok(_)) = (&mut self.notes, &vhost, &result) {
                     notes.entered(session, vhost);
                 }
                 mailbox.0.send(Event::Done { token, result });
+            }
+            Input::Disconnect { session, reason, closes } => {
+                self.dispatcher.report_disconnect(ledger, session, reason);
+                if closes {
+                    self.session(ledger, false, Input::Close { session });
+                }
             }
             Input::Close { session } => {
                 if let Some(notes) = &mut self.notes {

@@ -50,6 +50,7 @@ impl Dispatcher {
             self.turn.begin_slice();
             self.resume_suspended(ledger);
         }
+        self.routing.recalls.forget_finished(&self.turn);
         self.report_advisories();
         self.queues.trim_pages();
         self.consumers.reads.trim(self.turn.options.page_bytes_max);

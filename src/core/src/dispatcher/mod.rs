@@ -17,7 +17,7 @@
 //! | into a queue | [`topology`], [`routing`], [`dead_letters`], [`ingress`] |
 //! | out of a queue | [`consumers`], [`streams`], [`delivery`], [`leases`] |
 //! | built on both | [`clients`], [`transactions`] |
-//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`federation`] |
+//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`presence`], [`federation`] |
 //!
 //! # A turn
 //!
@@ -49,6 +49,7 @@ mod dispatch;
 mod federation;
 mod ingress;
 mod leases;
+mod presence;
 mod queues;
 mod routing;
 mod sessions;
@@ -62,7 +63,8 @@ mod views;
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, Behaviour, Event, Reply, SessionId};
+use isthmus_model::presence::Arrival;
+use isthmus_model::{Batch, Behaviour, Event, IdMap, Reply, SessionId};
 
 use self::cleanup::Cleanup;
 use self::clients::ClientSessions;
@@ -105,6 +107,8 @@ pub struct Dispatcher {
     clients: ClientSessions,
     transactions: Transactions,
     cleanup: Cleanup,
+    /// Network clients whose disconnect is not reported yet.
+    presence: IdMap<SessionId, Arrival>,
 }
 
 impl Dispatcher {
@@ -125,9 +129,11 @@ impl Dispatcher {
             clients: ClientSessions::recovered(ledger.clients()),
             transactions: Transactions::recover(ledger, options.transaction_bytes_max),
             cleanup: Cleanup::default(),
+            presence: IdMap::default(),
         };
         dispatcher.topology_editor().recover(ledger);
         dispatcher.finish_deletions(ledger);
+        dispatcher.report_reset(ledger);
         dispatcher
     }
 
@@ -178,6 +184,7 @@ impl Dispatcher {
         self.turn.virtual_topic_queues =
             ledger.settings().is_enabled(Behaviour::VirtualTopicQueues);
         self.turn.link_diversion = ledger.settings().is_enabled(Behaviour::LinkDiversion);
+        self.turn.drops_offline_qos0 = self.turn.options.drops_offline_qos0(ledger);
         self.catalog.follow_flags(ledger);
         self.routing.begin_stamps(&self.turn, ledger);
         for effect in self.turn.proposals.commit() {

@@ -86,10 +86,10 @@ impl Exchange {
                 .get("alternate-exchange")
                 .and_then(|value| value.as_str())
                 .map(Arc::from),
+            is_own: &*def.name == isthmus_model::presence::EXCHANGE,
             def: Arc::new(def),
             outbound: Bindings::default(),
             inbound: Bindings::default(),
-            is_own: false,
             routes,
         }
     }

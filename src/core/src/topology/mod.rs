@@ -41,6 +41,7 @@ mod values;
 mod vhost;
 mod virtual_topics;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::shards::ShardRoutes;
@@ -178,6 +179,7 @@ impl Removed {
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
     vhosts: HashTrieMapSync<Arc<str>, VirtualHost>,
+    vhost_names: Arc<BTreeSet<Arc<str>>>,
     /// Grows with every change, and with some attempts that change nothing.
     revision: u64,
     has_had_filters: bool,
@@ -197,6 +199,7 @@ impl Topology {
         }
         let vhost = VirtualHost::new(name);
         self.revision += 1;
+        Arc::make_mut(&mut self.vhost_names).insert(vhost.name.clone());
         self.vhosts.insert_mut(vhost.name.clone(), vhost);
         Declared::New
     }
@@ -205,6 +208,7 @@ impl Topology {
     /// names.
     pub fn delete_vhost(&mut self, name: &str) -> Result<Vec<QueueEntry>, TopologyError> {
         let queues: Vec<QueueEntry> = self.vhost(name)?.queues().into_iter().cloned().collect();
+        Arc::make_mut(&mut self.vhost_names).remove(name);
         self.vhosts.remove_mut(name);
         self.revision += 1;
         Ok(queues)
@@ -217,9 +221,12 @@ impl Topology {
 
     /// The names of the virtual hosts, in order.
     pub fn vhosts(&self) -> Vec<&Arc<str>> {
-        let mut names: Vec<&Arc<str>> = self.vhosts.keys().collect();
-        names.sort_unstable();
-        names
+        self.vhost_names.iter().collect()
+    }
+
+    /// The same as a snapshot that keeps nothing else alive.
+    pub fn vhost_names(&self) -> &Arc<BTreeSet<Arc<str>>> {
+        &self.vhost_names
     }
 
     /// The topology's own copy of the name of a virtual host, if there is such a one.

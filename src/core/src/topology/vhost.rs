@@ -439,7 +439,9 @@ impl VirtualHost {
         message: &mut Message<'_>,
         out: &mut Vec<QueueId>,
     ) {
-        let Ok(start) = self.exchange(exchange) else { return };
+        let Some(start) = self.exchanges.get(exchange).filter(|start| !start.is_own) else {
+            return;
+        };
         let mut reached = Reached::new(out);
         start.reach(message, &mut reached);
         for name in std::mem::take(&mut reached.exchanges) {

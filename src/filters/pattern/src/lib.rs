@@ -5,6 +5,7 @@
 //! such as `^(?!amq\.).*`, need backtracking, which can take for ever; so its steps are limited.
 
 mod coverage;
+mod literals;
 mod names;
 
 use std::ops::Range;
@@ -15,6 +16,7 @@ use regex::{Regex, RegexBuilder};
 use thiserror::Error;
 
 pub use self::coverage::NameSet;
+pub use self::literals::Literals;
 pub use self::names::Names;
 
 /// The largest compiled pattern in bytes, so that a mistake in a pattern cannot exhaust the memory.

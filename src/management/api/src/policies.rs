@@ -68,7 +68,7 @@ pub struct Parameter {
     pub value: Value,
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct GlobalParameter {
     pub name: String,
     pub value: Value,

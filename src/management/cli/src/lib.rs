@@ -12,6 +12,7 @@ mod data_streams;
 mod definitions;
 mod delivery_streams;
 mod demo;
+mod devices;
 mod encryption;
 mod federation;
 mod iam;
@@ -134,6 +135,8 @@ pub enum ManageCommand {
     Transactions(transactions::TransactionsArgs),
     /// List, add, import and delete users
     Users(users::UsersArgs),
+    /// Block and unblock devices that have client certificates
+    Devices(devices::DevicesArgs),
     /// List, create and revoke access keys, which AWS SDKs use to sign requests
     AccessKeys(keys::AccessKeysArgs),
     /// List and change IAM policies of users, and roles
@@ -247,6 +250,7 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::Scheduled(args) => scheduled::run(&to(&args.target)?, args),
         ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),
         ManageCommand::Users(args) => users::run(&to(&args.target)?, args),
+        ManageCommand::Devices(args) => devices::run(&to(&args.target)?, args),
         ManageCommand::AccessKeys(args) => keys::access_keys(&to(&args.target)?, args),
         ManageCommand::Iam(args) => iam::run(&to(&args.target)?, args),
         ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),

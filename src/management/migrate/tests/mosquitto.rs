@@ -114,8 +114,19 @@ fn users_of_one_listener_gain_nothing_at_another() {
         defined(&plan, "users").iter().map(|u| json!([u["name"], u["loopback_only"]])).collect();
     assert_eq!(users, [json!(["device", false]), json!(["root", true])]);
     assert_eq!(topics(&plan, "device")["write"], "");
-    assert_eq!(topics(&plan, "device")["read"], r"^(?=(?:[^.#]*\.b$))(?:a(?:\.|$))");
+    assert_eq!(topics(&plan, "device")["read"], r"^(?=(?:(?:[^.#$][^.#]*)?\.b$))(?:a(?:\.|$))");
     assert_eq!(setting(&plan, "listeners.anonymous_users"), Value::Null);
+}
+
+#[test]
+fn device_logins_dollar_topics_and_offline_qos_0_are_planned() {
+    let config = "queue_qos0_messages true\nlistener 8883\ncertfile c\nkeyfile k\ncafile ca\n\
+                  require_certificate true\nuse_identity_as_username true\nacl_file acl\n";
+    let plan = plan(config, &[("acl", "user d\ntopic read #\npattern write $aws/%u")]);
+    assert_eq!(setting(&plan, "mqtt.queue_qos0_messages"), true);
+    assert_eq!(setting(&plan, "mqtt.prefer_certificate"), true);
+    assert_eq!(topics(&plan, "d")["write"], r"^(?:\$aws\.d$)");
+    assert_eq!(topics(&plan, "d")["read"], "^(?:[^$])");
 }
 
 #[test]

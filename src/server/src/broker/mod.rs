@@ -170,6 +170,7 @@ impl Broker {
             return Next::END;
         }
         let stream_names = self.broker.settings().borrow().is_enabled(Behaviour::StreamArguments);
+        let vhosts = self.broker.vhost_names();
         let open_session = Arc::clone(&protocol.open_session);
         let cluster_name = self.cluster_name();
         let session = move |id, now| {
@@ -184,6 +185,7 @@ impl Broker {
                 has_certificate,
                 allows_anonymous,
                 stream_names,
+                vhosts: &vhosts,
                 handshake_timeout,
                 subprotocol,
                 refer_to: elsewhere,

@@ -149,6 +149,7 @@ pub(super) fn start(
         cron_zone: config.openwire.cron_time_zone,
         name_seed,
         own_exchange: Some(SYSTEM_EXCHANGE),
+        queues_offline_qos0: config.mqtt.queue_qos0_messages,
         on_log_failure: Box::new(|error| end_process(&error)),
         threads: Threads::real(),
     };

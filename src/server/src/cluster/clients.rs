@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{Role, RoleState};
 use isthmus_broker::cluster::peer::{BoxedStream, ClientHeader, Dialer, MemberId, PeerStream};
-use isthmus_broker::{Broker, CertificateIdentity, Peer, Stream, TlsPeer};
+use isthmus_broker::{Broker, CertificateIdentity, Peer, Stream, Template, TlsPeer};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::sync::watch;
@@ -362,6 +362,9 @@ struct Certificate {
     issuer_key: String,
     #[serde(default)]
     serial: String,
+    /// The template's user, or empty for a CA without one; `None` if that is not established.
+    #[serde(default)]
+    template: Option<String>,
 }
 
 impl From<CertificateIdentity> for Certificate {
@@ -377,6 +380,11 @@ impl From<CertificateIdentity> for Certificate {
             issuer: identity.issuer,
             issuer_key: identity.issuer_key,
             serial: identity.serial,
+            template: match identity.template {
+                Template::Unknown => None,
+                Template::None => Some(String::new()),
+                Template::User(user) => Some(user.to_string()),
+            },
         }
     }
 }
@@ -394,6 +402,11 @@ impl From<Certificate> for CertificateIdentity {
             issuer: sent.issuer,
             issuer_key: sent.issuer_key,
             serial: sent.serial,
+            template: match sent.template.as_deref() {
+                None => Template::Unknown,
+                Some("") => Template::None,
+                Some(user) => Template::User(user.into()),
+            },
         }
     }
 }

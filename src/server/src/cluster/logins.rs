@@ -50,6 +50,10 @@ impl Logins {
 }
 
 impl Authenticate for Logins {
+    fn is_blocked(&self, peer: &Peer) -> bool {
+        self.backends.is_blocked(peer)
+    }
+
     fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
         let drain =
             self.leadership.get().map_or(Drain::Off, |known| known.role_state.borrow().drain);

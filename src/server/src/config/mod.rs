@@ -33,6 +33,7 @@ mod sources;
 mod sql;
 mod stream;
 mod structured;
+mod templates;
 mod tls;
 mod traces;
 mod value;
@@ -66,6 +67,7 @@ pub(crate) use outgoing::OutgoingError;
 pub(crate) use sources::{Origin, Problem, Sources};
 pub(crate) use sql::Sql;
 pub(crate) use stream::StreamProtocol;
+pub(crate) use templates::CertificateTemplates;
 pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
 pub(crate) use traces::Traces;
 use value::{Setting, Value, read_word};
@@ -217,6 +219,14 @@ settings! {
         /// EXTERNAL): "common_name", "distinguished_name" (in RFC 4514 format), "dns_name", "email"
         /// or "uri" (the first of the certificate's alternative names).
         certificate_user: CertificateUser = "common_name";
+        /// Permission templates for devices, as { USER = "ca.pem" } (one path or a list): every
+        /// certificate of those CAs gets the permissions and limits of USER, with its own name as
+        /// {username}. The word "proxy" stands for listeners.proxy_certificates. See
+        /// docs/guides/devices.md.
+        certificate_templates: CertificateTemplates = {};
+        /// Whether such a device may use a client ID other than its name. It can then lock out a
+        /// device that has no session, by taking its ID.
+        any_device_client_id: bool = false;
         /// The authentication backends. A login tries them in this order until one accepts it; that
         /// one also decides what the user may do: "internal" (its own users), "oauth2"
         /// ([auth.oauth2]), "ldap" ([auth.ldap]), "http" ([auth.http]).
@@ -479,6 +489,7 @@ impl Config {
             .chain(self.cluster.check())
             .chain(self.bridges.check())
             .chain(self.mesh.check(&self.bridges))
+            .chain(self.auth.certificate_templates.check(self))
             .chain(self.encryption.check())
         {
             report(key, message);

@@ -23,6 +23,9 @@ settings! {
         /// Mosquitto does: a subscription to # then gets what its user may read. See
         /// docs/reference/mqtt.md.
         authorize_deliveries: bool = false;
+        /// Ignore the password of a client that has a certificate, as Mosquitto's
+        /// use_identity_as_username does. A user name without a password is always ignored.
+        prefer_certificate: bool = false;
         /// The largest packet.
         packet_bytes_max: ByteSize = "16 MiB", range("1 KiB"..="16 MiB");
         /// The highest topic alias that clients may use.
@@ -53,6 +56,9 @@ settings! {
         /// new ones with the reason code 0x97 (Quota exceeded); with 3.1.1 it closes the
         /// publisher's connection.
         queue_overflow: QueueOverflow = "drop-head";
+        /// Whether the QoS 1 and 2 subscriptions of offline clients also collect QoS 0 messages.
+        /// They always do while the behaviour flag mqtt-offline-qos0 is disabled.
+        queue_qos0_messages: bool = false;
         /// The maximum number of messages in a connected client's queue for QoS 0. Beyond its
         /// limits, the oldest messages are dropped.
         qos0_messages_max: u32 = 10000, range(1..=10_000_000);

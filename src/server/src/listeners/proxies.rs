@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_broker::{Peer, Refusal, RefusalKind, RefusalLog, TlsPeer};
+use isthmus_broker::{Peer, Refusal, RefusalKind, RefusalLog, Template, TlsPeer};
 use isthmus_front::proxy::{Header, Source};
 use isthmus_front::proxy_tls::{ProxyCertificate, ProxyTls};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -23,6 +23,8 @@ pub(crate) struct Proxies(Arc<Trusted>);
 #[derive(Debug)]
 struct Trusted {
     listeners: Listeners,
+    /// Of the certificates that they report.
+    template: Template,
     /// How long a header may take.
     timeout: Duration,
 }
@@ -31,7 +33,11 @@ impl Proxies {
     /// As configured.
     pub(crate) fn new(config: &Config) -> Proxies {
         let listeners = config.listeners.clone();
-        Proxies(Arc::new(Trusted { listeners, timeout: config.limits.handshake_timeout.0 }))
+        Proxies(Arc::new(Trusted {
+            listeners,
+            template: config.auth.certificate_templates.of_proxies(),
+            timeout: config.limits.handshake_timeout.0,
+        }))
     }
 
     /// The client of a connection from `address` to the listener called `name`. If that
@@ -54,7 +60,7 @@ impl Proxies {
         let mut header = Header::default();
         let error = match tokio::time::timeout(self.0.timeout, read(stream, &mut header)).await {
             Ok(Ok(Source::Client(client))) if trusts_certificates => {
-                return tls_client(name, client, &header, refusals);
+                return tls_client(name, client, &header, &self.0.template, refusals);
             }
             Ok(Ok(Source::Client(client))) => return Some(Peer::plain(client)),
             Ok(Ok(Source::Proxy)) => return Some(Peer::plain(address)),
@@ -82,6 +88,7 @@ fn tls_client(
     listener: &str,
     address: SocketAddr,
     header: &Header,
+    template: &Template,
     refusals: &RefusalLog,
 ) -> Option<Peer> {
     let refuse = |client: Option<&str>, reason: &str| {
@@ -106,7 +113,9 @@ fn tls_client(
         Some(ProxyCertificate { common_name: "", .. }) => {
             return refuse(None, "the proxy sent no common name for the client certificate");
         }
-        Some(ProxyCertificate { common_name, .. }) => Some(tls::proxy_identity(common_name)),
+        Some(ProxyCertificate { common_name, .. }) => {
+            Some(tls::proxy_identity(common_name, template.clone()))
+        }
     };
     let (version, cipher) = (version.to_owned(), cipher.to_owned());
     let tls = TlsPeer { version, cipher, server_name: None, certificate };

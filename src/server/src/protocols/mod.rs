@@ -13,6 +13,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -125,6 +126,8 @@ pub(crate) struct NewClient<'a> {
     pub(crate) allows_anonymous: bool,
     /// Whether names may ask for a stream's replay: `Behaviour::StreamArguments` as it connects.
     pub(crate) stream_names: bool,
+    /// The virtual hosts as it connects.
+    pub(crate) vhosts: &'a Arc<BTreeSet<Arc<str>>>,
     /// What is left of `limits.handshake_timeout` for its login.
     pub(crate) handshake_timeout: Duration,
     /// The WebSocket subprotocol that was agreed on.

@@ -21,8 +21,8 @@ use isthmus_mqtt::{MqttEncoding, MqttSession, OwnConfig, SessionConfig};
 use super::{ListenerPair, NewClient, Protocol};
 use crate::config::{Config, Nodes};
 
-/// The exchange of each virtual host by which the broker tells MQTT clients of itself: that of all
-/// topics that begin with `$`.
+/// The exchange of each virtual host by which the broker tells MQTT clients of itself: that of the
+/// `$SYS` topics.
 pub(crate) const SYSTEM_EXCHANGE: &str = "amq.mqtt.system";
 
 /// Its listeners.
@@ -59,7 +59,10 @@ pub(super) const ROW: Protocol = Protocol {
                     name_secret: client.name_secret,
                     replays: client.stream_names,
                 };
-                Box::new(MqttSession::sharing(Arc::clone(&shared), own, now))
+                Box::new(
+                    MqttSession::sharing(Arc::clone(&shared), own, now)
+                        .with_vhosts(Arc::clone(client.vhosts)),
+                )
             }
         })
     },
@@ -108,6 +111,7 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         vhost: config.vhost_or_default(&settings.vhost).into(),
         exchange: settings.exchange.as_str().into(),
         system_exchange: SYSTEM_EXCHANGE.into(),
+        prefers_certificate: settings.prefer_certificate,
         packet_bytes_max: u32_of(bytes_max),
         connect_bytes_max: u32_of(settings.connect_bytes_max.0.min(bytes_max)),
         keep_alive_s_max: u16::try_from(settings.keep_alive_max.0.as_secs()).unwrap_or(u16::MAX),

@@ -31,7 +31,7 @@ pub(crate) struct TlsError {
 }
 
 impl TlsError {
-    fn new(key: &'static str, path: &Path, what: impl Display) -> Self {
+    pub(super) fn new(key: &'static str, path: &Path, what: impl Display) -> Self {
         Self { key, path: path.display().to_string(), what: format!("{what}") }
     }
 }
@@ -155,7 +155,10 @@ fn client_verifier(
     })
 }
 
-fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn certificates(
+    key: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read = CertificateDer::pem_file_iter(path)
         .and_then(|certificates| certificates.collect::<Result<Vec<_>, _>>())
         .map_err(|e| unreadable(key, path, &e))?;

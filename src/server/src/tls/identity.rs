@@ -1,6 +1,6 @@
 //! The identity in a client's certificate.
 
-use isthmus_broker::{CertificateIdentity, TlsPeer};
+use isthmus_broker::{CertificateIdentity, Template, TlsPeer};
 use rustls::ServerConnection;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Extension};
 
@@ -53,10 +53,11 @@ fn of_certificate(der: &[u8]) -> Option<CertificateIdentity> {
 }
 
 /// The identity of a client whose certificate a proxy has verified.
-pub(crate) fn proxy_identity(common_name: &str) -> CertificateIdentity {
+pub(crate) fn proxy_identity(common_name: &str, template: Template) -> CertificateIdentity {
     CertificateIdentity {
         subject: name::of_common_name(common_name),
         common_name: Some(common_name.to_owned()),
+        template,
         ..CertificateIdentity::default()
     }
 }

@@ -19,6 +19,7 @@ mod reload;
 mod resolver;
 mod revocation;
 mod sessions;
+mod templates;
 mod verifier;
 
 use std::collections::HashMap;
@@ -48,6 +49,7 @@ use self::hello::Hello;
 use self::resolver::BySni;
 use self::revocation::Revocations;
 use self::sessions::SessionCache;
+use self::templates::Templates;
 use crate::aws::AWS;
 use crate::config::{ANY, ByteSize, Config, HTTP, Listeners};
 use crate::protocols::MQTT;
@@ -75,6 +77,8 @@ struct Current {
     /// `None` if clients are not asked for certificates.
     revocations: Option<Arc<Revocations>>,
     dates: Vec<Dated>,
+    /// `None` without permission templates.
+    templates: Option<Templates>,
 }
 
 impl Current {
@@ -98,6 +102,7 @@ impl Current {
         Ok(Current {
             configs: configs.into_iter().map(finish).collect(),
             resolver,
+            templates: Templates::load(config)?,
             revocations,
             dates,
         })
@@ -133,7 +138,9 @@ impl Tls {
     /// [`TlsError`], naming the file and what is wrong with it.
     pub(crate) fn load(config: &Config) -> Result<Self, TlsError> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
-        let files = Arc::new(Files::watch(config.tls.files()));
+        let files = Arc::new(Files::watch(
+            config.tls.files().chain(config.auth.certificate_templates.files()),
+        ));
         Ok(Self {
             current: Arc::new(ArcSwap::from_pointee(Current::load(config)?)),
             signatures: Arc::new(Semaphore::new((cores / CORES_PER_SIGNATURE).max(1))),
@@ -207,7 +214,10 @@ impl Tls {
         let connection = stream.get_ref().1;
         let server_name =
             connection.server_name().filter(|name| used.resolver.valid_for(name).is_some());
-        let peer = identity::of_connection(connection, server_name);
+        let mut peer = identity::of_connection(connection, server_name);
+        if let (Some(certificate), Some(templates)) = (&mut peer.certificate, &used.templates) {
+            certificate.template = templates.of(connection.peer_certificates().unwrap_or_default());
+        }
         if let Some(certificate) = &peer.certificate
             && self.has_revoked_since(&used, certificate)
         {

@@ -50,6 +50,7 @@ impl ClientManager<'_> {
         let client = self.clients.persistent.get(&key);
         if client.is_some_and(|client| client.held.contains(&queue)) {
             self.clients.change_client(self.turn, &key, ClientChange::Released(queue));
+            self.clients.resumed_queues.remove(&queue);
             self.queue_released(queue);
         }
         Ok(())

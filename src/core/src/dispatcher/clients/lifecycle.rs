@@ -204,6 +204,7 @@ impl ClientManager<'_> {
         let notes = match before.filter(|client| !open.clean && client.expiry_ms > 0) {
             Some(client) => {
                 self.publish_overtaken_will(&key, &client);
+                self.clients.resumed_queues.extend(client.held.iter().copied());
                 Some(client.notes.clone())
             }
             None => {

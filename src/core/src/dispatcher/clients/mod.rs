@@ -12,9 +12,10 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use isthmus_model::{QueueId, SessionId, Time};
+use isthmus_model::internal::Internal;
+use isthmus_model::{IdSet, QueueId, SessionId, Time};
 
-use super::queues::Queues;
+use super::queues::{Queue, Queues};
 use super::routing::Routing;
 use super::sessions::Sessions;
 use super::stats::Stats;
@@ -48,6 +49,8 @@ pub(crate) struct ClientSessions {
     open: BTreeMap<ClientKey, SessionId>,
     /// The connection ids that clients gave for open sessions ([`IfOpen::TakeOverSame`]).
     connection_ids: BTreeMap<ClientKey, Arc<str>>,
+    /// The queues of resumed sessions. A client is online before its consumers are attached.
+    resumed_queues: IdSet<QueueId>,
     /// When a closed session ends or its will is due, in log time.
     due: BTreeSet<(Time, ClientKey)>,
     /// The time of each session in `due`.
@@ -80,8 +83,18 @@ impl ClientSessions {
         self.persistent.is_held(queue)
     }
 
+    /// Whether a queue holds the subscriptions of MQTT clients that are offline.
+    #[inline]
+    pub(crate) fn is_offline_mqtt(&self, queue: &Queue) -> bool {
+        queue.consumers.is_empty()
+            && Internal::of_name(&queue.def.name).is_some_and(Internal::is_mqtt)
+            && self.is_held(queue.id)
+            && !self.resumed_queues.contains(&queue.id)
+    }
+
     /// A queue is deleted: no session holds it any more.
     pub(crate) fn forget_queue(&mut self, queue: QueueId) {
+        self.resumed_queues.remove(&queue);
         self.persistent.forget_queue(queue);
     }
 
@@ -102,6 +115,9 @@ impl ClientSessions {
 
     /// The session is open on no connection any more.
     fn close(&mut self, key: &ClientKey) {
+        for queue in self.persistent.get(key).into_iter().flat_map(|client| &client.held) {
+            self.resumed_queues.remove(queue);
+        }
         self.open.remove(key);
         self.connection_ids.remove(key);
     }

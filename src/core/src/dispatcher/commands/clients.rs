@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::presence::Disconnect;
 use isthmus_model::{
     CloseReason, CommandError, Event, Note, NotesOf, OpenSession, Reply, SessionId, Token,
     TransactionId,
@@ -27,6 +28,8 @@ impl Dispatcher {
                 } else {
                     self.sessions.answer_since(&mut self.turn, mark, id, token, Ok(reply));
                 }
+                // Last, so that the client does not wait for the event to be stored.
+                self.report_client_id(ledger, id);
             }
             Err(error) => self.sessions.answer(&mut self.turn, id, token, Err(error)),
         }
@@ -59,6 +62,7 @@ impl Dispatcher {
         let holder = self.clients.connection_of(&key);
         if let Some(holder) = holder {
             self.clients.check_takeover(&key, &open.if_open)?;
+            self.report_disconnect(ledger, holder, Disconnect::Broker(CloseReason::TakenOver));
             self.sessions.tell(holder, Event::Closed(CloseReason::TakenOver));
             self.replace_session(ledger, holder);
         }
@@ -93,6 +97,7 @@ impl Dispatcher {
         }
         if is_last {
             self.sessions.answer(&mut self.turn, id, token, Ok(Reply::Ok));
+            self.report_disconnect(ledger, id, Disconnect::Normal);
             return self.leave(ledger, id, options);
         }
         let mark = self.turn.proposals.mark();
@@ -113,6 +118,7 @@ impl Dispatcher {
     ) {
         let holder = self.clients.connection_of(key);
         if let Some(holder) = holder {
+            self.report_disconnect(ledger, holder, Disconnect::Broker(CloseReason::Forced));
             self.sessions.tell(holder, Event::Closed(CloseReason::Forced));
             self.replace_session(ledger, holder);
         }

@@ -100,8 +100,6 @@ impl Dispatcher {
                 true
             }
             Command::Manage { op: ManageOp::Jobs { .. }, .. } => true,
-            // Its copies lie behind what its session has published.
-            Command::Recall(_) => true,
             Command::Stream(command) => {
                 matches!(command.op, StreamOp::Describe | StreamOp::History)
             }

@@ -102,6 +102,9 @@ impl DeadLetters<'_> {
             if excess == 0 || !self.queues.may_discard(self.turn, id) {
                 return;
             }
+            if self.evict_qos0(id, if moves { 1 } else { excess }) {
+                continue;
+            }
             let reason = DeathReason::MaxLength;
             if self.drop_from_front(ledger, id, u8::MAX, excess, reason, moves).is_none() {
                 return;

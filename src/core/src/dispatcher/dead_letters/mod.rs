@@ -12,6 +12,7 @@ mod held;
 mod jms;
 mod linked;
 mod named;
+mod qos0;
 
 use isthmus_model::DeathReason;
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Annotations, Batch, QueueId, advisory};
+use isthmus_model::{Annotations, Batch, DiscardReason, QueueId, advisory};
 
 use super::Ingress;
 use super::publish::RoutedBatch;
@@ -38,7 +38,14 @@ impl Ingress<'_> {
         self.apply_own(ledger, batch, routed);
     }
 
-    fn announce_in(&mut self, ledger: &Ledger, vhost: &str, exchange: &str, news: &Arc<Batch>) {
+    /// Routes the broker's own messages through one of its exchanges.
+    pub(crate) fn announce_in(
+        &mut self,
+        ledger: &Ledger,
+        vhost: &str,
+        exchange: &str,
+        news: &Arc<Batch>,
+    ) {
         let mut routed = RoutedBatch::repeated(None);
         for (at, record) in news.records.iter().enumerate() {
             let mut routes = self.routing.take_buffer();
@@ -51,11 +58,13 @@ impl Ingress<'_> {
                 .is_ok()
             {
                 for queue in &routes {
+                    self.catalog.ensure_policies(self.turn, self.queues, *queue);
                     self.enqueue(*queue, news, at as u32, 1, &mut routed);
                 }
             }
             self.routing.return_buffer(routes);
         }
+        self.stats.count_discards(DiscardReason::Refused, routed.exceptions.len() as u64);
         self.apply_own(ledger, news, routed);
     }
 }

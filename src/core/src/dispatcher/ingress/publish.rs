@@ -30,6 +30,8 @@ pub(crate) struct RoutedBatch {
     pub(crate) exceptions: Vec<PublishException>,
     /// Whether a duplicate was dropped.
     has_duplicates: bool,
+    /// Whether recalled messages of one of its queues wait for a commit.
+    follows_recall: bool,
     /// What the broker writes beside the messages.
     annotations: Option<Arc<Annotations>>,
     /// Facts about what exchanges retain.
@@ -127,9 +129,9 @@ impl Ingress<'_> {
     ) -> Vec<PublishException> {
         self.log_batch(batch, &mut routed);
         self.sessions.follow_facts_since(self.turn, mark, session);
-        if routed.has_duplicates {
+        if routed.has_duplicates || routed.follows_recall {
             // The original may still be on its way through the log. Its duplicate is safe only when
-            // the original is.
+            // the original is. Recalled messages must not be overtaken either.
             self.sessions.follow_newest_entry(self.turn, session);
         }
         for effect in routed.effects {
@@ -154,7 +156,7 @@ impl Ingress<'_> {
         routed.effects
     }
 
-    /// Completes a batch of the broker's own transient messages. Some queues store even those.
+    /// Completes a batch of the broker's own messages.
     pub(super) fn apply_own(
         &mut self,
         ledger: &Ledger,
@@ -166,6 +168,12 @@ impl Ingress<'_> {
             match effect {
                 QueueEffect::Ready { .. } | QueueEffect::Hide { .. } => {
                     self.turn.proposals.after_next(effect);
+                }
+                QueueEffect::EnqueueVolatile { queue, .. } => {
+                    let recalled = self.routing.recalls.entry_of(queue);
+                    if let Some(effect) = self.turn.proposals.after(recalled, effect) {
+                        self.queues.apply(ledger, effect);
+                    }
                 }
                 _ => self.queues.apply(ledger, effect),
             }
@@ -338,6 +346,10 @@ impl Ingress<'_> {
         match route.refusal {
             Some(refusal) => routed.refuse(batch, record, len, refusal),
             None => {
+                if !self.routing.recalls.is_empty() {
+                    routed.follows_recall |=
+                        self.routing.note_published(self.turn, self.queues, queues, batch, record);
+                }
                 let forwarded = batch.marks.of(record).filter(|_| self.routing.logs_stamps());
                 for queue in queues {
                     routed.mark = route.marks.of(*queue).or(forwarded).cloned();
@@ -451,6 +463,12 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
+        if self.turn.drops_offline_qos0
+            && self.clients.is_offline_mqtt(queue)
+            && !batch.records[record as usize].flags.has(RecordFlags::DURABLE)
+        {
+            return self.stats.count_discards(DiscardReason::Offline, len.into());
+        }
         let has_waited = || matches!(batch.marks.relay(), Some(Relay::MeshQueue(_)));
         let delay_ms = queue.delay_ms().filter(|_| self.turn.sqs_queue_settings && !has_waited());
         let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));

@@ -10,6 +10,7 @@ use isthmus_model::{
 use super::Ingress;
 use super::publish::RoutedBatch;
 use crate::Ledger;
+use crate::dispatcher::routing::RecallTicket;
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::retained::{Cursor, Pattern, RetainedMessage};
 use crate::topology::{TopologyError, WORDS_MAX};
@@ -35,6 +36,7 @@ pub(crate) struct RecallProgress {
     count: u64,
     /// Whether it has waited for room in the queue. Then it no longer holds up its session.
     has_waited: bool,
+    ticket: Option<RecallTicket>,
 }
 
 impl RecallProgress {
@@ -47,6 +49,7 @@ impl RecallProgress {
             cursor: Cursor::default(),
             count: 0,
             has_waited: false,
+            ticket: None,
         }
     }
 }
@@ -123,16 +126,19 @@ impl Ingress<'_> {
             return Err(TopologyError::TooManyWords { words }.into());
         }
         let (queue, _) = self.catalog.usable_queue(self.sessions, session, &recall.queue)?;
+        let RecallProgress { pattern, cursor, ticket, .. } = recall;
+        let ticket = &*ticket.get_or_insert_with(|| self.routing.recalls.begin(queue));
         let room = self.queues.get(queue).map_or(0, |queue| queue.room_to_recall());
         if self.turn.is_budget_spent() || room == 0 {
             return Ok(queue);
         }
         let len_max = usize::try_from(room).unwrap_or(usize::MAX).min(RECALLED_MAX);
         let (now, mut found, mut bytes) = (self.turn.clock.log, Vec::new(), 0);
-        let RecallProgress { pattern, cursor, .. } = recall;
         let (messages, place) = self.routing.retained_of(self.turn, &vhost, &def.name);
         messages.search(place, pattern, cursor, WORK_MAX, |message| {
-            if message.expires_at() > now {
+            let key = message.batch.routing_key(&message.batch.records[0]);
+            if message.expires_at() > now && !self.routing.recalls.is_superseded(queue, ticket, key)
+            {
                 bytes += message.batch.chunk.len();
                 found.push(message.clone());
             }
@@ -146,6 +152,7 @@ impl Ingress<'_> {
         }
         for alike in found.chunk_by(is_alike) {
             recall.count += self.put_recalled(ledger, session, queue, alike);
+            self.routing.recalls.note_copies(self.turn, queue);
         }
         Ok(queue)
     }

@@ -153,6 +153,8 @@ pub(crate) struct RareState {
     pub(super) idle: Option<Idle>,
     /// Recalls of retained messages that wait for room, with their sessions, in order.
     pub(crate) recalls: VecDeque<(SessionId, Box<RecallProgress>)>,
+    /// In a full MQTT queue: where the search for QoS 0 messages continues.
+    pub(crate) qos0_from: Sequence,
     /// What was set on it, if anything was.
     pub(crate) attributes: Option<Arc<Table>>,
     /// If messages are taken from it by leases, or hidden in it.

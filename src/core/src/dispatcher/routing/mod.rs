@@ -9,6 +9,7 @@ mod dedup;
 mod forwarding;
 mod marks;
 mod moves;
+mod recalls;
 mod relayed;
 mod retained;
 mod route;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use isthmus_model::{QueueId, Stamp, Time};
 
 use self::dedup::DedupWindows;
+use self::recalls::Recalls;
 use self::retained::RetainedView;
 use super::queues::Queues;
 use super::stats::Stats;
@@ -29,12 +31,14 @@ use crate::retained::Retained;
 
 pub(crate) use self::admission::{Admission, Checks, add_placement};
 pub(crate) use self::moves::{Origin, Targets};
+pub(crate) use self::recalls::RecallTicket;
 pub(crate) use self::route::{Route, headers_of};
 
 /// Deduplication windows and retained messages.
 pub(crate) struct Routing {
     windows: DedupWindows,
     retained: RetainedView,
+    pub(crate) recalls: Recalls,
     /// The latest announcement of each key, for all virtual hosts.
     announced: Retained,
     /// The latest stamp; `None` until the log can hold stamps.
@@ -58,6 +62,7 @@ impl Routing {
         Routing {
             windows: DedupWindows::recover(ledger),
             retained: RetainedView::recover(ledger),
+            recalls: Recalls::default(),
             announced: Retained::default(),
             last_stamp: options.first_stamp(ledger, ledger.term()),
             buffer: Vec::new(),

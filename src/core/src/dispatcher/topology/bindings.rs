@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use isthmus_model::binding::MARK;
 use isthmus_model::{
-    BindingDef, CommandError, Destination, ExchangeKind, Reply, SessionId, TopologyChange,
+    BindingDef, CommandError, Destination, ExchangeDef, ExchangeKind, Reply, SessionId, Table,
+    TopologyChange, presence,
 };
 
 use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
@@ -107,6 +108,9 @@ impl Declarations<'_> {
     ) -> Result<Reply, CommandError> {
         check_nesting(&def.arguments)?;
         self.check_destination(id, &def)?;
+        if &*def.source == presence::EXCHANGE {
+            self.declare_presence_exchange(ledger, vhost)?;
+        }
         self.check_rule(ledger, vhost, &def)?;
         let declared = self.catalog.topology.bind(vhost, &def)?;
         self.topology_editor().replace_binding_by_name(vhost, &def);
@@ -116,6 +120,29 @@ impl Declarations<'_> {
             self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
         }
         Ok(Reply::Ok)
+    }
+
+    /// It is in the log, so that bindings of durable queues survive a failover.
+    fn declare_presence_exchange(
+        &mut self,
+        ledger: &Ledger,
+        vhost: &Arc<str>,
+    ) -> Result<(), CommandError> {
+        check_format(ledger, crate::FORMAT_5, "subscriptions to presence events")?;
+        let def = ExchangeDef {
+            name: presence::EXCHANGE.into(),
+            kind: ExchangeKind::Topic,
+            durable: true,
+            auto_delete: false,
+            internal: true,
+            delayed: false,
+            arguments: Table::default(),
+        };
+        if self.catalog.topology.declare_system_exchange(vhost, def.clone())? == Declared::New {
+            let vhost = Arc::clone(vhost);
+            self.turn.proposals.add(Fact::DeclareExchange { vhost, def }, DECLARATION_BYTES);
+        }
+        Ok(())
     }
 
     /// Removes a binding, if it is there.

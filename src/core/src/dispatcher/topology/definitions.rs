@@ -108,7 +108,7 @@ impl DefinitionChange {
         }
         self.added.push(match fact {
             Fact::DeclareVhost(name) => Definition::Vhost(Arc::clone(name)),
-            Fact::DeclareExchange { vhost, def } => {
+            Fact::DeclareExchange { vhost, def } if !def.name.starts_with(RESERVED_PREFIX) => {
                 Definition::Exchange { vhost: Arc::clone(vhost), def: Arc::new(def.clone()) }
             }
             Fact::DeclareQueue { vhost, def, .. } if !is_own(def) => Definition::Queue {

@@ -66,6 +66,10 @@ impl Declarations<'_> {
             return Err(CommandError::Refused("shards are changed by stream commands".to_owned()));
         }
         let Some(value) = value else { return Ok(()) };
+        if key.blocked_device().is_some() {
+            // An older leader would admit the device.
+            check_format(ledger, crate::FORMAT_5, "blocked devices")?;
+        }
         check_nesting(value)?;
         match key.kind {
             SettingKind::Policy | SettingKind::OperatorPolicy => {

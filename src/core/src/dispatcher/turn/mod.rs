@@ -47,6 +47,8 @@ pub(crate) struct Turn {
     pub(crate) virtual_topic_queues: bool,
     /// Whether [`Behaviour::LinkDiversion`] is enabled.
     pub(crate) link_diversion: bool,
+    /// Whether offline MQTT sessions collect no QoS 0 messages.
+    pub(crate) drops_offline_qos0: bool,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
@@ -71,6 +73,7 @@ impl Turn {
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
             link_diversion: ledger.settings().is_enabled(Behaviour::LinkDiversion),
             virtual_topic_queues: ledger.settings().is_enabled(Behaviour::VirtualTopicQueues),
+            drops_offline_qos0: options.drops_offline_qos0(ledger),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
             epoch: 1,
@@ -183,4 +186,12 @@ pub struct DispatcherOptions {
     /// The topic exchange of each virtual host that the broker publishes its own announcements to
     /// ([`crate::Dispatcher::announce`]), if it publishes any.
     pub own_exchange: Option<&'static str>,
+    /// Whether offline MQTT sessions collect QoS 0 messages despite [`Behaviour::MqttOfflineQos0`].
+    pub queues_offline_qos0: bool,
+}
+
+impl DispatcherOptions {
+    pub(crate) fn drops_offline_qos0(&self, ledger: &Ledger) -> bool {
+        !self.queues_offline_qos0 && ledger.settings().is_enabled(Behaviour::MqttOfflineQos0)
+    }
 }

@@ -20,6 +20,13 @@ pub(super) struct Rule {
     pub(super) filter: String,
 }
 
+impl Rule {
+    /// Whether it is about the `$SYS` topics, which have their own exchange.
+    pub(super) fn is_system(&self) -> bool {
+        self.filter.split('/').next() == Some("$SYS")
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Acl {
     /// The `topic` lines before the first `user`.
@@ -133,10 +140,10 @@ pub(super) fn is_filter(text: &str) -> bool {
 }
 
 fn describe(rule: &Rule) -> (Outcome, String) {
-    let (outcome, detail) = match (rule.filter.starts_with('$'), rule.access) {
+    let (outcome, detail) = match (rule.is_system(), rule.access) {
         (true, Access::Write | Access::ReadWrite) => (
             Outcome::Changed,
-            "becomes a read permission at most: publishes to $ topics are dropped",
+            "becomes a read permission at most: publishes to $SYS topics are dropped",
         ),
         (true, _) => (Outcome::Same, "becomes part of the topic permission on amq.mqtt.system"),
         (false, _) => (Outcome::Same, "becomes part of the topic permission on amq.topic"),

@@ -118,8 +118,8 @@ fn plan_topic(entry: &Entry, name: &str, remote: &Remote, plan: &mut Plan) {
     if !is_filter(&local) || !is_filter(&far) || !["in", "out", "both"].contains(&&*direction) {
         return entry.say(Outcome::Manual, "is not imported: its filter or direction is invalid");
     }
-    if local.starts_with('$') {
-        return entry.say(Outcome::Unsupported, "local topics that begin with $ cannot be bridged");
+    if matches!(local.split('/').next(), Some("$SYS" | "$share" | "$replay" | "$presence")) {
+        return entry.say(Outcome::Unsupported, "the broker's reserved $ topics cannot be bridged");
     }
     let mut names = Vec::new();
     let mut define = |suffix: &str, mut value: Value, prefix: String| {

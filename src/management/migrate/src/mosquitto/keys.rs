@@ -64,7 +64,8 @@ const GROUPS: &[Group] = &[
     ),
     Group(
         Changed,
-        "Isthmus logs to standard error; see log.level and log.format",
+        "Isthmus logs to standard error; see log.level and log.format. To follow connects and \
+         disconnects, subscribe to $presence/#",
         "log_{dest,facility,timestamp,timestamp_format,type} connection_messages websockets_log_level",
     ),
     Group(Changed, "set this in the service manager or the container", "user pid_file"),
@@ -151,7 +152,7 @@ const GROUPS: &[Group] = &[
     Group(Unsupported, "keys must be PEM files", "tls_{engine,engine_kpass_sha1,keyform}"),
     Group(Unsupported, "topics cannot get a prefix by listener; use a virtual host", "mount_point"),
     Group(Unsupported, "serve these files with a web server", "http_dir"),
-    Group(Unsupported, "QoS 0 messages are not queued for offline clients", "queue_qos0_messages"),
+    Group(Changed, "is not imported; see mqtt.queue_qos0_messages", "queue_qos0_messages"),
     Group(
         Unsupported,
         "a message is never delivered above its publisher's QoS",

@@ -30,6 +30,16 @@ pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
     if let Some((entry, aliases)) = number("max_topic_alias") {
         entry.set_limit(plan, &Limit("mqtt.topic_alias_max", 0..=65_535, ""), aliases);
     }
+    if let Some(entry) = last(entries, "queue_qos0_messages")
+        && let Some(is_on) = entry.flag()
+    {
+        entry.set(plan, "mqtt.queue_qos0_messages", is_on);
+        if is_on {
+            let detail = "becomes mqtt.queue_qos0_messages, which applies only to QoS 1 and 2 \
+                          subscriptions. A restart drops these messages";
+            entry.say(Outcome::Changed, detail);
+        }
+    }
     match number("sys_interval") {
         Some((entry, 0)) => entry.set(plan, "mqtt.sys_interval", "off"),
         Some((entry, n)) => entry.set_limit(plan, &Limit("mqtt.sys_interval", 1..=3600, "s"), n),

@@ -251,9 +251,10 @@ impl<'a> Planner<'a> {
         plan.set("auth.certificate_user", field.unwrap_or("uri"));
         let detail = match field {
             Some(_) => {
-                "becomes auth.certificate_user. Clients must send no user name or password, and each \
-                 needs a user: add those that no ACL or password file names with `isthmus users add \
-                 --certificate`"
+                plan.set("mqtt.prefer_certificate", true);
+                "becomes auth.certificate_user and mqtt.prefer_certificate. Certificates that no ACL \
+                 or password file names are refused until their CA has a permission template: see \
+                 auth.certificate_templates"
             }
             None => {
                 "certificate logins are off, because another listener needs a password besides the \

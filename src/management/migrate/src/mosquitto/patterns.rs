@@ -31,11 +31,10 @@ pub(super) struct Client<'a> {
 }
 
 /// The pattern for what all of `clients` may do; empty for nothing. `is_system` selects the topics that
-/// begin with `$`, which have their own exchange.
+/// begin with `$SYS`, which have their own exchange.
 pub(super) fn allowed(clients: &[Client<'_>], access: Access, is_system: bool) -> String {
     let all: Option<Vec<String>> = clients.iter().map(|c| c.allowed(access, is_system)).collect();
     let Some(mut all) = all else { return String::new() };
-    all.retain(|pattern| pattern != "(?:)");
     all.sort();
     all.dedup();
     match all.pop() {
@@ -58,7 +57,7 @@ impl Client<'_> {
         let patterns = if is_dangerous { &[][..] } else { &self.acl.patterns };
         let any = |rules: &[Rule], is_pattern, wanted: &[Access]| {
             let rules = rules.iter().filter(|rule| wanted.contains(&rule.access));
-            let rules = rules.filter(|rule| rule.filter.starts_with('$') == is_system);
+            let rules = rules.filter(|rule| rule.is_system() == is_system);
             let filters: Vec<_> =
                 rules.filter_map(|rule| self.filter(&rule.filter, is_pattern)).collect();
             (!filters.is_empty()).then(|| filters.join("|"))
@@ -76,8 +75,9 @@ impl Client<'_> {
 
     /// A filter as a pattern; `None` if it needs a user name and the client has none.
     fn filter(&self, filter: &str, is_pattern: bool) -> Option<String> {
+        // A leading wildcard matches no topic that begins with `$`.
         if filter == "#" {
-            return Some(String::new());
+            return Some("[^$]".to_owned());
         }
         let (inner, end) =
             filter.strip_suffix("/#").map_or((filter, "$"), |inner| (inner, r"(?:\.|$)"));
@@ -89,6 +89,7 @@ impl Client<'_> {
                 (_, Some('c')) if !self.has_name_as_id => pattern.push_str("%c"),
                 // The broker's own `%u` would also match `a/b` for the user `a.b`.
                 (_, Some(_)) => pattern.push_str(&literal(self.name?)),
+                ('+', None) if pattern.is_empty() => pattern.push_str("(?:[^.#$][^.#]*)?"),
                 // Not `#`: in another protocol's filter it stands for any number of levels.
                 ('+', None) => pattern.push_str("[^.#]*"),
                 (_, None) => pattern.push_str(&literal(next.encode_utf8(&mut [0; 4]))),

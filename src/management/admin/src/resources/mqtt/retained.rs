@@ -29,7 +29,11 @@ const PREVIEW_BYTES: usize = 200;
 
 impl MqttMapping {
     fn exchange_of(&self, topic: &str) -> &str {
-        if topic.starts_with('$') { &self.system_exchange } else { &self.exchange }
+        if isthmus_model::mqtt::Reserved::of_topic(topic).is_some() {
+            &self.system_exchange
+        } else {
+            &self.exchange
+        }
     }
 
     /// The retained messages of `vhosts`, ordered by the levels of their topics.

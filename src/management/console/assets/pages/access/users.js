@@ -8,6 +8,7 @@ import { serverList } from '../../ui/list.js'
 import { tabs } from '../../ui/tabs.js'
 import { may, userName, userTags } from '../../user.js'
 import { accessKeys } from './access-keys.js'
+import { blockedDevices } from './blocked-devices.js'
 import { failedLogins } from './failed-logins.js'
 import { iamLists, role } from './iam.js'
 import { keyRing } from './key-ring.js'
@@ -28,6 +29,7 @@ export function users({ names }) {
     { name: 'iam', label: 'IAM policies and roles', open: iamLists },
     { name: 'test', label: 'Permission test', open: () => permissionTest() },
     { name: 'logins', label: 'Failed logins', open: failedLogins },
+    { name: 'blocked', label: 'Blocked devices', open: blockedDevices },
     { name: 'ring', label: 'Key ring', open: keyRing },
   ])
   return { title: 'Users and access', description: 'Who can connect, and what they can do.',

@@ -1,0 +1,38 @@
+//! A full MQTT queue drops its QoS 0 messages before any whose publisher was acknowledged.
+
+use isthmus_model::internal::Internal;
+use isthmus_model::{DeathReason, QueueId, Record, RecordFlags};
+
+use super::DeadLetters;
+
+impl DeadLetters<'_> {
+    /// Takes one step towards discarding the oldest `excess` QoS 0 messages of a queue. Returns false
+    /// if it has none.
+    pub(super) fn evict_qos0(&mut self, id: QueueId, excess: u64) -> bool {
+        let Some(queue) = self.queues.get_mut(id) else { return false };
+        let is_mqtt = Internal::of_name(&queue.def.name).is_some_and(Internal::is_mqtt);
+        let Some(front) = queue.ready.peek().filter(|_| is_mqtt) else { return false };
+        // The cursor only advances, so that each message is examined once.
+        let from = front.first.max(queue.rare().map_or(0, |rare| rare.qos0_from));
+        let volatile = queue.volatile();
+        let next = volatile.first_from(from).and_then(|at| volatile.slice(at, u32::MAX.into()));
+        let Some(mut run) = next else { return false };
+        self.turn.budget.add_steps(1);
+        let records = &run.batch.records[run.record as usize..][..run.len as usize];
+        let is_qos0 = |record: &Record| !record.flags.has(RecordFlags::DURABLE);
+        let kept = records.iter().take_while(|record| !is_qos0(record)).count() as u64;
+        // Only at the front is it known that the following messages are ready too.
+        let ready =
+            if run.first == front.first { Some(front) } else { queue.ready.find(run.first) };
+        let Some(ready) = ready.filter(|_| kept == 0) else {
+            queue.rare_mut().qos0_from = run.first + kept.max(1);
+            return true;
+        };
+        let candidates = records.iter().take(excess.min(ready.len) as usize);
+        run.len = candidates.take_while(|record| is_qos0(record)).count() as u32;
+        queue.ready.remove(ready.part(0, run.len.into()));
+        queue.ready_bytes -= run.body_bytes();
+        self.discard(id, &run, DeathReason::MaxLength);
+        true
+    }
+}

@@ -1,0 +1,67 @@
+//! `isthmus devices`
+
+use clap::{Args, Subcommand};
+use isthmus_api::policies::{GlobalParameter, SetParameter};
+use isthmus_model::{SettingKey, SettingKind};
+
+use super::{Broker, ManageError, Target, say};
+use crate::api_client::segment;
+
+#[derive(Debug, Args)]
+pub struct DevicesArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    #[command(subcommand)]
+    command: DevicesCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DevicesCommand {
+    /// Close a device's connections and refuse its logins
+    Block {
+        /// The name in its certificate, or TEMPLATE/NAME for that of one template only
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: String,
+    },
+    /// Let a blocked device log in again
+    Unblock {
+        /// The name that was blocked
+        name: String,
+    },
+    /// List the blocked devices
+    Blocked,
+}
+
+const PARAMETERS: &str = "/api/global-parameters";
+
+fn path(device: &str) -> String {
+    format!("{PARAMETERS}/{}", segment(&SettingKey::device_block(device).name))
+}
+
+pub(super) fn run(broker: &Broker, args: &DevicesArgs) -> Result<(), ManageError> {
+    match &args.command {
+        DevicesCommand::Block { name } => {
+            broker.put(&path(name), &SetParameter { value: true.into() })?;
+            say(&format!("device {name} blocked"));
+        }
+        DevicesCommand::Unblock { name } => {
+            broker.delete(&path(name))?;
+            say(&format!("device {name} unblocked"));
+        }
+        DevicesCommand::Blocked => {
+            let all = broker.get::<Vec<GlobalParameter>>(PARAMETERS)?;
+            let keys =
+                all.iter().map(|it| SettingKey::global(SettingKind::GlobalParameter, &it.name));
+            let names: Vec<_> =
+                keys.filter_map(|key| key.blocked_device().map(str::to_owned)).collect();
+            if args.target.json {
+                say(&serde_json::Value::from(names).to_string());
+            } else {
+                for name in &names {
+                    say(name);
+                }
+            }
+        }
+    }
+    Ok(())
+}

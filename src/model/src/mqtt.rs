@@ -1,0 +1,51 @@
+//! The MQTT topics and client IDs that belong to the broker.
+
+use crate::presence;
+
+const ASSIGNED_ID_PREFIX: &str = "isthmus-";
+
+/// The client ID of a client that sends none.
+pub fn assigned_client_id(random: u128) -> String {
+    format!("{ASSIGNED_ID_PREFIX}{random:032x}")
+}
+
+/// Whether `id` has the form of an [`assigned_client_id`].
+pub fn is_assigned_client_id(id: &str) -> bool {
+    id.strip_prefix(ASSIGNED_ID_PREFIX)
+        .is_some_and(|rest| rest.len() == 32 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// What a reserved first level is for. Other topics that begin with `$` are ordinary ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reserved {
+    /// `$SYS`, and the prefixes of shared subscriptions and replays.
+    System,
+    /// [`presence::ROOT`]
+    Presence,
+}
+
+impl Reserved {
+    /// Classifies a topic name or filter.
+    #[inline]
+    pub fn of_topic(topic: &str) -> Option<Reserved> {
+        Reserved::of(topic, '/')
+    }
+
+    /// Classifies a routing key.
+    #[inline]
+    pub fn of_key(key: &str) -> Option<Reserved> {
+        Reserved::of(key, '.')
+    }
+
+    #[inline]
+    fn of(text: &str, separator: char) -> Option<Reserved> {
+        if !text.starts_with('$') {
+            return None;
+        }
+        match text.split(separator).next()? {
+            "$SYS" | "$share" | "$replay" => Some(Reserved::System),
+            presence::ROOT => Some(Reserved::Presence),
+            _ => None,
+        }
+    }
+}

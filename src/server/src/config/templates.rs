@@ -1,0 +1,87 @@
+//! `auth.certificate_templates`
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use isthmus_broker::Template;
+
+use super::structured::given;
+use super::tls::Paths;
+use super::value::{Setting, Value};
+use super::{Backend, Config};
+
+/// In place of a file: the certificates that a TLS proxy has verified.
+const PROXY: &str = "proxy";
+
+/// The CAs whose certificates get the permissions of one user.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct CertificateTemplate {
+    pub(crate) user: Arc<str>,
+    pub(crate) files: Vec<PathBuf>,
+    includes_proxy: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct CertificateTemplates(pub(crate) Vec<CertificateTemplate>);
+
+impl Setting for CertificateTemplates {
+    fn read(value: &Value) -> Result<Self, String> {
+        let template = |(user, value): &(String, Value)| {
+            let paths = Paths::read(value).map_err(|why| format!("{user}: {why}"))?.0;
+            if user.is_empty() || paths.is_empty() {
+                return Err("each entry needs a user name and a CA file".to_owned());
+            }
+            let (proxy, files): (Vec<_>, Vec<_>) =
+                paths.into_iter().partition(|path| path.as_os_str() == PROXY);
+            Ok(CertificateTemplate {
+                user: user.as_str().into(),
+                files,
+                includes_proxy: !proxy.is_empty(),
+            })
+        };
+        match value {
+            Value::Given(text) => Self::read(&given(text)?),
+            Value::Table(entries) => {
+                entries.iter().map(template).collect::<Result<_, _>>().map(Self)
+            }
+            other => Err(format!(
+                "must be a table like {{ devices = \"ca.pem\" }}, not {}",
+                other.kind()
+            )),
+        }
+    }
+}
+
+impl CertificateTemplates {
+    pub(crate) const KEY: &str = "auth.certificate_templates";
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter().flat_map(|template| template.files.iter().map(PathBuf::as_path))
+    }
+
+    pub(crate) fn of_proxies(&self) -> Template {
+        let template = self.0.iter().find(|template| template.includes_proxy);
+        template.map_or(Template::Unknown, |template| Template::User(Arc::clone(&template.user)))
+    }
+
+    pub(super) fn check(&self, config: &Config) -> Option<(&'static str, String)> {
+        let proxies = self.0.iter().filter(|template| template.includes_proxy).count();
+        let message = if !self.0.is_empty() && !config.auth.backends.0.contains(&Backend::Internal)
+        {
+            "needs \"internal\" in auth.backends"
+        } else if proxies > 1 {
+            "only one template can have \"proxy\""
+        } else if proxies == 1 && !config.listeners.proxy_certificates.values().any(|is_on| *is_on)
+        {
+            "\"proxy\" needs listeners.proxy_certificates"
+        } else if self.files().next().is_some()
+            && config.tls.client_ca.0.is_empty()
+            && config.tls.pinned_client_certificates.0.is_empty()
+        {
+            "has no effect: list these CAs in tls.client_ca too"
+        } else {
+            return None;
+        };
+        Some((Self::KEY, message.to_owned()))
+    }
+}

@@ -1,0 +1,125 @@
+//! Finds the permission template of a client certificate that the handshake has accepted.
+//!
+//! Signatures decide, because any trusted CA can claim the name and key identifier of another.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use isthmus_broker::Template;
+use rustls::RootCertStore;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
+
+use super::files::{TlsError, certificates};
+use crate::config::{CertificateTemplates, Config};
+
+/// The CAs that have a template, by their encoded subject.
+#[derive(Default)]
+pub(super) struct Templates(HashMap<Vec<u8>, Vec<Authority>>);
+
+struct Authority {
+    user: Arc<str>,
+    public_key: Vec<u8>,
+    /// Verifies chains that end at this CA.
+    chains: Option<Arc<dyn ClientCertVerifier>>,
+}
+
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
+}
+
+impl Templates {
+    /// # Errors
+    ///
+    /// If a file cannot be read, or a CA has two templates.
+    pub(super) fn load(config: &Config) -> Result<Option<Templates>, TlsError> {
+        if config.auth.certificate_templates.0.is_empty() {
+            return Ok(None);
+        }
+        let mut all = Templates::default();
+        for template in &config.auth.certificate_templates.0 {
+            for path in &template.files {
+                let error = |why: &str| TlsError::new(CertificateTemplates::KEY, path, why);
+                for der in certificates(CertificateTemplates::KEY, path)? {
+                    let ca = parse(&der).ok_or_else(|| error("it has an invalid certificate"))?;
+                    if all.find(&ca).is_some_and(|known| known.user != template.user) {
+                        return Err(error("its CA already has another template"));
+                    }
+                    all.add(&der, &ca, Arc::clone(&template.user));
+                }
+            }
+        }
+        // A client need not send the intermediate CAs that are trusted directly.
+        let mut trusted = Vec::new();
+        for path in &config.tls.client_ca.0 {
+            trusted.extend(certificates("tls.client_ca", path)?);
+        }
+        let subordinate = |all: &Templates| {
+            trusted.iter().find_map(|der| {
+                let ca = parse(der).filter(|ca| all.find(ca).is_none())?;
+                Some((der, Arc::clone(&all.signer(&ca)?.user), ca))
+            })
+        };
+        while let Some((der, user, ca)) = subordinate(&all) {
+            all.add(der, &ca, user);
+        }
+        Ok(Some(all))
+    }
+
+    fn add(&mut self, der: &CertificateDer<'_>, ca: &X509Certificate<'_>, user: Arc<str>) {
+        let mut roots = RootCertStore::empty();
+        let chains = roots.add(der.clone()).ok().and_then(|()| {
+            WebPkiClientVerifier::builder_with_provider(
+                Arc::new(roots),
+                isthmus_ciphers::provider(),
+            )
+            .build()
+            .ok()
+        });
+        let authority = Authority { user, public_key: ca.public_key().raw.to_vec(), chains };
+        self.0.entry(ca.subject().as_raw().to_vec()).or_default().push(authority);
+    }
+
+    fn find(&self, ca: &X509Certificate<'_>) -> Option<&Authority> {
+        self.0.get(ca.subject().as_raw())?.iter().find(|it| it.public_key == ca.public_key().raw)
+    }
+
+    fn signer(&self, certificate: &X509Certificate<'_>) -> Option<&Authority> {
+        self.0.get(certificate.issuer().as_raw())?.iter().find(|authority| {
+            SubjectPublicKeyInfo::from_der(&authority.public_key)
+                .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
+        })
+    }
+
+    /// The template of the client that has sent `chain`.
+    pub(super) fn of(&self, chain: &[CertificateDer<'_>]) -> Template {
+        let parsed: Option<Vec<_>> = chain.iter().map(|der| parse(der)).collect();
+        let (Some(parsed), [leaf, intermediates @ ..]) = (parsed, chain) else {
+            return Template::Unknown;
+        };
+        // A pinned certificate is listed itself.
+        if let Some(authority) = self.find(&parsed[0]).or_else(|| self.signer(&parsed[0])) {
+            return Template::User(Arc::clone(&authority.user));
+        }
+        let mut named: Vec<&Authority> = Vec::new();
+        for authority in parsed.iter().filter_map(|it| self.0.get(it.issuer().as_raw())).flatten() {
+            if !named.iter().any(|known| std::ptr::eq(*known, authority)) {
+                named.push(authority);
+            }
+        }
+        let verified = named.iter().filter(|authority| {
+            authority.chains.as_ref().is_some_and(|chains| {
+                chains.verify_client_cert(leaf, intermediates, UnixTime::now()).is_ok()
+            })
+        });
+        let mut users = verified.map(|authority| &authority.user);
+        match users.next() {
+            Some(user) if users.all(|other| other == user) => Template::User(Arc::clone(user)),
+            None if named.is_empty() => Template::None,
+            // A client must not choose its template, or shed it, by the chain that it sends.
+            _ => Template::Unknown,
+        }
+    }
+}
