@@ -80,6 +80,27 @@ groups:
         annotations:
           summary: "Nodes that are down: {{ $value }}"
           description: &details "For details, open the console of {{ $labels.instance }} or run `isthmus status`."
+      - alert: IsthmusCommitsStalled
+        expr: isthmus_findings{kind="commits_stalled", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "The broker cannot commit, and confirms no durable messages"
+          description: *details
+      - alert: IsthmusNodeNetwork
+        expr: isthmus_findings{kind="node_network", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes with a network problem: {{ $value }}"
+          description: *details
+      - alert: IsthmusDiskSlow
+        expr: isthmus_findings{kind="disk_slow", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes with a slow or hanging disk: {{ $value }}"
+          description: *details
       - alert: IsthmusNodeLags
         expr: isthmus_findings{kind="node_behind", severity!="note"} > 0
         for: 5m

@@ -83,7 +83,7 @@ tolerations: []
 priorityClassName: ""
 # More than shutdown.drain_s.
 terminationGracePeriodSeconds: 60
-# Time for a restarted node to catch up before a rolling update restarts the next.
+# How long a restarted node must stay ready before a rolling update restarts the next.
 minReadySeconds: 10
 
 podDisruptionBudget:

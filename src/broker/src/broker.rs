@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use isthmus_cluster::SingleOptions;
+use isthmus_cluster::peer::Progress;
 use isthmus_contract::{ChannelCounts, CloseReason, Description, Session, Shortage};
 use isthmus_core::filtering::Readers;
 use isthmus_core::retained::Size;
@@ -37,14 +38,16 @@ use crate::client::{Client, Opening, Principal};
 use crate::closing::Requested;
 use crate::connection::{Common, Connection};
 use crate::driver::Driver;
+use crate::durations::Durations;
 use crate::encryption::{Encryption, EncryptionStatus};
-use crate::engine::{Engine, Input, Leader, OnSettings, TurnTimes};
+use crate::engine::{Engine, Input, Leader, OnSettings};
 use crate::formats::FormatStatus;
 use crate::logins::LoginCounts;
 use crate::member::Membership;
 use crate::notices::QueueNotices;
 use crate::peer::Peer;
 use crate::pressure::Pressure;
+use crate::progress::{self, Monitors, NotReady, STALL_TIMEOUT};
 use crate::recovery::{RecoveryError, recover};
 use crate::refusals::RefusalLog;
 use crate::registry::ConnectionStatus;
@@ -137,7 +140,13 @@ pub struct Stats {
     /// The longest time for which operators' requests have held up a turn ([`Broker::inspect`]).
     pub longest_look: Duration,
     /// How long the engine's turns took.
-    pub turn_times: TurnTimes,
+    pub turn_times: Durations,
+    /// How long the syncs of all files took.
+    pub sync_times: Durations,
+    /// How long entries took from their proposal until they were applied.
+    pub commit_times: Durations,
+    /// The age of the oldest disk operation that has not returned.
+    pub disk_pending: Duration,
 }
 
 /// The running broker. Clones share it.
@@ -186,6 +195,7 @@ pub(crate) struct Inner {
     connections: Arc<Common>,
     next_session: AtomicU64,
     log_syncs: Arc<AtomicU64>,
+    monitors: Monitors,
     longest_look_ns: Arc<AtomicU64>,
     pressure: Arc<Pressure>,
     space: Arc<Space>,
@@ -216,6 +226,8 @@ impl Broker {
         options: BrokerOptions,
         drive: impl FnOnce(Engine) -> Arc<D>,
     ) -> Result<Broker, RecoveryError> {
+        let mut assembly = Assembly::new(options);
+        let options = assembly.options();
         let mut node = options.node.clone();
         node.writer.threads = options.threads.clone();
         let (recovered, started) = recover(&options.storage, node, options.scrub.at_start_bytes)?;
@@ -223,7 +235,6 @@ impl Broker {
         // The writer's thread reports to a driver that is not there before the node leads.
         let reports = Arc::new(Mutex::new(Reports::<D> { driver: None, durable: 0 }));
         let reported = Arc::clone(&reports);
-        let mut assembly = Assembly::new(options);
         let on_log_failure = Arc::clone(&assembly.on_failure);
         let synced = Arc::clone(&assembly.log_syncs);
         let node = started.lead(move |event| match event {
@@ -327,6 +338,22 @@ impl Broker {
     /// Whether this node leads and has a dispatcher. Where the node is alone, it always does.
     pub fn leads(&self) -> watch::Receiver<bool> {
         self.0.leads.clone()
+    }
+
+    /// How this node's disk, network and log are doing.
+    pub fn progress(&self) -> Progress {
+        match self.membership() {
+            Some(membership) => membership.member().health().own().progress,
+            None => self.0.monitors.measure(STALL_TIMEOUT),
+        }
+    }
+
+    /// As [`Membership::readiness`], also for a node without a cluster.
+    ///
+    /// # Errors
+    /// Why the node is not ready.
+    pub fn readiness(&self) -> Result<(), NotReady> {
+        self.membership().map_or_else(|| progress::check(&self.progress()), Membership::readiness)
     }
 
     /// What makes it a member of a cluster, if it is one.
@@ -610,14 +637,21 @@ impl Broker {
                 sessions_open: dispatcher.open_clients(),
                 sessions_kept: dispatcher.kept_clients(),
                 log_entries: engine.entries_proposed(),
-                log_syncs: 0,
-                longest_look: Duration::ZERO,
                 turn_times: engine.turn_times(),
+                ..Stats::default()
             })
         });
         let log_syncs = self.0.log_syncs.load(Ordering::Relaxed);
         let longest_look = Duration::from_nanos(self.0.longest_look_ns.load(Ordering::Relaxed));
-        Stats { log_syncs, longest_look, ..stats.flatten().unwrap_or_default() }
+        let Monitors { disk, commits } = &self.0.monitors;
+        Stats {
+            log_syncs,
+            longest_look,
+            sync_times: disk.sync_durations(),
+            commit_times: commits.durations(),
+            disk_pending: disk.oldest_pending(),
+            ..stats.flatten().unwrap_or_default()
+        }
     }
 
     /// Writes what is proposed, seals the log and stops. Blocks: not for async code. Connections

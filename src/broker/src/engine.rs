@@ -17,7 +17,6 @@ mod checkpoints;
 mod input;
 mod leading;
 mod state_machine;
-mod turn_times;
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -39,10 +38,12 @@ use tokio::time::Instant;
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::state_machine::{Applied, StateMachine};
 use crate::clock::{ClockSource, monotonic};
+use crate::durations::Durations;
 use crate::member::Checkpointed;
 use crate::notices::QueueNotices;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
+use crate::progress::CommitMonitor;
 use crate::stream_reads::StreamReads;
 use crate::trace::Feed;
 
@@ -52,7 +53,6 @@ pub(crate) use self::input::{Election, MailboxHandle};
 pub(crate) use self::leading::Proposal;
 pub use self::state_machine::OnSettings;
 pub(crate) use self::state_machine::{Recovered, point_of};
-pub use self::turn_times::TurnTimes;
 
 /// Tasks to be woken once the engine is no longer locked.
 #[derive(Debug, Default)]
@@ -90,6 +90,7 @@ pub(crate) struct EngineContext {
     pub(crate) unpaged_bytes_held: u64,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) prefilter: Arc<Prefilter>,
+    pub(crate) commits: Arc<CommitMonitor>,
     pub(crate) on_settings: OnSettings,
     /// Told of committed changes of definitions.
     pub(crate) on_change: OnChange,
@@ -143,7 +144,8 @@ pub struct Engine {
     /// Whether paging is failing, for example on a full disk. Waiting for memory could then take
     /// forever, so moves continue as long as the log accepts them.
     paging_fails: bool,
-    turn_times: TurnTimes,
+    turn_times: Durations,
+    commits: Arc<CommitMonitor>,
     pressure: Arc<Pressure>,
     prefilter: Arc<Prefilter>,
     on_change: OnChange,
@@ -223,7 +225,8 @@ impl Engine {
             is_held: false,
             are_moves_held: false,
             paging_fails: false,
-            turn_times: TurnTimes::default(),
+            turn_times: Durations::default(),
+            commits: context.commits,
             pressure: context.pressure,
             prefilter: context.prefilter,
             on_change: context.on_change,
@@ -245,6 +248,7 @@ impl Engine {
                 leading.dispatcher.declare_vhost(name);
             }
         }
+        self.commits.reset();
         self.role = Role::Leading(Box::new(leading));
         self.leads.send_replace(true);
     }
@@ -349,6 +353,8 @@ impl Engine {
             Input::Lead(election) => {
                 self.step_down();
                 self.role = Role::Standby(Some(Elected { election, proposed: None }));
+                // The entries that begin a term can stall too.
+                self.commits.proposed(0);
                 self.begin_term();
             }
             Input::Follow => self.step_down(),
@@ -398,6 +404,7 @@ impl Engine {
 
     /// Stops leading, if the node leads.
     fn step_down(&mut self) {
+        self.commits.reset();
         if let Role::Leading(leading) = std::mem::replace(&mut self.role, Role::Standby(None)) {
             self.leads.send_replace(false);
             self.prefilter.clear();
@@ -418,6 +425,7 @@ impl Engine {
         {
             self.state_machine.apply(self.state_machine.applied + 1, None, &entry);
             leading.dispatcher.committed(&self.state_machine.ledger);
+            self.commits.committed();
         }
     }
 
@@ -473,6 +481,7 @@ impl Engine {
             Role::Leading(leading) if own.is_some() => {
                 assert_eq!(replica_applied, Applied::Counts, "what it proposed follows on itself");
                 leading.dispatcher.committed(ledger);
+                self.commits.committed();
             }
             Role::Leading(leading) => {
                 // An entry of another leader after the beginning of this node's term: a later term.
@@ -507,7 +516,8 @@ impl Engine {
             return;
         }
         if let Role::Leading(leading) = &mut self.role
-            && let Some((index, bytes)) = leading.propose(&self.state_machine.ledger, in_flight_max)
+            && let Some((index, bytes)) =
+                leading.propose(&self.state_machine.ledger, in_flight_max, &self.commits)
         {
             self.state_machine.log_positions.add(index, bytes);
         }
@@ -529,7 +539,7 @@ impl Engine {
     }
 
     /// How long its turns took.
-    pub fn turn_times(&self) -> TurnTimes {
+    pub fn turn_times(&self) -> Durations {
         self.turn_times
     }
 

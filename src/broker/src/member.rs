@@ -3,10 +3,14 @@
 //! Connects consensus, which has its own runtime, to the engine:
 //! - [`Applier`] passes committed entries to the engine, and snapshots in both directions;
 //! - [`leadership`] notifies the engine when the node gains or loses leadership;
+//! - [`supervisor`] leaves leadership to fitter nodes;
 //! - [`purging`] reports checkpoints, so that the log entries they cover can be purged.
 
 mod leadership;
 mod purging;
+mod readiness;
+mod succession;
+mod supervisor;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +19,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_cluster::member::{
-    ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, PeerStatus, Point, Role,
-    RoleState, StateMachine,
+    ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, Point, Role, RoleState,
+    StateMachine,
 };
-use isthmus_cluster::peer::Network;
+use isthmus_cluster::peer::{Network, Problem};
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
 use isthmus_storage::threads::Threads;
 use isthmus_storage::{Error as StorageError, LogId, SharedStorage, WriterEvent, state_format};
@@ -30,6 +34,9 @@ use tokio::time::Instant;
 
 use self::leadership::lead;
 pub(crate) use self::purging::Checkpointed;
+use self::readiness::Readiness;
+use self::succession::{best, is_heard, is_near, objection, other_voters, others_have_majority};
+use self::supervisor::supervise;
 use crate::backup::hold;
 use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
@@ -39,6 +46,7 @@ use crate::engine::{Engine, Input, point_of};
 use crate::formats;
 use crate::log_owner::LogOwner;
 use crate::pager::Pager;
+use crate::progress::NotReady;
 use crate::recovery::{RecoveryError, recover_member};
 use crate::rounds::{Latest, Rounds};
 use crate::space::Space;
@@ -54,11 +62,8 @@ const ROOM_BYTES: usize = 1 << 10;
 /// that do not come by themselves.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How many entries the next leader may lack: those that are on their way under load.
-const HEIR_LAG_MAX: u64 = 64;
-
-/// How long the next leader may not have been heard of.
-const HEIR_SILENT_MAX: Duration = Duration::from_secs(1);
+/// The longest time between health reports, on which readiness depends.
+const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// How a member of a cluster is started.
 #[derive(Clone, Debug)]
@@ -86,6 +91,9 @@ pub enum HandOverError {
     /// The other one does not lead, for now.
     #[error("the other node did not take over: it may be behind or unreachable")]
     Refused,
+    /// The other node should not lead.
+    #[error("node {0} is unhealthy ({1}): fix it, or choose another node")]
+    Unfit(u16, Problem),
     /// The other one was too slow to take over.
     #[error("member {0} is now the leader: the other node was too slow to take over")]
     Another(MemberId),
@@ -95,6 +103,7 @@ pub enum HandOverError {
 pub struct Membership {
     member: Member,
     applier: Arc<Applier>,
+    readiness: Arc<Readiness>,
     /// Where consensus runs.
     runtime: Handle,
     threads: Threads,
@@ -115,6 +124,29 @@ impl Membership {
         self.member.status()
     }
 
+    /// Whether this node makes progress, and either leads a majority or has caught up with a
+    /// leader that does. Replicas and drained clusters pass, although they refuse clients.
+    ///
+    /// # Errors
+    /// Why the node is not ready.
+    pub fn readiness(&self) -> Result<(), NotReady> {
+        self.readiness.assess(&self.status()).1
+    }
+
+    /// The problems that a member reports, the worst first.
+    pub fn problems_of(&self, id: MemberId) -> impl Iterator<Item = Problem> + use<> {
+        self.member.condition_of(id).unwrap_or_default().problems()
+    }
+
+    /// Whether stopping this voter would leave no majority of working nodes that are in sync. An
+    /// only voter is not critical, because waiting would not help it.
+    pub fn is_quorum_critical(&self) -> bool {
+        let status = self.status();
+        status.peers.iter().any(|peer| peer.peer.id == status.id && peer.is_voter)
+            && other_voters(&status).next().is_some()
+            && !others_have_majority(&self.member, &status)
+    }
+
     /// Receives a snapshot that stands at `at`, beside what the node has.
     ///
     /// # Errors
@@ -129,7 +161,7 @@ impl Membership {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
 
-    /// Hands leadership to `to`, or to the member that lacks least; returns once it leads.
+    /// Hands leadership to `to`, or to the fittest member; returns once it leads.
     ///
     /// # Errors
     /// If this node does not lead, there is nobody to hand over to, or nobody else leads after
@@ -172,15 +204,17 @@ impl Membership {
             let heir = match to {
                 Some(to) if to == status.id => return Ok(to),
                 Some(to) => status.peers.iter().find(|peer| peer.is_voter && peer.peer.id == to),
-                None => successor(&status),
+                None => best(&self.member, &status, other_voters(&status)),
             };
             let heir = heir.ok_or(HandOverError::Nobody)?;
-            let is_near = heir.matched.is_some_and(|at| at + HEIR_LAG_MAX >= status.last);
-            if is_near && is_heard(heir) {
-                return Ok(heir.peer.id);
+            let id = heir.peer.id;
+            let problem = objection(&self.member, id, self.is_leaving.load(Ordering::Relaxed));
+            if problem.is_none() && is_near(heir, status.last) && is_heard(heir) {
+                return Ok(id);
             }
             if Instant::now() >= deadline {
-                return Err(HandOverError::Refused);
+                let unfit = |problem| HandOverError::Unfit(id.node(), problem);
+                return Err(problem.map_or(HandOverError::Refused, unfit));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -198,17 +232,6 @@ impl Membership {
             None => Ok(()),
         }
     }
-}
-
-/// The voter that has most of the log, other than this node; one that does not answer only if none
-/// does.
-fn successor(status: &ClusterStatus) -> Option<&PeerStatus> {
-    let others = status.peers.iter().filter(|peer| peer.is_voter && peer.peer.id != status.id);
-    others.max_by_key(|peer| (is_heard(peer), peer.matched, std::cmp::Reverse(peer.silent)))
-}
-
-fn is_heard(peer: &PeerStatus) -> bool {
-    peer.silent.is_some_and(|silent| silent < HEIR_SILENT_MAX)
 }
 
 impl Broker {
@@ -274,12 +297,14 @@ impl Broker {
         let threads = assembly.options().threads.clone();
         let (on_failure, stop) = (Arc::clone(&assembly.on_failure), assembly.stopping());
         let is_leaving = Arc::new(AtomicBool::new(false));
+        let election_timeout = member.election_timeout;
         let started = run_on(runtime, &threads, {
             let log = log.clone();
             let is_leaving = Arc::clone(&is_leaving);
             let driver = Arc::downgrade(&driver);
             let formats = prepared.services.formats.clone();
-            let (threads, interval) = (threads.clone(), member.election_timeout / 2);
+            let (threads, interval) =
+                (threads.clone(), REPORT_INTERVAL_MAX.min(election_timeout / 2));
             async move {
                 let member = Member::start(member, network, log, state_machine).await?;
                 tokio::spawn(member.clone().exchange_health(threads, interval));
@@ -292,9 +317,18 @@ impl Broker {
             }
         });
         let member = started.map_err(|error| RecoveryError::Member(error.to_string()))?;
+        let (monitors, leads) = (assembly.monitors.clone(), prepared.services.leads.clone());
+        let readiness = Arc::new(Readiness::new(member.clone(), monitors, leads, election_timeout));
+        runtime.spawn(supervise(
+            member.clone(),
+            Arc::clone(&readiness),
+            election_timeout,
+            Arc::clone(&is_leaving),
+        ));
         let log = Mutex::new(Some(log));
         let runtime = runtime.clone();
-        let membership = Membership { member, applier, runtime, threads, log, is_leaving };
+        let membership =
+            Membership { member, applier, readiness, runtime, threads, log, is_leaving };
         assembly.finish(driver, prepared.services, Some(membership))
     }
 }

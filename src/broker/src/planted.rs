@@ -2,7 +2,17 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+static KEEPS_UNFIT_LEADERS: AtomicBool = AtomicBool::new(false);
 static PURGES_LOG_FIRST: AtomicBool = AtomicBool::new(false);
+
+/// Whether nodes lead and campaign whatever their condition.
+pub fn keep_unfit_leaders(is_planted: bool) {
+    KEEPS_UNFIT_LEADERS.store(is_planted, Ordering::SeqCst);
+}
+
+pub(crate) fn keeps_unfit_leaders() -> bool {
+    KEEPS_UNFIT_LEADERS.load(Ordering::SeqCst)
+}
 
 /// Whether brokers of this process let the log forget what a checkpoint will hold before that is
 /// written.

@@ -15,6 +15,7 @@
 //!   entry must state its position, and the embedder must skip entries that do not follow the one
 //!   before.
 
+mod candidacy;
 mod changes;
 mod fencing;
 mod health;
@@ -41,7 +42,7 @@ use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::peer::{Cutoff, Dialer, Directory, Network};
+use crate::peer::{Cutoff, Dialer, Directory, LastContact, Network};
 use crate::raft::convert::id_to_log;
 use crate::raft::{Outgoing, RaftLog, RaftTypes, settings};
 
@@ -134,6 +135,7 @@ pub struct Member {
     id: MemberId,
     role_state: watch::Receiver<RoleState>,
     lease: Arc<Lease>,
+    heard: LastContact,
     directory: Directory,
     dialer: Dialer,
     changes: Arc<Changes>,
@@ -199,13 +201,14 @@ impl Member {
         let raft = raft.map_err(io::Error::other)?;
         is_built.store(true, Ordering::Release);
         let lease = Arc::new(Lease::new(options.lease()));
-        let role_state = role_state::watch(&raft, heard, &lease, directory.succession());
+        let role_state = role_state::watch(&raft, heard.clone(), &lease, directory.succession());
         raft.run();
         Ok(Member {
             raft,
             id: options.id,
             role_state,
             lease,
+            heard,
             directory,
             dialer,
             changes: Arc::new(Changes::new(options.election_timeout)),

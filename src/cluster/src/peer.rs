@@ -109,6 +109,7 @@ mod conn;
 mod control;
 mod dial;
 mod divergence;
+mod fitness;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -116,6 +117,7 @@ mod handshake;
 mod health;
 mod identity;
 mod last_contact;
+mod mtu_probe;
 mod network;
 mod options;
 mod pending_handshakes;
@@ -139,6 +141,7 @@ pub use self::{
     client::{ClientHeader, ClientStream},
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
     divergence::Divergence,
+    fitness::{Fitness, Problem, Progress},
     handshake::{PeerError, Random},
     health::{Condition, Health, PeerHealth},
     identity::{ClusterId, Directory, Identity, MemberId},

@@ -88,6 +88,13 @@ impl Threads {
         Ok(Thread(Handle::Simulated(end)))
     }
 
+    /// Monotonic time since an arbitrary start, on any thread. In a simulation it is virtual time.
+    #[must_use]
+    pub fn uptime(&self) -> Duration {
+        static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
+        self.simulation.as_ref().map_or_else(|| START.elapsed(), Simulation::now)
+    }
+
     /// A condition variable for these threads.
     #[must_use]
     pub fn signal(&self) -> Signal {

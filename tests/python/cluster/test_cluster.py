@@ -62,6 +62,7 @@ def queue(cluster, name):
 def test_every_node_says_who_leads(cluster):
     leader = cluster.leader()
     for node in cluster.nodes.values():
+        eventually(node.is_ready)
         assert node.api("/health/ready")["role"] == ("leader" if node is leader else "standby")
         status = node.status()
         assert (status["leader"], status["state"]) == (leader.number, "member"), status

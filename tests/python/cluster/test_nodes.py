@@ -41,8 +41,8 @@ def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
         assert "one more failure stops the cluster" in finding["reason"]
 
         def states():
-            return re.findall(r"^(\d) .* (\w+)$", cluster.nodes[3].cli("status")[1], re.MULTILINE)
-        eventually(lambda: states() == [("1", "running"), ("2", "down"), ("3", "running")])
+            return re.findall(r"^(\d) .*  (.+)$", cluster.nodes[3].cli("status")[1], re.MULTILINE)
+        eventually(lambda: states() == [("1", "running"), ("2", "down"), ("3", "running (disk alarm)")])
 
 
 @pytest.mark.heavy

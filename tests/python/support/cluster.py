@@ -80,6 +80,13 @@ class Node(Broker):
         except (OSError, ValueError):
             return None
 
+    def is_ready(self):
+        """Whether `/health/ready` succeeds."""
+        try:
+            return self.api("/health/ready")["status"] == "ready"
+        except OSError:
+            return False
+
     def api(self, path, body=None, timeout_s=20, user=None):
         """The JSON that a route answers; raises HTTPError where it refuses."""
         data = None if body is None else json.dumps(body).encode()

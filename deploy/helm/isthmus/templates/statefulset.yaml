@@ -156,6 +156,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # A node is ready once it has caught up, so a rollout keeps a working majority.
           readinessProbe:
             httpGet: {path: /health/ready, port: http}
             periodSeconds: 3

@@ -34,6 +34,7 @@ use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
+use crate::progress::Monitors;
 use crate::read_line::ReadLine;
 use crate::recovery::{RecoveredLedger, RecoveryError};
 use crate::registry::Registry;
@@ -49,6 +50,7 @@ pub(crate) struct Assembly {
     start: Instant,
     pub(crate) on_failure: Arc<OnFailure>,
     pub(crate) log_syncs: Arc<AtomicU64>,
+    pub(crate) monitors: Monitors,
     registry: Arc<Registry>,
     changes: Arc<Changes>,
     notices: Arc<QueueNotices>,
@@ -79,7 +81,7 @@ pub(crate) struct Services {
     asked: Receiver<PageKey>,
     stream_readers: StreamReaders,
     timer_set: watch::Receiver<Time>,
-    leads: watch::Receiver<bool>,
+    pub(crate) leads: watch::Receiver<bool>,
     pub(crate) formats: watch::Receiver<Formats>,
     checkpoint_bytes: u64,
     numbers: PageNumbers,
@@ -87,6 +89,8 @@ pub(crate) struct Services {
 
 impl Assembly {
     pub(crate) fn new(mut options: BrokerOptions) -> Assembly {
+        let monitors = Monitors::new(&options.threads);
+        options.storage = monitors.disk.watch(options.storage);
         let on_log_failure = std::mem::replace(&mut options.on_log_failure, Box::new(|_| {}));
         let on_log_failure = noted::noting(Arc::clone(&options.storage), on_log_failure);
         let registry = Arc::<Registry>::default();
@@ -106,6 +110,7 @@ impl Assembly {
             log_syncs: Arc::default(),
             pressure,
             space,
+            monitors,
             registry,
             changes: Arc::default(),
             notices: Arc::default(),
@@ -187,6 +192,7 @@ impl Assembly {
             unpaged_bytes_held: options.paging.unpaged_bytes_max.saturating_mul(2),
             pressure: Arc::clone(&self.pressure),
             prefilter: Arc::clone(&self.prefilter),
+            commits: Arc::clone(&self.monitors.commits),
             on_settings,
             on_change: Box::new(move |change| changes.tell(&registry, change)),
             notices: Arc::clone(&self.notices),
@@ -294,6 +300,7 @@ impl Assembly {
             connections,
             next_session: AtomicU64::new(1),
             log_syncs,
+            monitors: self.monitors,
             longest_look_ns: Arc::default(),
             pressure,
             space: self.space,

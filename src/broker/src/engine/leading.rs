@@ -17,6 +17,7 @@ use isthmus_storage::EncodeEntry;
 use super::{Input, Wakes};
 use crate::clock::ClockSource;
 use crate::mailbox::Mailbox;
+use crate::progress::CommitMonitor;
 use crate::trace::Notes;
 
 /// Entries in flight at the most. The log's thread writes all entries that came during a sync as one
@@ -268,7 +269,12 @@ impl Leading {
 
     /// Proposes the next entry, unless too many are in flight. Returns its index and size, if the index is
     /// known.
-    pub(super) fn propose(&mut self, ledger: &Ledger, in_flight_max: usize) -> Option<(u64, u64)> {
+    pub(super) fn propose(
+        &mut self,
+        ledger: &Ledger,
+        in_flight_max: usize,
+        commits: &CommitMonitor,
+    ) -> Option<(u64, u64)> {
         if self.in_flight.len() >= in_flight_max {
             return None;
         }
@@ -295,6 +301,7 @@ impl Leading {
             }
         };
         self.in_flight.push_back((at, entry));
+        commits.proposed(bytes);
         index
     }
 

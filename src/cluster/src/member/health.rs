@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join};
 use isthmus_storage::Threads;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -31,7 +32,13 @@ impl Member {
                 if polled.iter().all(|(known, _)| *known != peer) {
                     let poll =
                         self.dialer.clone().poll_health(peer.id, peer.addr.clone(), interval);
-                    polled.push((peer, tasks.spawn(poll)));
+                    let probe = self.dialer.clone().probe_mtu(peer.id, peer.addr.clone());
+                    // A replica never leads, and traffic between regions is expensive.
+                    let is_remote = self.status().peers.iter().any(|member| {
+                        member.is_replica && [self.id, peer.id].contains(&member.peer.id)
+                    });
+                    let probe = OptionFuture::from((!is_remote).then_some(probe));
+                    polled.push((peer, tasks.spawn(join(poll, probe))));
                 }
             }
             tokio::time::sleep(interval).await;

@@ -135,6 +135,9 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
             }
             let Some(append) = self.next_append(cx) else { return Ok(false) };
             self.peer.cutoff().map_or(Ok(()), |cutoff| cutoff.check(&append))?;
+            if self.heard.is_suspended(append.vote.leader_id.term) {
+                return Err(io::Error::other("this node has stepped down"));
+            }
             conn.request += 1;
             let put = rpc::put_append(&mut conn.out, conn.request, &append, self.begins);
             let bytes = put.map_err(|bytes| {

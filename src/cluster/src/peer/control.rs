@@ -12,6 +12,7 @@ use super::{
     handshake::Agreed,
     health,
     identity::{ClusterId, Directory, Identity},
+    mtu_probe,
     server::Shared,
 };
 
@@ -76,6 +77,7 @@ pub(super) async fn serve(mut conn: Conn, agreed: &Agreed, shared: &Shared) -> i
         let respond = || Request::respond(&frame.body, agreed.peer, &shared.local.directory);
         let answer = match report.flatten().or_else(respond) {
             Some(report) => report,
+            None if frame.body == mtu_probe::REQUEST[..] => frame.body,
             None => shared.handler.control(agreed.peer, frame.body).await,
         };
         if answer.len() > CONTROL_MAX {

@@ -3,7 +3,7 @@
 //! A report is built from memory, so a node with a hanging disk still sends it. It travels as JSON
 //! in a control request, which earlier releases refuse: they have no report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::OnceLock;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Dialer, MemberId, Purpose, frame::Kind, space::SpaceGate};
+use super::{Dialer, MemberId, Progress, Purpose, frame::Kind, space::SpaceGate};
 
 /// The control request for a report.
 pub(super) const REQUEST: &[u8] = br#""health""#;
@@ -28,6 +28,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Condition {
     /// How many running nodes of a replaced cluster it fences. This is not a fault of the node.
     pub fenced_nodes: usize,
+
+    /// How its disk, its network and its log are doing.
+    pub progress: Progress,
 
     /// Its wall clock disagrees with the majority's.
     pub has_wrong_clock: bool,
@@ -72,6 +75,8 @@ pub struct Health {
     own: Mutex<Condition>,
     pub(crate) space: SpaceGate,
     peers: Mutex<BTreeMap<MemberId, Option<PeerHealth>>>,
+    /// The members that only small packets reach.
+    broken_paths: Mutex<BTreeSet<MemberId>>,
 }
 
 impl Health {
@@ -93,6 +98,20 @@ impl Health {
     /// Whether `member` responded to the last request, with or without a report.
     pub fn is_reachable(&self, member: MemberId) -> bool {
         self.peers.lock().contains_key(&member)
+    }
+
+    /// Whether only small packets pass between this node and `member`.
+    pub fn loses_large_packets(&self, member: MemberId) -> bool {
+        self.broken_paths.lock().contains(&member)
+    }
+
+    pub(super) fn set_loses_large_packets(&self, member: MemberId, are_lost: bool) {
+        let mut paths = self.broken_paths.lock();
+        if are_lost {
+            paths.insert(member);
+        } else {
+            paths.remove(&member);
+        }
     }
 
     pub(crate) fn start(&self, threads: Threads) {

@@ -125,6 +125,8 @@ struct Known {
     format: u16,
     /// When this node last answered an append of a leader.
     led_at: Option<Instant>,
+    /// The highest commit index that a leader has sent.
+    leader_commit: Option<u64>,
 }
 
 impl Directory {
@@ -139,6 +141,7 @@ impl Directory {
             formats: BTreeMap::new(),
             format: 0,
             led_at: None,
+            leader_commit: None,
         };
         Self(Arc::new(Mutex::new(known)), Arc::default(), Arc::default())
     }
@@ -204,6 +207,15 @@ impl Directory {
     /// Notes that this node answers an append of a leader.
     pub(super) fn note_leader(&self) {
         self.0.lock().led_at = Some(Instant::now());
+    }
+
+    pub(super) fn note_leader_commit(&self, index: u64) {
+        let mut known = self.0.lock();
+        known.leader_commit = known.leader_commit.max(Some(index));
+    }
+
+    pub(crate) fn leader_commit(&self) -> Option<u64> {
+        self.0.lock().leader_commit
     }
 
     /// How long ago a leader last reached this node; `None` if none has since the process started.

@@ -9,6 +9,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -26,6 +27,8 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when a follower has answered.
     changed: Notify,
+    /// A term, and when none of its appends may be sent.
+    suspension: Mutex<Option<(u64, Range<Instant>)>>,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +52,16 @@ impl LastContact {
             drop(state);
             self.0.changed.notify_one();
         }
+    }
+
+    /// Breaks off contact with the followers of `term` for a period.
+    pub(crate) fn suspend(&self, term: u64, period: Range<Instant>) {
+        *self.0.suspension.lock() = Some((term, period));
+    }
+
+    pub(super) fn is_suspended(&self, term: u64) -> bool {
+        let suspension = self.0.suspension.lock();
+        matches!(&*suspension, Some((of, period)) if *of == term && period.contains(&Instant::now()))
     }
 
     /// Waits until a follower answers. Only one task may wait.

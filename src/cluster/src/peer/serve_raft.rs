@@ -283,6 +283,12 @@ impl Session<'_> {
             Kind::Append => {
                 let bytes = body.len();
                 let (append, begins) = rpc::append(body).map_err(io::Error::from)?;
+                // A new leader's commit index is stale until it has committed in its own term.
+                if let Some(commit) = append.leader_commit.as_ref().map(id_to_log)
+                    && commit.term == append.vote.leader_id.term
+                {
+                    self.directory.note_leader_commit(commit.index);
+                }
                 if begins {
                     if !self.appends.is_empty() {
                         let text = "the peer began a run of appends before the previous one ended";

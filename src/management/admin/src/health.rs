@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use isthmus_api::health::{HealthReport, NodeRole};
+use parking_lot::Mutex;
+
+const NOT_RUNNING: &str = "this node is starting, waiting for its cluster to form, or stopping";
 
 /// A listener of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,8 +37,8 @@ pub struct Status {
     is_single: bool,
     is_replica: AtomicBool,
     is_leader: AtomicBool,
-    /// Whether clients that connect here are served, by this node or through it by the leader.
-    reaches_leader: AtomicBool,
+    /// Why clients that connect here are served neither by this node nor by the leader.
+    outage: Mutex<Option<String>>,
     version: &'static str,
     started: Instant,
     ready: AtomicBool,
@@ -55,7 +58,10 @@ impl Status {
             is_single: role == NodeRole::Single,
             is_replica: AtomicBool::new(role == NodeRole::Replica),
             is_leader: AtomicBool::new(role == NodeRole::Leader),
-            reaches_leader: AtomicBool::new(matches!(role, NodeRole::Single | NodeRole::Leader)),
+            outage: Mutex::new(
+                matches!(role, NodeRole::Standby | NodeRole::Replica)
+                    .then(|| NOT_RUNNING.to_owned()),
+            ),
             version,
             started: Instant::now(),
             ready: AtomicBool::new(false),
@@ -79,11 +85,11 @@ impl Status {
         self.ready.store(ready, Ordering::Release);
     }
 
-    /// Sets whether this node leads its cluster, and whether clients that connect here reach the
-    /// leader.
-    pub fn set_cluster(&self, is_leader: bool, reaches_leader: bool) {
+    /// Sets whether this node leads, and why clients that connect here are not served, if so.
+    pub fn set_service(&self, is_leader: bool, outage: Option<String>) {
+        let mut current = self.outage.lock();
         self.is_leader.store(is_leader, Ordering::Release);
-        self.reaches_leader.store(reaches_leader, Ordering::Release);
+        *current = outage;
     }
 
     /// Sets whether this node is a disaster-recovery replica, which its data decides.
@@ -148,7 +154,14 @@ impl Status {
     /// Whether clients are served.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.ready.load(Ordering::Acquire) && self.reaches_leader.load(Ordering::Acquire)
+        self.why_not_ready().is_none()
+    }
+
+    fn why_not_ready(&self) -> Option<String> {
+        match self.ready.load(Ordering::Acquire) {
+            true => self.outage.lock().clone(),
+            false => Some(self.reason.unwrap_or(NOT_RUNNING).to_owned()),
+        }
     }
 
     /// The role of this node.
@@ -201,7 +214,7 @@ impl Status {
             uptime_s: self.uptime().as_secs(),
             alarms: self.alarms().into_iter().map(str::to_owned).collect(),
             blocking_nodes: self.blocking_nodes(),
-            reason: self.reason.map(str::to_owned),
+            reason: self.why_not_ready(),
         }
     }
 }

@@ -94,6 +94,8 @@ pub struct ClusterMember {
     pub lag_seconds: Option<f64>,
     pub lag_bytes: Option<u64>,
     pub silent_ms: Option<u64>,
+    /// Why the node should not lead, the worst first, such as `hanging disk`.
+    pub problems: Vec<String>,
 }
 
 /// Why a cluster operation was refused.
@@ -110,7 +112,7 @@ pub struct JoinCluster {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TransferLeadership {
-    /// The new leader; by default the member with the least lag.
+    /// The new leader; by default the healthy member with the least lag.
     pub member: Option<u64>,
 }
 

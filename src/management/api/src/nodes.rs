@@ -84,6 +84,9 @@ pub struct NodeUsage {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeReplication {
     pub cluster_role: NodeClusterRole,
+    /// Why the node should not lead, the worst first, such as `hanging disk`.
+    #[serde(default)]
+    pub problems: Vec<String>,
     pub log_entries_behind: Option<u64>,
     pub last_heard_ms: Option<u64>,
     /// Only for a replica; null until it is known.

@@ -65,7 +65,7 @@ enum ClusterCommand {
     },
     /// Transfer leadership to another member
     Transfer {
-        /// The number of the new leader; by default the node with the least lag
+        /// The number of the new leader; by default the healthy node with the least lag
         #[arg(value_name = "NODE")]
         member: Option<u64>,
     },
@@ -298,6 +298,10 @@ fn show(status: &ClusterView) {
         "node", "address", "role", "lag", "silent ms"
     ));
     for member in members {
+        let problems = match member.problems.is_empty() {
+            true => String::new(),
+            false => format!(" ({})", member.problems.join(", ")),
+        };
         let role = match (member.leader && !is_isolated, member.voter) {
             (true, _) => "leader",
             (false, true) => "voter",
@@ -312,7 +316,7 @@ fn show(status: &ClusterView) {
             role,
             cell(&member.lag),
             cell(&member.silent_ms),
-            state(member, members, status.member),
+            state(member, members, status.member).to_owned() + &problems,
         ));
     }
     switchover::lines(status).iter().for_each(|line| say(line));

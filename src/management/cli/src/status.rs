@@ -141,8 +141,10 @@ fn show_summary(
         (urgent, warnings) => format!("{urgent} urgent, {warnings} warnings"),
     };
     let state = if is_ready { "serving clients" } else { "not serving clients" };
+    let reason = health.and_then(|health| health.reason.as_ref());
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     for (what, value) in [
-        ("state", format!("{state} ({})", cell(&health.map(|health| &health.role)))),
+        ("state", format!("{state} ({}){reason}", cell(&health.map(|health| &health.role)))),
         ("health", verdict),
         ("version", cell(&health.map(|health| &health.version))),
         ("running for", uptime(health.map_or(0, |health| health.uptime_s))),
@@ -173,10 +175,13 @@ fn show_nodes(nodes: &[NodeDetails]) {
             (.., true) => "disk alarm",
             _ => "running",
         };
+    let problems = |node: &NodeDetails| {
+        node.replication.as_ref().map(|it| it.problems.join(", ")).filter(|text| !text.is_empty())
+    };
     show_table(&table!(nodes, |node| {
         "node" => node.name,
         "role" => node.replication.as_ref().map(|it| it.cluster_role),
-        "state" => state(node),
+        "state" => problems(node).unwrap_or_else(|| state(node).to_owned()),
         "lag" => node.replication.as_ref().and_then(|it| it.log_entries_behind),
         "version" => node.stats.version,
     }));

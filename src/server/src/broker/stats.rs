@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use isthmus_admin::{Cluster, Histogram, ProtocolTraffic, ReplicaState, Snapshot};
 use isthmus_api::aws::{StreamSource, TopicSource};
-use isthmus_broker::RestorePause;
 use isthmus_broker::cluster::member::{ClusterStatus, Drain, PeerStatus, Role};
+use isthmus_broker::{Durations, RestorePause};
 
 use super::Broker;
 
@@ -63,10 +63,10 @@ impl Broker {
             log_appends_total: stats.log_entries,
             log_syncs_total: stats.log_syncs,
             management_hold_max: stats.longest_look,
-            turn_times: Histogram {
-                sum: stats.turn_times.seconds(),
-                groups: stats.turn_times.groups().collect(),
-            },
+            turn_times: histogram(&stats.turn_times),
+            sync_times: histogram(&stats.sync_times),
+            commit_times: histogram(&stats.commit_times),
+            disk_pending: stats.disk_pending,
             cluster: self.broker.membership().map(|membership| {
                 let format = self.broker.format();
                 Cluster {
@@ -86,6 +86,10 @@ impl Broker {
             ..Snapshot::default()
         }
     }
+}
+
+fn histogram(durations: &Durations) -> Histogram {
+    Histogram { sum: durations.seconds(), groups: durations.groups().collect() }
 }
 
 fn cluster(status: &ClusterStatus) -> Cluster {

@@ -188,6 +188,7 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
         voter: peer.is_voter,
         replica: peer.is_replica,
         leader: Some(peer.peer.id) == status.leader,
+        problems: membership.problems_of(peer.peer.id).map(|it| it.to_string()).collect(),
         matched: peer.matched,
         lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
         lag_seconds: peer.lag.map(|lag| lag.time.as_secs_f64()),

@@ -93,13 +93,40 @@ impl Clients {
     }
 
     /// Whether this node serves clients itself.
-    pub(super) fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.0.as_ref().is_none_or(|way| *way.serves.borrow())
     }
 
     /// Why this node refuses clients, if it is a replica or its cluster is drained.
     pub(super) fn refusal(&self) -> Option<&'static str> {
         self.0.as_ref()?.refusal()
+    }
+
+    /// As [`Self::refusal`], and also if this is a standby that passes no clients through.
+    pub(crate) fn refusal_as(&self, is_leader: bool) -> Option<&'static str> {
+        let refuses = !is_leader && self.0.as_ref()?.standby == StandbyClients::Refuse;
+        let reason = "this node is a standby, and cluster.standby_clients is \"refuse\"";
+        self.refusal().or(refuses.then_some(reason))
+    }
+
+    /// Completes at the first change of leadership after this call.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let watched = self.0.as_ref().map(|way| {
+            let (mut serves, mut role_state) = (way.serves.clone(), way.role_state.clone());
+            serves.mark_unchanged();
+            role_state.mark_unchanged();
+            (serves, role_state)
+        });
+        async move {
+            if let Some((mut serves, mut role_state)) = watched {
+                tokio::select! {
+                    Ok(()) = serves.changed() => return,
+                    Ok(()) = role_state.changed() => return,
+                    else => {}
+                }
+            }
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Connects a client of `listener` to the leader; `None` if this node is to serve it.

@@ -40,6 +40,7 @@ fn is_for_leader(path: &str) -> bool {
         "/api/backup"
         | "/api/health/checks/local-alarms"
         | "/api/health/checks/ready-to-serve-clients"
+        | "/api/health/checks/node-is-quorum-critical"
         | "/api/health/checks/is-in-service"
         | "/api/health/checks/below-node-connection-limit" => false,
         _ if path.starts_with("/api/health/checks/certificate-expiration/") => false,

@@ -3,20 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_admin::Status;
 use isthmus_broker::Broker;
 use isthmus_broker::cluster::member::{
     ClusterStatus, Drain, Member, MemberAddress, PeerStatus, Role,
 };
 use isthmus_broker::cluster::peer::{Dialer, MemberId};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::control::{Answer, Question, ask};
 use super::forming::Forming;
-use super::replica::refusal;
 use super::{ClusterError, Peers};
-use crate::config::StandbyClients;
 
 /// How often the membership is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -39,18 +35,9 @@ const SAY_EVERY: Duration = Duration::from_secs(30);
 /// How long another node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The state of the cluster that `/health/ready` reports.
-pub(crate) type Health = Arc<Status>;
-
-/// Follows the cluster as long as it is polled. It starts consensus on the founding node, updates
-/// the health checks, learns of new members, and asks to be added while this node has not joined. `serves`
-/// is true while this node leads and serves clients.
-pub(crate) async fn follow(
-    peers: Arc<Peers>,
-    broker: Broker,
-    mut serves: watch::Receiver<bool>,
-    health: Health,
-) {
+/// Follows the cluster as long as it is polled. It starts consensus on the founding node, learns of
+/// new members, and asks to be added while this node has not joined.
+pub(crate) async fn follow(peers: Arc<Peers>, broker: Broker) {
     let Some(membership) = broker.membership() else { return std::future::pending().await };
     let member = membership.member().clone();
     begin(&peers, &member).await;
@@ -63,10 +50,6 @@ pub(crate) async fn follow(
         let is_leading = *leads.borrow_and_update();
         let now = role_state.borrow_and_update().clone();
         let is_led = is_leading || (now.leader.is_some() && now.role != Role::Leader);
-        let passes = peers.config.cluster.standby_clients == StandbyClients::PassThrough
-            && refusal(is_replica, now.drain).is_none();
-        let is_serving = *serves.borrow_and_update();
-        health.set_cluster(is_leading, if is_leading { is_serving } else { is_led && passes });
         let status = member.status();
         // A drained leader still replicates.
         let replicates = is_leading || (now.role == Role::Leader && now.drain != Drain::Off);
@@ -98,8 +81,6 @@ pub(crate) async fn follow(
         tokio::select! {
             biased;
             _ = leads.changed() => {}
-            // The sender lives as long as the process.
-            Ok(()) = serves.changed() => {}
             changed = role_state.changed() => {
                 if changed.is_err() {
                     return std::future::pending().await;

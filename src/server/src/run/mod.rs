@@ -11,6 +11,7 @@
 mod console;
 mod leading;
 mod management;
+mod readiness;
 mod resources;
 mod restored;
 mod server;

@@ -150,6 +150,8 @@ impl Server {
             data_dir,
         };
         let clients = server.prepare(users, definitions).await?;
+        let (broker, status) = (server.broker.inner().clone(), Arc::clone(&server.status));
+        server.background.spawn(super::readiness::report(broker, clients.clone(), status));
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
         server.watch_keys();
@@ -216,11 +218,8 @@ impl Server {
         let cluster = &self.config.cluster;
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);
         let standby = cluster.standby_clients;
-        let clients =
-            Clients::of_member(broker, served.clone(), dialer, hold, standby, peers.is_replica());
-        let status = Arc::clone(&self.status);
-        let follow = cluster::follow(Arc::clone(peers), broker.clone(), served, status);
-        self.background.spawn(follow);
+        let clients = Clients::of_member(broker, served, dialer, hold, standby, peers.is_replica());
+        self.background.spawn(cluster::follow(Arc::clone(peers), broker.clone()));
         self.leader_services.start(Preparation {
             broker: self.broker.clone(),
             config: Arc::clone(&self.config),

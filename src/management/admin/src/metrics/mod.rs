@@ -126,6 +126,12 @@ pub struct Snapshot {
     pub management_hold_max: Duration,
     /// How long the turns took in which the broker works on queues, in seconds.
     pub turn_times: Histogram,
+    /// How long syncs took, in seconds.
+    pub sync_times: Histogram,
+    /// How long commits took, in seconds.
+    pub commit_times: Histogram,
+    /// The age of the oldest disk operation that has not returned.
+    pub disk_pending: Duration,
     /// The alarms that block publishers, and the measurements behind them.
     pub alarms: Alarms,
     /// The cluster, if the node is one of a cluster.

@@ -140,6 +140,12 @@ fn log(page: &mut Page, now: &Snapshot) {
     page.measure("isthmus_management_hold_max_seconds", help, seconds);
     let help = "Duration of queue processing turns; each turn blocks all clients";
     page.histogram("isthmus_turn_duration_seconds", help, &now.turn_times);
+    let help = "Duration of syncs in the data directory";
+    page.histogram("isthmus_disk_sync_duration_seconds", help, &now.sync_times);
+    let help = "Time from proposing a log entry until it is committed and applied";
+    page.histogram("isthmus_commit_duration_seconds", help, &now.commit_times);
+    let help = "Age of the oldest disk operation that has not returned";
+    page.measure("isthmus_disk_pending_seconds", help, now.disk_pending.as_secs_f64());
 }
 
 fn alarms(page: &mut Page, now: &Alarms) {

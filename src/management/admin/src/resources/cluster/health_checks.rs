@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use isthmus_api::health::{
     ExpiringCertificate, HealthCheck, HealthCheckDetails as Details, NodeAlarm,
 };
+use isthmus_broker::Membership;
 use isthmus_contract::{Command, declare};
 use isthmus_model::{Lifetime, SettingKind, Table, TopologyChange, now_ms};
 
@@ -125,25 +126,12 @@ pub(super) async fn ready(State(api): ApiState) -> Outcome {
     if api.status.is_ready() {
         return ok();
     }
-    failed(
-        "The node does not serve clients: it is starting, stopping or has no leader",
-        Details::Empty {},
-    )
+    failed("The node does not serve clients: /health/ready gives the reason", Details::Empty {})
 }
 
 /// Fails if the cluster would have no majority without this node.
 pub(super) async fn quorum(State(api): ApiState) -> Result<Outcome, ApiError> {
-    let broker = api.broker()?;
-    let Some(status) = broker.membership().map(|membership| membership.status()) else {
-        return Ok(ok());
-    };
-    let voters = status.peers.iter().filter(|peer| peer.is_voter);
-    let others = voters.clone().filter(|peer| peer.peer.id != status.id);
-    let present = others.filter(|peer| {
-        peer.silent.is_some_and(|silent| silent < std::time::Duration::from_secs(3))
-    });
-    let voters = voters.count();
-    if voters <= 1 || present.count() > voters / 2 {
+    if !api.broker()?.membership().is_some_and(Membership::is_quorum_critical) {
         return Ok(ok());
     }
     let reason = "There are quorum queues that would lose their quorum if the target node is shut \

@@ -8,6 +8,7 @@ pub(crate) mod key_ring;
 mod name;
 pub(crate) mod node_findings;
 pub(crate) mod nodes;
+pub(crate) mod progress_findings;
 pub(crate) mod security_findings;
 
 use crate::api::routes::{Route, table};

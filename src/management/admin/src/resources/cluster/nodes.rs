@@ -160,7 +160,7 @@ fn own_name() -> String {
 }
 
 /// The name of a member: `isthmus@HOST`, and `isthmus-N@HOST` if several members are on one host.
-fn name_of(status: &ClusterStatus, member: &PeerStatus) -> String {
+pub(super) fn name_of(status: &ClusterStatus, member: &PeerStatus) -> String {
     let host = |peer: &PeerStatus| {
         let addr = &peer.peer.addr;
         addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host).to_owned()
@@ -253,9 +253,10 @@ fn no_stats() -> NodeStats {
 
 /// Every node, sorted by name.
 async fn all(api: &Api) -> Result<Vec<NodeDetails>, ApiError> {
-    let Some(status) = api.broker()?.membership().map(|membership| membership.status()) else {
+    let Some(membership) = api.broker()?.membership() else {
         return Ok(vec![details(own_name(), api.node_stats().await)]);
     };
+    let status = membership.status();
     let mut stats = match api.others.get() {
         Some(others) => others.stats().await,
         None => HashMap::new(),
@@ -271,6 +272,7 @@ async fn all(api: &Api) -> Result<Vec<NodeDetails>, ApiError> {
                 (_, false) if peer.is_replica => NodeClusterRole::Replica,
                 (_, false) => NodeClusterRole::Joining,
             },
+            problems: membership.problems_of(peer.peer.id).map(|it| it.to_string()).collect(),
             log_entries_behind: member.lag,
             last_heard_ms: member.silent.map(|silent| silent.as_millis() as u64),
             lag_seconds: peer.is_replica.then(|| peer.lag.map(|lag| lag.time.as_secs_f64())),

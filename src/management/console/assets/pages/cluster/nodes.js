@@ -44,6 +44,8 @@ async function thisNode() {
 /** @param {Node} node */
 function state(node) {
   const isReplica = node.cluster_role === 'replica'
+  const problems = node.problems?.join(', ')
+  if (problems) return status(problems.charAt(0).toUpperCase() + problems.slice(1), 'danger')
   if (!node.running) return isReplica ? status('Unreachable', 'warning') : status('Down', 'danger')
   if (node.mem_alarm) return status('Memory alarm', 'danger')
   if (node.disk_free_alarm) return status('Disk alarm', 'danger')

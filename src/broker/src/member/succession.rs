@@ -1,0 +1,73 @@
+//! Which other members could take over from this one.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use isthmus_cluster::member::{ClusterStatus, Member, MemberId, PeerStatus, Role};
+use isthmus_cluster::peer::{Fitness, Problem};
+
+/// How many entries the next leader may lack: those that are in flight under load.
+const LAG_MAX: u64 = 64;
+
+/// How long the next leader may have been silent.
+const SILENT_MAX: Duration = Duration::from_secs(1);
+
+pub(super) fn other_voters(status: &ClusterStatus) -> impl Iterator<Item = &PeerStatus> {
+    status.peers.iter().filter(|peer| peer.is_voter && peer.peer.id != status.id)
+}
+
+pub(super) fn majority(status: &ClusterStatus) -> usize {
+    status.peers.iter().filter(|peer| peer.is_voter).count() / 2 + 1
+}
+
+/// Whether `peer` has almost all entries up to `index`. Only the leader knows.
+pub(super) fn is_near(peer: &PeerStatus, index: u64) -> bool {
+    peer.matched.is_some_and(|matched| matched + LAG_MAX >= index)
+}
+
+pub(super) fn is_heard(peer: &PeerStatus) -> bool {
+    peer.silent.is_some_and(|silent| silent < SILENT_MAX)
+}
+
+/// The fitness of any member. An earlier release reports nothing, and may share this node's
+/// problem, so it does not count as healthy.
+pub(super) fn fitness(member: &Member, id: MemberId) -> Fitness {
+    match member.condition_of(id) {
+        Some(condition) => condition.fitness(),
+        None if member.runs_earlier_release(id) => Fitness::Degraded,
+        None => Fitness::Failed,
+    }
+}
+
+/// Whether `peer` would acknowledge a new entry without first catching up.
+pub(super) fn is_in_sync(member: &Member, status: &ClusterStatus, peer: &PeerStatus) -> bool {
+    fitness(member, peer.peer.id) > Fitness::Failed
+        && match member.condition_of(peer.peer.id) {
+            Some(condition) => condition.progress.is_in_sync,
+            None => status.role != Role::Leader || is_near(peer, status.committed),
+        }
+}
+
+/// Whether the other voters can commit without this node.
+pub(super) fn others_have_majority(member: &Member, status: &ClusterStatus) -> bool {
+    other_voters(status).filter(|peer| is_in_sync(member, status, peer)).count() >= majority(status)
+}
+
+/// The best of the `candidates` for leadership.
+pub(super) fn best<'a>(
+    member: &Member,
+    status: &ClusterStatus,
+    candidates: impl Iterator<Item = &'a PeerStatus>,
+) -> Option<&'a PeerStatus> {
+    candidates.max_by_key(|peer| {
+        let is_available = (is_heard(peer), is_near(peer, status.committed));
+        (is_available, fitness(member, peer.peer.id), peer.matched, Reverse(peer.silent))
+    })
+}
+
+/// The problem that forbids a transfer to `id`. A node with a problem is acceptable only if it is
+/// fitter than this one, which counts as failed once it is stopping.
+pub(super) fn objection(member: &Member, id: MemberId, is_stopping: bool) -> Option<Problem> {
+    let own = if is_stopping { Fitness::Failed } else { fitness(member, member.id()) };
+    member.condition_of(id).filter(|condition| condition.fitness() <= own)?.problems().next()
+}

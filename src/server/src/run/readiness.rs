@@ -1,0 +1,44 @@
+//! Keeps the health checks up to date with the broker's readiness.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_admin::Status;
+use isthmus_broker::{Broker, NotReady};
+use tokio::time::Instant;
+
+use crate::cluster::Clients;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Shorter outages, such as elections, are not logged.
+const LOG_AFTER: Duration = Duration::from_secs(3);
+
+/// Runs until it is dropped.
+pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>) {
+    let leads = broker.leads();
+    let (mut ready_at, mut logged) = (Instant::now(), None);
+    loop {
+        let changed = clients.changed();
+        let (is_leader, problem) = (*leads.borrow(), broker.readiness().err());
+        let is_preparing = is_leader && !clients.is_serving();
+        let reason = clients.refusal_as(is_leader).map(str::to_owned).or_else(|| {
+            problem.or(is_preparing.then_some(NotReady::TakingOver)).map(|it| it.to_string())
+        });
+        status.set_service(is_leader, reason);
+        match problem {
+            None => {
+                ready_at = Instant::now();
+                if logged.take().is_some() {
+                    tracing::info!("this node is available again");
+                }
+            }
+            Some(reason) if logged != problem && ready_at.elapsed() >= LOG_AFTER => {
+                tracing::warn!("unavailable: {reason}");
+                logged = problem;
+            }
+            Some(_) => {}
+        }
+        tokio::time::timeout(INTERVAL, changed).await.ok();
+    }
+}
