@@ -371,7 +371,14 @@ groups:
         for: 1m
         labels: *by_severity
         annotations:
-          summary: "Nodes that cannot restart, because their master key is missing: {{ $value }}"
+          summary: "Nodes that cannot restart, because their master key is missing or unusable: {{ $value }}"
+          description: *details
+      - alert: IsthmusKeyServiceUnavailable
+        expr: isthmus_findings{kind="key_service_unavailable", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes that cannot restart, because their key service is unavailable: {{ $value }}"
           description: *details
       - alert: IsthmusKeyRotationFailing
         expr: isthmus_findings{kind="key_rotation_failing", severity!="note"} > 0

@@ -2,25 +2,34 @@
 //!
 //! One turn copies the ledger at its last log index and pins the page files that it refers to. The
 //! rest is written in the background while the broker keeps running:
-//! 1. copies of the page files, which are immutable and stay readable if deleted meanwhile;
-//! 2. a checkpoint with all message bodies that are not paged out, so that it needs no log;
-//! 3. an empty log that starts after the index.
+//! 1. a checkpoint with all message bodies that are not paged out, so that it needs no log;
+//! 2. copies of the page files, which are immutable and stay readable if deleted meanwhile;
+//! 3. an empty log that starts after the index. No broker starts on a checkpoint without its log, so
+//!    an interrupted backup is never taken for a complete one.
+//!
+//! Every file is read back and verified.
 //!
 //! A broker started on the copy has everything that was committed up to that index. Cluster
 //! membership is omitted: the copy is a standalone node, which can form a new cluster.
 //!
 //! The copy of an encrypted node is all under the active data key, and has its own `KEYS`.
 
+mod freshness;
+
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use isthmus_cluster::SELF_ID;
+use isthmus_cluster::member::Member;
 use isthmus_core::{Fact, Ledger};
 use isthmus_storage::checkpoint::CheckpointMeta;
+use isthmus_storage::encryption::{KeyError, recovery_key_name};
 use isthmus_storage::fs::{Pace, Storage};
 use isthmus_storage::pages::PageFile;
 use isthmus_storage::threads::Threads;
+use isthmus_storage::verify::{Finding, Severity, VerifyOptions, verify};
 use isthmus_storage::{
     Error as StorageError, HardState, Log, LogId, LogOptions, SharedStorage, checkpoint,
     state_format,
@@ -28,6 +37,7 @@ use isthmus_storage::{
 use thiserror::Error;
 use tokio::sync::watch;
 
+pub use self::freshness::Stale;
 use crate::blocking::blocking;
 use crate::checkpointer::{ENTRY_BYTES, write_entries};
 use crate::driver::Driver;
@@ -38,6 +48,15 @@ use crate::restore::pausing_entry;
 /// Size of the copy's only segment, in bytes: it holds nothing, and the next one is as large as the
 /// broker that starts on it wants.
 const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// The checks that an operator overrides.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BackupOptions {
+    /// Copy the node's data even if its cluster may have committed more.
+    pub allow_stale: bool,
+    /// Do not test the master key.
+    pub skip_key_check: bool,
+}
 
 /// What a backup holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +69,8 @@ pub struct Backup {
     pub bytes: u64,
     /// The name of the master key that it needs, if it is encrypted.
     pub master_key: Option<String>,
+    /// The name of the recovery key that also opens it.
+    pub recovery_key: Option<String>,
 }
 
 /// Why there is no backup.
@@ -61,7 +82,28 @@ pub enum BackupError {
     /// Nothing is committed yet, or not any more.
     #[error("the broker is starting or stopping; try again")]
     Unavailable,
-    /// What the directory of the copy says, or a page file that cannot be read.
+    /// The node may lack committed entries.
+    #[error(
+        "this node may lack confirmed messages: {0}. Back up the leader, or use --allow-stale to \
+         copy what this node has"
+    )]
+    Stale(#[from] Stale),
+    /// A restore would fail or wait.
+    #[error(
+        "the master key does not work, so the backup could not be restored now: {0}. Fix or rotate \
+         the key, or use --skip-key-check"
+    )]
+    MasterKey(KeyError),
+    /// A page file of the node cannot be read.
+    #[error(
+        "this node's data is damaged ({0}). In a cluster, back up another node. Otherwise keep the \
+         previous backup, and see `isthmus storage salvage`"
+    )]
+    Damaged(String),
+    /// The copy differs from what was written.
+    #[error("the copy failed verification ({0}); check the disk that it was written to")]
+    Unverified(String),
+    /// The copy cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -105,17 +147,26 @@ impl Backups {
     pub(crate) async fn make(
         &self,
         driver: &dyn Driver,
+        member: Option<&Member>,
         target: SharedStorage,
+        options: BackupOptions,
     ) -> Result<Backup, BackupError> {
         if self.is_busy.swap(true, Ordering::Acquire) {
             return Err(BackupError::Busy);
         }
         let busy = Busy(Arc::clone(&self.is_busy));
-        let source = hold(driver, &self.pager).await.ok_or(BackupError::Unavailable)?;
+        if let Some(member) = member.filter(|_| !options.allow_stale) {
+            freshness::catch_up(member, driver).await?;
+        }
+        let source = hold(driver, &self.pager).await.filter(|source| source.snapshot.index > 0);
+        let source = source.ok_or(BackupError::Unavailable)?;
         let (storage, stop) = (SharedStorage::clone(&self.storage), self.stop.clone());
         let write = move || {
             // Held even if the caller stops waiting, so that two backups never run at once.
             let _busy = busy;
+            if let Some(keyring) = storage.keyring().filter(|_| !options.skip_key_check) {
+                keyring.test_master_key().map_err(BackupError::MasterKey)?;
+            }
             let target = match storage.keyring() {
                 Some(keyring) => keyring.share_with(target)?,
                 None => target,
@@ -160,6 +211,71 @@ pub(crate) fn write_alone(
     checkpoint::write(target, at.index, at.term, content)
 }
 
+/// Writes the empty log that follows the checkpoint of [`write_alone`].
+pub(crate) fn write_log(
+    target: &SharedStorage,
+    at: LogId,
+    format: u32,
+) -> Result<(), StorageError> {
+    let options = LogOptions {
+        segment_bytes: SEGMENT_BYTES,
+        spares: 0,
+        spares_max: 0,
+        ..LogOptions::default()
+    };
+    // Syncs the directory, and so the names of the page files as well.
+    let (mut log, _) = Log::open(Arc::clone(target), options)?;
+    state_format(&**target, format)?;
+    log.purge_to(at)?;
+    // As if the copy's only voter had stood in that term: the one that it leads is a later one.
+    log.save_hard_state(HardState {
+        term: at.term,
+        voted_for: Some(SELF_ID),
+        vote_committed: false,
+        committed: at.index,
+    })?;
+    log.close()
+}
+
+/// Reads back `page_files`, and all files of other kinds.
+pub(crate) fn verify_copy(
+    target: &dyn Storage,
+    page_files: BTreeSet<u64>,
+) -> Result<(), StorageError> {
+    let mut first = None;
+    verify(target, &VerifyOptions { pages_needed: Some(page_files) }, &mut |finding| {
+        if finding.severity == Severity::Damage {
+            first.get_or_insert_with(|| finding.clone());
+        }
+    })?;
+    first.map_or(Ok(()), |Finding { file, offset, what, .. }| {
+        Err(StorageError::Corrupt { file, offset: offset.unwrap_or(0), reason: what })
+    })
+}
+
+/// The error without its advice, which is for a node that does not start.
+fn describe(error: StorageError) -> String {
+    match error {
+        StorageError::Corrupt { file, offset, reason } => {
+            format!("{file} at offset {offset}: {reason}")
+        }
+        other => other.to_string(),
+    }
+}
+
+fn unverified(error: StorageError) -> BackupError {
+    BackupError::Unverified(describe(error))
+}
+
+/// Copies a page file and verifies the copy. The original is verified only to explain a failure.
+fn copy(file: &PageFile, target: &SharedStorage) -> Result<(), BackupError> {
+    let read_back = || PageFile::open(&**target, file.number())?.verify().map(drop);
+    let copied = file.copy_to(target, Pace::default()).map_err(BackupError::Storage);
+    copied.and_then(|()| read_back().map_err(unverified)).map_err(|error| {
+        file.verify().err().map_or(error, |damage| BackupError::Damaged(describe(damage)))
+    })
+}
+
 impl Source {
     fn write(
         &self,
@@ -167,38 +283,27 @@ impl Source {
         stop: &watch::Receiver<bool>,
     ) -> Result<Backup, BackupError> {
         let Snapshot { ledger, index, term } = &self.snapshot;
-        // It takes the directory for itself.
-        let options = LogOptions {
-            segment_bytes: SEGMENT_BYTES,
-            spares: 0,
-            spares_max: 0,
-            ..LogOptions::default()
-        };
-        let (mut log, _) = Log::open(Arc::clone(target), options)?;
-        state_format(&**target, ledger.format())?;
-        let mut bytes = 0;
+        if self.files.len() < ledger.page_files().len() {
+            return Err(BackupError::Damaged("a page file is missing".to_owned()));
+        }
+        let at = LogId { term: *term, index: *index };
+        let mut bytes = write_alone(&**target, ledger, at, stop)?.bytes;
         for file in &self.files {
             if *stop.borrow() {
                 return Err(BackupError::Unavailable);
             }
-            file.copy_to(target, Pace::default())?;
+            copy(file, target)?;
             bytes += file.bytes();
         }
-        // Syncs the directory, and so the names of the page files as well.
-        let at = LogId { term: *term, index: *index };
-        let meta = write_alone(&**target, ledger, at, stop)?;
-        log.purge_to(at)?;
-        // As if the copy's only voter had stood in that term: the one that it leads is a later one.
-        log.save_hard_state(HardState {
-            term: *term,
-            voted_for: Some(SELF_ID),
-            vote_committed: false,
-            committed: *index,
-        })?;
-        log.close()?;
-        bytes += meta.bytes;
+        write_log(target, at, ledger.format())?;
+        verify_copy(&**target, BTreeSet::new()).map_err(unverified)?;
         let key = target.keyring().and_then(|keyring| keyring.stored().keys.pop());
-        let master_key = key.map(|key| key.wrapping.master);
-        Ok(Backup { index: *index, page_files: self.files.len() as u64, bytes, master_key })
+        Ok(Backup {
+            index: *index,
+            page_files: self.files.len() as u64,
+            bytes,
+            master_key: key.map(|key| key.wrapping.master),
+            recovery_key: recovery_key_name(&**target),
+        })
     }
 }

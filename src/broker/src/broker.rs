@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::assembly::Assembly;
 use crate::access::{Access, Authenticate, DeliveryChecks, User, with_delivery_checks};
-use crate::backup::{Backup, BackupError, Backups};
+use crate::backup::{Backup, BackupError, BackupOptions, Backups};
 use crate::changes::NewChanges;
 use crate::checkpointer::{PagingOptions, ask};
 use crate::client::{Client, Opening, Principal};
@@ -575,8 +575,13 @@ impl Broker {
     ///
     /// # Errors
     /// Why there is no backup.
-    pub async fn back_up(&self, target: SharedStorage) -> Result<Backup, BackupError> {
-        self.0.backups.make(&*self.0.driver, target).await
+    pub async fn back_up(
+        &self,
+        target: SharedStorage,
+        options: BackupOptions,
+    ) -> Result<Backup, BackupError> {
+        let member = self.membership().map(Membership::member);
+        self.0.backups.make(&*self.0.driver, member, target, options).await
     }
 
     /// Whether this node encrypts what it stores from now on.
@@ -590,6 +595,14 @@ impl Broker {
     /// If that cannot be read.
     pub async fn encryption_status(&self) -> Result<EncryptionStatus, StorageError> {
         self.0.encryption.status().await
+    }
+
+    /// Tests that the master key still unwraps the data keys of this node, if it has any.
+    ///
+    /// # Errors
+    /// [`StorageError::Key`] if it does not.
+    pub async fn test_master_key(&self) -> Result<(), StorageError> {
+        self.0.encryption.test_master_key().await
     }
 
     /// Gives this node a new data key. Existing files are re-encrypted in the background.

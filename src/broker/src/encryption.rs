@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use isthmus_model::unix_ms;
 use isthmus_storage::encryption::{
-    Coverage, KeyError, KeyId, Keyring, StoredKey, Usage, active_key, usage,
+    Coverage, KeyError, KeyId, Keyring, StoredKey, Usage, active_key, recovery_key_name, usage,
 };
 use isthmus_storage::fs::Pace;
 use isthmus_storage::pages::{self, PageFile};
@@ -47,6 +47,8 @@ pub struct EncryptionStatus {
     pub active: Option<KeyId>,
     /// The data keys and their files, oldest first. A plain node has none.
     pub keys: Vec<(StoredKey, Coverage)>,
+    /// The name of the recovery key that opens the data.
+    pub recovery_key: Option<String>,
     /// The files that are not encrypted.
     pub plain: Coverage,
     /// The files that are still to be replaced.
@@ -111,6 +113,10 @@ impl Encryption {
         // First, so that finished work is never shown with the files from before.
         let stored = self.storage.keyring().map(Keyring::stored);
         let usage = self.usage().await?;
+        let recovery_key = match stored {
+            Some(_) => self.on_storage(|storage| Ok(recovery_key_name(&**storage))).await?,
+            None => None,
+        };
         let is_converting = stored.as_ref().is_some_and(|stored| !stored.is_settled());
         let stored = stored.unwrap_or_default();
         let active = stored.active().map(|key| key.id);
@@ -121,11 +127,17 @@ impl Encryption {
         Ok(EncryptionStatus {
             active,
             keys: stored.keys.into_iter().map(covered).collect(),
+            recovery_key,
             plain: usage.plain,
             outdated: usage.outside(active),
             is_converting,
             error: self.error.lock().clone(),
         })
+    }
+
+    pub(crate) async fn test_master_key(&self) -> Result<(), Error> {
+        self.on_storage(|storage| Ok(storage.keyring().map_or(Ok(()), Keyring::test_master_key)?))
+            .await
     }
 
     pub(crate) async fn rotate_data_key(self: &Arc<Self>) -> Result<KeyId, Error> {

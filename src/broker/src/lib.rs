@@ -58,6 +58,7 @@ mod refusals;
 mod registry;
 mod restore;
 mod rounds;
+pub mod salvage;
 mod scheduler;
 mod scrub;
 mod space;
@@ -82,7 +83,7 @@ pub use access::{
     Unrestricted, User, decide,
 };
 pub use activemq::{DestinationStatistics, Destinations};
-pub use backup::{Backup, BackupError};
+pub use backup::{Backup, BackupError, BackupOptions, Stale};
 pub use blocking::blocking;
 pub use broker::{Broker, BrokerOptions, Stats};
 pub use changes::{Author, Change, NewChanges};

@@ -8,7 +8,7 @@ use crate::common::world::{Broken, Workers, World};
 use crate::common::{Node, Setup, eventually, in_jumping_time, with_timeout};
 use isthmus_broker::storage::fs::Fault;
 use isthmus_broker::storage::{SimStorage, Storage};
-use isthmus_broker::{Backup, BackupError};
+use isthmus_broker::{Backup, BackupError, BackupOptions};
 use isthmus_test_support::seeds::{Announce, seeds};
 
 async fn work(
@@ -35,7 +35,7 @@ fn back_up_and_start(seed: u64) -> Result<Backup, Broken> {
         let before = world.clone();
         // The copy is of the moment when it is asked for; what comes after that is not in it.
         let (backup, worked) = tokio::join!(
-            node.broker.back_up(Arc::new(copy.clone())),
+            node.broker.back_up(Arc::new(copy.clone()), BackupOptions::default()),
             work(&mut world, &node, &mut workers, 60),
         );
         worked?;
@@ -76,12 +76,12 @@ fn full_backup_disk_fails_only_the_backup() {
         let mut workers = world.connect(&node, 2).await;
         work(&mut world, &node, &mut workers, 40).await.unwrap();
         copy.inject(copy.operations() + 6, Fault::Enospc);
-        let refused = node.broker.back_up(Arc::new(copy)).await;
+        let refused = node.broker.back_up(Arc::new(copy), BackupOptions::default()).await;
         assert!(matches!(refused, Err(BackupError::Storage(_))), "{refused:?}");
         work(&mut world, &node, &mut workers, 40).await.unwrap();
         world.settle_down(&mut workers).await.unwrap();
         assert!(!node.has_failed());
-        node.broker.back_up(Arc::new(SimStorage::new(3))).await.unwrap();
+        node.broker.back_up(Arc::new(SimStorage::new(3)), BackupOptions::default()).await.unwrap();
     });
 }
 
@@ -96,11 +96,12 @@ async fn second_backup_at_once_is_refused() {
     gate.shut();
     let held_up = Arc::new(Watched::gated(&copy, &gate));
     let broker = node.broker.clone();
-    let first = tokio::spawn(async move { broker.back_up(held_up).await });
+    let first =
+        tokio::spawn(async move { broker.back_up(held_up, BackupOptions::default()).await });
     eventually("the first backup", || !copy.list().unwrap().is_empty()).await;
-    let second = node.broker.back_up(Arc::new(SimStorage::new(3))).await;
+    let second = node.broker.back_up(Arc::new(SimStorage::new(3)), BackupOptions::default()).await;
     assert!(matches!(second, Err(BackupError::Busy)), "{second:?}");
     gate.open();
     with_timeout(first).await.unwrap().unwrap();
-    node.broker.back_up(Arc::new(SimStorage::new(4))).await.unwrap();
+    node.broker.back_up(Arc::new(SimStorage::new(4)), BackupOptions::default()).await.unwrap();
 }

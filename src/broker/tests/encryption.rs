@@ -9,6 +9,7 @@ use crate::common::client::{Client, bodies, window};
 use crate::common::disk::{Gate, HoldingUp, Onlooker, Op, Watched};
 use crate::common::keys::{Keys, assert_encrypted, converted, has_plaintext, status_when};
 use crate::common::{Node, eventually, in_jumping_time};
+use isthmus_broker::BackupOptions;
 use isthmus_broker::RecoveryError;
 use isthmus_broker::storage::encryption::{Mode, is_encrypted};
 use isthmus_broker::storage::fs::Fault;
@@ -229,7 +230,7 @@ fn backup_during_a_conversion_is_wholly_encrypted() {
         let (node, gate) = half_encrypted(&keys, &sim).await;
         // Nothing can be backed up before the first entry is committed.
         Client::connect(&node.broker).await.declare(QUEUE).await;
-        let backup = node.broker.back_up(Arc::new(copy.clone())).await;
+        let backup = node.broker.back_up(Arc::new(copy.clone()), BackupOptions::default()).await;
         gate.open();
         let backup = backup.unwrap();
         assert!(backup.master_key.is_some() && backup.page_files >= 2, "{backup:?}");

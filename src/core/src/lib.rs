@@ -46,6 +46,7 @@ pub use dispatcher::{
     QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
+pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};
 pub use ledger::{
     FORMAT_4, FORMAT_5, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted,
     PagingScope, QueueLedger, Settings, StoredEnds,

@@ -79,7 +79,7 @@ enum Command {
     },
     /// Show the state of a cluster, and change its members and leader
     Cluster(ClusterArgs),
-    /// Verify or list the data of a stopped broker
+    /// Verify, list, salvage or rekey the data of a stopped broker
     Storage {
         #[command(subcommand)]
         command: StorageCommand,

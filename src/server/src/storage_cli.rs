@@ -1,7 +1,8 @@
-//! `isthmus storage`: verifying and listing the content of a data directory without starting the
-//! broker.
+//! `isthmus storage`: commands for the data directory of a stopped broker.
 
 mod keys;
+mod rekey;
+mod salvage;
 mod text;
 
 use std::io::{self, Write};
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use isthmus_broker::offline::{BadPage, Offline, QueueContent};
 use isthmus_broker::storage::encryption::is_encrypted;
+use isthmus_broker::storage::fs::Lock;
 use isthmus_broker::storage::verify::{
     self, Finding, Report, Severity, StateReport, VerifyOptions,
 };
@@ -43,6 +45,11 @@ pub(crate) enum StorageCommand {
     Verify(DirArgs),
     /// List the log, checkpoints, page files and queues
     Inspect(DirArgs),
+    /// Copy what is readable of a damaged single broker to a new directory, and report each queue's
+    /// loss; exits with 0 if no loss was found, 1 if the copy is incomplete, and 2 if there is none
+    Salvage(salvage::SalvageArgs),
+    /// Replace a lost master key, using the recovery key
+    Rekey(rekey::RekeyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -71,6 +78,10 @@ enum StorageError {
     Storage { dir: String, error: storage::Error },
     #[error("{0}")]
     Key(String),
+    #[error("{0}")]
+    Config(String),
+    #[error("nothing was salvaged: {0}")]
+    Salvage(String),
 }
 
 /// Runs the command, on the configured directory if none is named.
@@ -78,22 +89,21 @@ pub(crate) fn run(
     command: &StorageCommand,
     config: impl Fn() -> Result<Config, String>,
 ) -> ExitCode {
-    let (args, content) = match command {
+    let is_intact = |args: &DirArgs, content| -> Result<bool, StorageError> {
+        let configured = || config().map(|config| config.data_dir().to_owned());
+        let dir = args.dir.clone().map_or_else(configured, Ok).map_err(StorageError::Config)?;
+        Ok(look(&dir, args, content, &config)?.damage == 0)
+    };
+    let result = match command {
         StorageCommand::Init { dir } => return init(dir.clone(), config),
-        StorageCommand::Verify(args) => (args, true),
-        StorageCommand::Inspect(args) => (args, false),
+        StorageCommand::Verify(args) => is_intact(args, true),
+        StorageCommand::Inspect(args) => is_intact(args, false),
+        StorageCommand::Salvage(args) => salvage::run(args, &config),
+        StorageCommand::Rekey(args) => rekey::run(args, &config).map(|()| true),
     };
-    let configured = || config().map(|config| config.data_dir().to_owned());
-    let dir = match args.dir.clone().map_or_else(configured, Ok) {
-        Ok(dir) => dir,
-        Err(error) => {
-            complain(&format_args!("isthmus: {error}"));
-            return ExitCode::from(EXIT_UNREADABLE);
-        }
-    };
-    match look(&dir, args, content, config) {
-        Ok(report) if report.damage > 0 => ExitCode::from(EXIT_DAMAGE),
-        Ok(_) => ExitCode::SUCCESS,
+    match result {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::from(EXIT_DAMAGE),
         Err(error) => {
             complain(&format_args!("isthmus: {error}"));
             ExitCode::from(EXIT_UNREADABLE)
@@ -119,21 +129,11 @@ fn look(
 ) -> Result<Report, StorageError> {
     let is_json = args.json;
     let dir = path.display().to_string();
-    let storage: SharedStorage = Arc::new(open(path, &dir)?);
     // The lock is held until everything is read.
-    let _lock = storage.lock().map_err(|source| match source.kind() {
-        io::ErrorKind::WouldBlock => {
-            StorageError::Locked { dir: dir.clone(), holder: data_dir::holder_of(path) }
-        }
-        _ => StorageError::Open { dir: dir.clone(), source },
-    })?;
+    let (storage, _lock) = open_locked(path)?;
     let failed = |error| StorageError::Storage { dir: dir.clone(), error };
     let is_encrypted = is_encrypted(&*storage).map_err(failed)?;
-    let master = if is_encrypted { args.key.master(config) } else { Ok(None) };
-    let (storage, bad_keys) = match master.map_err(StorageError::Key)? {
-        Some(master) => keys::unlock(storage, &master).map_err(failed)?,
-        None => (storage, None),
-    };
+    let (storage, bad_keys) = args.key.unlock(storage, config)?;
     let mut findings = Vec::new();
     let mut tell = |finding: &Finding| {
         // Printed at once, since verifying a large directory takes a while.
@@ -201,9 +201,20 @@ fn bad_page(files: &[PageReport], bad: &BadPage) -> Finding {
     }
 }
 
-fn open(path: &Path, dir: &str) -> Result<RealStorage, StorageError> {
-    let opened = RealStorage::read_only(path);
-    opened.map_err(|source| StorageError::Open { dir: dir.to_owned(), source })
+/// Opens the directory for reading, and locks it.
+fn open_locked(path: &Path) -> Result<(SharedStorage, Box<dyn Lock>), StorageError> {
+    let failed = |source: io::Error| {
+        let dir = path.display().to_string();
+        match source.kind() {
+            io::ErrorKind::WouldBlock => {
+                StorageError::Locked { dir, holder: data_dir::holder_of(path) }
+            }
+            _ => StorageError::Open { dir, source },
+        }
+    };
+    let storage: SharedStorage = Arc::new(RealStorage::read_only(path).map_err(failed)?);
+    let lock = storage.lock().map_err(failed)?;
+    Ok((storage, lock))
 }
 
 /// The log must reach as far as the checkpoint: a broker writes a checkpoint only of durable

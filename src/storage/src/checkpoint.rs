@@ -249,6 +249,35 @@ pub fn open_latest(storage: &dyn Storage) -> Result<Option<CheckpointReader>> {
     Ok(Some(reader))
 }
 
+/// What is readable of a checkpoint.
+#[derive(Debug, Default)]
+pub struct Remains {
+    /// Its index; 0 if there is no checkpoint.
+    pub index: u64,
+    /// Its content up to the first damaged block.
+    pub content: Vec<u8>,
+    /// Whether that is all of it.
+    pub is_whole: bool,
+}
+
+/// Reads the newest checkpoint as far as it is intact. Changes nothing.
+///
+/// # Errors
+/// If the directory cannot be listed.
+pub fn remains(storage: &dyn Storage) -> Result<Remains> {
+    let Some((index, name)) = checkpoints(storage)?.pop() else { return Ok(Remains::default()) };
+    let mut content = Vec::new();
+    let read = CheckpointReader::open(storage, name, index).and_then(|mut reader| {
+        reader.protection.check_unlocked(&reader.name)?;
+        // Only the last block is short, so the end marker after it is not needed.
+        while content.len().is_multiple_of(BLOCK_BYTES) && reader.next_block()? {
+            content.extend_from_slice(&reader.buffer);
+        }
+        Ok(())
+    });
+    Ok(Remains { index, content, is_whole: read.is_ok() })
+}
+
 /// The verified header of a checkpoint, and its stamp if it is encrypted.
 fn read_header(file: &dyn File, name: &str) -> Result<([u8; HEADER_BYTES], Option<Stamp>)> {
     let mut header = [0; HEADER_BYTES];

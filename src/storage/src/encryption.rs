@@ -22,6 +22,7 @@ mod key_file;
 mod keyring;
 mod master;
 mod randomness;
+mod recovery;
 mod unlock;
 mod usage;
 
@@ -35,6 +36,7 @@ pub use self::{
     keyring::Keyring,
     master::{KeyError, LocalMasterKey, MasterKey, Wrapping},
     randomness::Randomness,
+    recovery::{RecoveryKey, recovery_key_name, rekey, unlock_for_recovery},
     unlock::{EncryptionOptions, Mode, unlock},
     usage::{Coverage, Usage, usage},
 };

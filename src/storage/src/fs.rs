@@ -16,6 +16,7 @@ mod real;
 mod recording;
 mod reserve;
 mod sim;
+mod staged;
 
 use std::{fmt::Debug, io, sync::Arc};
 
@@ -27,6 +28,7 @@ pub use real::{RealStorage, create_directory};
 pub use recording::{Op, Recording, RecordingStorage};
 pub use reserve::{Reserve, ReserveLoan, ReserveOptions, ReservedStorage};
 pub use sim::{CountedOp, Fault, OpKind, Rng, SECTOR_BYTES, SimStorage, SyncSite};
+pub use staged::StagedDirectory;
 
 use crate::{
     encryption::Keyring,
@@ -183,6 +185,20 @@ pub(crate) fn read_full_at(
         }
     }
     Ok(done)
+}
+
+/// Reads `len` bytes, with zeros in place of unreadable blocks and beyond the end of the file.
+pub(crate) fn read_lossy(file: &dyn File, offset: u64, len: usize) -> Vec<u8> {
+    const BLOCK_BYTES: usize = 4096;
+    let mut bytes = vec![0; len];
+    if read_full_at(file, "", &mut bytes, offset).is_err() {
+        for (block, at) in bytes.chunks_mut(BLOCK_BYTES).zip((offset..).step_by(BLOCK_BYTES)) {
+            if read_full_at(file, "", block, at).is_err() {
+                block.fill(0);
+            }
+        }
+    }
+    bytes
 }
 
 /// Reads a whole file. Only for files of this crate, whose sizes are bounded.

@@ -35,7 +35,7 @@ pub use format::{FORMAT_VERSION, FORMAT_VERSION_OPENED, state_format};
 pub use fs::{RealStorage, RecordingStorage, SharedStorage, SimStorage, Storage};
 pub use log::{
     AppendEntry, Cut, ENTRY_BYTES_MAX, EntryMeta, Extent, HardState, Log, LogEntry, LogId,
-    LogOptions, LogReader, Recovered, Spares,
+    LogOptions, LogReader, Recovered, SalvagedLog, Spares,
 };
 pub use threads::Threads;
 pub use writer::{

@@ -76,6 +76,7 @@ mod read;
 mod record;
 mod recovery;
 mod rollover;
+mod salvage;
 mod scan;
 mod segment;
 mod spare;
@@ -100,6 +101,7 @@ pub use self::{
     entry::{AppendEntry, ENTRY_BYTES_MAX, EntryMeta, LogEntry, LogId, LogOptions},
     read::LogReader,
     recovery::{Cut, Extent, Recovered},
+    salvage::SalvagedLog,
     segment::HeaderError,
     spare::Spares,
     state::HardState,

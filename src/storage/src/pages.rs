@@ -35,6 +35,7 @@ mod copy;
 mod file;
 mod receive;
 mod record;
+mod salvage;
 mod walk;
 mod writer;
 

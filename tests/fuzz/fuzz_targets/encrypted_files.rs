@@ -10,8 +10,8 @@ use std::{
 };
 
 use isthmus_storage::{
-    AppendEntry, EntryMeta, Log, LogOptions, Result, SharedStorage, SimStorage, Storage,
-    checkpoint,
+    AppendEntry, EntryMeta, Log, LogOptions, Result, SalvagedLog, SharedStorage, SimStorage,
+    Storage, checkpoint,
     encryption::{EncryptionOptions, LocalMasterKey, Mode, Randomness, Secret, unlock, usage},
     fs::Pace,
     pages::{PageAddress, PageFile, PageOptions, PageReceiver, PageWriter},
@@ -57,6 +57,12 @@ fn read(disk: &SimStorage) -> Result<()> {
     drop(verify(disk, &VerifyOptions::default(), &mut |_| {}));
     let storage = open(disk)?;
     drop(verify(&storage, &VerifyOptions::default(), &mut |_| {}));
+    assert!(SalvagedLog::read(&storage)?.entries().all(|entry| entry.payload == TEXT));
+    assert!(TEXT.starts_with(&checkpoint::remains(&storage)?.content));
+    if let Some(file) = PageFile::open_damaged(&storage, PAGE.file) {
+        let mut pages = file.find_pages().into_iter().filter_map(|(_, at)| file.read(at).ok());
+        assert!(pages.all(|page| page == TEXT));
+    }
     assert_eq!(PageFile::open(&storage, PAGE.file)?.read(PAGE)?, TEXT);
     let mut content = Vec::new();
     let mut reader = checkpoint::open_latest(&storage)?.expect("there is one");

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use isthmus_core::codec::decode_chunk;
+use isthmus_core::codec::{decode_chunk, decode_truncated};
 use isthmus_storage::{
     SharedStorage, SimStorage, Storage,
     pages::{PageAddress, PageFile, PageOptions, PageWriter},
@@ -62,6 +62,7 @@ fn read(bytes: &[u8], addresses: &[(PageAddress, Vec<u8>)]) {
 
 fuzz_target!(|input: &[u8]| {
     read(input, &[]);
+    drop(decode_truncated(&input.to_vec().into()));
     for run in decode_chunk(&input.to_vec().into()).unwrap_or_default() {
         assert!(run.payload_bytes() <= input.len() as u64, "a stream's chunk invents bytes");
     }

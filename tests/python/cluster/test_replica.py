@@ -93,6 +93,9 @@ def test_two_machines_switch_over_and_back(tmp_path):
 
         succeeds(first, "drain")
         assert_refuses_clients(first, "drained")
+        for node in first, replica:
+            backup = {"directory": str(tmp_path / f"drained-{node.number}")}
+            assert ask(node, "POST", "backup", backup).status == 200
         # The replica misses the end of the drain.
         with replica.link.outage():
             eventually(lambda: seen_by(first, replica)["silent_ms"] >= 2000, WITHIN_S)

@@ -188,3 +188,30 @@ def test_a_cluster_fails_over_and_sends_a_snapshot_during_an_outage(kms, tmp_pat
         assert peek(cluster.leader(among=[behind]), "q") == sent
         assert not files_with(behind.data_dir, sent[0][:80])
         assert kms.calls == calls
+
+
+def test_the_master_key_is_tested_periodically(kms, broker, tmp_path):
+    broker.settings["encryption.key_check_interval"] = "1s"
+    url = url_of(broker.start())
+    kms.is_down = True
+    eventually(lambda: "master_key_available 0\n" in broker.get("/metrics")[1], 60)
+    code, printed = run("status", "--check", "--json", url)
+    assert code == 1 and "key_service_unavailable" in printed, printed
+    assert run("backup", url, tmp_path / "backup")[0] == 1
+    assert run("backup", url, "--skip-key-check", tmp_path / "backup")[0] == 0
+    kms.is_down = False
+    eventually(lambda: "master_key_available 1\n" in broker.get("/metrics")[1], 60)
+
+
+def test_each_check_tests_the_keys_of_all_nodes(kms, tmp_path):
+    with Cluster(tmp_path, own_settings={n: kms.settings() for n in (1, 2, 3)}) as cluster:
+        url, standby = url_of(cluster.leader()), cluster.standby()
+        key = standby.settings["encryption.kms_key_id"]
+        for check in ("encryption", "status", "--check"), ("status", "--check=urgent"):
+            kms.client.disable_key(KeyId=key)
+            code, printed = run(*check, url)
+            assert code == 1 and "DisabledException" in printed, printed
+            assert "DisabledException" in run("backup", url_of(standby), tmp_path / "backup")[1]
+            kms.client.enable_key(KeyId=key)
+            code, printed = run(*check, url)
+            assert code == 0, printed

@@ -74,6 +74,12 @@ impl Engine {
         })
     }
 
+    /// The last entry that a copy would have.
+    pub(crate) fn applied_id(&self) -> isthmus_storage::LogId {
+        let StateMachine { applied, applied_term, .. } = self.state_machine;
+        isthmus_storage::LogId { term: applied_term, index: applied }
+    }
+
     /// As [`Engine::copy`], for a checkpoint: what comes into the log from now on is behind it.
     pub(crate) fn snapshot(&mut self) -> Option<Snapshot> {
         let copy = self.copy()?;

@@ -114,6 +114,14 @@ pub fn decode_at(payload: &Bytes) -> Result<(Option<LogPosition>, LogEntry), Dec
     Ok((position, LogEntry { time, facts }))
 }
 
+/// The complete facts at the start of a checkpoint's entry whose end is lost.
+pub fn decode_truncated(payload: &Bytes) -> Option<LogEntry> {
+    let mut r = Reader::new(payload);
+    r.u8().ok().filter(|version| *version == VERSION)?;
+    let (time, count) = (Time(r.uint().ok()?), r.uint().ok()?);
+    Some(LogEntry { time, facts: (0..count).map_while(|_| fact(&mut r, None).ok()).collect() })
+}
+
 /// The position of the entry in `payload`, without decoding the rest.
 ///
 /// # Errors

@@ -5,7 +5,8 @@
 //!         the same annotations, as in the log; then a list of (count, milliseconds since the time
 //!         before) that says when they were appended
 //! index   version, and a list of chunks: first sequence, bytes before it, time of its last
-//!         message, offset and length of its page, its Bloom filter
+//!         message, offset and length of its page, its Bloom filter. From format 5 on, a length of 0
+//!         marks a gap: messages that a salvage could not read
 //! ```
 
 use std::sync::Arc;

@@ -137,6 +137,18 @@ impl Ledger {
         }
     }
 
+    pub(super) fn has_restored_page(&self, key: PageKey) -> bool {
+        self.restoring.pages.contains_key(&key)
+    }
+
+    /// Ends the restoring of damaged data; returns the runs whose bodies the log did not have.
+    pub(super) fn abandon_restore(&mut self) -> Vec<(QueueId, Sequence, u32)> {
+        let logged = std::mem::take(&mut self.restoring).logged.into_iter();
+        logged
+            .flat_map(|(id, runs)| runs.into_iter().map(move |(first, run)| (id, first, run.len)))
+            .collect()
+    }
+
     /// Ends the restoring: everything that the checkpoint refers to has been read.
     ///
     /// # Errors

@@ -454,8 +454,12 @@ pub struct PageContent {
 
 impl PageContent {
     /// Runs in the order of their sequences.
-    pub(super) fn new(runs: Vec<MessageRun>) -> PageContent {
+    pub(crate) fn new(runs: Vec<MessageRun>) -> PageContent {
         PageContent { runs }
+    }
+
+    pub(crate) fn into_runs(self) -> Vec<MessageRun> {
+        self.runs
     }
 
     fn slice(&self, first: Sequence, len: u32) -> Option<MessageRun> {

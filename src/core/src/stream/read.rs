@@ -179,6 +179,10 @@ fn invalid<E>(page: PageKey) -> impl FnOnce(DecodeError) -> ReadError<E> {
 
 fn read_chunk<E>(chunk: &Chunk, read: ReadPage<'_, E>) -> Result<Vec<MessageRun>, ReadError<E>> {
     let (IndexEntry { first, page, .. }, end) = chunk;
+    // A gap that a salvage has left.
+    if page.len == 0 {
+        return Ok(Vec::new());
+    }
     let runs = codec::decode_chunk(&read(*page)?).map_err(invalid(*page))?;
     let range = runs.first().zip(runs.last()).map(|(first, last)| first.first..last.end());
     if range != Some(first.sequence..end.sequence) {

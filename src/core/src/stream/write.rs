@@ -27,6 +27,8 @@ pub struct SegmentPlan {
     first: Position,
     sources: Vec<Segment>,
     runs: Vec<MessageRun>,
+    /// Where the segment ends, if `runs` may have gaps.
+    gaps_until: Option<Sequence>,
     has_own_file: bool,
     layout: Layout,
     chunk_bytes: u64,
@@ -75,7 +77,15 @@ impl Ledger {
             let merged = sources.last().map_or(0, |last| size(first, last.end));
             let has_own_file = merged + added >= own_file;
             let (layout, chunk_bytes) = (stream.layout, wanted.page_bytes / 2);
-            SegmentPlan { first, sources, runs, has_own_file, layout, chunk_bytes }
+            SegmentPlan {
+                first,
+                sources,
+                runs,
+                gaps_until: None,
+                has_own_file,
+                layout,
+                chunk_bytes,
+            }
         };
         let is_moved = |s: &&Segment| s.end.sequence > from && wanted.files.contains(&s.index.file);
         if !wanted.files.is_empty()
@@ -100,6 +110,18 @@ impl Ledger {
 }
 
 impl SegmentPlan {
+    /// A segment up to `end` with the messages that a salvage could read.
+    pub(crate) fn with_gaps(
+        first: Position,
+        runs: Vec<MessageRun>,
+        end: Sequence,
+        layout: Layout,
+        page_bytes: u64,
+    ) -> SegmentPlan {
+        let (sources, gaps_until, chunk_bytes) = (Vec::new(), Some(end), page_bytes / 2);
+        SegmentPlan { first, sources, runs, gaps_until, has_own_file: true, layout, chunk_bytes }
+    }
+
     /// Whether the segment is large enough for a file of its own.
     pub fn has_own_file(&self) -> bool {
         self.has_own_file
@@ -140,11 +162,14 @@ impl SegmentPlan {
             content: Vec::new(),
         };
         for source in &self.sources {
-            for run in source.read(writer.at.sequence..Sequence::MAX, u64::MAX, None, read)?.runs {
-                writer.add(&run).map_err(ReadError::Storage)?;
-            }
+            let runs = source.read(writer.at.sequence..Sequence::MAX, u64::MAX, None, read)?.runs;
+            writer.add_with_gaps(&runs, source.end.sequence).map_err(ReadError::Storage)?;
         }
-        self.runs.iter().try_for_each(|run| writer.add(run)).map_err(ReadError::Storage)?;
+        let added = match self.gaps_until {
+            Some(end) => writer.add_with_gaps(&self.runs, end),
+            None => self.runs.iter().try_for_each(|run| writer.add(run)),
+        };
+        added.map_err(ReadError::Storage)?;
         writer.finish().map_err(ReadError::Storage)
     }
 }
@@ -179,6 +204,27 @@ impl<E> Writer<'_, E> {
             if is_full(self.at) {
                 self.write_chunk()?;
             }
+        }
+        Ok(())
+    }
+
+    /// Adds `runs`, and records the other sequences before `end` as gaps.
+    fn add_with_gaps(&mut self, runs: &[MessageRun], end: Sequence) -> Result<(), E> {
+        for run in runs {
+            self.skip_to(run.first)?;
+            self.add(run)?;
+        }
+        self.skip_to(end)
+    }
+
+    fn skip_to(&mut self, sequence: Sequence) -> Result<(), E> {
+        if sequence > self.at.sequence {
+            self.write_chunk()?;
+            let last_ms = self.index.last().map_or(0, |entry| entry.last_ms);
+            let (page, bloom) = (PageKey::default(), Bloom::default());
+            self.index.push(IndexEntry { first: self.at, last_ms, page, bloom });
+            self.at.sequence = sequence;
+            self.chunk_first = self.at;
         }
         Ok(())
     }

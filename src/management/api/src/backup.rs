@@ -11,6 +11,12 @@ use serde_json::json;
 pub struct CreateBackup {
     /// A new or empty directory on the node.
     pub directory: PathBuf,
+    /// Copy the node's data even if it is cut off from its cluster, or behind.
+    #[serde(default)]
+    pub allow_stale: bool,
+    /// Do not test the master key.
+    #[serde(default)]
+    pub skip_key_check: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -22,6 +28,9 @@ pub struct BackupSummary {
     pub bytes: u64,
     /// The name of the master key that a restore needs, if the backup is encrypted.
     pub master_key: Option<String>,
+    /// The name of the recovery key that also opens it.
+    #[serde(default)]
+    pub recovery_key: Option<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

@@ -32,6 +32,12 @@ pub struct NodeEncryptionStatus {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EncryptionDetails {
     pub keys: Vec<DataKeyUsage>,
+    /// The name of the recovery key that opens the node's data.
+    #[serde(default)]
+    pub recovery_key: Option<String>,
+    /// Whether the master key was tested for this response.
+    #[serde(default)]
+    pub master_key_tested: bool,
     pub key_problems: KeyProblems,
     pub plain_files: u64,
     pub plain_bytes: u64,
@@ -83,10 +89,21 @@ impl EncryptionState {
 pub struct KeyProblems {
     /// Why the next start would not find the master key that the data needs.
     pub missing_master_key: Option<String>,
+    /// Why the key service was unavailable at the last test. The next start would wait for it.
+    #[serde(default)]
+    pub key_service_error: Option<String>,
     /// The name of a new master key that does not wrap the data keys yet.
     pub unused_master_key: Option<String>,
     /// Why the rotation by age fails.
     pub rotation_error: Option<String>,
+}
+
+impl KeyProblems {
+    /// Why the node could not start now.
+    #[must_use]
+    pub fn master_key_error(&self) -> Option<&String> {
+        self.missing_master_key.as_ref().or(self.key_service_error.as_ref())
+    }
 }
 
 /// A data key, and the files that it encrypts.

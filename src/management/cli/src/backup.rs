@@ -19,10 +19,16 @@ pub struct BackupArgs {
     /// The directory for the backup on the broker's machine: an absolute path, new or empty
     #[arg(value_name = "DIR")]
     dir: PathBuf,
+    /// Back up a node that is cut off from its cluster or behind; confirmed messages may be missing
+    #[arg(long)]
+    allow_stale: bool,
+    /// Do not test the master key, as during an outage of the key service
+    #[arg(long)]
+    skip_key_check: bool,
 }
 
 pub(super) fn back_up(args: &BackupArgs, host: &dyn Host) -> Result<(), ManageError> {
-    let BackupArgs { target, dir } = args;
+    let BackupArgs { ref target, ref dir, allow_stale, skip_key_check } = *args;
     // Scripts pipe the password of a named user into this command.
     let may_be_piped =
         target.user.is_some() && target.password_file.is_none() && !io::stdin().is_terminal();
@@ -30,13 +36,20 @@ pub(super) fn back_up(args: &BackupArgs, host: &dyn Host) -> Result<(), ManageEr
     let password = piped.map_or_else(|| password(target), Ok)?;
     let broker = Broker::with_password(target, host, &password)?;
     let dir = dir.to_string_lossy();
-    let (path, body) = ("/api/backup", json!(CreateBackup { directory: PathBuf::from(&*dir) }));
+    let request = CreateBackup { directory: PathBuf::from(&*dir), allow_stale, skip_key_check };
+    let (path, body) = ("/api/backup", json!(request));
     let backup = Reply::decode(path, broker.api.ask("backup", "POST", path, Some(&body))?)?;
-    let BackupSummary { index, page_files, bytes, master_key, .. } = &backup.body;
+    let BackupSummary { index, page_files, bytes, master_key, recovery_key, .. } = &backup.body;
     let mut text =
         format!("backup in {dir}: up to log entry {index}, {page_files} page files, {bytes} bytes");
     if let Some(key) = master_key {
         text += &format!("\nthe backup is encrypted: a restore needs master key {key}");
+    }
+    if let Some(key) = recovery_key {
+        text += &format!(" or recovery key {key}");
+    }
+    if allow_stale {
+        text += "\nthe node was not compared with its cluster: confirmed messages may be missing";
     }
     broker.show(&backup, &text);
     Ok(())

@@ -13,7 +13,7 @@ use isthmus_api::encryption::{
 };
 use isthmus_api::field;
 use isthmus_api::nodes::NodeDetails;
-use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Secret};
+use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, RecoveryKey, Secret};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -47,7 +47,7 @@ enum EncryptionCommand {
         /// Show the progress until every node has converted its files
         #[arg(long)]
         wait: bool,
-        /// Exit with 1 unless all data is encrypted on every node
+        /// Test the master keys; exit with 1 unless they work and all data is encrypted on every node
         #[arg(long)]
         check: bool,
     },
@@ -71,6 +71,12 @@ enum EncryptionCommand {
         /// The file; it must not exist
         file: PathBuf,
     },
+    /// Write a private recovery key to a file, and print encryption.recovery_public_key; needs no
+    /// broker
+    GenerateRecoveryKey {
+        /// The file; it must not exist
+        file: PathBuf,
+    },
 }
 
 pub(super) fn run(args: &EncryptionArgs, host: &dyn Host) -> Result<(), ManageError> {
@@ -78,7 +84,12 @@ pub(super) fn run(args: &EncryptionArgs, host: &dyn Host) -> Result<(), ManageEr
     match &args.command {
         None => status(&connect()?, false, None).map(drop),
         Some(EncryptionCommand::Status { wait, check }) => {
-            let status = status(&connect()?, *wait, None)?;
+            let broker = connect()?;
+            let do_keys_work = !*check || test_master_keys(&broker)?;
+            let status = status(&broker, *wait, None)?;
+            if !do_keys_work {
+                return Err(ManageError::Unwell);
+            }
             if *check { require_encrypted(&status.nodes) } else { Ok(()) }
         }
         Some(EncryptionCommand::RotateDataKey { node, wait }) => {
@@ -90,7 +101,44 @@ pub(super) fn run(args: &EncryptionArgs, host: &dyn Host) -> Result<(), ManageEr
             rotate(&connect()?, "master", node.as_deref(), false).map(drop)
         }
         Some(EncryptionCommand::GenerateKey { file }) => generate_key(file, args.target.json),
+        Some(EncryptionCommand::GenerateRecoveryKey { file }) => {
+            generate_recovery_key(file, args.target.json)
+        }
     }
+}
+
+/// Has every node test its master key; false if a test fails. Names the nodes that were not tested.
+pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
+    let path = "/api/encryption/check";
+    let report = match broker.api.answer("GET", path, None)? {
+        (200, response) => Reply::<EncryptionReport>::decode(path, response)?.body,
+        (404, _) => {
+            complain(&"the master keys were not tested: the leader runs an earlier release");
+            return Ok(true);
+        }
+        (code, response) => {
+            return Err(refused("key test", code, &response).with_hint(path).into());
+        }
+    };
+    let mut all_work = true;
+    for node in report.nodes.iter().filter(|node| node.status.state != EncryptionState::Plain) {
+        let (name, details) = (cell(&node.name), node.status.details.as_ref());
+        if let Some(error) = details.and_then(|it| it.key_problems.master_key_error()) {
+            complain(&format_args!("{name}: the master key does not work: {}", cell(error)));
+            all_work = false;
+        } else if !details.is_some_and(|it| it.master_key_tested) {
+            let why = if details.is_some() { "runs an earlier release" } else { "is unreachable" };
+            complain(&format_args!("{name}: the master key was not tested: the node {why}"));
+        }
+    }
+    Ok(all_work)
+}
+
+/// Whether a running node may have a master key.
+pub(super) fn may_be_encrypted(nodes: &[NodeDetails]) -> bool {
+    let mut states =
+        nodes.iter().filter(|node| node.running).map(|node| node.stats.known_encryption());
+    states.any(|summary| summary.is_none_or(|summary| summary.state != EncryptionState::Plain))
 }
 
 fn keys(node: &NodeEncryption) -> Option<&[DataKeyUsage]> {
@@ -194,7 +242,7 @@ fn require_encrypted(nodes: &[NodeEncryption]) -> Result<(), ManageError> {
 fn is_failing(node: &NodeEncryption) -> bool {
     let problems = node.status.details.as_ref().map(|details| &details.key_problems);
     node.status.error.is_some()
-        || problems.is_some_and(|it| it.missing_master_key.is_some() || it.rotation_error.is_some())
+        || problems.is_some_and(|it| it.master_key_error().is_some() || it.rotation_error.is_some())
 }
 
 fn describe(node: &NodeEncryption) -> String {
@@ -242,9 +290,12 @@ fn show(nodes: &[NodeEncryption]) {
     for node in nodes {
         let problems =
             node.status.details.as_ref().map(|it| it.key_problems.clone()).unwrap_or_default();
+        let recovery_key = node.status.details.as_ref().and_then(|it| it.recovery_key.clone());
         for (label, text) in [
+            ("recovery key", &recovery_key),
             ("error", &node.status.error),
             ("the next start will fail", &problems.missing_master_key),
+            ("the key service is unavailable", &problems.key_service_error),
             ("the scheduled rotation is failing", &problems.rotation_error),
             ("run rotate-master-key to use the new master key", &problems.unused_master_key),
         ] {
@@ -285,7 +336,7 @@ fn size(bytes: u64) -> String {
     }
 }
 
-fn generate_key(path: &Path, as_json: bool) -> Result<(), ManageError> {
+fn write_random_key(path: &Path) -> Result<Secret, ManageError> {
     let failed = |what: String| ManageError::File { path: path.display().to_string(), what };
     let mut key = [0; KEY_BYTES];
     getrandom::fill(&mut key).map_err(|error| failed(format!("no random numbers: {error}")))?;
@@ -296,8 +347,27 @@ fn generate_key(path: &Path, as_json: bool) -> Result<(), ManageError> {
         }
         _ => failed(error.to_string()),
     })?;
-    let name = Secret::from_bytes(&key).map(|key| LocalMasterKey::name_of(&key));
-    let (name, file) = (name.unwrap_or_default(), path.display().to_string());
+    Ok(Secret::from_bytes(&key).expect("it has the size of a key"))
+}
+
+fn generate_recovery_key(path: &Path, as_json: bool) -> Result<(), ManageError> {
+    let key = RecoveryKey::of(&write_random_key(path)?);
+    let (name, public, file) = (key.name(), key.to_string(), path.display().to_string());
+    if as_json {
+        say(&format!("{:#}", json!({ "file": file, "recovery_key": name, "public_key": public })));
+    } else {
+        say(&format!("wrote private recovery key {name} to {file}"));
+        say(
+            "Keep it offline: it decrypts all data and backups. Add this to [encryption] on every node:",
+        );
+        say(&format!("recovery_public_key = \"{public}\""));
+    }
+    Ok(())
+}
+
+fn generate_key(path: &Path, as_json: bool) -> Result<(), ManageError> {
+    let name = LocalMasterKey::name_of(&write_random_key(path)?);
+    let file = path.display().to_string();
     if as_json {
         say(&format!("{:#}", json!({ "file": file, "master_key": name })));
     } else {

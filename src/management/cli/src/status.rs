@@ -22,7 +22,7 @@ const BRIDGES_MAX: usize = 20;
 pub struct StatusArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// Also exit with 1 if there is a finding of at least this severity
+    /// Also test the master keys, and exit with 1 if there is a finding of at least this severity
     #[arg(long, value_name = "SEVERITY", num_args = 0..=1, default_missing_value = "warning")]
     check: Option<Threshold>,
 }
@@ -47,11 +47,15 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
     let (code, health_json) = broker.api.answer("GET", "/health/ready", None)?;
     let health = HealthReport::deserialize(&health_json).ok();
     let overview = broker.get::<Overview>("/api/overview")?;
+    let (nodes, nodes_json) = get_list::<NodeDetails>(broker, "/api/nodes")?;
+    // Before the findings, which then include the result.
+    let has_failing_key = args.check.is_some()
+        && encryption::may_be_encrypted(&nodes)
+        && !encryption::test_master_keys(broker)?;
     let report: Option<Reply<FindingList>> = match args.check {
         Some(_) => Some(broker.get("/api/findings")?),
         None => get_optional(broker, "/api/findings")?,
     };
-    let (nodes, nodes_json) = get_list::<NodeDetails>(broker, "/api/nodes")?;
     let (bridges, bridges_json) = get_list(broker, "/api/bridges")?;
     let findings = report.as_ref().map(|report| report.findings.as_slice());
     // The finding follows a few seconds later, which is too late for a rolling restart.
@@ -85,7 +89,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
     let is_serving = code == 200 && health.is_some_and(|health| health.alarms.is_empty());
     let fails = |check: Threshold| {
         findings.unwrap_or_default().iter().any(|one| check.is_reached_by(one))
-            || (is_node_down && matches!(check, Threshold::Warning))
+            || ((is_node_down || has_failing_key) && matches!(check, Threshold::Warning))
     };
     if is_serving && !args.check.is_some_and(fails) { Ok(()) } else { Err(ManageError::Unwell) }
 }

@@ -56,6 +56,17 @@ pub(crate) enum BrokerError {
         /// What is wrong.
         source: RecoveryError,
     },
+    /// The data of a single broker is damaged.
+    #[error(
+        "data directory {path}: {source}. To keep what is still readable, run `isthmus storage \
+         salvage {path} NEW_DIR`"
+    )]
+    Salvageable {
+        /// Where it is.
+        path: String,
+        /// What is wrong.
+        source: RecoveryError,
+    },
     /// The system gives no random numbers.
     #[error("cannot get random numbers from the system: {0}")]
     Random(#[from] getrandom::Error),
@@ -166,6 +177,9 @@ pub(super) fn start(
     });
     started.map_err(|source| {
         let path = config.data_dir().display().to_string();
+        if peers.is_none() && isthmus_broker::salvage::helps_with(&source) {
+            return BrokerError::Salvageable { path, source };
+        }
         BrokerError::Recovery { path, source }
     })
 }

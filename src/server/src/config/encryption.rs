@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use isthmus_broker::storage::encryption::RecoveryKey;
+
 use super::TimeSpan;
 use super::aws::Url;
 use super::checks::{REQUEST_TIMEOUT, empty_or};
@@ -23,6 +25,11 @@ settings! {
         source: Option<KeySource> = "";
         /// How long a call to AWS KMS or Vault may take.
         timeout: TimeSpan = "10s", range(REQUEST_TIMEOUT);
+        /// How often a running node tests that its master key still decrypts its data keys.
+        key_check_interval: KeyAge = "5m", accepts(r#"at least 1s, or "off""#);
+        /// What `isthmus encryption generate-recovery-key` prints. The private key then opens the
+        /// data and new backups if the master key is lost.
+        recovery_public_key: Option<RecoveryKey> = "";
         /// The age at which the data key is rotated. A rotation rewrites all stored data in the
         /// background.
         rotate_data_key_after: KeyAge = "365d", accepts(r#"at least 1s, or "off""#);
@@ -69,7 +76,7 @@ pub(crate) enum KeySource {
     Vault,
 }
 
-/// The age at which a data key is rotated; `None` for never.
+/// The time after which a key is rotated or tested; `None` for never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyAge(pub(crate) Option<TimeSpan>);
 
@@ -135,6 +142,12 @@ impl Encryption {
         }
         if self.decrypt && settings.is_empty() {
             report("encryption.decrypt", "needs the master key that encrypted the data");
+        }
+        if self.recovery_public_key.is_some() && settings.is_empty() {
+            report(
+                "encryption.recovery_public_key",
+                "needs a master key; nothing is encrypted without one",
+            );
         }
         if self.has(KeySource::Kms) {
             match (self.kms.region.as_str(), region_of(&self.kms.key_id)) {
@@ -225,6 +238,22 @@ impl Setting for Option<KeySource> {
                 Err(format!("must be \"file\", \"kms\" or \"vault\", not `{text}`"))
             }
             source => Ok(source),
+        }
+    }
+}
+
+impl Setting for Option<RecoveryKey> {
+    fn read(value: &Value) -> Result<Self, String> {
+        let text = String::read(value)?;
+        let bytes = text.strip_prefix(RecoveryKey::PREFIX).and_then(|key| hex::decode(key).ok());
+        match bytes.and_then(|bytes| RecoveryKey::from_checked_bytes(&bytes)) {
+            // Not quoted, because it may be the private key.
+            None if !text.is_empty() => {
+                Err("must be the public key exactly as `isthmus encryption \
+                 generate-recovery-key` printed it: \"recovery:\" and 72 hex digits"
+                    .to_owned())
+            }
+            key => Ok(key),
         }
     }
 }

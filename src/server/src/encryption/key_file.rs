@@ -35,6 +35,14 @@ impl KeyFile {
     }
 }
 
+/// All keys in a file of this format.
+///
+/// # Errors
+/// As [`KeyFile::read`].
+pub(crate) fn read_keys(path: &Path) -> Result<Vec<Secret>, String> {
+    KeyFile::read(path).map(|file| [vec![file.current], file.previous].concat())
+}
+
 /// Warns if all users of the machine can read the file. Access by a group is usual in containers.
 pub(super) fn warn_if_public(setting: &str, path: &Path) {
     let mode = path.metadata().map_or(0, |metadata| metadata.permissions().mode() & 0o777);

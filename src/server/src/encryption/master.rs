@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use isthmus_broker::storage::encryption::{KeyError, KeyId, MasterKey, Secret, Wrapping};
+use isthmus_broker::storage::encryption::{
+    KeyError, KeyId, MasterKey, RecoveryKey, Secret, Wrapping,
+};
 
 use super::key_file::{KeyFile, warn_if_public};
 use super::kms::{self, Kms};
@@ -18,6 +20,7 @@ pub(crate) struct MasterKeys {
     current: KeySource,
     sources: Vec<(KeySource, Source)>,
     calls: Calls,
+    recovery: Option<RecoveryKey>,
 }
 
 enum Source {
@@ -59,7 +62,8 @@ impl MasterKeys {
             };
             sources.push((kind, source));
         }
-        Ok(Some(Arc::new(MasterKeys { current, sources, calls: Calls::new(settings.timeout.0) })))
+        let (calls, recovery) = (Calls::new(settings.timeout.0), settings.recovery_public_key);
+        Ok(Some(Arc::new(MasterKeys { current, sources, calls, recovery })))
     }
 
     /// The keys in the file that `--key-file` names.
@@ -70,7 +74,7 @@ impl MasterKeys {
         let current = KeySource::File;
         let sources = vec![(current, Source::file("--key-file", path)?)];
         let calls = Calls::new(Encryption::default().timeout.0);
-        Ok(Arc::new(MasterKeys { current, sources, calls }))
+        Ok(Arc::new(MasterKeys { current, sources, calls, recovery: None }))
     }
 
     /// Fails current and future calls to a key service, so that they do not delay a stop.
@@ -115,6 +119,9 @@ impl MasterKeys {
                      name the new one in encryption.source",
                     kind.setting()
                 ),
+                None if wrapping.master.starts_with(RecoveryKey::PREFIX) => {
+                    "that is a recovery key".to_owned()
+                }
                 None => "this release does not know that kind of key".to_owned(),
             };
             let needed = wrapping.master.escape_debug();
@@ -152,6 +159,10 @@ impl MasterKey for MasterKeys {
             }
             unavailable @ KeyError::Unavailable(_) => unavailable,
         })
+    }
+
+    fn recovery_key(&self) -> Option<RecoveryKey> {
+        self.recovery
     }
 
     fn is_current(&self, wrapping: &Wrapping) -> bool {

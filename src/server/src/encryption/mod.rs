@@ -22,6 +22,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::time::Instant;
 
 pub use self::key_file::key_names;
+pub(crate) use self::key_file::read_keys;
 pub(crate) use self::master::MasterKeys;
 pub(crate) use self::monitor::Monitor;
 use crate::config::Config;
@@ -82,6 +83,14 @@ fn failed(storage: &dyn Storage, source: Error) -> EncryptionError {
     EncryptionError::Storage { path: storage.location(), source }
 }
 
+/// A sentence to append to an error, if the directory has a recovery key.
+fn recovery_advice(storage: &dyn Storage) -> String {
+    stored::recovery_key_name(storage).map_or_else(String::new, |name| {
+        let name = name.escape_debug();
+        format!(". If the master key is lost, run `isthmus storage rekey` with recovery key {name}")
+    })
+}
+
 /// The names of the master keys that the directory needs; `None` if it is not encrypted.
 fn needed_keys(storage: &dyn Storage) -> Result<Option<String>, EncryptionError> {
     let keys = stored::stored_keys(storage).map_err(|error| failed(storage, error))?;
@@ -114,7 +123,8 @@ pub(crate) fn master_keys(
                 ),
                 None => "Create a key with `isthmus encryption generate-key FILE`".to_owned(),
             };
-            Err(EncryptionError::KeyFile { setting, what: format!("{what}. {advice}") })
+            let recovery = storage.map(recovery_advice).unwrap_or_default();
+            Err(EncryptionError::KeyFile { setting, what: format!("{what}. {advice}{recovery}") })
         }
         (master, _) => master,
     }
@@ -155,9 +165,14 @@ pub(crate) async fn unlock_when_available(
         });
         let reason = match attempt.await.unwrap_or(Err(Error::Stopped)) {
             Err(Error::Key(KeyError::Unavailable(reason))) => reason,
+            Err(Error::Key(KeyError::Refused(reason))) => {
+                let reason = reason + &recovery_advice(&**storage);
+                return Err(failed(&**storage, KeyError::Refused(reason).into()));
+            }
             result => return result.map_err(|error| failed(&**storage, error)),
         };
         if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            let reason = reason + &recovery_advice(&**storage);
             tracing::warn!(%reason, "waiting for the key service");
             logged = Some(Instant::now());
         }
@@ -173,7 +188,8 @@ pub(crate) fn log_state(storage: &dyn Storage) {
     match keys.as_ref().map(|keys| keys.active()) {
         Some(Some(key)) => {
             let master_key = &key.wrapping.master;
-            tracing::info!(%master_key, data_key = %key.id, "encryption at rest is enabled");
+            let recovery_key = stored::recovery_key_name(storage);
+            tracing::info!(%master_key, data_key = %key.id, recovery_key, "encryption at rest is enabled");
         }
         Some(None) => tracing::warn!("encryption at rest is being disabled: new data is plain"),
         None => tracing::info!("all data is decrypted; remove the [encryption] section"),

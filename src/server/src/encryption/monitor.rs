@@ -1,5 +1,5 @@
-//! The background task of an encrypted node: it rotates the data key by age, and reports a key file
-//! that no longer matches the data.
+//! The background task of an encrypted node: it rotates the data key by age, tests the master key,
+//! and reports a key file that no longer matches the data.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a failed rotation. The current key stays in use, so there is no hurry.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
+/// The pause after a failed test of the master key, so that its finding clears soon.
+const RETEST_AFTER: Duration = Duration::from_secs(15);
+
 /// Watches the keys of this node.
 pub(crate) struct Monitor {
     pub(crate) master: Arc<MasterKeys>,
@@ -26,6 +29,8 @@ pub(crate) struct Monitor {
     pub(crate) api: Arc<Api>,
     /// `None` if data keys are not rotated by age.
     pub(crate) rotate_after: Option<Duration>,
+    /// `None` if the master key is tested only on request.
+    pub(crate) test_every: Option<Duration>,
 }
 
 /// A rotation that failed.
@@ -38,7 +43,14 @@ impl Monitor {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) -> Infallible {
         let (mut failure, mut was_missing) = (None, false);
+        // The start has just used the key.
+        let mut tested_at = Instant::now();
         loop {
+            let retest = self.api.has_failing_master_key().then_some(RETEST_AFTER);
+            if self.test_every.into_iter().chain(retest).any(|pause| tested_at.elapsed() >= pause) {
+                self.api.test_master_key().await;
+                tested_at = Instant::now();
+            }
             failure = self.rotate_if_due(failure).await;
             let (missing_master_key, unused_master_key) = self.check_key_file().await;
             if let Some(reason) = missing_master_key.as_ref().filter(|_| !was_missing) {
@@ -46,7 +58,12 @@ impl Monitor {
             }
             was_missing = missing_master_key.is_some();
             let rotation_error = failure.as_ref().map(|failure| failure.error.clone());
-            let problems = KeyProblems { missing_master_key, unused_master_key, rotation_error };
+            let problems = KeyProblems {
+                missing_master_key,
+                unused_master_key,
+                rotation_error,
+                ..KeyProblems::default()
+            };
             self.api.set_key_problems(problems);
             tokio::time::sleep(CHECK_EVERY).await;
         }

@@ -271,7 +271,7 @@ impl Server {
         }
     }
 
-    /// Rotates the data key by age, and watches the key file.
+    /// Rotates the data key by age, and watches the master key.
     fn watch_keys(&mut self) {
         let Some(master) = &self.data_dir.master else { return };
         let monitor = Monitor {
@@ -279,6 +279,7 @@ impl Server {
             storage: Arc::clone(&self.data_dir.storage),
             broker: self.broker.inner().clone(),
             api: Arc::clone(&self.management.api),
+            test_every: self.config.encryption.key_check_interval.0.map(|pause| pause.0),
             rotate_after: self.config.encryption.rotate_data_key_after.0.map(|age| age.0),
         };
         self.background.spawn(async move { match monitor.run().await {} });

@@ -1,14 +1,18 @@
 //! `isthmus storage` on an encrypted directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use isthmus_broker::storage::encryption::{Coverage, Mode, StoredKey, stored_keys, usage};
+use isthmus_broker::storage::encryption::{
+    Coverage, Mode, Secret, StoredKey, is_encrypted, recovery_key_name, stored_keys,
+    unlock_for_recovery, usage,
+};
 use isthmus_broker::storage::verify::{Finding, Severity};
 use isthmus_broker::storage::{Error, SharedStorage, Storage};
 use serde_json::{Value, json};
 
+use super::StorageError;
 use super::text::line;
 use crate::config::{ByteSize, Config};
 use crate::encryption::{self, MasterKeys};
@@ -21,26 +25,57 @@ pub(super) struct KeyArgs {
     /// Do not use the configured master key; only checksums of encrypted data are verified
     #[arg(long, conflicts_with = "key_file")]
     no_key: bool,
+    /// A file with the private recovery key, to use instead of the master key
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key_file", "no_key"])]
+    recovery_key_file: Option<PathBuf>,
 }
 
 impl KeyArgs {
-    /// The master keys that the options or the configuration name.
-    pub(super) fn master(
+    /// As [`unlock`], with the key that the options or the configuration name, if any.
+    pub(super) fn unlock(
         &self,
+        storage: SharedStorage,
         config: impl FnOnce() -> Result<Config, String>,
-    ) -> Result<Option<Arc<MasterKeys>>, String> {
-        let master = match &self.key_file {
-            Some(path) => MasterKeys::of_key_file(path).map(Some),
-            None if self.no_key => Ok(None),
-            None => MasterKeys::of(&config()?),
-        };
-        master.map_err(|error| error.to_string())
+    ) -> Result<(SharedStorage, Option<Finding>), StorageError> {
+        let dir = storage.location();
+        let failed = |error| StorageError::Storage { dir: dir.clone(), error };
+        if let Some(path) = &self.recovery_key_file {
+            return Ok((
+                unlock_for_recovery(storage, &recovery_keys(path)?).map_err(failed)?,
+                None,
+            ));
+        }
+        if !self.no_key
+            && is_encrypted(&*storage).map_err(failed)?
+            && let Some(master) = master_keys(self.key_file.as_deref(), config)?
+        {
+            return unlock(storage, &master).map_err(failed);
+        }
+        Ok((storage, None))
     }
+}
+
+/// The master keys in `key_file`, or else those of the configuration.
+pub(super) fn master_keys(
+    key_file: Option<&Path>,
+    config: impl FnOnce() -> Result<Config, String>,
+) -> Result<Option<Arc<MasterKeys>>, StorageError> {
+    let master = match key_file {
+        Some(path) => MasterKeys::of_key_file(path).map(Some),
+        None => MasterKeys::of(&config().map_err(StorageError::Config)?),
+    };
+    master.map_err(|error| StorageError::Key(error.to_string()))
+}
+
+pub(super) fn recovery_keys(path: &Path) -> Result<Vec<Secret>, StorageError> {
+    encryption::disable_core_dumps();
+    encryption::read_keys(path)
+        .map_err(|what| StorageError::Key(format!("--recovery-key-file: {what}")))
 }
 
 /// The unlocked storage. If `KEYS` is damaged or not authentic, the storage stays locked, with a
 /// finding unless the verification makes one itself.
-pub(super) fn unlock(
+fn unlock(
     storage: SharedStorage,
     master: &Arc<MasterKeys>,
 ) -> Result<(SharedStorage, Option<Finding>), Error> {
@@ -66,6 +101,7 @@ pub(super) struct Keys {
     /// Each key, whether it is the active one, and its files.
     keys: Vec<(StoredKey, bool, Coverage)>,
     plain: Coverage,
+    recovery_key: Option<String>,
     is_unlocked: bool,
 }
 
@@ -80,7 +116,12 @@ impl Keys {
             (key, is_active, files.copied().unwrap_or_default())
         };
         let keys = stored.keys.into_iter().map(covered).collect();
-        Keys { keys, plain: usage.plain, is_unlocked: storage.keyring().is_some() }
+        Keys {
+            keys,
+            plain: usage.plain,
+            recovery_key: recovery_key_name(storage),
+            is_unlocked: storage.keyring().is_some(),
+        }
     }
 
     pub(super) fn print(&self) {
@@ -91,6 +132,9 @@ impl Keys {
             let (id, master) = (key.id, key.wrapping.master.escape_debug());
             let active = if *is_active { ", active" } else { "" };
             line(&format_args!("  {id}  {}{active}, master key {master}", size(files)));
+        }
+        if let Some(name) = &self.recovery_key {
+            line(&format_args!("  recovery key {}", name.escape_debug()));
         }
         line(&format_args!("plain       {}", size(&self.plain)));
         if !self.is_unlocked {
@@ -115,6 +159,7 @@ impl Keys {
         json!({
             "unlocked": self.is_unlocked,
             "keys": keys.collect::<Vec<_>>(),
+            "recovery_key": self.recovery_key,
             "plain_files": self.plain.files,
             "plain_bytes": self.plain.bytes,
         })

@@ -42,6 +42,11 @@ pub(super) fn verified(dir: &str, report: &Report, keys: Option<&Keys>) {
         0 => String::new(),
         n => format!(", {n} harmless"),
     };
+    if report.damage > 0 {
+        line(&format_args!(
+            "To keep what is readable of a single broker: isthmus storage salvage {dir} NEW_DIR"
+        ));
+    }
     match report.damage {
         0 => line(&format_args!("no damage{harmless}")),
         1 => line(&format_args!("DAMAGED in 1 place{harmless}")),

@@ -132,7 +132,7 @@ pub(super) fn read(storage: &dyn Storage) -> Result<Option<(KeyFile, bool)>> {
     }
 }
 
-fn read_copy(storage: &dyn Storage, name: &str) -> Result<Option<KeyFile>> {
+pub(super) fn read_copy(storage: &dyn Storage, name: &str) -> Result<Option<KeyFile>> {
     let Some(content) = small::read(storage, name)? else { return Ok(None) };
     if let Some(found) = content.first().filter(|version| **version != VERSION) {
         let (file, found) = (name.to_owned(), found.to_string());
@@ -188,6 +188,11 @@ pub(super) fn write(
     if keys.is_empty() {
         return KEYS_NAMES.iter().try_for_each(|name| small::remove(storage, name));
     }
+    let content = encode(generation, stored, keys);
+    KEYS_NAMES.iter().try_for_each(|name| small::write(storage, name, &content))
+}
+
+pub(super) fn encode(generation: u64, stored: &StoredKeys, keys: &[Arc<DataKey>]) -> Vec<u8> {
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     let flags = flag(stored.accepts_plain, ACCEPTS_PLAIN) | flag(stored.writes_plain, WRITES_PLAIN);
     let mut content = vec![VERSION];
@@ -205,7 +210,7 @@ pub(super) fn write(
     let stamp = |key| ActiveKey(Arc::clone(key)).stamp(FileKind::Keys, &content).0.encode();
     let stamps: Vec<u8> = keys.iter().flat_map(stamp).collect();
     content.extend(stamps);
-    KEYS_NAMES.iter().try_for_each(|name| small::write(storage, name, &content))
+    content
 }
 
 /// The error for encrypted files without `KEYS`.
@@ -217,6 +222,7 @@ fn missing() -> Error {
 
 /// Verifies both copies, for [`crate::verify`].
 pub(crate) fn examine(storage: &dyn Storage, findings: &mut Findings<'_>) {
+    super::recovery::examine(storage, findings);
     // Other checks report files that cannot be read.
     let usage = || super::usage(storage, &|_| None).unwrap_or_default();
     let covers_all = |file: &KeyFile| usage().check_covered_by(&file.stored).is_ok();

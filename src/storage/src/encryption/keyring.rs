@@ -9,7 +9,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{
     KeyError, KeyId, MasterKey, Randomness, Secret, StoredKey, StoredKeys, Wrapping, key::DataKey,
-    key_file, unlock::EncryptedStorage, usage,
+    key_file, recovery, unlock::EncryptedStorage, usage,
 };
 use crate::{
     error::{Error, Result},
@@ -120,6 +120,16 @@ impl Keyring {
         Ok(master)
     }
 
+    /// Unwraps every data key with the master key, as the next start will. Blocks.
+    ///
+    /// # Errors
+    /// Why that start would fail or wait.
+    pub fn test_master_key(&self) -> Result<(), KeyError> {
+        let keys = self.keys.read().clone();
+        let mut keys = keys.stored.keys.iter().zip(&keys.unwrapped);
+        keys.try_for_each(|(stored, key)| self.check(key, &stored.wrapping))
+    }
+
     /// If no file is outdated, drops all keys but the active one and refuses plain files from then
     /// on. Returns whether that is done. Blocks, and does not need the master key.
     ///
@@ -197,11 +207,16 @@ impl Keyring {
     /// show only at the next start.
     fn wrap(&self, key: &DataKey) -> Result<Wrapping> {
         let wrapping = self.master.wrap(key.id, &key.secret)?;
-        if self.master.unwrap(key.id, &wrapping)?.expose() != key.secret.expose() {
-            let reason = format!("{} does not decrypt what it has encrypted", wrapping.master);
-            return Err(KeyError::Refused(reason).into());
-        }
+        self.check(key, &wrapping)?;
         Ok(wrapping)
+    }
+
+    fn check(&self, key: &DataKey, wrapping: &Wrapping) -> Result<(), KeyError> {
+        if self.master.unwrap(key.id, wrapping)?.expose() != key.secret.expose() {
+            let reason = format!("{} does not decrypt what it has encrypted", wrapping.master);
+            return Err(KeyError::Refused(reason));
+        }
+        Ok(())
     }
 
     pub(super) fn replace(&self, keys: Keys) -> Result<()> {
@@ -215,6 +230,7 @@ impl Keyring {
         // Also after a failure, which may have left one copy with this number.
         *generation = generation.saturating_add(1);
         key_file::write(&*self.storage, *generation, &keys.stored, &keys.unwrapped)?;
+        recovery::update(&*self.storage, self.master.recovery_key(), &keys)?;
         *self.keys.write() = keys;
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Master keys, which wrap data keys.
 
-use super::{KEY_BYTES, KeyId, NONCE_BYTES, Randomness, Secret, TAG_BYTES};
+use super::{KEY_BYTES, KeyId, NONCE_BYTES, Randomness, RecoveryKey, Secret, TAG_BYTES};
 
 /// Why a data key could not be wrapped, unwrapped or created. The text says how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,6 +38,11 @@ pub trait MasterKey: Send + Sync {
 
     /// Whether the current master key made `wrapping`. If not, a start wraps the data key again.
     fn is_current(&self, wrapping: &Wrapping) -> bool;
+
+    /// The key that the data keys are also wrapped for, in case the master key is lost.
+    fn recovery_key(&self) -> Option<RecoveryKey> {
+        None
+    }
 }
 
 /// Master keys in memory, as read from a key file.

@@ -77,6 +77,9 @@ pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<Shar
             key_file::check_keys(&*keyring.storage)?;
         }
         clean_up(&*keyring.storage)?;
+        if !is_changed {
+            super::recovery::update(&*keyring.storage, master.recovery_key(), &keys)?;
+        }
         if is_written {
             match keyring.replace(keys) {
                 // A node must start on a full disk too; the next start repairs the other copy.
@@ -88,7 +91,11 @@ pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<Shar
     Ok(Arc::new(EncryptedStorage(keyring)))
 }
 
-fn unwrap(file: &KeyFile, master: &dyn MasterKey, randomness: &Randomness) -> Result<Keys> {
+pub(super) fn unwrap(
+    file: &KeyFile,
+    master: &dyn MasterKey,
+    randomness: &Randomness,
+) -> Result<Keys> {
     let unwrap = |StoredKey { id, wrapping, .. }: &StoredKey| {
         let secret = master.unwrap(*id, wrapping)?;
         Ok(Arc::new(DataKey { id: *id, secret, randomness: randomness.clone() }))

@@ -89,8 +89,7 @@ impl PageFile {
     }
 
     /// Copies the file into another directory, under that directory's active key. The content is
-    /// durable when this returns, the name once that directory is synced. If the key is the same,
-    /// pages are not verified now, but when they are read.
+    /// durable when this returns, the name once that directory is synced. The caller verifies the copy.
     ///
     /// # Errors
     /// [`Error::Corrupt`], and errors of the operating system; the caller removes a partial copy.

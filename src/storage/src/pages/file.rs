@@ -229,11 +229,11 @@ impl File for ThrottledFile<'_> {
 }
 
 /// A page file with a valid header.
-struct Opened {
-    file: Arc<dyn File>,
-    name: String,
-    header: FileHeader,
-    size: u64,
+pub(super) struct Opened {
+    pub(super) file: Arc<dyn File>,
+    pub(super) name: String,
+    pub(super) header: FileHeader,
+    pub(super) size: u64,
 }
 
 fn open_header(storage: &dyn Storage, number: u64) -> Result<Opened> {
@@ -280,7 +280,7 @@ impl Opened {
         Ok((end, record.pages, Some(Stamp::decode(&stamp).ok_or_else(damaged)?)))
     }
 
-    fn finished(self, storage: &dyn Storage) -> Result<PageFile> {
+    pub(super) fn finished(self, storage: &dyn Storage) -> Result<PageFile> {
         let (end, pages, stamp) = self.trailer()?;
         let Self { file, name, header, .. } = self;
         let protection =

@@ -144,7 +144,7 @@ pub(super) fn mismatch(name: &str, at: u64) -> Error {
 }
 
 /// The offset of the first page header at `from` or later.
-fn search(
+pub(super) fn search(
     file: &dyn File,
     name: &str,
     header: &FileHeader,

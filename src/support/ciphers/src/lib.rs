@@ -4,6 +4,7 @@
 //! on the processor. Peers see the same cipher suites in the same order either way.
 
 pub mod aead;
+pub mod x25519;
 
 use std::sync::{Arc, LazyLock};
 

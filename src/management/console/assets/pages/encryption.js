@@ -137,6 +137,7 @@ function nodeCard(name) {
     patch(state, stateBadge(node.state))
     patch(messages, isConverting(node) && progress(node),
       error && notice('danger', el('b', {}, node.state === 'unreachable' ? 'No status: ' : 'Failed, and will be retried: '), error),
+      node.recovery_key && el('p', { class: 'muted' }, 'Recovery key: ', el('code', {}, node.recovery_key)),
       !error && !node.keys && notice('info', 'This node runs an earlier release, which has no encryption.'))
     /** @type {Row[]} */
     const rows = (node.keys ?? []).map((key) => ({ key, files: key.files, bytes: key.bytes })).reverse()

@@ -101,6 +101,7 @@ kinds! {
     RevocationList "revocation_list" Warning,
     KeyRingLocked "key_ring_locked" Warning,
     MasterKeyMissing "master_key_missing" Urgent,
+    KeyServiceUnavailable "key_service_unavailable" Warning,
     MasterKeyUnused "master_key_unused" Note,
     KeyRotationFailing "key_rotation_failing" Warning,
     EncryptionFailing "encryption_failing" Warning,

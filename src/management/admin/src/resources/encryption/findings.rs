@@ -105,10 +105,21 @@ fn of_node(name: &str, node: &EncryptionSummary) -> impl Iterator<Item = Finding
     let missing = problems.missing_master_key.as_ref().map(|reason| {
         finding(
             Kind::MasterKeyMissing,
-            format!("The master key of node {name} is missing"),
+            format!("The master key of node {name} is missing or unusable"),
             format!("The node keeps running, but its next start will fail: {}", quoted(reason)),
-            "Restore the key file. If the key is lost, put a new one into the file and rotate \
-             the master key before the node stops.",
+            "Restore the key, or the node's access to it. If the key is lost, put a new one in its \
+             place and rotate the master key before the node stops.",
+        )
+    });
+    let unavailable = problems.key_service_error.as_ref().map(|reason| {
+        finding(
+            Kind::KeyServiceUnavailable,
+            format!("The key service of node {name} is unavailable"),
+            format!(
+                "Clients are served, but backups fail and a start would wait: {}",
+                quoted(reason)
+            ),
+            "Check the key service and the node's credentials. Do not restart the node until then.",
         )
     });
     // Its advice would be to keep a key that is already gone.
@@ -152,7 +163,7 @@ fn of_node(name: &str, node: &EncryptionSummary) -> impl Iterator<Item = Finding
             "No action is needed. Clients are served meanwhile.",
         ),
     });
-    [missing, unused, rotation, conversion].into_iter().flatten()
+    [missing, unavailable, unused, rotation, conversion].into_iter().flatten()
 }
 
 fn requested(EncryptionRequest { kind, vhost, name }: &EncryptionRequest) -> Finding {

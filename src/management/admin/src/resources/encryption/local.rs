@@ -33,6 +33,9 @@ pub(crate) struct Local {
     timing: Arc<tokio::sync::Mutex<Option<(Instant, Duration)>>>,
     latest: Arc<Mutex<Option<Arc<EncryptionStatus>>>>,
     key_problems: Mutex<KeyProblems>,
+    /// When the latest test of the master key began. Locked during a test.
+    tested_at: tokio::sync::Mutex<Option<Instant>>,
+    test_failure: Mutex<Option<KeyError>>,
 }
 
 impl Local {
@@ -40,8 +43,43 @@ impl Local {
         self.latest.lock().clone()
     }
 
-    fn key_problems(&self) -> KeyProblems {
-        self.key_problems.lock().clone()
+    pub(super) fn key_problems(&self) -> KeyProblems {
+        let mut problems = self.key_problems.lock().clone();
+        match self.test_failure.lock().clone() {
+            Some(KeyError::Refused(reason)) => {
+                problems.missing_master_key.get_or_insert(reason);
+            }
+            Some(KeyError::Unavailable(reason)) => problems.key_service_error = Some(reason),
+            None => {}
+        }
+        problems
+    }
+
+    /// Requests that arrive during one test share the next, which limits calls to the key service.
+    async fn test_master_key(&self, broker: &Broker) -> Result<(), StorageError> {
+        let requested = Instant::now();
+        let mut tested_at = self.tested_at.lock().await;
+        if tested_at.is_some_and(|at| at > requested) {
+            return Ok(());
+        }
+        let started = Instant::now();
+        let failure = match broker.test_master_key().await {
+            Err(StorageError::Key(error)) => Some(error),
+            other => other.map(|()| None)?,
+        };
+        *tested_at = Some(started);
+        if failure.is_none() {
+            self.key_problems.lock().missing_master_key = None;
+        }
+        let earlier = std::mem::replace(&mut *self.test_failure.lock(), failure.clone());
+        match (earlier, failure) {
+            (None, Some(error)) => {
+                tracing::error!(%error, "the master key failed its test; this node could not restart now");
+            }
+            (Some(_), None) => tracing::info!("the master key works again"),
+            _ => {}
+        }
+        Ok(())
     }
 
     async fn read(
@@ -86,6 +124,19 @@ impl Api {
         *self.encryption.key_problems.lock() = problems;
     }
 
+    /// Tests the master key of this node, for findings and metrics.
+    pub async fn test_master_key(&self) {
+        if let Ok(broker) = self.broker() {
+            // It fails only while the broker stops.
+            self.encryption.test_master_key(broker).await.ok();
+        }
+    }
+
+    /// Whether the master key of this node has failed its latest test.
+    pub fn has_failing_master_key(&self) -> bool {
+        self.encryption.test_failure.lock().is_some()
+    }
+
     /// Carries out an operation on this node.
     ///
     /// # Errors
@@ -94,9 +145,14 @@ impl Api {
         let unavailable = |error: ApiError| EncryptionFailure::Unavailable(error.to_string());
         let (broker, local) = (self.broker().map_err(unavailable)?, &self.encryption);
         let key = match operation {
-            EncryptionOperation::Status => {
+            EncryptionOperation::Status | EncryptionOperation::Check => {
+                let is_tested = operation == EncryptionOperation::Check;
+                if is_tested {
+                    local.test_master_key(broker).await?;
+                }
                 let status = local.read(broker, FOR_REQUESTS).await?;
-                return Ok(EncryptionResponse::Status(status::show(&status, local.key_problems())));
+                let shown = status::show(&status, local.key_problems(), is_tested);
+                return Ok(EncryptionResponse::Status(Box::new(shown)));
             }
             EncryptionOperation::RotateDataKey => {
                 let key = broker.rotate_data_key().await?;
@@ -109,6 +165,9 @@ impl Api {
         local.key_problems.lock().missing_master_key = None;
         local.key_problems.lock().unused_master_key = None;
         *local.timing.lock().await = None;
+        if self.has_failing_master_key() {
+            self.test_master_key().await;
+        }
         Ok(EncryptionResponse::Key(key))
     }
 

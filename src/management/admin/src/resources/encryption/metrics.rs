@@ -16,6 +16,9 @@ impl Api {
         let Some(status) = status.filter(|status| state(status) != EncryptionState::Plain) else {
             return;
         };
+        let help = "0 if the master key is missing, or has failed its latest test";
+        let is_available = self.encryption.key_problems().master_key_error().is_none();
+        page.gauge("isthmus_encryption_master_key_available", help, u8::from(is_available));
         let help = "Size of the data files that are not encrypted";
         page.gauge("isthmus_encryption_plain_bytes", help, status.plain.bytes);
         let help = "Size of the data files that are encrypted";

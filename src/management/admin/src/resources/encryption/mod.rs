@@ -29,6 +29,7 @@ use crate::resources::cluster::nodes::NodeName;
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/encryption" monitoring get "Encryption at rest: each node's state, data keys and progress";
+    get    "/api/encryption/check" monitoring check "Test the master key of every node, and return the encryption status";
     post   "/api/encryption/rotate-data-key" administrator rotate_data_key "Create a new data key on all nodes or one, and re-encrypt existing files";
     post   "/api/encryption/rotate-master-key" administrator rotate_master_key "Re-encrypt the data keys of all nodes or one with the current master key";
 };
@@ -39,6 +40,8 @@ pub(super) const ROUTES: &[Route] = table! {
 pub enum EncryptionOperation {
     /// Report its keys and files.
     Status,
+    /// Test its master key, then report as for `Status`.
+    Check,
     /// Create a new data key.
     RotateDataKey,
     /// Wrap its data keys with the current master key.
@@ -81,7 +84,7 @@ impl EncryptionFailure {
 #[serde(untagged)]
 pub enum EncryptionResponse {
     /// The node's keys and files.
-    Status(NodeEncryptionStatus),
+    Status(Box<NodeEncryptionStatus>),
     /// The name of the key that is in use after a rotation.
     Key(String),
 }
@@ -98,13 +101,35 @@ async fn run_on(api: &Api, node: &NodeName, operation: EncryptionOperation) -> E
 }
 
 async fn get(State(api): ApiState) -> Result<Json<EncryptionReport>, ApiError> {
+    report(&api, EncryptionOperation::Status).await
+}
+
+async fn check(State(api): ApiState) -> Result<Json<EncryptionReport>, ApiError> {
+    let report = report(&api, EncryptionOperation::Check).await;
+    api.findings.reset().await;
+    report
+}
+
+async fn status_of(api: &Api, node: &NodeName, operation: EncryptionOperation) -> EncryptionResult {
+    match run_on(api, node, operation).await {
+        // An earlier release may be encrypted without knowing the test.
+        Err(EncryptionFailure::Unsupported) if operation == EncryptionOperation::Check => {
+            run_on(api, node, EncryptionOperation::Status).await
+        }
+        result => result,
+    }
+}
+
+async fn report(
+    api: &Api,
+    operation: EncryptionOperation,
+) -> Result<Json<EncryptionReport>, ApiError> {
     let nodes = api.all_node_names()?;
-    let results =
-        join_all(nodes.iter().map(|node| run_on(&api, node, EncryptionOperation::Status)));
+    let results = join_all(nodes.iter().map(|node| status_of(api, node, operation)));
     let show = |(node, result): (&NodeName, EncryptionResult)| {
         let bare = |state, error| NodeEncryptionStatus { state, error, details: None };
         let status = match result {
-            Ok(EncryptionResponse::Status(status)) => status,
+            Ok(EncryptionResponse::Status(status)) => *status,
             Ok(_) => bare(EncryptionState::Unreachable, Some("malformed response".to_owned())),
             Err(EncryptionFailure::Unsupported) => bare(EncryptionState::Plain, None),
             Err(error) => bare(EncryptionState::Unreachable, Some(error.to_string())),

@@ -36,7 +36,11 @@ pub(super) fn encrypted_bytes(status: &EncryptionStatus) -> u64 {
 }
 
 /// The summary, with the files of each key.
-pub(super) fn show(status: &EncryptionStatus, key_problems: KeyProblems) -> NodeEncryptionStatus {
+pub(super) fn show(
+    status: &EncryptionStatus,
+    key_problems: KeyProblems,
+    is_tested: bool,
+) -> NodeEncryptionStatus {
     let keys = status.keys.iter().map(|(key, files)| DataKeyUsage {
         id: key.id.to_string(),
         created_at: key.created_ms,
@@ -48,6 +52,8 @@ pub(super) fn show(status: &EncryptionStatus, key_problems: KeyProblems) -> Node
     let summary = summary(status, key_problems);
     let details = EncryptionDetails {
         keys: keys.collect(),
+        recovery_key: status.recovery_key.clone(),
+        master_key_tested: is_tested && !status.keys.is_empty(),
         key_problems: summary.key_problems,
         plain_files: status.plain.files,
         plain_bytes: status.plain.bytes,

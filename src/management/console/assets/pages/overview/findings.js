@@ -13,7 +13,7 @@ import { icon } from '../../ui/icons.js'
 const SHOWN = 5
 
 /** The findings about nodes that the Encryption page explains. */
-export const ENCRYPTION_FINDINGS = ['master_key_missing', 'master_key_unused', 'key_rotation_failing',
+export const ENCRYPTION_FINDINGS = ['master_key_missing', 'key_service_unavailable', 'master_key_unused', 'key_rotation_failing',
   'encryption_failing', 'encryption_mixed', 'encryption_in_progress']
 
 const SEVERITIES = /** @type {const} */ ({
