@@ -9,6 +9,7 @@ from urllib.error import HTTPError
 import pytest
 
 from broker import Broker, binary
+from faults import flip_bit
 from helpers import eventually
 from kinesis.objects import Stream
 from sns.servers import Hook
@@ -127,6 +128,23 @@ def test_a_restored_broker_delivers_only_once_it_is_resumed(broker, store, tmp_p
     stream.wait_for(broker, state="paused", lag=3)
     api(broker, "POST", "restore/resume", {})
     assert [body for _, body in store.wait("one")] == [b"abc"]
+
+
+def test_delivery_continues_after_the_gap_of_a_salvage(broker, store, tmp_path):
+    stream = DeliveryStream(client(broker), to_bucket("one", BufferingHints=LONG_BUFFERING))
+    for record in b"a", b"the lost record", b"c":
+        stream.put(record)
+    broker.stop()
+    (segment,) = broker.data_dir.glob("log-*.seg")
+    flip_bit(segment, segment.read_bytes().index(b"the lost record"))
+    command = [binary(), "storage", "salvage", broker.data_dir, tmp_path / "new"]
+    assert subprocess.run(command, check=False).returncode == 1
+    broker.data_dir = tmp_path / "new"
+    stream.firehose = client(broker.start())
+    stream.update(BufferingHints=NO_BUFFERING)
+    api(broker, "POST", "restore/resume", {})
+    assert [body for _, body in store.wait("one")] == [b"ac"]
+    stream.wait_for(broker, state="idle", lag=0)
 
 
 def test_an_export_rebuilds_delivery_streams_at_the_start(broker, store, tmp_path):

@@ -140,17 +140,24 @@ pub(super) async fn read(
         while range.end < wanted.end {
             let messages = reader.next_up_to(READ_MAX).await?;
             if messages.is_empty() {
+                if is_gap(client, stream, &range).await? {
+                    break;
+                }
                 return Ok(None);
             }
             for message in messages {
-                let (delivery, offset) = (message.delivery(), range.end);
-                if (delivery.queue, delivery.stream_offset(delivery.first))
-                    != (range.id(), Some(offset))
-                {
+                if range.end >= wanted.end {
+                    break;
+                }
+                let delivery = message.delivery();
+                let offset = delivery.stream_offset(delivery.first);
+                let offset = offset.filter(|at| delivery.queue == range.id() && *at >= range.end);
+                let Some(offset) = offset else { return Ok(None) };
+                if offset > range.end && !is_gap(client, stream, &range).await? {
                     return Ok(None);
                 }
                 let arrived_ms = delivery.appended_at.map_or(0, |at| at.as_millis());
-                let first_ms = if offset == range.first { arrived_ms } else { range.times_ms.0 };
+                let first_ms = if range.end == range.first { arrived_ms } else { range.times_ms.0 };
                 let size = delivery.batch.payload_bytes(delivery.record, 1);
                 (range.end, range.times_ms) = (offset + 1, (first_ms, arrived_ms));
                 (range.bytes, bytes) = (range.bytes + size, bytes + size);
@@ -170,7 +177,13 @@ pub(super) async fn read(
                 }
             }
         }
-        ranges.push(range);
+        ranges.extend((range.end > range.first).then_some(range));
     }
-    Ok(Some((records, ranges)))
+    Ok((!ranges.is_empty()).then_some((records, ranges)))
+}
+
+/// Whether the record after `range` is missing because of a salvage, rather than retention.
+async fn is_gap(client: &Client, stream: &str, range: &Range) -> Result<bool, CommandError> {
+    let held = client.describe_stream(stream).await?;
+    Ok(held.id == range.id() && held.first <= range.end)
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use isthmus_model::stream::offset_of;
 use isthmus_model::{QueueId, Sequence};
 
 use super::pages::describe;
@@ -92,16 +93,22 @@ impl Salvage {
             (at, bytes) = (run.end(), bytes + run.footprint());
             runs.push(run);
         }
-        let next = queue.next.max(at);
+        // Readers of a closed shard would wait for its lost end for ever. It reuses no offsets.
+        let next = if stream.control.is_closed { at } else { queue.next.max(at) };
         flush(runs, next)?;
-        account.gaps.extend((at < next).then_some(at..next));
+        account.gaps.extend((at < queue.next).then_some(at..queue.next));
         account.lost = account.gaps.iter().map(|gap| gap.end - gap.start).sum();
         self.ledger.change(id, |queue| {
             let Some(stream) = &mut queue.stream else { return };
             stream.first.sequence = segments.front().map_or(next, |one| one.first.sequence);
             stream.segments = Arc::new(segments);
             stream.bytes = stream.tail().bytes;
-            queue.runs.remove(0, next, drop);
+            let end = offset_of(next);
+            stream.timelines.0.iter_mut().for_each(|(first, _)| *first = end.min(*first));
+            for (name, offset) in &stream.offsets.clone() {
+                stream.offsets.insert_mut(Arc::clone(name), end.min(*offset));
+            }
+            queue.runs.remove(0, Sequence::MAX, drop);
             queue.next = next;
         });
         Ok(())
