@@ -176,7 +176,10 @@ impl History {
                 is_comparable(leader.progress.disk_latency)
             }
             Some(Problem::Stalled) => {
-                is_comparable(STALL_TIMEOUT) || is_within(self.stalled_at, STALL_MEMORY)
+                // A slow or full follower may be the cause.
+                is_comparable(STALL_TIMEOUT)
+                    || is_within(self.full_at, DISK_MEMORY)
+                    || is_within(self.stalled_at, STALL_MEMORY)
             }
             Some(Problem::DiskAlarm) => is_within(self.alarm_at, DISK_MEMORY),
             Some(Problem::FullDisk) => is_within(self.full_at, DISK_MEMORY),
