@@ -58,6 +58,12 @@ impl Member {
     /// first serves clients.
     pub async fn check_for_successor(&self) {
         self.ask_missing(self.changes.election_timeout.min(START_TIMEOUT), START_TIMEOUT).await;
+        if self.fenced_by().is_some() {
+            // Another task publishes the role state, by which the caller decides to serve.
+            let mut role_state = self.role_state();
+            let published = role_state.wait_for(|state| state.drain == Drain::Fenced);
+            drop(timeout(TIMEOUT, published).await);
+        }
     }
 
     pub(super) async fn watch_for_successors(&self) {
