@@ -136,6 +136,20 @@ groups:
         annotations:
           summary: "Disaster-recovery replicas that lag behind the leader: {{ $value }}"
           description: *details
+      - alert: IsthmusClockSkew
+        expr: isthmus_findings{kind="clock_skew", severity!="note"} > 0
+        for: 2m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes whose clock differs from the others: {{ $value }}"
+          description: *details
+      - alert: IsthmusLogTimeOffset
+        expr: isthmus_findings{kind="log_time_offset", severity!="note"} > 0
+        for: 2m
+        labels: *by_severity
+        annotations:
+          summary: "Log time differs from the clock"
+          description: *details
       - alert: IsthmusPausedAfterRestore
         expr: isthmus_findings{kind="paused_after_restore", severity!="note"} > 0
         for: 15m

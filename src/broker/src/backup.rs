@@ -206,7 +206,7 @@ pub(crate) fn write_alone(
         entry.facts.retain(|fact| !matches!(fact, Fact::Members(_) | Fact::Reads { .. }));
         entry
     });
-    let entries = entries.chain([pausing_entry(ledger.time())]);
+    let entries = entries.chain([pausing_entry(ledger.time(), ledger.unix_time())]);
     let content = |out: &mut dyn Write| write_entries(entries, out, stop);
     checkpoint::write(target, at.index, at.term, content)
 }

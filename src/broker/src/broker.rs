@@ -35,6 +35,7 @@ use crate::backup::{Backup, BackupError, BackupOptions, Backups};
 use crate::changes::NewChanges;
 use crate::checkpointer::{PagingOptions, ask};
 use crate::client::{Client, Opening, Principal};
+use crate::clock::{ClockStatus, Clocks};
 use crate::closing::Requested;
 use crate::connection::{Common, Connection};
 use crate::driver::Driver;
@@ -209,6 +210,7 @@ pub(crate) struct Inner {
     settings: watch::Receiver<Settings>,
     notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
+    clocks: Arc<Clocks>,
     /// Set in a cluster. Behind a trait object, because the compiler would otherwise examine all of
     /// openraft's types again for each future that holds a broker.
     membership: Option<Box<dyn std::borrow::Borrow<Membership> + Send + Sync>>,
@@ -456,9 +458,19 @@ impl Broker {
         self.0.connections.registry.describe(connections).await
     }
 
-    /// The time of day; in a simulation, that of this node.
+    /// The time of day: this node's clock, or the majority's time if that clock is wrong.
     pub fn wall_clock(&self) -> std::time::SystemTime {
-        self.0.connections.threads.wall_clock()
+        std::time::UNIX_EPOCH + Duration::from_nanos(self.0.clocks.time_of_day().0)
+    }
+
+    /// An environment for services, with the time of [`Broker::wall_clock`].
+    pub fn environment(&self) -> crate::Environment {
+        crate::Environment::with_clocks(Arc::clone(&self.0.clocks))
+    }
+
+    /// The latest comparison of the clocks.
+    pub fn clock_status(&self) -> ClockStatus {
+        self.0.clocks.status()
     }
 
     /// Does `work` where it may block; see [`blocking`](crate::blocking).

@@ -1,40 +1,41 @@
-//! The node's clocks.
+//! The node's clocks. See `docs/internals/adr/0037-clocks.md`.
 
-use std::time::{Duration, UNIX_EPOCH};
+mod majority;
+mod reference;
+
+use std::time::Duration;
 
 use isthmus_core::Clock;
 use isthmus_model::Time;
-use isthmus_storage::Threads;
 // As timers see it: in a simulation it is virtual.
 use tokio::time::Instant;
 
-/// How fast log time is slewed towards wall time: 1 ms in 2 s, so that a stepped wall clock never
-/// makes a crowd of messages expire at once.
+pub(crate) use self::majority::ClockComparer;
+pub use self::reference::ClockStatus;
+pub(crate) use self::reference::{Clocks, Reference, Support};
+
+/// Clocks agree if they differ by at most this.
+pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
+
+/// Smaller differences may be measurement errors.
+pub(crate) const PRECISION: Duration = Duration::from_millis(250);
+
+/// How fast log time is slewed: 1 ms in 2 s, so that a clock step never expires many messages at
+/// once.
 const SLEW_DIVISOR: u64 = 2000;
 
-/// How often wall time is looked at; between, log time follows the monotonic clock alone.
-const WALL_EVERY: Duration = Duration::from_millis(100);
-
-/// Reads the monotonic clock and keeps log time: log time of before, plus monotonic time passed,
-/// slewed gently to wall time, never going back.
+/// Keeps the log time of a term: it follows the monotonic clock, and never steps.
 pub(crate) struct ClockSource {
     start: Instant,
-    /// The source of wall-clock time.
-    threads: Threads,
     last: Clock,
-    wall_read_at: Time,
     /// What is still to be added (or held back, if negative), in nanoseconds.
     offset: i64,
 }
 
 impl ClockSource {
-    /// A clock that goes on from `log`, the log time of the last entry there is.
-    pub(crate) fn new(start: Instant, log: Time, threads: Threads) -> ClockSource {
-        // A log time behind the wall is set forward at once: time passed while the node was down.
-        // The wall is read now, so what has passed since `start` is in it already.
-        let (monotonic, log) = (monotonic(start), log.max(wall(&threads)));
-        let last = Clock { monotonic, log };
-        ClockSource { start, threads, last, wall_read_at: monotonic, offset: 0 }
+    /// A clock whose log time is now `log`.
+    pub(crate) fn new(start: Instant, log: Time) -> ClockSource {
+        ClockSource { start, last: Clock { monotonic: monotonic(start), log }, offset: 0 }
     }
 
     /// Log time as it was told last.
@@ -42,14 +43,15 @@ impl ClockSource {
         self.last.log
     }
 
+    /// Gradually removes the difference between `actual` and `target`.
+    pub(crate) fn slew(&mut self, actual: Time, target: Time) {
+        self.offset = target.0.wrapping_sub(actual.0).cast_signed();
+    }
+
     /// The time now.
     pub(crate) fn now(&mut self) -> Clock {
         let monotonic = monotonic(self.start);
         let passed = monotonic.0.saturating_sub(self.last.monotonic.0);
-        if monotonic.since(self.wall_read_at) >= WALL_EVERY {
-            self.wall_read_at = monotonic;
-            self.offset = wall(&self.threads).0.wrapping_sub(self.last.log.0 + passed) as i64;
-        }
         self.last =
             Clock { monotonic, log: Time(self.last.log.0 + slewed(passed, &mut self.offset)) };
         self.last
@@ -73,10 +75,18 @@ pub(crate) fn monotonic(start: Instant) -> Time {
     Time(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Unix time. A wall clock before 1970 reads as 1970.
-fn wall(threads: &Threads) -> Time {
-    let since = threads.wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Time(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+/// Whether clocks with this offset disagree.
+pub fn is_skewed(offset_ms: i64) -> bool {
+    Duration::from_millis(offset_ms.unsigned_abs()) > CLOCK_TOLERANCE
+}
+
+/// How far `time` is ahead of `reference`.
+pub(crate) fn offset_ms(time: Time, reference: Time) -> i64 {
+    time.as_millis().cast_signed() - reference.as_millis().cast_signed()
+}
+
+fn distance(one: Time, other: Time) -> Duration {
+    Duration::from_nanos(one.0.abs_diff(other.0))
 }
 
 #[cfg(test)]
@@ -101,20 +111,6 @@ mod tests {
         let hour = Duration::from_secs(3600);
         // A machine that was started less than an hour ago has no such instant.
         let start = Instant::now().checked_sub(hour).unwrap_or_else(Instant::now);
-        let mut clock = ClockSource::new(start, Time(0), Threads::real());
-        let ahead = clock.now().log.since(wall(&Threads::real()));
-        assert!(ahead < Duration::from_secs(1), "log time is {ahead:?} ahead of the wall");
-    }
-
-    #[test]
-    fn log_time_goes_on_from_the_log_and_never_back() {
-        let future = Time(wall(&Threads::real()).0 + 5_000_000_000);
-        let mut clock = ClockSource::new(Instant::now(), future, Threads::real());
-        let mut last = future;
-        for _ in 0..1000 {
-            let now = clock.now().log;
-            assert!(now >= last);
-            last = now;
-        }
+        assert!(ClockSource::new(start, Time(0)).now().log < Time(0) + hour);
     }
 }

@@ -17,6 +17,7 @@ mod checkpoints;
 mod input;
 mod leading;
 mod state_machine;
+mod timekeeping;
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -37,7 +38,7 @@ use tokio::time::Instant;
 
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::state_machine::{Applied, StateMachine};
-use crate::clock::{ClockSource, monotonic};
+use crate::clock::{Clocks, monotonic};
 use crate::durations::Durations;
 use crate::member::Checkpointed;
 use crate::notices::QueueNotices;
@@ -53,6 +54,7 @@ pub(crate) use self::input::{Election, MailboxHandle};
 pub(crate) use self::leading::Proposal;
 pub use self::state_machine::OnSettings;
 pub(crate) use self::state_machine::{Recovered, point_of};
+pub(crate) use self::timekeeping::keep_time;
 
 /// Tasks to be woken once the engine is no longer locked.
 #[derive(Debug, Default)]
@@ -71,6 +73,7 @@ impl Wakes {
 pub(crate) struct EngineContext {
     /// The zero of monotonic time.
     pub(crate) start: Instant,
+    pub(crate) clocks: Arc<Clocks>,
     /// What the dispatcher of each term is made with.
     pub(crate) dispatcher: DispatcherOptions,
     /// Virtual hosts that a broker without data begins with.
@@ -126,6 +129,9 @@ pub struct Engine {
     /// The latest log time that this node has proposed. When it leads again, entries of its earlier term
     /// may still be in flight, and log time must not go back behind theirs.
     proposed_time: Time,
+    /// When the ledger's time last changed here: at least the time since then has passed.
+    time_applied_at: Instant,
+    clocks: Arc<Clocks>,
     /// The disk has failed: nothing is proposed or committed any more.
     failed: bool,
     start: Instant,
@@ -183,14 +189,14 @@ impl Engine {
     ) -> Engine {
         let options = context.dispatcher;
         let mut engine = Engine::follow(recovered, context);
-        let (first, clock) = (engine.clock(), engine.clock());
+        let mut clock = engine.term_clock();
         let state_machine = &mut engine.state_machine;
         engine.committed = state_machine.applied;
         // The dispatcher needs a ledger that has this entry applied. That is safe before the commit:
         // clients are told nothing before later entries are committed, which follow it in the log.
         // Nobody else reads this log.
         let facts = state_machine.ledger.term_facts(node.term(), options.salt(node.term()), true);
-        let entry = Arc::new(Leading::first_entry(facts, first));
+        let entry = Arc::new(Leading::first_entry(facts, &mut clock));
         let index = node.propose(Proposal::without_position(&entry));
         state_machine.apply(index, None, &entry);
         state_machine.applied_term = node.term();
@@ -212,6 +218,8 @@ impl Engine {
             role: Role::Standby(None),
             committed,
             proposed_time: Time(0),
+            time_applied_at: Instant::now(),
+            clocks: context.clocks,
             failed: false,
             start,
             dispatcher,
@@ -236,12 +244,6 @@ impl Engine {
         }
     }
 
-    /// A clock that goes on from the ledger's.
-    fn clock(&self) -> ClockSource {
-        let from = self.state_machine.ledger.time().max(self.proposed_time);
-        ClockSource::new(self.start, from, self.threads.clone())
-    }
-
     fn begin(&mut self, mut leading: Leading) {
         if self.state_machine.ledger.topology().vhosts().is_empty() {
             for name in &self.vhosts {
@@ -250,6 +252,7 @@ impl Engine {
         }
         self.commits.reset();
         self.role = Role::Leading(Box::new(leading));
+        self.check_time(true);
         self.leads.send_replace(true);
     }
 
@@ -390,13 +393,13 @@ impl Engine {
         if elected.proposed.is_some() || self.state_machine.applied_term != elected.election.term {
             return;
         }
-        let clock = self.clock();
+        let mut clock = self.term_clock();
         let Role::Standby(Some(elected)) = &mut self.role else { return };
         let ledger = &self.state_machine.ledger;
         let term = elected.election.term.max(ledger.term() + 1);
         elected.proposed = Some(term);
         let facts = ledger.term_facts(term, self.dispatcher.salt(term), false);
-        let entry = Arc::new(Leading::first_entry(facts, clock));
+        let entry = Arc::new(Leading::first_entry(facts, &mut clock));
         let position = LogPosition { term, number: 0 };
         elected.election.proposer.propose(Proposal::with_position(position, &entry, 0));
         self.proposed_time = self.proposed_time.max(entry.time);
@@ -468,6 +471,7 @@ impl Engine {
             }
             _ => None,
         };
+        let time_before = self.state_machine.ledger.time();
         let replica_applied = match &own {
             Some(entry) => self.state_machine.apply(index, position, entry),
             None => {
@@ -477,6 +481,9 @@ impl Engine {
             }
         };
         let ledger = &self.state_machine.ledger;
+        if ledger.time() != time_before {
+            self.time_applied_at = Instant::now();
+        }
         match &mut self.role {
             Role::Leading(leading) if own.is_some() => {
                 assert_eq!(replica_applied, Applied::Counts, "what it proposed follows on itself");
@@ -497,7 +504,8 @@ impl Engine {
                 if let Some(Elected { election, .. }) = elected.take_if(has_begun) {
                     let Election { proposer, lease, .. } = election;
                     let log = LogAccess::Cluster { proposer, lease };
-                    let leading = Leading::new(log, ledger, self.dispatcher, self.clock());
+                    let clock = self.term_clock();
+                    let leading = Leading::new(log, ledger, self.dispatcher, clock);
                     self.begin(leading);
                 }
             }

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use isthmus_model::unix_ms;
 use isthmus_storage::fs::Rng;
 use isthmus_storage::threads::{Simulation, Threads};
 use parking_lot::Mutex;
+
+use crate::clock::Clocks;
 
 /// The wall clock and a source of random numbers. Clones share both.
 ///
 /// Timers are not here: tokio's follow virtual time already.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    clock: Threads,
+    clocks: Arc<Clocks>,
     /// `None` outside of simulations.
     seeded: Option<Arc<Mutex<Rng>>>,
 }
@@ -20,18 +21,22 @@ pub struct Environment {
 impl Environment {
     /// The system's clock, and cryptographically secure random numbers.
     pub fn system() -> Environment {
-        Environment { clock: Threads::real(), seeded: None }
+        Environment::with_clocks(Arc::new(Clocks::new(Threads::real())))
+    }
+
+    pub(crate) fn with_clocks(clocks: Arc<Clocks>) -> Environment {
+        Environment { clocks, seeded: None }
     }
 
     /// The clock of `simulation`, and random numbers that depend only on `seed`.
     pub fn simulated(simulation: &Simulation, seed: u64) -> Environment {
         let seeded = Some(Arc::new(Mutex::new(Rng::new(seed))));
-        Environment { clock: Threads::simulated(simulation), seeded }
+        Environment { clocks: Arc::new(Clocks::new(Threads::simulated(simulation))), seeded }
     }
 
     /// Unix time in milliseconds. A clock before 1970 reads as 1970.
     pub fn now_ms(&self) -> u64 {
-        unix_ms(self.clock.wall_clock())
+        self.clocks.time_of_day().as_millis()
     }
 
     /// Unix time in seconds.

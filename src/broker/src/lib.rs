@@ -89,6 +89,7 @@ pub use broker::{Broker, BrokerOptions, Stats};
 pub use changes::{Author, Change, NewChanges};
 pub use checkpointer::PagingOptions;
 pub use client::{Answer, Client, Consume, Consumer, ConsumerEnd, Message, Receive};
+pub use clock::{ClockStatus, is_skewed};
 pub use closing::{Closing, Requested};
 pub use driver::{Combining, Driver, abort_on_panic};
 pub use durations::Durations;

@@ -40,6 +40,7 @@ use self::supervisor::supervise;
 use crate::backup::hold;
 use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
+use crate::clock::ClockComparer;
 use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::engine::{Engine, Input, point_of};
@@ -302,6 +303,7 @@ impl Broker {
             let log = log.clone();
             let is_leaving = Arc::clone(&is_leaving);
             let driver = Arc::downgrade(&driver);
+            let clocks = Arc::clone(&assembly.clocks);
             let formats = prepared.services.formats.clone();
             let (threads, interval) =
                 (threads.clone(), REPORT_INTERVAL_MAX.min(election_timeout / 2));
@@ -311,7 +313,9 @@ impl Broker {
                 tokio::spawn(end_with(member.role_state(), on_failure, stop));
                 tokio::spawn(member.clone().maintain_membership());
                 tokio::spawn(formats::agree(member.clone(), Weak::clone(&driver), formats));
-                tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving));
+                let clocks = ClockComparer { member: member.clone(), clocks, interval };
+                tokio::spawn(clocks.clone().run());
+                tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving, clocks));
                 tokio::spawn(purging::report(member.clone(), driver, reported, replica_log_bytes));
                 Ok::<Member, io::Error>(member)
             }

@@ -23,3 +23,14 @@ pub fn purge_log_first(is_planted: bool) {
 pub(crate) fn purges_log_first() -> bool {
     PURGES_LOG_FIRST.load(Ordering::SeqCst)
 }
+
+static TRUSTS_OWN_CLOCK: AtomicBool = AtomicBool::new(false);
+
+/// Whether leaders of this process take log time from their own clock instead of the majority's.
+pub fn trust_own_clock(is_planted: bool) {
+    TRUSTS_OWN_CLOCK.store(is_planted, Ordering::SeqCst);
+}
+
+pub(crate) fn trusts_own_clock() -> bool {
+    TRUSTS_OWN_CLOCK.load(Ordering::SeqCst)
+}

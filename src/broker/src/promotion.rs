@@ -53,7 +53,7 @@ pub fn promote(
         committed: index,
     })?;
     log.close()?;
-    Ok(Promoted { index, time_ms: ledger.time().as_millis() })
+    Ok(Promoted { index, time_ms: ledger.unix_time().as_millis() })
 }
 
 /// As [`promote`], for a voter. It keeps all entries, because the leader may have confirmed the last

@@ -45,7 +45,7 @@ fn key() -> SettingKey {
 }
 
 /// The entry that ends the checkpoint of a backup, whose ledger is at `time`.
-pub(crate) fn pausing_entry(time: Time) -> LogEntry {
-    let value = Table(vec![(BACKUP_MS.to_owned(), Value::Uint(time.as_millis()))]);
+pub(crate) fn pausing_entry(time: Time, unix_time: Time) -> LogEntry {
+    let value = Table(vec![(BACKUP_MS.to_owned(), Value::Uint(unix_time.as_millis()))]);
     LogEntry { time, facts: vec![Fact::Setting { key: key(), value: Some(Arc::new(value)) }] }
 }

@@ -22,7 +22,7 @@ const RUN_BYTES: u64 = 256;
 pub struct Branch {
     /// Its state.
     pub state: BranchState,
-    /// When it was prepared, in log time.
+    /// When it was prepared, in Unix time.
     pub prepared_at: Time,
     /// What it publishes when it commits.
     pub batches: Vec<Arc<Batch>>,

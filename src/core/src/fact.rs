@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, BindingDef, BranchKey, ExchangeDef, IdSalt, QueueDef, QueueId, Sequence,
-    SettingKey, Table, Time,
+    Annotations, Batch, BindingDef, BranchKey, Calendar, ExchangeDef, IdSalt, QueueDef, QueueId,
+    Sequence, SettingKey, Table, Time,
 };
 
 use crate::answers::Answer;
@@ -54,6 +54,8 @@ pub struct Members {
 pub enum Fact {
     /// A leader's term begins: every unsettled message may have been delivered before.
     Term(u64),
+    /// The relation of log time to Unix time has changed. From format 5 on.
+    Calendar(Arc<Calendar>),
     /// Messages that enter a queue from now on have this salt.
     Salt(IdSalt),
     /// The salt of a queue's older messages, in a checkpoint, in ascending order of `end`.

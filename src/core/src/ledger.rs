@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Annotations, Batch, Destination, IdSalt, QueueDef, QueueId, Sequence, Table, Time,
+    Annotations, Batch, Calendar, Destination, IdSalt, QueueDef, QueueId, Sequence, Table, Time,
 };
 
 use crate::answers::Answers;
@@ -78,6 +78,7 @@ pub struct Ledger {
     /// Shared by the queues that have none.
     no_attributes: Arc<Table>,
     time: Time,
+    calendar: Arc<Calendar>,
     /// The index of the entry that is being applied; 0 if it is not in the log.
     index: u64,
     /// About how many bytes of its messages are in memory and in no page.
@@ -145,6 +146,7 @@ impl Ledger {
             formats: Formats::default(),
             no_attributes: Arc::default(),
             time: Time(0),
+            calendar: Arc::default(),
             index: 0,
             unpaged_bytes: 0,
             paged_len: 0,
@@ -222,6 +224,16 @@ impl Ledger {
         }
     }
 
+    /// Converts log times to timestamps.
+    pub fn calendar(&self) -> &Arc<Calendar> {
+        &self.calendar
+    }
+
+    /// The timestamp of the latest entry.
+    pub fn unix_time(&self) -> Time {
+        self.calendar.to_unix(self.time)
+    }
+
     /// The log time of the latest entry.
     pub fn time(&self) -> Time {
         self.time
@@ -270,6 +282,7 @@ impl Ledger {
     fn apply_fact(&mut self, fact: &Fact) {
         match fact {
             Fact::Term(term) => self.begin_term(*term),
+            Fact::Calendar(calendar) => self.calendar = Arc::clone(calendar),
             Fact::Salt(salt) => self.change_salt(*salt),
             Fact::EarlierSalt { queue, end, salt } => {
                 self.change(*queue, |queue| queue.earlier_salts.push((*end, *salt)));

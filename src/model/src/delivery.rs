@@ -36,7 +36,7 @@ pub struct Delivery {
     /// How long they have been in the queue, in milliseconds: for protocols that tell what is left
     /// of a message's time to live.
     pub waited_ms: u64,
-    /// When they were appended, in log time, if they come from a stream.
+    /// When they were appended, in Unix time, if they come from a stream.
     pub appended_at: Option<Time>,
     /// What the broker wrote beside them.
     pub annotations: Option<Arc<Annotations>>,

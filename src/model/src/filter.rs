@@ -11,7 +11,7 @@ use crate::{Annotations, Batch, Record, Sequence, Time};
 pub struct FilterContext {
     /// Whether [`Behaviour::TypedSelectors`](crate::Behaviour) is enabled.
     pub typed_selectors: bool,
-    /// When the message arrived, in log time.
+    /// When the message arrived, in Unix time.
     pub arrived_at: Time,
 }
 

@@ -52,7 +52,7 @@ pub struct Job {
     pub routing_key: Arc<str>,
     /// When it fires.
     pub schedule: Schedule,
-    /// Its next firing, in log time.
+    /// Its next firing, in Unix time.
     pub due: Time,
     /// How often it has fired.
     pub fired: u64,

@@ -77,7 +77,7 @@ pub struct Take {
 pub struct Taken {
     /// The messages, by runs. What a delivery says of a consumer means nothing.
     pub deliveries: Vec<Delivery>,
-    /// When the durable ones were first taken, in log time.
+    /// When the durable ones were first taken, in Unix time.
     pub first_taken: Vec<(Range<Sequence>, Time)>,
 }
 

@@ -10,6 +10,7 @@ pub mod advisory;
 mod batch_builder;
 mod behaviour;
 pub mod binding;
+mod calendar;
 mod client;
 mod command;
 mod delivery;
@@ -52,6 +53,7 @@ pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resour
 pub use batch_builder::{BatchBuilder, RecordAddress, RecordOptions};
 pub use behaviour::Behaviour;
 pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
+pub use calendar::{Calendar, ClockCorrection};
 pub use client::{
     BRIDGE_CLIENT_PREFIX, IfOpen, NEVER_EXPIRES, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note,
     NotesOf, OpenSession, Will,

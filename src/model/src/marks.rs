@@ -12,7 +12,7 @@ use crate::{Annotations, IdSalt, Time};
 pub struct Stamp {
     /// The salt of the term in which it was routed.
     pub salt: IdSalt,
-    /// When it was routed, in log time. No two stamps of a term have the same.
+    /// When it was routed, in Unix time. Unique among the stamps with this salt.
     pub at: Time,
 }
 

@@ -7,7 +7,7 @@ use isthmus_admin::{Api, Count, EncryptionRequest, EncryptionRequests, Requested
 use isthmus_auth::iam::{Identity, Role};
 use isthmus_auth::{AuthError, KeyRing};
 use isthmus_aws::{AccessKey, AccessKeys, Endpoint, HandleKeys, Options, SnsOptions, Stats};
-use isthmus_broker::{Broker, Environment, Peer, User};
+use isthmus_broker::{Broker, Peer, User};
 use isthmus_contract::Secret;
 
 use crate::config::Config;
@@ -120,7 +120,7 @@ pub(crate) fn endpoint(
     let keys = Arc::new(Keys { keys: users.access_keys.clone(), anonymous_user });
     Endpoint::new(
         broker.clone(),
-        Environment::system(),
+        broker.environment(),
         keys,
         Arc::new(Handles(users.access_keys.ring().clone())),
         options(config),

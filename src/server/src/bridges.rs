@@ -7,7 +7,7 @@ use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeSource};
 use isthmus_api::bridges::{BridgeReading, BridgeStatus, BridgeTestResult};
 use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves};
 use isthmus_bridge::{Action, Bridges};
-use isthmus_broker::{Broker, Client, Environment, User};
+use isthmus_broker::{Broker, Client, User};
 use isthmus_model::{CommandError, Value};
 
 use crate::config::Config;
@@ -20,7 +20,7 @@ pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api
     let bytes_max = config.limits.message_bytes_max.0;
     let bridges = Arc::new(Bridges::new(
         broker.clone(),
-        Environment::system(),
+        broker.environment(),
         config.bridges.clone(),
         config.outgoing.network().expect("the broker has started with it"),
         users,

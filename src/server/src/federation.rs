@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_admin::{Api, Mesh};
 use isthmus_api::federation::FederationLink;
 use isthmus_bridge::remote::AmqpUri;
-use isthmus_broker::{Broker, Environment, User};
+use isthmus_broker::{Broker, User};
 use isthmus_federation::{Federation, Options};
 use isthmus_model::{CommandError, Table, Value};
 
@@ -23,7 +23,7 @@ pub(crate) fn prepare(
     let users = Box::new(move |name: &str| isthmus_auth::Internal::without_login(&directory, name));
     let federation = Arc::new(Federation::new(Options {
         broker: broker.clone(),
-        env: Environment::system(),
+        env: broker.environment(),
         bridges: config.bridges.clone(),
         network: Box::new(config.outgoing.network().expect("the broker has started with it")),
         users,

@@ -67,7 +67,8 @@ impl DestinationStatistics {
             expired: counters.expired,
             consumers: stats.consumers.into(),
             producers: dispatcher.producer_count(vhost, &Target::Queue(Arc::clone(name))).into(),
-            first_at_ms: first.map(|run| run.enqueued_at.as_millis()),
+            first_at_ms: first
+                .map(|run| dispatcher.calendar().to_unix(run.enqueued_at).as_millis()),
         })
     }
 

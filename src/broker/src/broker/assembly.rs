@@ -21,11 +21,12 @@ use crate::access::watch_permissions;
 use crate::backup::Backups;
 use crate::changes::Changes;
 use crate::checkpointer::Checkpointer;
+use crate::clock::Clocks;
 use crate::connection::Common;
 use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::encryption::{Conversion, Encryption};
-use crate::engine::{EngineContext, Input, OnSettings, Recovered};
+use crate::engine::{EngineContext, Input, OnSettings, Recovered, keep_time};
 use crate::logins::LoginCounts;
 use crate::member::{Checkpointed, Membership};
 use crate::noted;
@@ -48,6 +49,7 @@ use crate::trace::Feed;
 pub(crate) struct Assembly {
     options: BrokerOptions,
     start: Instant,
+    pub(crate) clocks: Arc<Clocks>,
     pub(crate) on_failure: Arc<OnFailure>,
     pub(crate) log_syncs: Arc<AtomicU64>,
     pub(crate) monitors: Monitors,
@@ -102,6 +104,7 @@ impl Assembly {
             context: Default::default(),
         };
         Assembly {
+            clocks: Arc::new(Clocks::new(options.threads.clone())),
             options,
             prefilter: Arc::new(Prefilter::new(readers)),
             settings: watch::Sender::default(),
@@ -168,6 +171,7 @@ impl Assembly {
         };
         let context = EngineContext {
             start: self.start,
+            clocks: Arc::clone(&self.clocks),
             dispatcher: DispatcherOptions {
                 encodings: options.encodings,
                 filters: options.filters,
@@ -218,6 +222,7 @@ impl Assembly {
         pager.serve(&threads, asked, Arc::downgrade(&driver), Arc::clone(&on_failure))?;
         services.stream_readers.start(&threads, &pager, &Arc::downgrade(&driver), &on_failure)?;
         tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
+        tokio::spawn(keep_time(Arc::downgrade(&driver)));
         let (running, checkpoints_end) = threads.channel();
         let storage = || SharedStorage::clone(&options.storage);
         let encryption = Arc::new(Encryption::new(
@@ -313,6 +318,7 @@ impl Assembly {
             settings: self.settings.subscribe(),
             notices: self.notices,
             traced: self.traced,
+            clocks: self.clocks,
             membership: membership.map(|it| Box::new(it) as _),
             threads,
         })))

@@ -92,6 +92,7 @@ impl Engine {
         self.step_down();
         let Snapshot { ledger, index, term } = snapshot;
         self.committed = index;
+        self.time_applied_at = tokio::time::Instant::now();
         self.state_machine.install(ledger, index, term);
     }
 

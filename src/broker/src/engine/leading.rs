@@ -104,7 +104,7 @@ pub(crate) struct Leading {
     pub(super) log: LogAccess,
     pub(super) in_flight: InFlight,
     mailboxes: IdMap<SessionId, Arc<Mailbox>>,
-    clock: ClockSource,
+    pub(super) clock: ClockSource,
     /// The term of its entries.
     term: u64,
     /// The number of the latest entry that was proposed.
@@ -143,7 +143,7 @@ impl Leading {
     }
 
     /// The entry that begins a term.
-    pub(super) fn first_entry(facts: Vec<Fact>, mut clock: ClockSource) -> LogEntry {
+    pub(super) fn first_entry(facts: Vec<Fact>, clock: &mut ClockSource) -> LogEntry {
         LogEntry { time: clock.now().log, facts }
     }
 

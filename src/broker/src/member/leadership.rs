@@ -9,6 +9,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::LOOK_EVERY;
+use crate::clock::ClockComparer;
 use crate::driver::Driver;
 use crate::engine::{Election, Input};
 
@@ -25,6 +26,7 @@ pub(super) async fn lead(
     driver: Weak<dyn Driver>,
     hold: Duration,
     is_leaving: Arc<AtomicBool>,
+    clocks: ClockComparer,
 ) {
     member.check_for_successor().await;
     let mut role_state = member.role_state();
@@ -32,8 +34,9 @@ pub(super) async fn lead(
         if role_state.wait_for(|role_state| role_state.role == Role::Leader).await.is_err() {
             return;
         }
+        clocks.wait_for_reports().await;
         // Until a majority has acknowledged it, what it proposes is refused.
-        if !member.lease().holds() {
+        if role_state.borrow().role != Role::Leader || !member.lease().holds() {
             tokio::time::sleep(LOOK_EVERY).await;
             continue;
         }

@@ -20,7 +20,10 @@ mod wire;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_model::{Annotations, Batch, IdSalt, QueueId, Sequence, SettingKey, SettingKind, Time};
+use isthmus_model::{
+    Annotations, Batch, Calendar, ClockCorrection, IdSalt, QueueId, Sequence, SettingKey,
+    SettingKind, Time,
+};
 
 pub use stream::decode_chunk;
 pub(crate) use stream::{decode_chunk_index, encode_chunk, encode_chunk_index};
@@ -186,6 +189,14 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
         Fact::Move { queue, sequence, to, annotations } => {
             out.push(12);
             put_move(out, *queue, *sequence, to, annotations);
+        }
+        Fact::Calendar(calendar) => {
+            out.extend([87, calendar.is_unconfirmed.into()]);
+            put_uint(out, calendar.corrections.len() as u64);
+            for correction in &calendar.corrections {
+                put_uint(out, correction.log_ms);
+                put_uint(out, correction.unix_ms);
+            }
         }
         Fact::Salt(salt) => {
             out.push(78);
@@ -422,6 +433,11 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             members: r.bytes()?.into(),
         })),
         24 => Fact::EntryNumber(r.uint()?),
+        87 => Fact::Calendar(Arc::new(Calendar {
+            is_unconfirmed: r.bool()?,
+            corrections: r
+                .list(|r| Ok(ClockCorrection { log_ms: r.uint()?, unix_ms: r.uint()? }))?,
+        })),
         78 => Fact::Salt(IdSalt(r.uint()?)),
         79 => {
             Fact::EarlierSalt { queue: QueueId(r.uint()?), end: r.uint()?, salt: IdSalt(r.uint()?) }

@@ -39,6 +39,7 @@
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
 mod advisories;
+mod calendar;
 mod cleanup;
 mod clients;
 mod commands;

@@ -213,12 +213,12 @@ impl Dispatcher {
         after: Option<&ClientKey>,
         max: usize,
     ) -> (Vec<ClientStatus>, Option<ClientKey>) {
-        self.clients.clients_behind(&self.queues, &self.sessions, after, max)
+        self.clients.clients_behind(&self.queues, &self.sessions, &self.turn.calendar, after, max)
     }
 
     /// The session of one client.
     pub fn client_status(&self, key: &ClientKey) -> Option<ClientStatus> {
-        self.clients.client_status(&self.queues, &self.sessions, key)
+        self.clients.client_status(&self.queues, &self.sessions, &self.turn.calendar, key)
     }
 
     /// The counters of some exchanges, each given by its virtual host and its name.

@@ -276,6 +276,9 @@ impl Ledger {
         }
         facts.extend(self.members.iter().cloned().map(Fact::Members));
         facts.extend(self.formats.facts());
+        if self.calendar != Arc::default() {
+            facts.push(Fact::Calendar(Arc::clone(&self.calendar)));
+        }
         facts.extend((self.salt != IdSalt::NONE).then_some(Fact::Salt(self.salt)));
         let topology = &self.topology;
         for vhost in topology.vhosts() {

@@ -1,8 +1,9 @@
 //! Which messages a consumer of a stream wants, and which chunks cannot have any.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use isthmus_model::{Candidate, Encoding, Encodings, FilterContext, SharedFilter};
+use isthmus_model::{Calendar, Candidate, Encoding, Encodings, FilterContext, SharedFilter};
 
 use crate::MessageRun;
 
@@ -50,6 +51,7 @@ pub(crate) struct Selection {
     /// A selector or an AMQP 1.0 filter.
     pub(crate) filter: Option<SharedFilter>,
     pub(crate) typed_selectors: bool,
+    pub(crate) calendar: Arc<Calendar>,
     pub(crate) encodings: Encodings,
 }
 
@@ -90,7 +92,7 @@ impl Selection {
                 annotations: run.annotations.as_deref(),
                 context: FilterContext {
                     typed_selectors: self.typed_selectors,
-                    arrived_at: run.enqueued_at,
+                    arrived_at: self.calendar.to_unix(run.enqueued_at),
                 },
             })
         };

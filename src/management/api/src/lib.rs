@@ -13,6 +13,7 @@ pub mod aws;
 pub mod backup;
 pub mod behaviours;
 pub mod bridges;
+pub mod clock;
 pub mod cluster;
 pub mod common;
 pub mod connections;

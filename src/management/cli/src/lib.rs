@@ -7,6 +7,7 @@ pub mod api_client;
 mod backup;
 mod behaviours;
 mod bridges;
+mod clock;
 pub mod cluster;
 mod data_streams;
 mod definitions;
@@ -167,6 +168,8 @@ pub enum ManageCommand {
     /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
     #[command(alias = "behaviors")]
     Behaviours(behaviours::BehavioursArgs),
+    /// Compare the nodes' clocks and log time, or correct log time
+    Clock(clock::ClockArgs),
     /// Publish a message
     Publish(messages::PublishArgs),
     /// Show messages of a queue; they stay in it unless --take is given
@@ -265,6 +268,7 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::Backup(args) => backup::back_up(args, host),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
         ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
+        ManageCommand::Clock(args) => clock::run(&to(&args.target)?, args),
         ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
         ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),
         ManageCommand::Demo(args) => demo::run(args, host),

@@ -173,11 +173,13 @@ impl Broker {
         let vhosts = self.broker.vhost_names();
         let open_session = Arc::clone(&protocol.open_session);
         let cluster_name = self.cluster_name();
-        let session = move |id, now| {
+        let env = self.broker.environment();
+        let session = move |id, now: isthmus_contract::model::Time| {
             let client = NewClient {
                 id,
                 name_secret: u128::from_le_bytes(random[0]),
                 nonce: u128::from_le_bytes(random[1]) as u64,
+                unix_ms_at_zero: env.now_ms().cast_signed() - now.as_millis().cast_signed(),
                 address,
                 advertised: &advertised,
                 cluster_name: cluster_name.as_ref(),

@@ -59,6 +59,7 @@ impl Broker {
             retained_messages: stats.retained.messages,
             retained_bytes: stats.retained.bytes,
             is_paused_after_restore: RestorePause::of(&self.broker.settings().borrow()).is_some(),
+            clocks: self.broker.clock_status(),
             log_bytes: bytes_of_files(&self.data_dir),
             log_appends_total: stats.log_entries,
             log_syncs_total: stats.log_syncs,

@@ -8,7 +8,7 @@ use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
 use isthmus_front::upgrade::Subprotocol;
 
-use super::{Protocol, amqp091, unix_ms_at_zero};
+use super::{Protocol, amqp091};
 use crate::config::Config;
 use crate::run::node_name;
 
@@ -42,7 +42,7 @@ pub(super) const ROW: Protocol = Protocol {
                 has_certificate: client.has_certificate,
                 handshake_timeout: client.handshake_timeout,
                 stream_options: client.stream_names,
-                unix_ms_at_zero: unix_ms_at_zero(now),
+                unix_ms_at_zero: client.unix_ms_at_zero,
                 ..shared.clone()
             };
             Box::new(Amqp10Session::new(config, now))

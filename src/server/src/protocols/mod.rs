@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use isthmus_aws::{AwsEncoding, KinesisEncoding};
 use isthmus_contract::Session;
@@ -112,6 +112,8 @@ pub(crate) struct NewClient<'a> {
     pub(crate) name_secret: u128,
     /// A random number that is no secret, for ids that must not repeat after a restart.
     pub(crate) nonce: u64,
+    /// Milliseconds from 1970 to the zero of the session's time.
+    pub(crate) unix_ms_at_zero: i64,
     /// Its address.
     pub(crate) address: IpAddr,
     /// See [`Client::advertised`](crate::any::Client::advertised).
@@ -135,12 +137,6 @@ pub(crate) struct NewClient<'a> {
     /// This node refuses clients: the session tells its client to connect to the node with this
     /// number in `cluster.nodes`, and closes.
     pub(crate) refer_to: Option<u16>,
-}
-
-/// Milliseconds from 1970 to the zero of a session's time, which is `now` at the moment.
-fn unix_ms_at_zero(now: Time) -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(0) - i64::try_from(now.as_millis()).unwrap_or(0)
 }
 
 /// A table of protocols.

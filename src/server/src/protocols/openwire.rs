@@ -6,7 +6,7 @@ use isthmus_contract::model::{EncodingId, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_openwire::{IdleConnections, OpenWireEncoding, OpenWireSession, SessionConfig};
 
-use super::{Protocol, unix_ms_at_zero};
+use super::Protocol;
 
 /// One table for the process, like the file descriptors that its limit protects.
 pub(crate) static IDLE_CONNECTIONS: LazyLock<Arc<IdleConnections>> = LazyLock::new(Arc::default);
@@ -45,7 +45,7 @@ pub(super) const ROW: Protocol = Protocol {
                 allows_anonymous: client.allows_anonymous,
                 connect_timeout: client.handshake_timeout,
                 stream_options: client.stream_names,
-                unix_ms_at_zero: unix_ms_at_zero(now),
+                unix_ms_at_zero: client.unix_ms_at_zero,
                 ..shared.clone()
             };
             Box::new(OpenWireSession::new(config, now))

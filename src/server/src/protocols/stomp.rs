@@ -9,7 +9,7 @@ use isthmus_front::upgrade::Subprotocol;
 use isthmus_stomp::codec::{Limits, Version};
 use isthmus_stomp::{SessionConfig, StompEncoding, StompSession};
 
-use super::{ListenerPair, Protocol, unix_ms_at_zero};
+use super::{ListenerPair, Protocol};
 use crate::config::Config;
 
 pub(super) const ROW: Protocol = Protocol {
@@ -38,7 +38,7 @@ pub(super) const ROW: Protocol = Protocol {
                 has_certificate: client.has_certificate,
                 allows_anonymous: client.allows_anonymous,
                 connect_timeout: client.handshake_timeout,
-                unix_ms_at_zero: unix_ms_at_zero(now),
+                unix_ms_at_zero: client.unix_ms_at_zero,
                 versions: versions(client.subprotocol),
                 ..shared.clone()
             };

@@ -5,7 +5,7 @@ mod local_worker;
 use std::sync::Arc;
 
 use isthmus_admin::Api;
-use isthmus_broker::{Broker, Environment, ServiceRunner};
+use isthmus_broker::{Broker, ServiceRunner};
 use isthmus_mqtt::codec::topic::check_filter;
 use isthmus_queries::Queries;
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ pub(crate) fn start(
         swap_topic: topics.swap,
         is_topic_filter: |filter| check_filter(filter).is_ok(),
     };
-    let queries = Queries::new(broker.clone(), Environment::system(), settings, users);
+    let queries = Queries::new(broker.clone(), broker.environment(), settings, users);
     api.set_queries(queries.clone());
     if config.sql.local_worker {
         let (name, api) = (crate::run::node_name(config), Arc::clone(api));

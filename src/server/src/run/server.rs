@@ -8,7 +8,7 @@ use std::time::Duration;
 use isthmus_admin::Status;
 use isthmus_bridge::Bridges;
 use isthmus_broker::storage::SharedStorage;
-use isthmus_broker::{Environment, HandOverError, ServiceRunner};
+use isthmus_broker::{HandOverError, ServiceRunner};
 use isthmus_federation::Federation;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -111,7 +111,8 @@ impl Server {
         bridges.set_endpoint(broker.aws().clone());
         let federation =
             crate::federation::prepare(&config, broker.inner(), &users, &management.api);
-        let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
+        let mut leader_services =
+            ServiceRunner::new(broker.inner().leads(), broker.inner().environment());
         crate::aws::prepare(broker.aws(), &management.api);
         broker.aws().start_topic_routing(&mut leader_services);
         management.set_broker(&broker);

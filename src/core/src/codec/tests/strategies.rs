@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use isthmus_model::timeline::{Timeline, Timelines};
 use isthmus_model::{
-    Annotations, Batch, BindingDef, BranchKey, BranchState, Death, DeathReason, Destination,
-    EncodingId, ExchangeDef, ExchangeKind, IdSalt, LeaseEpoch, Lifetime, NO_TTL, Note, Outcome,
-    Overflow, QueueDef, QueueOptions, Record, RecordFlags, SettingKey, SettingKind, Span, Table,
-    TtlMs, Value, Will, Xid,
+    Annotations, Batch, BindingDef, BranchKey, BranchState, Calendar, ClockCorrection, Death,
+    DeathReason, Destination, EncodingId, ExchangeDef, ExchangeKind, IdSalt, LeaseEpoch, Lifetime,
+    NO_TTL, Note, Outcome, Overflow, QueueDef, QueueOptions, Record, RecordFlags, SettingKey,
+    SettingKind, Span, Table, TtlMs, Value, Will, Xid,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -256,6 +256,10 @@ fn fact() -> impl Strategy<Value = Fact> {
     .boxed();
     let numbers = prop_oneof![
         number().prop_map(Fact::Term),
+        (vec((number(), number()), 0..3), any::<bool>()).prop_map(|(all, is_unconfirmed)| {
+            let all = all.into_iter().map(|(log_ms, unix_ms)| ClockCorrection { log_ms, unix_ms });
+            Fact::Calendar(Arc::new(Calendar { corrections: all.collect(), is_unconfirmed }))
+        }),
         number().prop_map(|salt| Fact::Salt(IdSalt(salt))),
         (id(), number(), number().prop_map(IdSalt))
             .prop_map(|(queue, end, salt)| Fact::EarlierSalt { queue, end, salt }),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{QueueId, SessionId, Time};
+use isthmus_model::{Calendar, QueueId, SessionId, Time};
 
 use super::ClientSessions;
 use crate::clients::{ClientKey, Notes, behind};
@@ -21,7 +21,7 @@ pub struct ClientStatus {
     /// Milliseconds that it is kept after its connection has ended, or
     /// [`NEVER_EXPIRES`](isthmus_model::NEVER_EXPIRES).
     pub expiry_ms: u64,
-    /// When it ends if its client stays away, in log time; [`Time::NEVER`] while it is there.
+    /// When it ends if its client stays away, in Unix time; [`Time::NEVER`] while it is there.
     pub ends_at: Time,
     /// How many notes it has.
     pub notes: usize,
@@ -47,6 +47,7 @@ impl ClientSessions {
         &self,
         queues: &Queues,
         sessions: &Sessions,
+        calendar: &Calendar,
         after: Option<&ClientKey>,
         max: usize,
     ) -> (Vec<ClientStatus>, Option<ClientKey>) {
@@ -58,7 +59,9 @@ impl ClientSessions {
         keys.truncate(max);
         let next = keys.last().filter(|_| keys.len() == max).map(|key| (*key).clone());
         (
-            keys.into_iter().filter_map(|key| self.client_status(queues, sessions, key)).collect(),
+            keys.into_iter()
+                .filter_map(|key| self.client_status(queues, sessions, calendar, key))
+                .collect(),
             next,
         )
     }
@@ -67,6 +70,7 @@ impl ClientSessions {
         &self,
         queues: &Queues,
         sessions: &Sessions,
+        calendar: &Calendar,
         key: &ClientKey,
     ) -> Option<ClientStatus> {
         let connection = self.connection_of(key);
@@ -77,7 +81,7 @@ impl ClientSessions {
                 user: Arc::clone(&client.user),
                 connection,
                 expiry_ms: client.expiry_ms,
-                ends_at: client.ends_at(),
+                ends_at: calendar.to_unix(client.ends_at()),
                 notes: client.notes.len(),
                 has_will: client.will.is_some(),
                 queues: client.held.iter().filter_map(name).collect(),

@@ -45,7 +45,7 @@ impl DeadLetters<'_> {
                     queue: Arc::clone(name),
                     reason,
                     count: count_sent(&headers, name, reason).saturating_add(1),
-                    first_at: self.turn.clock.log,
+                    first_at: self.turn.unix_time(),
                     exchange,
                     routing_keys,
                     original_ttl_ms: record.ttl_ms.get().filter(|_| first_death),

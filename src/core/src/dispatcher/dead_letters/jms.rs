@@ -76,7 +76,7 @@ impl DeadLetters<'_> {
         self.catalog.ensure_policies(self.turn, self.queues, id);
         annotations.exchange = Some("".into());
         annotations.routing_key = Some(name.into());
-        let expires_at = run.expires_at(0, None);
+        let expires_at = self.turn.calendar.to_unix(run.expires_at(0, None));
         if expires_at != Time::NEVER && self.turn.logs_attributes {
             let ms = Value::Int(expires_at.as_millis().cast_signed());
             annotations.headers.merge(&Table(vec![(ORIGINAL_EXPIRATION.to_owned(), ms)]));

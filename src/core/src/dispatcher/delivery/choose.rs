@@ -227,6 +227,7 @@ impl Deliverer<'_> {
             expires_below: if queue.can_expire && !is_held { queue.new_from } else { 0 },
             ttl_ms: queue.options().message_ttl_ms,
             now: self.turn.clock.log,
+            calendar: &self.turn.calendar,
         };
         let (stretches, looks) = scan.judge(&run, allowance);
         let compared = rival.get().map_or(0, |_| queue.consumers.len() as u64);

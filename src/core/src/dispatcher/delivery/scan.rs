@@ -1,6 +1,6 @@
 //! Scans one run of messages for a selective consumer, and decides what to do with each.
 
-use isthmus_model::{Candidate, Encodings, FilterContext, Sequence, SharedFilter, Time};
+use isthmus_model::{Calendar, Candidate, Encodings, FilterContext, Sequence, SharedFilter, Time};
 
 use super::deliver::outbox_cost;
 use crate::MessageRun;
@@ -56,6 +56,7 @@ pub(super) struct Scan<'c> {
     pub(crate) ttl_ms: Option<u64>,
     /// Log time.
     pub(crate) now: Time,
+    pub(super) calendar: &'c Calendar,
 }
 
 impl Scan<'_> {
@@ -129,7 +130,7 @@ impl Scan<'_> {
             annotations: run.annotations.as_deref(),
             context: FilterContext {
                 typed_selectors: self.typed_selectors,
-                arrived_at: run.enqueued_at,
+                arrived_at: self.calendar.to_unix(run.enqueued_at),
             },
         };
         let verdict = if filter.0.wants(&candidate) { Verdict::Take } else { Verdict::Leave };
@@ -191,6 +192,7 @@ mod tests {
             groups: None,
             new_groups_max: &|| 0,
             typed_selectors: false,
+            calendar: &Calendar::default(),
             declined: None,
             redelivered: false,
             expires_below: 0,
@@ -215,6 +217,7 @@ mod tests {
             groups: None,
             new_groups_max: &|| 0,
             typed_selectors: false,
+            calendar: &Calendar::default(),
             declined: None,
             redelivered: false,
             expires_below: 4,

@@ -68,7 +68,10 @@ impl Ingress<'_> {
     /// When the first message of `job` fires next.
     pub(super) fn due_of(&mut self, job: &MessageRun) -> Time {
         let (schedule, zone) = (self.schedule_of(job), self.turn.options.cron_zone);
-        state(job, DUE).map_or_else(|| schedule.first_due(job.enqueued_at, zone), Time)
+        // Every leader must find the same deadline, whatever was corrected since.
+        let since = self.turn.calendar.to_original_unix(job.enqueued_at);
+        let first = || job.enqueued_at + schedule.first_due(since, zone).since(since);
+        state(job, DUE).map_or_else(first, Time)
     }
 
     /// Fires a job that was `due`, and has been popped from its timetable.
@@ -94,7 +97,11 @@ impl Ingress<'_> {
         self.release(id, exchange, &copy, Origin::Job, annotations);
 
         let fired = fired(job) + 1;
-        let next = schedule.next_due(fired, due, now, self.turn.options.cron_zone);
+        // Cron expressions match Unix time.
+        let unix_now = self.turn.unix_time();
+        let unix_due = Time(unix_now.0.saturating_sub(now.0.saturating_sub(due.0)));
+        let next = schedule.next_due(fired, unix_due, unix_now, self.turn.options.cron_zone);
+        let next = next.map(|next| now + next.since(unix_now));
         let Some(next) = next.filter(|_| has_destination) else {
             return self.remove_job(id, job.first, job.body_bytes());
         };

@@ -69,11 +69,13 @@ impl Ingress<'_> {
         times: &RangeInclusive<Time>,
     ) -> Option<Reply> {
         let (mut found, mut next) = (Vec::new(), None);
+        let calendar = Arc::clone(&self.turn.calendar);
         for (looks, (sequence, due)) in self.delays(id)?.jobs(sequences).enumerate() {
             if looks == LOOKS_MAX || found.len() == JOBS_MAX {
                 next = Some(sequence);
                 break;
             }
+            let due = calendar.to_unix(due);
             if times.contains(&due) {
                 found.push((job_id(ledger, id, sequence), due));
             }

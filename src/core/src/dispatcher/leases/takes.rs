@@ -393,6 +393,9 @@ impl LeaseManager<'_> {
             let (first, len) = (part.start, part.end - part.start);
             self.turn.proposals.add(Fact::FirstTaken { queue: id, first, len, at }, 32);
         }
+        for (_, time) in &mut times {
+            *time = self.turn.calendar.to_unix(*time);
+        }
         times
     }
 

@@ -30,7 +30,7 @@ impl Routing {
         let stamp = self.last_stamp.as_mut().filter(|_| message.needs_stamp());
         let mut marks = message.into_marks();
         if let Some(stamp) = stamp {
-            stamp.at = turn.clock.log.max(Time(stamp.at.0 + 1));
+            stamp.at = turn.unix_time().max(Time(stamp.at.0 + 1));
             marks.stamp(*stamp);
         }
         marks
@@ -74,6 +74,13 @@ impl Routing {
     fn marked_for(&self, queues: &Queues, queue: QueueId) -> Option<Arc<str>> {
         let queue = queues.get(queue).filter(|_| self.logs_stamps())?;
         Some(Arc::clone(&queue.def.name))
+    }
+
+    /// Lets stamps go back in time. The new salt keeps their message IDs unique.
+    pub(crate) fn restart_stamps(&mut self) {
+        if let Some(stamp) = &mut self.last_stamp {
+            (stamp.salt.0, stamp.at) = (stamp.salt.0.wrapping_add(1), Time(0));
+        }
     }
 
     /// Begins to stamp messages once the log can hold stamps.

@@ -67,7 +67,7 @@ pub struct QueueStats {
     pub consumers: u32,
     /// What happened to its messages.
     pub counters: QueueCounters,
-    /// When any of these last changed, in log time; 0 if they have not since the term began.
+    /// When any of these last changed, in Unix time; 0 if they have not since the term began.
     pub changed_at: Time,
 }
 
@@ -256,7 +256,7 @@ impl Stats {
         self.totals.replace(stats.share, now);
         stats.share = now;
         stats.noted_sum = sum;
-        stats.changed_at = turn.clock.log;
+        stats.changed_at = turn.unix_time();
         self.totals.list(id, stats);
         if stats.is_of_service && now.ready > 0 {
             self.unattended.push(queue.full_name());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::stream::{self, Start, sequence_of};
 use isthmus_model::{
-    Attach, AttachMode, CommandError, Credit, LeaseEpoch, QueueId, Sequence, SessionId, Value,
+    Attach, AttachMode, CommandError, Credit, LeaseEpoch, QueueId, Sequence, SessionId, Time, Value,
 };
 
 use super::{Reader, Stream, StreamManager, check_name};
@@ -110,12 +110,14 @@ impl StreamManager<'_> {
             matches_unfiltered: attach.asks_for(stream::MATCH_UNFILTERED),
             filter: attach.filter.clone(),
             typed_selectors: self.turn.typed_selectors,
+            calendar: Arc::clone(&self.turn.calendar),
             encodings: self.turn.options.encodings,
         });
         self.follow_ledger(ledger, id);
         let Some(stream) = self.queues.stream_mut(id) else { return Ok(()) };
         let held = ledger.queue(id).and_then(|queue| queue.stream.as_deref());
-        let now_ms = self.turn.clock.log.as_millis();
+        let now_ms = self.turn.unix_time().as_millis();
+        let log_ms = |ms| self.turn.calendar.to_log(Time::from_millis(ms)).as_millis();
         let (next, seeks_ms) = match start {
             Start::First => (stream.first, None),
             Start::Last => (held.map_or(0, |held| held.last_batch), None),
@@ -131,7 +133,7 @@ impl StreamManager<'_> {
             is_active: true,
             next: next.clamp(stream.first, stream.next),
             end: if ends { stream.next } else { Sequence::MAX },
-            seeks_ms,
+            seeks_ms: seeks_ms.map(log_ms),
             unsettled: Ranges::default(),
             returned: Ranges::default(),
             selection: selection.map(Arc::new),

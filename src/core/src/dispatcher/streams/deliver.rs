@@ -312,7 +312,7 @@ impl StreamManager<'_> {
             delivery_count: 0,
             // Messages of a stream do not expire.
             waited_ms: 0,
-            appended_at: Some(run.enqueued_at),
+            appended_at: Some(self.turn.calendar.to_unix(run.enqueued_at)),
             annotations: run.annotations,
         };
         self.sessions.deliver(consumer.session, delivery, cost);

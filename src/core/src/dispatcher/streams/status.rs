@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::stream::{Offset, StreamDescription, offset_of};
 use isthmus_model::timeline::{StreamHistory, Timelines};
-use isthmus_model::{QueueId, Sequence};
+use isthmus_model::{QueueId, Sequence, Time};
 
 use super::deliver::Held;
 use super::{Reader, Stream};
@@ -54,6 +54,7 @@ impl Stream {
         let held = Held::of(ledger, id);
         let (first, next) = held.map_or((1, 1), |h| (h.stream.first.sequence, h.queue.next));
         let stream = held.map(|held| held.stream);
+        let unix_ms = |ms| ledger.calendar().to_unix(Time::from_millis(ms)).as_millis();
         StreamDescription {
             id,
             first: offset_of(first),
@@ -61,7 +62,9 @@ impl Stream {
             next: offset_of(next),
             end: self.control.is_closed.then(|| offset_of(assigned)),
             bytes: stream.map_or(0, |stream| stream.bytes - stream.first.bytes),
-            times_ms: stream.filter(|_| first < next).map(|s| (s.first_ms, s.last_ms)),
+            times_ms: stream
+                .filter(|_| first < next)
+                .map(|s| (unix_ms(s.first_ms), unix_ms(s.last_ms))),
             segments: stream.map_or(0, |stream| stream.segments.len() as u64),
             options: self.options,
         }

@@ -405,7 +405,7 @@ impl Coordinator<'_> {
         if work.is_empty() {
             return Ok(BranchState::ReadOnly);
         }
-        let (state, prepared_at) = (BranchState::Prepared, self.turn.clock.log);
+        let (state, prepared_at) = (BranchState::Prepared, self.turn.unix_time());
         let batches = work.batches().map(trimmed).collect();
         let mut branch = Branch { state, prepared_at, batches, consumed: Vec::new() };
         let held = self.hide_consumed(&work.settlements, &mut branch.consumed);

@@ -10,7 +10,8 @@ mod proposals;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, Behaviour, BindingFilters, CronZone, Encodings, FilterContext, LeaseEpoch, Time,
+    Batch, Behaviour, BindingFilters, Calendar, CronZone, Encodings, FilterContext, LeaseEpoch,
+    Time,
 };
 
 use self::budget::Budget;
@@ -33,6 +34,7 @@ pub(crate) struct Turn {
     pub(crate) options: DispatcherOptions,
     pub(crate) term: u64,
     pub(crate) clock: Clock,
+    pub(crate) calendar: Arc<Calendar>,
     pub(crate) budget: Budget,
     pub(crate) proposals: Proposals,
     /// Whether the log may hold attributes of queues, and marks and added headers of messages.
@@ -65,6 +67,7 @@ impl Turn {
             options,
             term: ledger.term(),
             clock: Clock { log: clock.log.max(ledger.time()), ..clock },
+            calendar: Arc::clone(ledger.calendar()),
             budget: Budget::default(),
             proposals: Proposals::default(),
             logs_attributes: has_attributes(ledger),
@@ -112,6 +115,11 @@ impl Turn {
         self.clock.log = self.clock.log.max(clock.log);
     }
 
+    /// The timestamp of this turn.
+    pub(crate) fn unix_time(&self) -> Time {
+        self.calendar.to_unix(self.clock.log)
+    }
+
     pub(crate) fn begin_slice(&mut self) {
         self.budget.begin_slice(self.proposals.bytes());
     }
@@ -146,6 +154,7 @@ impl Turn {
 
     /// What filters know of a message that arrived at this log time.
     pub(crate) fn filter_context(&self, arrived_at: Time) -> FilterContext {
+        let arrived_at = self.calendar.to_unix(arrived_at);
         FilterContext { typed_selectors: self.typed_selectors, arrived_at }
     }
 }
@@ -155,8 +164,7 @@ impl Turn {
 pub struct Clock {
     /// The node's monotonic time, in which sessions give deadlines.
     pub monotonic: Time,
-    /// Log time, in which messages age. Unix time, as nearly as a clock can be that never goes
-    /// back.
+    /// Log time, in which messages age. It never goes back; [`Calendar`] converts it to Unix time.
     pub log: Time,
 }
 

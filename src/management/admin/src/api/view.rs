@@ -1,9 +1,11 @@
 //! What exists in the broker at one moment.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use isthmus_api::common::Object;
 use isthmus_broker::{Effective, Policies, Settings, Topology};
-use isthmus_model::{SettingKey, SettingKind, Value as ModelValue, json as convert};
+use isthmus_model::{Calendar, SettingKey, SettingKind, Value as ModelValue, json as convert};
 
 use super::{Api, ApiError};
 use crate::erased;
@@ -18,6 +20,11 @@ pub(crate) struct View {
 }
 
 impl Api {
+    /// Converts log times to timestamps.
+    pub(crate) async fn calendar(&self) -> Result<Arc<Calendar>, ApiError> {
+        self.inspect(|leader| Arc::clone(leader.dispatcher().calendar())).await
+    }
+
     /// What exists now.
     pub(crate) async fn view(&self) -> Result<View, ApiError> {
         self.inspect(|leader| View {

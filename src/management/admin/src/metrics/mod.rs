@@ -116,6 +116,8 @@ pub struct Snapshot {
     pub retained_bytes: u64,
     /// Whether a restore has paused bridges and outgoing deliveries.
     pub is_paused_after_restore: bool,
+    /// The offsets of the clocks and of log time.
+    pub clocks: isthmus_broker::ClockStatus,
     /// Disk space used by the log, in bytes.
     pub log_bytes: u64,
     /// Entries appended to the log.

@@ -103,6 +103,21 @@ fn messages(page: &mut Page, now: &Snapshot) {
     page.measure("isthmus_retained_bytes", help, now.retained_bytes as f64);
     let help = "1 while bridges and outgoing deliveries are paused after a restore";
     page.gauge("isthmus_paused_after_restore", help, u64::from(now.is_paused_after_restore));
+    clocks(page, &now.clocks);
+}
+
+fn clocks(page: &mut Page, now: &isthmus_broker::ClockStatus) {
+    if let Some(ms) = now.log_offset_ms {
+        let help = "How far log time is ahead of the clock; negative if it is behind";
+        page.measure("isthmus_log_time_offset_seconds", help, ms as f64 / 1000.0);
+    }
+    if !now.offsets_ms.is_empty() {
+        let name = "isthmus_cluster_clock_offset_seconds";
+        page.family(name, Type::Gauge, "How far a member's clock is ahead of the majority's");
+        for (member, ms) in &now.offsets_ms {
+            page.sample(name, &[("member", &member.0.to_string())], *ms as f64 / 1000.0);
+        }
+    }
 }
 
 fn streams(page: &mut Page, now: &Snapshot) {

@@ -1,12 +1,13 @@
 //! Reads the records that a job asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isthmus_broker::{Client, Message};
 use isthmus_model::stream::{Offset, Start, StreamDescription, offset_of};
-use isthmus_model::{CommandError, QueueId};
+use isthmus_model::{Calendar, CommandError, QueueId, Time};
 use isthmus_query_protocol::frame::{self, Record};
 use isthmus_query_protocol::{self as protocol, Endpoint, Fetched, Read};
 use tokio::time::{Instant, sleep_until};
@@ -82,11 +83,11 @@ impl Run {
         read: &Read,
     ) -> Result<(Vec<u8>, bool), Error> {
         let deadline = Instant::now() + Duration::from_millis(read.wait_ms).min(WAIT_MAX);
-        let mut now_ms = committed_ms(term).await?;
+        let (mut now_ms, mut calendar) = committed_ms(term).await?;
         let mut cursors = self.look(term, job, read).await?;
         if !cursors.iter().any(Cursor::has_records) {
             let has_news = wait(term, &cursors, deadline).await?;
-            now_ms = committed_ms(term).await?;
+            (now_ms, calendar) = committed_ms(term).await?;
             if let Some(cursor) = cursors.first().filter(|_| !has_news) {
                 // The log may be idle, so its time is estimated. Records from before then may be in
                 // flight, and the answer to any stream command waits for them.
@@ -96,6 +97,7 @@ impl Run {
             cursors = self.look(term, job, read).await?;
         }
         let now_ms = self.now_ms.fetch_max(now_ms, Ordering::Relaxed).max(now_ms);
+        let now_ms = calendar.to_unix(Time::from_millis(now_ms)).as_millis();
         let mut readers = cursors.iter().filter(|cursor| cursor.has_records()).count() as u64;
         let (mut partitions, mut tail) = (Vec::new(), Vec::new());
         let bytes_max = read.bytes_max.min(BYTES_MAX);
@@ -183,9 +185,11 @@ impl Run {
 }
 
 /// The log time of the last committed entry. Records that are committed later are not older.
-async fn committed_ms(term: &Term) -> Result<u64, CommandError> {
-    let time = term.shared.broker.inspect(|leader| leader.ledger().time().as_millis());
-    time.await.inspect(|ms| _ = term.log_time_ms(*ms)).ok_or(CommandError::NotLeader)
+async fn committed_ms(term: &Term) -> Result<(u64, Arc<Calendar>), CommandError> {
+    let time = term.shared.broker.inspect(|leader| {
+        (leader.ledger().time().as_millis(), Arc::clone(leader.ledger().calendar()))
+    });
+    time.await.inspect(|(ms, _)| _ = term.log_time_ms(*ms)).ok_or(CommandError::NotLeader)
 }
 
 /// Waits until a wanted partition has grown or is gone. Returns false at the deadline.

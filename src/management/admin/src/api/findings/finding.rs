@@ -51,6 +51,8 @@ kinds! {
     OldClusterRunning "old_cluster_running" Warning,
     ReplicaUnreachable "replica_unreachable" Warning,
     ReplicaBehind "replica_behind" Warning,
+    ClockSkew "clock_skew" Warning,
+    LogTimeOffset "log_time_offset" Warning,
     DiskFills "disk_fills" Warning,
     ConnectionLimit "connection_limit" Warning,
     FileLimit "file_limit" Warning,

@@ -182,6 +182,7 @@ impl Api {
             found.extend(cluster::findings::blocked_by(&self.blocking_node_names()));
         }
         found.extend(cluster::progress_findings::check(self.broker()?));
+        found.extend(cluster::clock::check(self.broker()?));
         found.extend(cluster::security_findings::check(self, &snapshot));
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));

@@ -2,6 +2,7 @@
 
 mod backup;
 mod behaviours;
+pub(crate) mod clock;
 pub(crate) mod findings;
 mod health_checks;
 pub(crate) mod key_ring;
@@ -20,6 +21,8 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing deliveries that a restore has paused";
     get    "/api/behaviours" management behaviours::list "Behaviour flags: new defaults that are disabled after an upgrade";
     put    "/api/behaviours/{name}" administrator behaviours::put "Enable or disable a behaviour flag";
+    get    "/api/clock" monitoring clock::get "The offsets of the nodes' clocks and of log time";
+    post   "/api/clock/correct" administrator clock::correct "Set log time to the clock; TTLs, delays and leases keep their remaining time";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
     get    "/api/nodes/{name}" monitoring nodes::get "A node";
     get    "/api/cluster-name" management name::get "The name of the cluster";

@@ -45,12 +45,12 @@ pub(super) async fn list(
             .take(count)
             .map(|(routing_key, message)| {
                 let record = &message.batch.records[0];
-                let expires_at = message.expires_at();
+                let expires_at = dispatcher.calendar().to_unix(message.expires_at());
                 RetainedSummary {
                     routing_key,
                     payload_bytes: record.body.len,
                     durable: record.flags.has(RecordFlags::DURABLE),
-                    since: message.since.as_millis(),
+                    since: dispatcher.calendar().to_unix(message.since).as_millis(),
                     expires_at: (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
                 }
             })

@@ -16,7 +16,7 @@ use isthmus_api::sessions::{
 use isthmus_broker::Topology;
 use isthmus_broker::clients::{Client as Stored, ClientKey, Clients, Presence};
 use isthmus_contract::{SubscriptionDescription, jms};
-use isthmus_model::{BRIDGE_CLIENT_PREFIX, NEVER_EXPIRES, SessionId, Time, unix_ms};
+use isthmus_model::{BRIDGE_CLIENT_PREFIX, Calendar, NEVER_EXPIRES, SessionId, Time, unix_ms};
 
 use super::MqttMapping;
 use crate::api::caller::Caller;
@@ -82,6 +82,7 @@ struct Context<'a> {
     mqtt: &'a MqttMapping,
     topology: &'a Topology,
     queues: &'a Queues,
+    calendar: &'a Calendar,
 }
 
 /// A client in a list.
@@ -93,7 +94,7 @@ struct Listed<'a> {
 impl Listed<'_> {
     /// Its private queues.
     fn queues(&self) -> impl Iterator<Item = MqttClientQueue> {
-        let Context { mqtt, topology, queues } = self.context;
+        let Context { mqtt, topology, queues, .. } = self.context;
         (mqtt.own_queues)(self.device.id).into_iter().filter_map(move |name| {
             let known = queues.get(topology.queue(self.device.vhost, &name).ok()?.id);
             let counts = known.map(|known| (known.stats.ready, known.stats.unacked));
@@ -161,7 +162,9 @@ impl Row for Listed<'_> {
         let expiry_ms = stored.map_or(0, |stored| stored.expiry_ms);
         let ends_at = stored.map(Stored::ends_at).filter(|at| *at != Time::NEVER);
         let disconnected_at = stored.and_then(|stored| match stored.presence {
-            Presence::Closed(at) | Presence::Lost(at) => Some(at.as_millis()),
+            Presence::Closed(at) | Presence::Lost(at) => {
+                Some(self.context.calendar.to_unix(at).as_millis())
+            }
             Presence::Connected => None,
         });
         let will = stored.and_then(|stored| stored.will.as_ref()).map(|will| {
@@ -175,7 +178,7 @@ impl Row for Listed<'_> {
             connected: connection.is_some(),
             persistent: expiry_ms > 0,
             expiry_ms: (expiry_ms != NEVER_EXPIRES).then_some(expiry_ms),
-            ends_at: ends_at.map(|at| at.as_millis()),
+            ends_at: ends_at.map(|at| self.context.calendar.to_unix(at).as_millis()),
             disconnected_at,
             connection: connection.map(|member| MqttClientConnection {
                 name: member.name.to_string(),
@@ -204,9 +207,11 @@ async fn with_clients<T: Send + 'static>(
         (leader.dispatcher().clients().clone(), leader.dispatcher().topology().clone())
     });
     let (stored, topology) = copy.await?;
+    let calendar = api.calendar().await?;
     let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     with_roster(api, caller, true, move |members| {
-        let context = &Context { mqtt: &mqtt, topology: &topology, queues: &queues };
+        let context =
+            &Context { mqtt: &mqtt, topology: &topology, queues: &queues, calendar: &calendar };
         let all = match (&vhost, &id) {
             (Some(vhost), Some(id)) => Vec::from_iter(one(&stored, &members, vhost, id, sees)),
             _ => devices(&stored, &members, sees),

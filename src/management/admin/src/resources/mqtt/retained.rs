@@ -11,7 +11,7 @@ use isthmus_api::field;
 use isthmus_api::messages::{RetainedTopic, RetainedTopicDetails};
 use isthmus_broker::retained::{Retained, RetainedMessage};
 use isthmus_broker::{Access, decide};
-use isthmus_model::{Action, CommandError, Resource, Time};
+use isthmus_model::{Action, Calendar, CommandError, Resource, Time};
 use serde::Deserialize;
 
 use super::MqttMapping;
@@ -67,14 +67,14 @@ impl Topic<'_> {
     }
 
     /// Without its payload, which needs a permission.
-    fn show(&self, mqtt: &MqttMapping) -> RetainedTopic {
-        let expires_at = self.message.expires_at();
+    fn show(&self, mqtt: &MqttMapping, calendar: &Calendar) -> RetainedTopic {
+        let expires_at = calendar.to_unix(self.message.expires_at());
         RetainedTopic {
             topic: self.name.clone(),
             vhost: Arc::clone(self.vhost),
             qos: (mqtt.qos)(&self.message.batch),
             payload_bytes: self.payload_bytes(),
-            since: self.message.since.as_millis(),
+            since: calendar.to_unix(self.message.since).as_millis(),
             expires_at: (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
             payload: None,
             payload_encoding: None,
@@ -107,6 +107,7 @@ async fn check_read(
 struct Listed<'a> {
     topic: Topic<'a>,
     mqtt: &'a MqttMapping,
+    calendar: &'a Calendar,
     /// The filter by name, if it has wildcards.
     pattern: Option<&'a str>,
 }
@@ -143,7 +144,7 @@ impl Row for Listed<'_> {
     }
 
     fn show(&self) -> RetainedTopic {
-        self.topic.show(self.mqtt)
+        self.topic.show(self.mqtt, self.calendar)
     }
 }
 
@@ -166,12 +167,15 @@ pub(super) async fn list(
 ) -> Result<List<RetainedTopic>, ApiError> {
     let vhosts = caller.vhosts(&api, vhost).await?;
     let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
+    let calendar = api.calendar().await?;
     let mqtt = api.mqtt()?;
     let chosen = spawn_blocking(move || {
         let is_regex = filters.use_regex.as_deref() == Some("true");
         let pattern = Some(&*filters.name).filter(|name| !is_regex && name.contains(['+', '#']));
         let topics = mqtt.topics(&retained, &vhosts, filters.system != Some(false));
-        let rows: Vec<_> = topics.map(|topic| Listed { topic, mqtt: &mqtt, pattern }).collect();
+        let rows: Vec<_> = topics
+            .map(|topic| Listed { topic, mqtt: &mqtt, calendar: &calendar, pattern })
+            .collect();
         let chosen = part.choose(&rows)?;
         let shown = pace::each(&chosen.places)
             .map(|at| (rows[*at].show(), rows[*at].topic.message.clone()));
@@ -213,11 +217,12 @@ pub(super) async fn get(
     let mut access = caller.user.enter(&vhost).await?;
     check_read(&mut *access, &mqtt, &name).await?;
     let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
+    let calendar = api.calendar().await?;
     let encodings = api.broker()?.encodings();
     spawn_blocking(move || {
         let found = retained.get(&vhost, mqtt.exchange_of(&name), &(mqtt.swap)(&name));
         let message = found.ok_or(ApiError::NotFound)?;
-        let mut shown = Topic { vhost: &vhost, name, message }.show(&mqtt);
+        let mut shown = Topic { vhost: &vhost, name, message }.show(&mqtt, &calendar);
         add_payload(&mut shown, message, truncate.unwrap_or(usize::MAX));
         let head = message.batch.head(&message.batch.records[0]);
         let properties = encodings.get(message.batch.encoding).map(|its| its.properties(head));

@@ -370,6 +370,7 @@ async fn get(
     let (dead_letter_sources, dead_letter_source_count) = shared.index.sources(id);
     let sqs = api.sqs().ok().filter(|_| !def.is_stream());
     let broker = api.broker()?;
+    let calendar = api.calendar().await?;
     let head_message_timestamp = next.as_ref().map(|next| {
         let head = next.batch.head(&next.batch.records[next.record as usize]);
         broker.encodings().get(next.batch.encoding)?.property(head, "timestamp")?.parse().ok()
@@ -395,7 +396,7 @@ async fn get(
         backlog_per_consumer: backlog.map(|b| b.per_consumer()),
         pollers: backlog.map(|b| b.pollers),
         head_message_timestamp,
-        head_message_received_at: next.map(|next| next.enqueued_at.as_millis()),
+        head_message_received_at: next.map(|next| calendar.to_unix(next.enqueued_at).as_millis()),
         owner_pid_details,
         exclusive_consumer_tag: exclusive.map(|consumer| consumer.consumer_tag.clone()),
         consumer_details,
