@@ -27,6 +27,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader"
+      - alert: IsthmusDamageFound
+        expr: isthmus_cluster_damaged == 1 or isthmus_cluster_repairs_total > 0 unless isthmus_cluster_repairs_total == isthmus_cluster_repairs_total offset 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data; check its log and its disk"
       - alert: IsthmusPublishersBlocked
         expr: isthmus_alarm == 1
         for: 1m
@@ -100,6 +105,13 @@ groups:
         labels: *by_severity
         annotations:
           summary: "Nodes with a slow or hanging disk: {{ $value }}"
+          description: *details
+      - alert: IsthmusNodeDamaged
+        expr: isthmus_findings{kind="node_damaged", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes whose damaged data is not repaired yet: {{ $value }}"
           description: *details
       - alert: IsthmusNodeLags
         expr: isthmus_findings{kind="node_behind", severity!="note"} > 0

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use isthmus_cluster::SingleOptions;
@@ -45,6 +45,7 @@ use crate::engine::{Engine, Input, Leader, OnSettings};
 use crate::formats::FormatStatus;
 use crate::logins::LoginCounts;
 use crate::member::Membership;
+use crate::member::repair::Damage;
 use crate::notices::QueueNotices;
 use crate::peer::Peer;
 use crate::pressure::Pressure;
@@ -155,14 +156,39 @@ pub struct Stats {
 pub struct Broker(Arc<Inner>);
 
 /// The hook for a failure of the log or its disk. It is called only once.
-pub(crate) struct OnFailure(Mutex<Option<FailureHook>>);
+pub(crate) struct OnFailure {
+    hook: Mutex<Option<FailureHook>>,
+    /// Set in a cluster, where damage is repaired instead.
+    pub(crate) damage: OnceLock<Arc<Damage>>,
+}
 
 pub(crate) type FailureHook = Box<dyn FnOnce(StorageError) + Send>;
 
 impl OnFailure {
+    /// Whether the node survives `error`, because its peers can repair it.
+    pub(crate) fn is_repairable(&self, error: &StorageError) -> bool {
+        self.damage.get().is_some_and(|damage| damage.is_repairable(error))
+    }
+
+    /// Whether a repair is in progress.
+    pub(crate) fn is_repairing(&self) -> bool {
+        self.damage.get().is_some_and(|damage| damage.is_present())
+    }
+
+    /// Suspends the engine for a repair if that is possible, and otherwise fails it.
+    pub(crate) fn handle(&self, engine: &mut Engine, error: StorageError) {
+        match self.damage.get().filter(|damage| damage.is_repairable(&error)) {
+            Some(damage) => damage.report(engine, error, 0),
+            None => {
+                engine.fail();
+                self.call(error);
+            }
+        }
+    }
+
     /// The disk has failed.
     pub(crate) fn call(&self, error: StorageError) {
-        let on_failure = self.0.lock().take();
+        let on_failure = self.hook.lock().take();
         if let Some(on_failure) = on_failure {
             on_failure(error);
         }

@@ -252,6 +252,9 @@ impl Checkpointer {
                 Err(Ended::Stopped) => return,
                 Err(Ended::TooEarly) => {}
                 Err(Ended::Storage(_)) if *self.stop.borrow() => return,
+                Err(Ended::Storage(error)) if self.on_failure.is_repairable(&error) => {
+                    self.fail(error);
+                }
                 Err(Ended::Storage(error)) if is_final(&error) => return self.fail(error),
                 // The log still holds everything; the next one may have the room it needs.
                 Err(Ended::Storage(error)) => {
@@ -285,13 +288,11 @@ impl Checkpointer {
         }
     }
 
-    /// The disk has failed: nothing is confirmed any more.
-    fn fail(self, error: Error) {
+    /// The disk has failed or data is damaged: this node confirms nothing more.
+    fn fail(&self, error: Error) {
+        let on_failure = Arc::clone(&self.on_failure);
         let Some(driver) = self.driver.upgrade() else { return };
-        driver.submit(Input::Inspect(Box::new(move |engine| {
-            engine.fail();
-            self.on_failure.call(error);
-        })));
+        driver.submit(Input::Inspect(Box::new(move |engine| on_failure.handle(engine, error))));
     }
 }
 

@@ -193,8 +193,7 @@ impl Encryption {
                 && let Some(driver) = driver.upgrade()
             {
                 driver.submit(Input::Inspect(Box::new(move |engine| {
-                    engine.fail();
-                    on_failure.call(error);
+                    on_failure.handle(engine, error)
                 })));
             }
             result
@@ -240,7 +239,13 @@ impl Conversion {
             tracing::info!("{action} existing files in the background");
             let mut requested = None;
             while !encryption.is_settled() {
+                // The damaged copy needs its files and keys until it is replaced.
+                if encryption.on_failure.is_repairing() {
+                    tokio::time::sleep(PASS_EVERY).await;
+                    continue;
+                }
                 let error = match self.pass(&mut requested).await {
+                    Err(error) if encryption.on_failure.is_repairable(&error) => error.damage(),
                     Err(error) if is_final(&error) => return,
                     result => result.err().map(|error| error.to_string()),
                 };

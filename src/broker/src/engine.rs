@@ -16,6 +16,7 @@
 mod checkpoints;
 mod input;
 mod leading;
+mod repair;
 mod state_machine;
 mod timekeeping;
 
@@ -52,6 +53,7 @@ pub(crate) use self::checkpoints::{Due, Snapshot};
 pub use self::input::Input;
 pub(crate) use self::input::{Election, MailboxHandle};
 pub(crate) use self::leading::Proposal;
+pub(crate) use self::repair::Integrity;
 pub use self::state_machine::OnSettings;
 pub(crate) use self::state_machine::{Recovered, point_of};
 pub(crate) use self::timekeeping::keep_time;
@@ -134,6 +136,7 @@ pub struct Engine {
     clocks: Arc<Clocks>,
     /// The disk has failed: nothing is proposed or committed any more.
     failed: bool,
+    integrity: Integrity,
     start: Instant,
     dispatcher: DispatcherOptions,
     vhosts: Vec<String>,
@@ -221,6 +224,7 @@ impl Engine {
             time_applied_at: Instant::now(),
             clocks: context.clocks,
             failed: false,
+            integrity: Integrity::Intact,
             start,
             dispatcher,
             vhosts,
@@ -389,6 +393,9 @@ impl Engine {
 
     /// Proposes the entry that begins this node's term, once all entries before its election are applied.
     fn begin_term(&mut self) {
+        if self.integrity != Integrity::Intact {
+            return;
+        }
         let Role::Standby(Some(elected)) = &self.role else { return };
         if elected.proposed.is_some() || self.state_machine.applied_term != elected.election.term {
             return;
@@ -437,7 +444,10 @@ impl Engine {
         if self.failed {
             return;
         }
-        self.committed = index;
+        self.committed = self.committed.max(index);
+        if self.skips(index) {
+            return;
+        }
         let state_machine = &mut self.state_machine;
         match content {
             Content::Blank => state_machine.pass(index),

@@ -108,7 +108,7 @@ pub use notices::{Notices, QueueName, QueueNotices};
 pub use peer::{CertificateIdentity, Peer, Template, TlsPeer};
 pub use prefilter::ExchangeKinds;
 pub use progress::NotReady;
-pub use promotion::{Promoted, detach, promote};
+pub use promotion::{Promoted, check_complete, detach, promote};
 pub use recovery::RecoveryError;
 pub use refusals::{RecentRefusal, Refusal, RefusalKind, RefusalLog};
 pub use registry::ConnectionStatus;

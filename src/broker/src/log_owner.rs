@@ -6,6 +6,7 @@ use isthmus_core::{Ledger, codec};
 use isthmus_storage::{Error as StorageError, LogReader, SharedStorage};
 
 use crate::offline::trial_start;
+use crate::promotion::check_complete;
 use crate::recovery::RecoveryError;
 
 /// Who may continue the log in a member's data directory.
@@ -26,6 +27,7 @@ impl LogOwner {
     /// # Errors
     /// If the data is damaged or cannot be read.
     pub fn read(storage: SharedStorage, member: MemberId) -> Result<LogOwner, RecoveryError> {
+        check_complete(&storage)?;
         let (read, started) = trial_start(storage)?;
         // The trial start has made up the first entry of a member that has received none yet.
         if read.applied.index <= 1 {

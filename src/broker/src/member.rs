@@ -4,16 +4,19 @@
 //! - [`Applier`] passes committed entries to the engine, and snapshots in both directions;
 //! - [`leadership`] notifies the engine when the node gains or loses leadership;
 //! - [`supervisor`] leaves leadership to fitter nodes;
-//! - [`purging`] reports checkpoints, so that the log entries they cover can be purged.
+//! - [`purging`] reports checkpoints, so that the log entries they cover can be purged;
+//! - [`repair`] replaces damaged data.
 
 mod leadership;
 mod purging;
+pub(crate) mod repair;
 mod readiness;
 mod succession;
 mod supervisor;
 
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -24,6 +27,7 @@ use isthmus_cluster::member::{
 };
 use isthmus_cluster::peer::{Network, Problem};
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
+use isthmus_core::Ledger;
 use isthmus_storage::threads::Threads;
 use isthmus_storage::{Error as StorageError, LogId, SharedStorage, WriterEvent, state_format};
 use parking_lot::Mutex;
@@ -37,6 +41,9 @@ pub(crate) use self::purging::Checkpointed;
 use self::readiness::Readiness;
 use self::succession::{best, is_heard, is_near, objection, other_voters, others_have_majority};
 use self::supervisor::supervise;
+use self::repair::position::Position;
+use self::repair::start::Findings;
+use self::repair::{Damage, Repair};
 use crate::backup::hold;
 use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
@@ -48,7 +55,7 @@ use crate::formats;
 use crate::log_owner::LogOwner;
 use crate::pager::Pager;
 use crate::progress::NotReady;
-use crate::recovery::{RecoveryError, recover_member};
+use crate::recovery::RecoveryError;
 use crate::rounds::{Latest, Rounds};
 use crate::space::Space;
 use crate::transfer::{self, ChunkReader, Target};
@@ -153,7 +160,30 @@ impl Membership {
     /// # Errors
     /// If it does not arrive as a whole, or cannot be written.
     pub async fn stage(&self, at: LogId, incoming: Incoming) -> io::Result<Install> {
-        self.applier.stage(at, incoming).await
+        self.applier.stage(at, incoming, Origin::Consensus).await
+    }
+
+    /// A snapshot and its last entry, for the member `to`, which repairs its data.
+    ///
+    /// # Errors
+    /// If `to` is not a member, or this node's data is damaged too.
+    pub async fn offer_snapshot(&self, to: MemberId) -> io::Result<(LogId, Outgoing)> {
+        let offer = self.applier.offer().await?.filter(|_| !self.is_damaged());
+        let (Point { index, term, .. }, outgoing) = offer.ok_or_else(damaged)?;
+        if self.status().peers.iter().all(|peer| peer.peer.id != to) {
+            return Err(io::Error::other(format!("it does not know member {to}")));
+        }
+        Ok((LogId { index, term }, outgoing))
+    }
+
+    /// Whether this node has damaged data that is not repaired yet.
+    pub fn is_damaged(&self) -> bool {
+        self.applier.damage.is_present()
+    }
+
+    /// How often this node has repaired its data since it started.
+    pub fn repairs(&self) -> u64 {
+        self.applier.damage.repairs()
     }
 
     /// Says that the node is about to stop, so that the end of its leadership is no warning. This
@@ -242,7 +272,7 @@ impl Broker {
     /// others.
     ///
     /// # Errors
-    /// If the data is damaged or cannot be read, or a thread cannot be started.
+    /// If the data is damaged beyond repair or cannot be read, or a thread cannot be started.
     pub fn start_member<D: Driver>(
         options: BrokerOptions,
         cluster: ClusterOptions,
@@ -266,23 +296,41 @@ impl Broker {
         };
         let verified_bytes = assembly.options().scrub.at_start_bytes;
         let storage = assembly.storage();
-        let (recovered, log) = recover_member(storage, log, member.id, verified_bytes, on_event)?;
+        let (recovered, log, Findings { position, damage: found, lost_ledger, vote_floor }) =
+            repair::start::recover(storage, &log, member.id, verified_bytes, &on_event)?;
         if LogOwner::of(&recovered.ledger, &log.file(), member.id)? == LogOwner::Standalone {
             return Err(RecoveryError::RanStandalone);
         }
         // A checkpoint may not have been written since.
         state_format(&**storage, recovered.ledger.format())?;
         assembly.durable = Some(Arc::new(Durable::new(log.reader(), news)));
-        let start = point_of(&recovered.ledger, recovered.applied.index, recovered.applied.term);
+        let directory = network.dialer().local().directory.clone();
+        directory.set_vote_floor(vote_floor);
+        let damage = Arc::new(Damage::new(directory, position != Position::Alone));
+        assembly.on_failure.damage.get_or_init(|| Arc::clone(&damage));
+        if let Some(found) = found {
+            damage.announce(found);
+        }
+        let mut start =
+            point_of(&recovered.ledger, recovered.applied.index, recovered.applied.term);
         if let Some(meta) = recovered.checkpoint {
             // Of who takes part, what is true by now will do: openraft looks at the index.
             assembly.checkpoint.set(Point { index: meta.index, term: meta.term, ..start.clone() });
         }
         let (checkpoints, reported) = mpsc::unbounded_channel();
         let prepared = assembly.prepare(recovered, Some(checkpoints));
-        let driver: Arc<dyn Driver> = drive(Engine::follow(prepared.recovered, prepared.context));
+        let mut engine = Engine::follow(prepared.recovered, prepared.context);
+        if let Some(lost) = &lost_ledger {
+            engine.suspend(lost.needed);
+            start = lost.point.clone();
+            assembly.checkpoint.set(start.clone());
+        }
+        let driver: Arc<dyn Driver> = drive(engine);
         let applier = Arc::new(Applier {
+            committed: AtomicU64::new(start.index),
             start,
+            damage,
+            lost_files: Mutex::new(lost_ledger.map(|lost| lost.page_files).unwrap_or_default()),
             driver: Arc::downgrade(&driver),
             pager: Arc::clone(&prepared.services.pager),
             storage: SharedStorage::clone(assembly.storage()),
@@ -301,6 +349,7 @@ impl Broker {
         let election_timeout = member.election_timeout;
         let started = run_on(runtime, &threads, {
             let log = log.clone();
+            let (applier, reader, position) = (Arc::clone(&applier), log.reader(), position.into());
             let is_leaving = Arc::clone(&is_leaving);
             let driver = Arc::downgrade(&driver);
             let clocks = Arc::clone(&assembly.clocks);
@@ -316,7 +365,11 @@ impl Broker {
                 let clocks = ClockComparer { member: member.clone(), clocks, interval };
                 tokio::spawn(clocks.clone().run());
                 tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving, clocks));
-                tokio::spawn(purging::report(member.clone(), driver, reported, replica_log_bytes));
+                let repair =
+                    Repair { member: member.clone(), applier, log: reader, position, interval };
+                let repair = Arc::new(repair);
+                tokio::spawn(Arc::clone(&repair).run());
+                tokio::spawn(purging::report(repair, driver, reported, replica_log_bytes));
                 Ok::<Member, io::Error>(member)
             }
         });
@@ -379,6 +432,11 @@ async fn end_with(
 /// Between consensus and the engine.
 struct Applier {
     start: Point,
+    /// The last entry that consensus has passed on.
+    committed: AtomicU64,
+    damage: Arc<Damage>,
+    /// The page files of a ledger that could not be recovered, until it is replaced.
+    lost_files: Mutex<BTreeSet<u64>>,
     driver: Weak<dyn Driver>,
     pager: Arc<Pager>,
     storage: SharedStorage,
@@ -390,6 +448,17 @@ struct Applier {
     on_failure: Arc<OnFailure>,
     threads: Threads,
     stop: watch::Receiver<bool>,
+}
+
+/// Who has asked for a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Consensus,
+    Repair,
+}
+
+fn damaged() -> io::Error {
+    io::Error::other("its data is damaged")
 }
 
 fn stopped() -> io::Error {
@@ -406,21 +475,7 @@ impl StateMachine for Applier {
     }
 
     fn apply(&self, entries: Vec<Committed>) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let bytes: usize = entries
-                .iter()
-                .map(|entry| match &entry.content {
-                    Content::Proposal(payload) => payload.len(),
-                    Content::Blank | Content::Members(_) => 0,
-                })
-                .sum();
-            let units = (entries.len() + bytes / ROOM_BYTES).clamp(1, ROOM);
-            // A semaphore that is never closed gives what is asked for.
-            let room = Arc::clone(&self.room).acquire_many_owned(units as u32).await;
-            if let (Ok(room), Some(driver)) = (room, self.driver.upgrade()) {
-                driver.submit_elsewhere(Input::Apply { entries, room });
-            }
-        })
+        Box::pin(self.submit(entries))
     }
 
     fn checkpoint(&self) -> Option<Point> {
@@ -429,20 +484,64 @@ impl StateMachine for Applier {
 
     fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Outgoing)>> {
         Box::pin(async move {
-            let driver = self.driver.upgrade().ok_or_else(stopped)?;
-            let source = hold(&*driver, &self.pager).await.ok_or_else(stopped)?;
-            let snapshot = &source.snapshot;
-            let point = point_of(&snapshot.ledger, snapshot.index, snapshot.term);
-            let (threads, stop, on_damage) =
-                (self.threads.clone(), self.stop.clone(), self.on_damage());
-            let outgoing: Outgoing =
-                Box::new(move |inventory| source.send(inventory, threads, stop, on_damage));
-            Ok((point, outgoing))
+            // An error would end consensus, so a damaged leader fails the transfer instead.
+            let refusal: Outgoing = Box::new(|_| {
+                let (sender, chunks) = mpsc::channel(1);
+                sender.try_send(Err(damaged())).ok();
+                chunks
+            });
+            let offer = self.offer().await?;
+            Ok(offer.unwrap_or_else(|| (self.checkpoint.get().unwrap_or_default(), refusal)))
         })
     }
 }
 
 impl Applier {
+    /// Passes entries to the engine, once it has room for them.
+    async fn submit(&self, entries: Vec<Committed>) {
+        let bytes: usize = entries
+            .iter()
+            .map(|entry| match &entry.content {
+                Content::Proposal(payload) => payload.len(),
+                Content::Blank | Content::Members(_) => 0,
+            })
+            .sum();
+        let units = (entries.len() + bytes / ROOM_BYTES).clamp(1, ROOM);
+        // A semaphore that is never closed gives what is asked for.
+        let room = Arc::clone(&self.room).acquire_many_owned(units as u32).await;
+        if let (Ok(room), Some(driver)) = (room, self.driver.upgrade()) {
+            let last = entries.last().map_or(0, |entry| entry.index);
+            driver.submit_elsewhere(Input::Apply { entries, room });
+            // Only now, so that a replay never overtakes consensus.
+            self.committed.fetch_max(last, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs `inspect` in a turn, after the entries that were submitted.
+    async fn ask<T: Send + 'static>(
+        &self,
+        inspect: impl FnOnce(&mut Engine) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (tell, told) = oneshot::channel();
+        // Nobody waits any more if the node is shutting down.
+        let inspect = move |engine: &mut Engine| drop(tell.send(inspect(engine)));
+        self.driver.upgrade().ok_or_else(stopped)?.submit(Input::Inspect(Box::new(inspect)));
+        told.await.map_err(|_| stopped())
+    }
+
+    /// A snapshot to send; `None` while the engine is suspended.
+    async fn offer(&self) -> io::Result<Option<(Point, Outgoing)>> {
+        let driver = self.driver.upgrade().ok_or_else(stopped)?;
+        let Some(source) = hold(&*driver, &self.pager).await else { return Ok(None) };
+        let snapshot = &source.snapshot;
+        let point = point_of(&snapshot.ledger, snapshot.index, snapshot.term);
+        let (threads, stop, on_damage) =
+            (self.threads.clone(), self.stop.clone(), self.on_damage());
+        let outgoing: Outgoing =
+            Box::new(move |inventory| source.send(inventory, threads, stop, on_damage));
+        Ok(Some((point, outgoing)))
+    }
+
     /// What is done about a page file that cannot be sent: what is in it can neither be delivered
     /// nor passed over, unless it has been consumed, or written anew, meanwhile.
     fn on_damage(&self) -> impl FnOnce(u64, StorageError) + Send + use<> {
@@ -452,27 +551,43 @@ impl Applier {
             let is_needed = !pager.files([number]).is_empty();
             if let Some(driver) = driver.upgrade().filter(|_| is_needed) {
                 driver.submit(Input::Inspect(Box::new(move |engine| {
-                    engine.fail();
-                    on_failure.call(error);
+                    on_failure.handle(engine, error)
                 })));
             }
         }
     }
 
-    async fn stage(self: &Arc<Self>, at: LogId, incoming: Incoming) -> io::Result<Install> {
+    async fn stage(
+        self: &Arc<Self>,
+        at: LogId,
+        incoming: Incoming,
+        origin: Origin,
+    ) -> io::Result<Install> {
         self.space.admit_snapshot()?;
         // Kept until it is installed, or is not going to be.
         let permit = self.rounds.permit().await;
         let driver = self.driver.upgrade().ok_or_else(stopped)?;
-        let own = hold(&*driver, &self.pager).await.ok_or_else(stopped)?.snapshot;
+        let own = hold(&*driver, &self.pager).await.map(|source| source.snapshot);
         drop(driver);
+        let is_repair = own.is_none();
+        if origin == Origin::Repair && !is_repair {
+            return Err(io::Error::other("the data is already repaired"));
+        }
+        if is_repair && self.needed().await?.is_some_and(|needed| at.index < needed) {
+            return Err(io::Error::other("the snapshot is older than the damaged data"));
+        }
+        let suspect = self.own_files();
         self.pager.keep_received_until(at.index);
         let (storage, pager) = (SharedStorage::clone(&self.storage), Arc::clone(&self.pager));
         let chunks = ChunkReader::start(&self.threads, incoming.chunks);
         let space = Arc::clone(&self.space);
         let receive = move || {
-            let space = space.for_snapshot(&own.ledger);
-            let received = Target::new(storage, &pager, own).and_then(|target| {
+            let space = space.for_snapshot(own.as_ref().map_or(&Ledger::new(), |own| &own.ledger));
+            let target = match own {
+                Some(own) => Target::new(storage, &pager, own),
+                None => Target::damaged(storage, suspect),
+            };
+            let received = target.and_then(|target| {
                 // Nobody listens if the sender is an earlier release.
                 incoming.inventory.send(target.inventory()).ok();
                 let received = target.receive(at, chunks)?;
@@ -490,7 +605,7 @@ impl Applier {
         let applier = Arc::clone(self);
         let install = move || -> BoxFuture<'static, io::Result<()>> {
             Box::pin(async move {
-                let result = applier.install(received).await;
+                let result = applier.install(received, is_repair).await;
                 drop(permit);
                 if let Err(error) = &result {
                     tracing::error!(%error, "installing a snapshot failed");
@@ -501,7 +616,7 @@ impl Applier {
         Ok(Box::new(install))
     }
 
-    async fn install(&self, received: transfer::Received) -> io::Result<()> {
+    async fn install(&self, received: transfer::Received, is_repair: bool) -> io::Result<()> {
         // First: after a failed installation the checkpoint may name them, so nobody may remove them.
         received.files.iter().for_each(|file| self.pager.add(Arc::clone(file)));
         let install = move || received.install();
@@ -510,13 +625,25 @@ impl Applier {
         let installed = installed.inspect_err(|error| self.on_failure.call(error.clone()));
         let snapshot = installed.map_err(io::Error::other)?;
         self.checkpoint.set(point_of(&snapshot.ledger, snapshot.index, snapshot.term));
-        let driver = self.driver.upgrade().ok_or_else(stopped)?;
-        let (tell, told) = oneshot::channel();
-        driver.submit(Input::Inspect(Box::new(move |engine| {
+        let index = snapshot.index;
+        let needed: BTreeSet<u64> = snapshot.ledger.page_files().into_keys().collect();
+        if is_repair {
+            // At once, or the scrubber would report the replaced files again.
+            self.pager.keep(&needed);
+            self.lost_files.lock().clear();
+            // The next checkpoint removes what is left.
+            drop(self.remove_other_files().await);
+        }
+        let install = move |engine: &mut Engine| {
             engine.install(snapshot);
-            // Nobody waits any more if the node is shutting down.
-            tell.send(()).ok();
-        })));
-        told.await.map_err(|_| stopped())
+            if is_repair {
+                engine.resume();
+                // The damage may be in the log.
+                engine.checkpointed(index, index, 0, index);
+            }
+        };
+        self.ask(install).await?;
+        self.committed.fetch_max(index, Ordering::Relaxed);
+        Ok(())
     }
 }

@@ -142,10 +142,7 @@ impl Pager {
                     // What cannot be read cannot be delivered, nor passed over.
                     Err(error) => {
                         let on_failure = Arc::clone(&on_failure);
-                        Box::new(move |engine| {
-                            engine.fail();
-                            on_failure.call(error);
-                        })
+                        Box::new(move |engine| on_failure.handle(engine, error))
                     }
                 };
                 driver.submit(Input::Inspect(answer));

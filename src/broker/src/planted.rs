@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+static SKIPS_REPAIR: AtomicBool = AtomicBool::new(false);
 static KEEPS_UNFIT_LEADERS: AtomicBool = AtomicBool::new(false);
 static PURGES_LOG_FIRST: AtomicBool = AtomicBool::new(false);
 
@@ -12,6 +13,15 @@ pub fn keep_unfit_leaders(is_planted: bool) {
 
 pub(crate) fn keeps_unfit_leaders() -> bool {
     KEEPS_UNFIT_LEADERS.load(Ordering::SeqCst)
+}
+
+/// Whether cluster members stop at damaged data instead of repairing it.
+pub fn skip_repair(is_planted: bool) {
+    SKIPS_REPAIR.store(is_planted, Ordering::SeqCst);
+}
+
+pub(crate) fn skips_repair() -> bool {
+    SKIPS_REPAIR.load(Ordering::SeqCst)
 }
 
 /// Whether brokers of this process let the log forget what a checkpoint will hold before that is

@@ -10,10 +10,11 @@
 
 use isthmus_cluster::member::MemberId;
 use isthmus_cluster::raft::RaftLogOptions;
-use isthmus_storage::{HardState, Log, LogId, SharedStorage, state_format};
+use isthmus_storage::{HardState, Log, LogId, SharedStorage, quarantine, state_format};
 use tokio::sync::watch;
 
 use crate::backup::write_alone;
+use crate::member::repair::position::{self, Position};
 use crate::recovery::{RecoveryError, recover_member};
 
 /// What a promoted replica has.
@@ -25,6 +26,14 @@ pub struct Promoted {
     pub time_ms: u64,
 }
 
+/// Checks that a member's data may be used without its cluster.
+///
+/// # Errors
+/// If its log may lack confirmed entries, because its repair is incomplete.
+pub fn check_complete(storage: &SharedStorage) -> Result<(), RecoveryError> {
+    quarantine::vote_floor(&**storage)?.map_or(Ok(()), |_| Err(RecoveryError::Quarantined))
+}
+
 /// Promotes the data of `member`, whose broker does not run. Blocks.
 ///
 /// # Errors
@@ -34,9 +43,11 @@ pub fn promote(
     options: RaftLogOptions,
     member: MemberId,
 ) -> Result<Promoted, RecoveryError> {
+    check_complete(storage)?;
     let log_options = options.log.clone();
     let (recovered, log) = recover_member(storage, options, member, 0, |_| {})?;
     log.close()?;
+    position::save(&**storage, &Position::Alone)?;
     let (ledger, LogId { index, term }) = (&recovered.ledger, recovered.applied);
     let (mut log, found) = Log::open(SharedStorage::clone(storage), log_options)?;
     log.truncate_from(index + 1)?;
@@ -66,6 +77,7 @@ pub fn detach(
     options: RaftLogOptions,
     member: MemberId,
 ) -> Result<Promoted, RecoveryError> {
+    check_complete(storage)?;
     // Finishes the installation of a snapshot, which may discard entries.
     recover_member(storage, options.clone(), member, 0, |_| {})?.1.close()?;
     let (mut log, found) = Log::open(SharedStorage::clone(storage), options.log.clone())?;

@@ -76,6 +76,12 @@ pub enum RecoveryError {
          start it without [cluster] and with --force-standalone"
     )]
     RanStandalone,
+    /// The member's log is being refilled by its cluster.
+    #[error(
+        "this node's damaged data is quarantined, and its repair is incomplete: start it with its \
+         cluster, or see \"Recovering from damage\" in docs/reference/storage.md"
+    )]
+    Quarantined,
     /// The log begins behind what the checkpoint holds.
     #[error(
         "the log begins at entry {first}, but the newest checkpoint ends at {checkpoint}: \

@@ -70,7 +70,7 @@ pub(crate) struct Scrub {
 }
 
 impl Scrub {
-    /// Works until the broker stops, or damage is found.
+    /// Works until the broker stops, or damage is found that cannot be repaired.
     pub(crate) async fn run(mut self) {
         if self.options.bytes_per_second == 0 {
             return;
@@ -97,18 +97,20 @@ impl Scrub {
                 Ok(Ok(false)) | Err(_) => return,
                 // What was in it has been consumed, or written anew, meanwhile.
                 Ok(Err(_)) if self.pager.files([number]).is_empty() => {}
+                Ok(Err(error)) if self.on_failure.is_repairable(&error) => {
+                    due.verified(number, Instant::now(), self.options.interval);
+                    self.fail(error);
+                }
                 Ok(Err(error)) => return self.fail(error),
             }
         }
     }
 
     /// What is in a damaged page can neither be delivered nor passed over.
-    fn fail(self, error: Error) {
+    fn fail(&self, error: Error) {
+        let on_failure = Arc::clone(&self.on_failure);
         let Some(driver) = self.driver.upgrade() else { return };
-        driver.submit(Input::Inspect(Box::new(move |engine| {
-            engine.fail();
-            self.on_failure.call(error);
-        })));
+        driver.submit(Input::Inspect(Box::new(move |engine| on_failure.handle(engine, error))));
     }
 }
 

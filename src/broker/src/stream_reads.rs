@@ -76,10 +76,7 @@ fn serve(
             move |engine: &mut Engine| match result {
                 Ok(result) => engine.stream_read(result),
                 // Skipping the messages would leave a gap that no consumer expects.
-                Err(error) => {
-                    engine.fail();
-                    on_failure.call(read_failure(error));
-                }
+                Err(error) => on_failure.handle(engine, read_failure(error)),
             },
         )));
     }

@@ -25,7 +25,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -36,7 +36,8 @@ use isthmus_storage::fs::{Pace, Storage};
 use isthmus_storage::pages::{self, PageFile, PageReceiver};
 use isthmus_storage::threads::Threads;
 use isthmus_storage::{
-    Error as StorageError, LogId, SharedStorage, checkpoint, small, state_format,
+    Error as StorageError, LogId, SharedStorage, checkpoint, quarantine, repair_format, small,
+    state_format,
 };
 use tokio::sync::watch;
 
@@ -152,6 +153,8 @@ pub(crate) struct Target {
     files: BTreeMap<u64, Arc<PageFile>>,
     /// Page files that the node's own data does not need.
     unused: Vec<u64>,
+    /// The page files of a damaged ledger, which are neither offered nor removed.
+    suspect: BTreeSet<u64>,
 }
 
 /// A complete snapshot, whose page files are durable except for their names.
@@ -164,8 +167,26 @@ pub(crate) struct Received {
 impl Target {
     /// Finds what the node has, including files from interrupted transfers. Blocks.
     pub(crate) fn new(storage: SharedStorage, pager: &Pager, own: Snapshot) -> io::Result<Target> {
+        Target::find(storage, pager, own, BTreeSet::new())
+    }
+
+    /// As [`Target::new`], for a node whose ledger and `suspect` files cannot be trusted.
+    pub(crate) fn damaged(storage: SharedStorage, suspect: BTreeSet<u64>) -> io::Result<Target> {
+        let own = Snapshot { ledger: Ledger::new(), index: 0, term: 0 };
+        Target::find(storage, &Pager::default(), own, suspect)
+    }
+
+    fn find(
+        storage: SharedStorage,
+        pager: &Pager,
+        own: Snapshot,
+        suspect: BTreeSet<u64>,
+    ) -> io::Result<Target> {
         let (mut files, mut unused) = (BTreeMap::new(), Vec::new());
         for number in pages::list(&*storage).map_err(io::Error::other)? {
+            if suspect.contains(&number) {
+                continue;
+            }
             if let Some(file) = pager.files([number]).pop() {
                 files.insert(number, file);
             } else if let Ok(file) = PageFile::recover(&*storage, number) {
@@ -175,7 +196,7 @@ impl Target {
                 pages::remove(&*storage, [number]).map_err(io::Error::other)?;
             }
         }
-        Ok(Target { storage, own, files, unused })
+        Ok(Target { storage, own, files, unused, suspect })
     }
 
     /// Tells the sender what to leave out.
@@ -187,7 +208,7 @@ impl Target {
 
     /// Receives the snapshot that stands at `at`. Blocks.
     pub(crate) fn receive(self, at: LogId, mut input: ChunkReader) -> io::Result<Received> {
-        let Target { storage, own, mut files, mut unused } = self;
+        let Target { storage, own, mut files, mut unused, suspect } = self;
         let mut plan = Plan::default();
         loop {
             let mut tag = [0];
@@ -202,7 +223,7 @@ impl Target {
                     }
                 }
                 PAGE_FILE => {
-                    let file = receive_page_file(&storage, &mut input)?;
+                    let file = receive_page_file(&storage, &suspect, &mut input)?;
                     files.insert(file.number(), file);
                 }
                 ENTRIES => break,
@@ -228,6 +249,7 @@ impl Target {
 
 fn receive_page_file(
     storage: &SharedStorage,
+    suspect: &BTreeSet<u64>,
     input: &mut ChunkReader,
 ) -> io::Result<Arc<PageFile>> {
     let (number, len) = (read_u64(input)?, read_u64(input)?);
@@ -236,14 +258,16 @@ fn receive_page_file(
     let mut left = len.checked_sub(header.len() as u64).ok_or_else(|| {
         invalid(format!("a snapshot with a page file of {len} bytes, which is too short"))
     })?;
-    if let Ok(file) = PageFile::open(&**storage, number)
+    if let Ok(file) = PageFile::recover(&**storage, number)
         && file.sent_bytes() == len
         && file.sent_header() == header
-        && file.verify().is_ok()
     {
-        // Earlier releases also send files that this node has, and may be using.
+        // Repairs and earlier releases also send files that this node has, and may be using.
         io::copy(&mut input.take(left), &mut io::sink())?;
         return Ok(file);
+    }
+    if suspect.contains(&number) {
+        quarantine::add_page_file(&**storage, number).map_err(io::Error::other)?;
     }
     let pace = Pace { rest_percent: 0, ..Pace::default() };
     let mut receiver = PageReceiver::create(storage, number, pace).map_err(io::Error::other)?;
@@ -276,6 +300,7 @@ impl Received {
         let mut note = index.to_le_bytes().to_vec();
         note.extend(term.to_le_bytes());
         small::write(storage, NOTE, &note)?;
+        repair_format(storage)?;
         state_format(storage, ledger.format())?;
         // A shutdown must not interrupt this, or it would look like a failure of the disk.
         let (_, never) = watch::channel(false);

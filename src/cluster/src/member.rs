@@ -24,6 +24,7 @@ mod lease;
 mod machine;
 mod membership;
 mod proposer;
+mod repair;
 mod replicas;
 mod role_state;
 mod space;
@@ -53,6 +54,7 @@ pub use self::lease::Lease;
 use self::machine::Machine;
 pub use self::membership::{ChangeError, ClusterStatus, MemberAddress, MemberFormats, PeerStatus};
 pub use self::proposer::{Encode, Proposer};
+pub use self::repair::Stage;
 pub use self::role_state::{Role, RoleState};
 pub use self::space::ClusterSpace;
 pub use self::survivor::Survey;
@@ -202,6 +204,8 @@ impl Member {
         is_built.store(true, Ordering::Release);
         let lease = Arc::new(Lease::new(options.lease()));
         let role_state = role_state::watch(&raft, heard.clone(), &lease, directory.succession());
+        // While its log is refilled, it may pass through an old membership in which it was alone.
+        raft.runtime_config().elect(directory.vote_floor().is_none());
         raft.run();
         Ok(Member {
             raft,

@@ -85,6 +85,8 @@
 //!            12 abort                 4 KiB     the reason in UTF-8
 //!            13 installed             256       vote
 //!            14 at work               0         keepalive while the receiver is busy
+//!            21 request               0         replaces begin: the dialler wants to receive
+//!            22 offer                 256       last position; followed by inventory, data and end
 //! control    15 request               1 MiB     opaque
 //!            16 answer                1 MiB     opaque
 //! client     17 header                64 KiB    see ClientHeader

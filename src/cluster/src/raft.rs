@@ -29,7 +29,7 @@ use bytes::Bytes;
 pub(crate) use self::node::drain_of;
 pub use self::{
     convert::{EntryKind, alone, member_ids},
-    log_store::{OpenError, RaftLog, RaftLogOptions, RaftLogReader},
+    log_store::{OnDamage, OpenError, RaftLog, RaftLogOptions, RaftLogReader},
     node::{Drain, MemberNode},
     runtime::Runtime,
     settings::settings,

@@ -76,6 +76,14 @@ pub(crate) fn checkpoints(storage: &dyn Storage) -> Result<Vec<(u64, String)>> {
     Ok(found)
 }
 
+/// The index of the newest checkpoint, even if it is damaged; 0 if there is none.
+///
+/// # Errors
+/// Errors of the operating system.
+pub fn newest_index(storage: &dyn Storage) -> Result<u64> {
+    Ok(checkpoints(storage)?.pop().map_or(0, |(index, _)| index))
+}
+
 /// Writes the checkpoint at `index` and removes older ones. The callback `content` writes its
 /// content. The checkpoint is durable when this returns.
 ///

@@ -7,8 +7,7 @@
 //! durably before the process ends. The next start verifies that page file first and refuses while
 //! it is damaged.
 //!
-//! This module only stores and reads the note. The caller decides what a node does about damage
-//! that other nodes can repair.
+//! A cluster member keeps running instead. Its note makes a restart continue the repair.
 //!
 //! ```text
 //! isthmus damage note, version 1

@@ -27,8 +27,8 @@ pub enum Error {
     /// Durable data is missing or does not read back. Nothing is removed or repaired.
     #[error(
         "{file} is damaged at offset {offset}: {reason}. Nothing was changed. Restore the data \
-         directory from a backup. In a cluster, move it away instead and start the node empty with \
-         the same number: it gets a new member id and copies the data from the others"
+         directory from a backup. For a cluster node, keep the directory and see \"Recovering from \
+         damage\" in docs/reference/storage.md"
     )]
     Corrupt {
         /// Name of the file within the data directory.
@@ -120,6 +120,23 @@ impl Error {
     /// An invalid request of the caller.
     pub(crate) fn misuse(reason: impl Into<String>) -> Self {
         Self::Misuse { reason: reason.into() }
+    }
+
+    /// A description without advice, if stored data is corrupt, unreadable or missing.
+    #[must_use]
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Corrupt { file, offset, reason } => {
+                Some(format!("{file} is damaged at offset {offset}: {reason}"))
+            }
+            // Other errors, such as a lack of permissions or descriptors, say nothing about the data.
+            Self::Io { action: "open" | "measure" | "read", source, .. } => {
+                let is_lost = source.kind() == io::ErrorKind::NotFound
+                    || matches!(source.raw_os_error(), Some(libc::EIO | libc::EBADMSG));
+                is_lost.then(|| self.to_string())
+            }
+            _ => None,
+        }
     }
 
     /// Whether the disk is full, which an operator can fix by freeing space.

@@ -80,6 +80,20 @@ pub(crate) fn state(storage: &dyn Storage, stated: Stated, version: u32) -> Resu
     fs::replace(storage, FORMAT_NAME, line.as_bytes())
 }
 
+/// Rewrites the format file if it is damaged or missing, and returns whether it was. The caller then
+/// states the format of its data with [`state_format`].
+///
+/// # Errors
+/// [`Error::UnknownVersion`], and errors of the operating system.
+pub fn repair_format(storage: &dyn Storage) -> Result<bool> {
+    match check(storage, true) {
+        Err(Error::Corrupt { .. }) => {
+            state(storage, Stated::Nothing, FORMAT_VERSION_OPENED).map(|()| true)
+        }
+        checked => checked.map(|_| false),
+    }
+}
+
 /// Makes the format file of a directory that is in use state `version` at least. To be called before
 /// a checkpoint has anything that older versions do not know.
 ///

@@ -31,11 +31,11 @@ pub mod verify;
 mod writer;
 
 pub use error::{Error, Result};
-pub use format::{FORMAT_VERSION, FORMAT_VERSION_OPENED, state_format};
+pub use format::{FORMAT_VERSION, FORMAT_VERSION_OPENED, repair_format, state_format};
 pub use fs::{RealStorage, RecordingStorage, SharedStorage, SimStorage, Storage};
 pub use log::{
     AppendEntry, Cut, ENTRY_BYTES_MAX, EntryMeta, Extent, HardState, Log, LogEntry, LogId,
-    LogOptions, LogReader, Recovered, SalvagedLog, Spares,
+    LogOptions, LogReader, Recovered, SalvagedLog, Spares, quarantine,
 };
 pub use threads::Threads;
 pub use writer::{

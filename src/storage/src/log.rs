@@ -72,6 +72,7 @@
 mod entry;
 mod examine;
 mod index;
+pub mod quarantine;
 mod read;
 mod record;
 mod recovery;

@@ -142,8 +142,8 @@ fn read(
 impl Findings<'_> {
     /// Reports durable data that is missing or does not read back.
     pub(crate) fn damage(&mut self, file: &str, offset: u64, what: impl Into<String>) {
-        let advice = "restore the data directory from a backup; in a cluster, move it away instead \
-                      and start the node empty with the same number";
+        let advice = "restore the data directory from a backup; in a cluster, start the node \
+                      instead, so that it repairs itself from the others";
         self.push(Severity::Damage, file, Some(offset), what.into(), advice);
     }
 

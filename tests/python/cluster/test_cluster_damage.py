@@ -1,5 +1,5 @@
 """A bit flips on the disk of one node of three: it is noticed, the node never leads with it, the
-others serve on, and it comes back by the documented procedure: emptied, it fetches everything."""
+others serve on, and it repairs itself from them."""
 
 import os
 import random
@@ -8,8 +8,8 @@ import subprocess
 import pika
 import pytest
 
-from broker import DidNotStart, binary
-from cluster import Cluster
+from broker import binary
+from cluster import Cluster, words
 from clusterload import Load, held
 from helpers import eventually
 
@@ -84,21 +84,12 @@ def damage(rng, node, kind):
     raise AssertionError(f"50 flips in {kind} have done no harm")
 
 
-def refuses_to_start(node, file):
-    """It says where the damage is, and ends; it has led nobody."""
-    with pytest.raises(DidNotStart) as refused:
-        node.start()
-    assert refused.value.exit_code not in (None, 0), refused.value.output
-    assert file.name in node.log() and "offset" in node.log(), node.log()
-    assert "was elected" not in node.log(), "it has led"
-
-
-def start_empty(cluster, node):
-    """The procedure of docs/guides/cluster.md: the data directory emptied, started again."""
-    node.wipe()
+def repairs_itself(cluster, node, file):
+    """It says where the damage is, and gets the data from the others."""
     cluster.start_nodes(node.number)
+    words(node, "found damaged data", file.name, "offset")
+    words(node, "the damaged data has been repaired", within_s=JOINED_WITHIN_S)
     cluster.wait_whole(JOINED_WITHIN_S, voters=3)
-    assert "damage" not in node.log(), node.log()
 
 
 def the_same_everywhere(cluster, queue, confirmed):
@@ -121,9 +112,8 @@ def test_a_flipped_bit_is_noticed_and_mended_from_the_others(cluster):
             node = cluster.leader() if turn % 3 == 0 else cluster.standby()
             before = len(load.promise.confirmed)
             assert node.stop() == 0, node.log()
-            refuses_to_start(node, damage(rng, node, KINDS[turn % len(KINDS)]))
+            repairs_itself(cluster, node, damage(rng, node, KINDS[turn % len(KINDS)]))
             eventually(lambda: len(load.promise.confirmed) > before + 10, 10)
-            start_empty(cluster, node)
         load.stop()
     the_same_everywhere(cluster, "damaged", load.promise.confirmed)
     the_same_everywhere(cluster, "ballast", set(range(BALLAST)))

@@ -19,7 +19,7 @@ use isthmus_cluster::peer::{
     ClientHeader, ClientStream, ClusterId, Dialer, Directory, Divergence, Handler, Identity, Local,
     MemberId, Network, PeerError, PeerOptions, PeerServer, Security, SnapshotMeta, Versions,
 };
-use isthmus_cluster::raft::{Incoming, Install, RaftLogOptions};
+use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLogOptions};
 use isthmus_core::stream::StreamChange;
 use isthmus_core::{Fact, Ledger, Part};
 use isthmus_model::QueueId;
@@ -113,6 +113,15 @@ impl Handler for Serving {
             let at = meta.last_log_id.ok_or_else(|| io::Error::other("empty snapshot"))?;
             let at = LogId { index: at.index + 1, term: at.leader_id.term };
             membership.stage(at, incoming).await
+        })
+    }
+
+    fn offer_snapshot(&self, to: MemberId) -> BoxFuture<'_, io::Result<(LogId, Outgoing)>> {
+        let broker = self.0.lock().clone();
+        Box::pin(async move {
+            let membership = broker.as_ref().and_then(Broker::membership);
+            let membership = membership.ok_or_else(|| io::Error::other("the node is starting"))?;
+            membership.offer_snapshot(to).await
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use isthmus_core::filtering::Readers;
@@ -109,7 +109,10 @@ impl Assembly {
             prefilter: Arc::new(Prefilter::new(readers)),
             settings: watch::Sender::default(),
             start: Instant::now(),
-            on_failure: Arc::new(OnFailure(Mutex::new(Some(on_log_failure)))),
+            on_failure: Arc::new(OnFailure {
+                hook: Mutex::new(Some(on_log_failure)),
+                damage: OnceLock::new(),
+            }),
             log_syncs: Arc::default(),
             pressure,
             space,

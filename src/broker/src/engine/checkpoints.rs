@@ -29,7 +29,7 @@ pub(crate) struct Due {
     pub(crate) applied: u64,
     /// The last entry that is no longer young.
     pub(crate) old_upto: u64,
-    /// Whether all that is applied is committed.
+    /// Whether all that is applied is committed, and the ledger is usable.
     pub(crate) is_committed: bool,
 }
 
@@ -54,7 +54,7 @@ impl Engine {
             is_disk_short: self.pressure.has_disk_alarm(),
             format: state_machine.ledger.format(),
             applied: state_machine.applied,
-            is_committed: self.committed >= state_machine.applied,
+            is_committed: self.committed >= state_machine.applied && !self.is_suspended(),
             old_upto: state_machine
                 .log_positions
                 .index_before(young_bytes)
@@ -64,10 +64,11 @@ impl Engine {
 
     /// A copy of the ledger; `None` if its last entry is not committed yet: durable before the log
     /// is, a checkpoint would be ahead of it after a power cut. Bodies are shared, not copied.
+    /// Also `None` while the data is damaged.
     pub(crate) fn copy(&self) -> Option<Snapshot> {
         let StateMachine { ledger, applied, applied_term, .. } = &self.state_machine;
         let is_committed = self.committed >= *applied;
-        is_committed.then(|| Snapshot {
+        (is_committed && !self.is_suspended()).then(|| Snapshot {
             ledger: ledger.clone(),
             index: *applied,
             term: *applied_term,
@@ -91,7 +92,7 @@ impl Engine {
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
         self.step_down();
         let Snapshot { ledger, index, term } = snapshot;
-        self.committed = index;
+        self.committed = self.committed.max(index);
         self.time_applied_at = tokio::time::Instant::now();
         self.state_machine.install(ledger, index, term);
     }

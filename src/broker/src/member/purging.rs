@@ -1,10 +1,10 @@
 //! Purges the log of a member after a checkpoint, except for what replicas still need.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use isthmus_cluster::member::Member;
 use tokio::sync::{mpsc, oneshot};
 
+use super::repair::Repair;
 use crate::driver::Driver;
 use crate::engine::Input;
 
@@ -23,13 +23,15 @@ pub(crate) struct Checkpointed {
 /// Reports checkpoints to consensus. A leader keeps up to `replica_log_bytes` for its replicas, so
 /// that the entries after a snapshot are still there when it has arrived.
 pub(super) async fn report(
-    member: Member,
+    repair: Arc<Repair>,
     driver: Weak<dyn Driver>,
     mut checkpoints: mpsc::UnboundedReceiver<Checkpointed>,
     replica_log_bytes: u64,
 ) {
+    let member = &repair.member;
     while let Some(Checkpointed { index, mut purged_to, outdated_upto }) = checkpoints.recv().await
     {
+        repair.save_position().await;
         let mut cutoff = 0;
         if let Some(replicated) = member.replicated_upto() {
             let Some(expendable) = expendable_upto(&driver, replica_log_bytes).await else {

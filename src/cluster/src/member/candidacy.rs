@@ -11,7 +11,7 @@ use crate::peer::Condition;
 impl Member {
     /// Allows or forbids this member to start elections. It votes either way.
     pub fn allow_campaigns(&self, is_allowed: bool) {
-        self.raft.runtime_config().elect(is_allowed);
+        self.raft.runtime_config().elect(is_allowed && !self.has_vote_floor());
     }
 
     /// Sends no appends of `term` for `duration`, beginning after `delay`. A leader whose transfer

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::history::History;
 use super::{Committed, Content, Point, StateMachine};
 use crate::raft::convert::{id_from_log, id_to_log, invalid};
-use crate::raft::{RaftLogId, RaftTypes, SnapshotData, membership};
+use crate::raft::{RaftLogEntry, RaftLogId, RaftTypes, SnapshotData, membership};
 use isthmus_storage::LogId;
 
 type Snapshot = SnapshotOf<RaftTypes, SnapshotData>;
@@ -52,6 +52,16 @@ impl Machine {
         }
         self.state_machine.apply(entries).await;
     }
+}
+
+pub(super) fn committed_of(entry: RaftLogEntry) -> Committed {
+    let LogId { index, term } = id_to_log(&entry.log_id);
+    let content = match entry.payload {
+        EntryPayload::Blank => Content::Blank,
+        EntryPayload::Normal(proposal) => Content::Proposal(proposal.0),
+        EntryPayload::Membership(members) => Content::Members(membership::encode(&members).into()),
+    };
+    Committed { index, term, content }
 }
 
 /// The metadata of a snapshot at `point`.
@@ -108,15 +118,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
         let mut gathered = Vec::new();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let LogId { index, term } = id_to_log(&entry.log_id);
-            let content = match entry.payload {
-                EntryPayload::Blank => Content::Blank,
-                EntryPayload::Normal(proposal) => Content::Proposal(proposal.0),
-                EntryPayload::Membership(members) => {
-                    Content::Members(membership::encode(&members).into())
-                }
-            };
-            gathered.push(Committed { index, term, content });
+            gathered.push(committed_of(entry));
             // Callers only wait until openraft has accepted the proposal.
             if let Some(responder) = responder {
                 responder.send(());

@@ -124,7 +124,7 @@ impl Member {
     pub async fn has_entries(&self) -> bool {
         let has = self.raft.with_raft_state(|state| state.log_ids.last().is_some()).await;
         // If openraft has ended, it had been started with entries.
-        has.unwrap_or(true)
+        has.unwrap_or(true) || self.has_vote_floor()
     }
 
     /// Adds `peer` to the cluster: as a learner until it has caught up, then as a voter. It
@@ -252,6 +252,9 @@ impl Member {
     /// # Errors
     /// If openraft has ended.
     pub async fn elect(&self) -> io::Result<()> {
+        if self.has_vote_floor() {
+            return Ok(());
+        }
         self.raft.trigger().elect(false).await.map_err(io::Error::other)
     }
 

@@ -68,6 +68,8 @@ kinds! {
     ClientAccepted = 18, 0;
     Failed = 19, REASON_MAX;
     SnapshotInventory = 20, crate::raft::INVENTORY_BYTES_MAX;
+    SnapshotRequest = 21, 0;
+    SnapshotOffer = 22, 256;
 }
 
 /// A received frame.

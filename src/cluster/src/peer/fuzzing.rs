@@ -76,6 +76,9 @@ fn body(Frame { kind, request, body }: Frame) {
         Kind::Voted | Kind::PreVoted => {
             drop(rpc::vote_response(body.clone()).map(|r| same(rpc::put_vote_response(&r))));
         }
+        Kind::SnapshotOffer => {
+            drop(rpc::offer(body.clone()).map(|last| same(rpc::put_offer(last.as_ref()))));
+        }
         Kind::Transfer => drop(rpc::transfer(body.clone()).map(|r| same(rpc::put_transfer(&r)))),
         Kind::Transferred => {
             drop(rpc::transferred(body.clone()).map(|r| same(rpc::put_transferred(&r))));
@@ -92,6 +95,7 @@ fn body(Frame { kind, request, body }: Frame) {
         }
         Kind::SnapshotData
         | Kind::SnapshotInventory
+        | Kind::SnapshotRequest
         | Kind::SnapshotEnd
         | Kind::SnapshotAbort
         | Kind::AtWork

@@ -46,6 +46,10 @@ pub struct Condition {
 
     /// It has damaged data that is not repaired yet.
     pub is_damaged: bool,
+    /// Which data that is.
+    pub damage: Option<String>,
+    /// Why the last attempt to repair it failed.
+    pub repair_error: Option<String>,
 }
 
 /// The latest report of another member.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::BufMut;
+use isthmus_storage::LogId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -253,6 +254,21 @@ impl Directory {
     #[must_use]
     pub fn health(&self) -> &Health {
         &self.2
+    }
+
+    /// Makes this node, which lost its log, vote only for candidates that have the entry `floor`.
+    /// Set it before the member starts.
+    pub fn set_vote_floor(&self, floor: Option<LogId>) {
+        self.1.set_floor(floor);
+    }
+
+    pub(crate) fn vote_floor(&self) -> Option<LogId> {
+        self.1.floor()
+    }
+
+    /// The last entry that this node had, according to the other members.
+    pub(crate) fn acknowledged(&self) -> LogId {
+        self.1.required()
     }
 
     /// What members had acknowledged before they restarted.

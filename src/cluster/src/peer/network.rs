@@ -84,7 +84,8 @@ impl Network {
     }
 
     /// Makes this node's connections.
-    pub(crate) fn dialer(&self) -> &Dialer {
+    #[must_use]
+    pub fn dialer(&self) -> &Dialer {
         &self.dialer
     }
 

@@ -110,6 +110,8 @@ struct State {
     sent: BTreeMap<MemberId, LogId>,
     /// The last entry that this node had when it started or has acknowledged since.
     had: LogId,
+    /// An upper bound of what this node had acknowledged before its damaged log was quarantined.
+    floor: Option<LogId>,
     reports: Reports,
     /// Until when this node must not vote because of its promise to the leader before the restart.
     promised_until: Option<Instant>,
@@ -254,7 +256,15 @@ impl PriorAcks {
     /// Whether a candidate whose last entry is `last` has everything that this node had
     /// acknowledged.
     fn has_required(&self, last: Option<&RaftLogId>) -> bool {
-        last.map_or(LogId::ZERO, id_to_log) >= self.required()
+        last.map_or(LogId::ZERO, id_to_log) >= self.required().max(self.floor().unwrap_or_default())
+    }
+
+    pub(super) fn floor(&self) -> Option<LogId> {
+        self.state.lock().floor
+    }
+
+    pub(super) fn set_floor(&self, floor: Option<LogId>) {
+        self.state.lock().floor = floor;
     }
 
     /// The last entry that this node had, as far as is known. A candidate needs it to get this
@@ -284,7 +294,7 @@ impl State {
 
     fn log_missing(&mut self) {
         let acknowledged = self.acknowledged;
-        if acknowledged > self.had && acknowledged > self.logged {
+        if acknowledged > self.had && acknowledged > self.logged && self.floor.is_none() {
             self.logged = acknowledged;
             tracing::error!(
                 acknowledged = acknowledged.index,

@@ -12,7 +12,7 @@ use super::{
     wire::{Malformed, Reader, Writer},
 };
 use crate::raft::{
-    RaftLogEntry, RaftTypes, Vote,
+    RaftLogEntry, RaftLogId, RaftTypes, Vote,
     convert::{entry_from_parts, entry_to_log, proposal_meta},
     membership,
 };
@@ -257,6 +257,19 @@ pub(super) fn snapshot(body: Bytes) -> Result<(Vote, super::SnapshotMeta), Malfo
     };
     let last_membership = Stored::new(position, members);
     Ok((vote, super::SnapshotMeta { last_log_id, last_membership }))
+}
+
+pub(super) fn put_offer(last: Option<&RaftLogId>) -> Bytes {
+    let mut out = Vec::new();
+    out.put_position(last);
+    out.into()
+}
+
+pub(super) fn offer(body: Bytes) -> Result<Option<RaftLogId>, Malformed> {
+    let mut reader = Reader::new(body);
+    let last = reader.position()?;
+    reader.end()?;
+    Ok(last)
 }
 
 pub(super) fn put_vote(vote: &Vote) -> Bytes {

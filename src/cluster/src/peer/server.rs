@@ -24,7 +24,7 @@ use super::{
     serve_raft::{self, Consensus},
     snapshot::{self, SnapshotMeta},
 };
-use crate::raft::{Incoming, Install, RaftTypes, SnapshotData, convert::id_to_log};
+use crate::raft::{Incoming, Install, Outgoing, RaftTypes, SnapshotData, convert::id_to_log};
 
 /// For how many election timeouts a node waits after its start for the reports of other voters.
 /// That is enough to connect: it tries at least every 400 ms.
@@ -40,6 +40,11 @@ pub trait Handler: Send + Sync + 'static {
         meta: SnapshotMeta,
         incoming: Incoming,
     ) -> BoxFuture<'_, io::Result<Install>>;
+
+    /// A snapshot and its last entry, for a member that repairs its data.
+    fn offer_snapshot(&self, _to: MemberId) -> BoxFuture<'_, io::Result<(LogId, Outgoing)>> {
+        Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())))
+    }
 
     /// Answers a control request; the answer may have at most 1 MiB. `peer` may be a node that is
     /// not a member yet. Its identity is proven only as far as a join token or certificates are

@@ -1,5 +1,7 @@
 //! Sends and receives snapshots.
 
+mod fetch;
+
 use std::{future::poll_fn, io, pin::pin, task::Poll, time::Duration};
 
 use bytes::Bytes;
@@ -180,6 +182,9 @@ pub(super) async fn receive(
     receiving: &Receiving,
 ) -> io::Result<()> {
     let begin = piece(&mut conn).await?;
+    if begin.kind == Kind::SnapshotRequest {
+        return fetch::serve(conn, agreed.peer.member, handler).await;
+    }
     let request = begin.request;
     let (vote, meta) =
         rpc::snapshot(expect(begin, Kind::SnapshotBegin)?).map_err(io::Error::from)?;

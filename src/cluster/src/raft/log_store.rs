@@ -1,5 +1,7 @@
 //! openraft's log store over [`LogWriter`] and [`LogReader`].
 
+mod damage;
+
 use std::{
     collections::VecDeque,
     fmt::Debug,
@@ -21,6 +23,8 @@ use openraft::{
 };
 use parking_lot::Mutex;
 
+use self::damage::DamageHook;
+pub use self::damage::OnDamage;
 use super::{
     RaftLogEntry, RaftLogId, RaftTypes, Vote,
     convert::{
@@ -91,6 +95,7 @@ pub struct RaftLogReader {
     state: SharedState,
     message_bytes: usize,
     threads: Threads,
+    damage: DamageHook,
 }
 
 impl RaftLog {
@@ -138,6 +143,7 @@ impl RaftLog {
             state: Arc::new(Mutex::new(state)),
             message_bytes: options.message_bytes,
             threads: options.writer.threads.clone(),
+            damage: DamageHook::default(),
         };
         let writer = LogWriter::start(log, options.writer, on_event).map_err(OpenError::Threads)?;
         Ok((Self { writer: Arc::new(writer), reader }, recovered))
@@ -283,7 +289,7 @@ impl openraft::RaftLogReader<RaftTypes> for RaftLogReader {
         end: u64,
     ) -> Result<Vec<RaftLogEntry>, io::Error> {
         let (from, to) = log_range(&(start..end));
-        Ok(self.read(from, to, self.message_bytes).await?.0)
+        self.read_to_send(from, to).await
     }
 
     /// Reads piece by piece, because a node that catches up may apply more than fits into memory.
@@ -298,7 +304,7 @@ impl openraft::RaftLogReader<RaftTypes> for RaftLogReader {
         let start = (self.clone(), VecDeque::new(), from);
         stream::try_unfold(start, move |(reader, mut piece, mut next)| async move {
             if piece.is_empty() && next < to {
-                piece = reader.read(next, to, reader.message_bytes).await?.0.into();
+                piece = reader.read_to_apply(next, to).await?.into();
             }
             let Some(entry): Option<RaftLogEntry> = piece.pop_front() else { return Ok(None) };
             next = id_to_log(&entry.log_id).index + 1;

@@ -71,6 +71,8 @@ impl Broker {
             cluster: self.broker.membership().map(|membership| {
                 let format = self.broker.format();
                 Cluster {
+                    is_damaged: membership.is_damaged(),
+                    repairs: membership.repairs(),
                     format: format.in_use.into(),
                     fenced_nodes: membership.member().fenced_nodes() as u64,
                     members_without_newest_format: format.waits_for.len() as u64,

@@ -323,6 +323,11 @@ async fn promote(
     }
     let (forming, status) = (&operations.forming, operations.membership()?.status());
     let replica = forming.identity().ok_or(Refusal::NoMember)?;
+    if operations.membership()?.is_damaged() {
+        let reason = "this node's data is damaged: wait until it is repaired. If the primary is \
+                      lost, stop the node and run `isthmus storage salvage`";
+        return Err(Refusal::Conflict(reason.to_owned()));
+    }
     let drained = check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
     // A drill must never stop the primary, even if the link is down at this moment.
     let fences = !force;

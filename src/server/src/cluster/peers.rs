@@ -17,7 +17,8 @@ use isthmus_broker::cluster::member::{
 use isthmus_broker::cluster::peer::{
     ClientHeader, ClientStream, Handler, Identity, MemberId, PeerError, SnapshotMeta,
 };
-use isthmus_broker::cluster::raft::{Incoming, Install};
+use isthmus_broker::cluster::raft::{Incoming, Install, Outgoing};
+use isthmus_broker::storage::LogId;
 use isthmus_broker::{Broker, Membership};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -342,6 +343,13 @@ impl Handler for Handling {
             let at = end_of(&meta);
             tracing::info!(index = at.index, "receiving a snapshot");
             membership.stage(at, incoming).await
+        })
+    }
+
+    fn offer_snapshot(&self, to: MemberId) -> BoxFuture<'_, io::Result<(LogId, Outgoing)>> {
+        Box::pin(async move {
+            let membership = self.broker.get().and_then(Broker::membership);
+            membership.ok_or_else(|| io::Error::other(STARTS))?.offer_snapshot(to).await
         })
     }
 

@@ -47,6 +47,7 @@ pub(crate) fn prepare_standalone(
 }
 
 fn detach(config: &Config, storage: &SharedStorage, old: Identity) -> Result<(), ClusterError> {
+    isthmus_broker::check_complete(storage)?;
     // First, so that the old cluster refuses this node even after a crash.
     let identity = Identity { cluster: new_id(), ..old };
     identity::save(&**storage, &Known { identity, kind: Kind::Promoting })?;

@@ -141,18 +141,7 @@ struct Replayed {
 /// a state file without segments is damage, and so are records without a state file.
 fn initialise(storage: &SharedStorage, listing: &Listing, spares: &Spares) -> Result<Replayed> {
     let segment = match listing.segments.as_slice() {
-        [] => {
-            let header = SegmentHeader {
-                incarnation: 1,
-                salt: storage.entropy(),
-                first_sequence: 1,
-                previous_crc: 0,
-                previous_index: 0,
-                previous_term: 0,
-                stamp: None,
-            };
-            activate(storage, spares, header)?
-        }
+        [] => first_segment(storage, spares)?,
         // The power was cut before the state file was written.
         [(name, 1)] => open_segment(&**storage, name, 1)?,
         _ => {
@@ -171,6 +160,20 @@ fn initialise(storage: &SharedStorage, listing: &Listing, spares: &Spares) -> Re
     let index = Index::new(LogId::ZERO, [segment].into());
     // The segment has no records, so the log can continue in it.
     Ok(Replayed { state, index, end, committed: 0, clean: true, unneeded: Vec::new() })
+}
+
+/// Creates the segment of an empty log.
+pub(super) fn first_segment(storage: &SharedStorage, spares: &Spares) -> Result<Segment> {
+    let header = SegmentHeader {
+        incarnation: 1,
+        salt: storage.entropy(),
+        first_sequence: 1,
+        previous_crc: 0,
+        previous_index: 0,
+        previous_term: 0,
+        stamp: None,
+    };
+    activate(storage, spares, header)
 }
 
 pub(super) fn open_segment(storage: &dyn Storage, name: &str, incarnation: u64) -> Result<Segment> {

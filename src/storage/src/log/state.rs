@@ -166,10 +166,14 @@ impl StateFile {
             .collect())
     }
 
+    /// Writes `saved` durably to a new file `name`.
+    pub(crate) fn write(storage: &dyn Storage, name: &str, saved: &Saved) -> Result<()> {
+        fs::replace(storage, name, &encode(saved, 1).repeat(SLOTS.len()))
+    }
+
     /// Creates the file with an empty state.
     pub(crate) fn create(storage: &dyn Storage) -> Result<Self> {
-        let slot = encode(&Saved::default(), 1);
-        fs::replace(storage, STATE_NAME, &[slot.as_slice(), slot.as_slice()].concat())?;
+        Self::write(storage, STATE_NAME, &Saved::default())?;
         let file = storage.open(STATE_NAME).map_err(|e| Error::io("open", STATE_NAME, e))?;
         Ok(Self { file, count: 1, order: SLOTS, saved: Saved::default() })
     }

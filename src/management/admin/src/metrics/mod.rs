@@ -230,6 +230,10 @@ pub struct Cluster {
     pub voters_heard: u64,
     /// On the leader: how many entries each member is behind, by member id.
     pub lags: Vec<(u64, u64)>,
+    /// Whether this node has damaged data.
+    pub is_damaged: bool,
+    /// How often it has repaired its data.
+    pub repairs: u64,
     /// The format of the data.
     pub format: u64,
     /// Members that keep a later format from beginning.

@@ -200,6 +200,10 @@ fn write_cluster(page: &mut Page, now: &Cluster) {
     page.gauge("isthmus_cluster_voters", "Voting members", now.voters);
     let help = "Voters in contact with the leader, itself included; 0 on other nodes";
     page.gauge("isthmus_cluster_voters_heard", help, now.voters_heard);
+    let help = "Whether this node has damaged data that is not repaired yet";
+    page.gauge("isthmus_cluster_damaged", help, u64::from(now.is_damaged));
+    let help = "Repairs of this node's data from other nodes";
+    page.counter("isthmus_cluster_repairs_total", help, now.repairs);
     page.gauge("isthmus_cluster_data_format", "Data format version", now.format);
     let help = "Members that are not known to read the newest data format";
     let without = now.members_without_newest_format;

@@ -46,6 +46,7 @@ kinds! {
     CommitsStalled "commits_stalled" Urgent,
     NodeNetwork "node_network" Urgent,
     DiskSlow "disk_slow" Warning,
+    NodeDamaged "node_damaged" Urgent,
     NodeBehind "node_behind" Warning,
     NoFaultTolerance "no_fault_tolerance" Warning,
     OldClusterRunning "old_cluster_running" Warning,

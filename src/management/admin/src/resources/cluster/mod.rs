@@ -3,6 +3,7 @@
 mod backup;
 mod behaviours;
 pub(crate) mod clock;
+pub(crate) mod damage_findings;
 pub(crate) mod findings;
 mod health_checks;
 pub(crate) mod key_ring;
