@@ -155,6 +155,9 @@ impl Backups {
             return Err(BackupError::Busy);
         }
         let busy = Busy(Arc::clone(&self.is_busy));
+        if let Some(damage) = member.and_then(|member| member.health().own().damage) {
+            return Err(BackupError::Damaged(damage));
+        }
         if let Some(member) = member.filter(|_| !options.allow_stale) {
             freshness::catch_up(member, driver).await?;
         }

@@ -619,7 +619,11 @@ impl Broker {
         options: BackupOptions,
     ) -> Result<Backup, BackupError> {
         let member = self.membership().map(Membership::member);
-        self.0.backups.make(&*self.0.driver, member, target, options).await
+        let result = self.0.backups.make(&*self.0.driver, member, target, options).await;
+        if let (Err(BackupError::Damaged(found)), Some(membership)) = (&result, self.membership()) {
+            membership.start_repair(found.clone()).await;
+        }
+        result
     }
 
     /// Whether this node encrypts what it stores from now on.

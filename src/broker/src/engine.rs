@@ -361,7 +361,9 @@ impl Engine {
                 self.step_down();
                 self.role = Role::Standby(Some(Elected { election, proposed: None }));
                 // The entries that begin a term can stall too.
-                self.commits.proposed(0);
+                if self.integrity == Integrity::Intact {
+                    self.commits.proposed(0);
+                }
                 self.begin_term();
             }
             Input::Follow => self.step_down(),

@@ -9,8 +9,8 @@
 
 mod leadership;
 mod purging;
-pub(crate) mod repair;
 mod readiness;
+pub(crate) mod repair;
 mod succession;
 mod supervisor;
 
@@ -39,11 +39,11 @@ use tokio::time::Instant;
 use self::leadership::lead;
 pub(crate) use self::purging::Checkpointed;
 use self::readiness::Readiness;
-use self::succession::{best, is_heard, is_near, objection, other_voters, others_have_majority};
-use self::supervisor::supervise;
 use self::repair::position::Position;
 use self::repair::start::Findings;
 use self::repair::{Damage, Repair};
+use self::succession::{best, is_heard, is_near, objection, other_voters, others_have_majority};
+use self::supervisor::supervise;
 use crate::backup::hold;
 use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
@@ -179,6 +179,19 @@ impl Membership {
     /// Whether this node has damaged data that is not repaired yet.
     pub fn is_damaged(&self) -> bool {
         self.applier.damage.is_present()
+    }
+
+    /// Starts a repair, if one is possible, for damage that is otherwise not fatal.
+    pub(crate) async fn start_repair(&self, found: String) {
+        let damage = Arc::clone(&self.applier.damage);
+        let start = move |engine: &mut Engine| {
+            if damage.can_repair() && !damage.is_present() {
+                damage.announce(found);
+                engine.suspend(0);
+            }
+        };
+        // It fails only if the broker stops.
+        self.applier.ask(start).await.unwrap_or_default();
     }
 
     /// How often this node has repaired its data since it started.

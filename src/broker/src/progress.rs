@@ -27,6 +27,8 @@ const SLOW_DISK: Duration = Duration::from_secs(1);
 pub enum NotReady {
     #[error("this node's disk is hanging: an operation has not returned")]
     HangingDisk,
+    #[error("this node has damaged data that is not repaired yet: see its log")]
+    Damaged,
     #[error("this node cannot commit log entries")]
     Stalled,
     #[error("large packets between this node and others are lost: check the network's MTU")]

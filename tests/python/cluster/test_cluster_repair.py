@@ -1,12 +1,14 @@
 """Nodes repair damaged data from their peers, without an operator or a restart."""
 
+import json
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pika
 import pytest
 
-from broker import Broker, DidNotStart
+from broker import Broker, DidNotStart, binary
 from cluster import Cluster, Node, words
 from clusterload import held
 from faults import flip_bit
@@ -106,6 +108,18 @@ def test_a_node_with_a_damaged_log_elects_nobody_who_lacks_its_entries(cluster: 
     standalone = Broker(node.data_dir, cluster.own_settings.get(node.number))
     with pytest.raises(DidNotStart, match="quarantined"):
         standalone.start()
+    key = ["--key-file", cluster.directory / "key"] if node.number == 1 else []
+    salvage = [
+        binary(),
+        "storage",
+        "salvage",
+        "--json",
+        *key,
+        node.data_dir,
+        cluster.directory / "new",
+    ]
+    report = json.loads(subprocess.run(salvage, stdout=subprocess.PIPE, check=False).stdout)
+    assert any(queue["name"] == "backlog" and queue["kept"] > 0 for queue in report["queues"])
     cluster.start_nodes(node.number, behind.number)
     words(node, "not repaired yet", "must come from a leader", within_s=WITHIN_S)
     assert "was elected" not in behind.log() + node.log()

@@ -56,7 +56,10 @@ impl Readiness {
             Role::Leader => self.assess_leader(status, &mut state, &mut progress),
             _ => self.assess_follower(status, &mut state, &mut progress),
         };
-        (progress, result)
+        (
+            progress,
+            if self.member.health().own().is_damaged { Err(NotReady::Damaged) } else { result },
+        )
     }
 
     fn assess_network(&self, status: &ClusterStatus, progress: &mut Progress) {

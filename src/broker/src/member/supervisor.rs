@@ -118,7 +118,9 @@ impl Supervisor {
         });
         let successor = best(member, status, candidates)?;
         self.confirmations = confirmations.saturating_add(1);
-        let is_due = self.confirmations >= CONFIRMATIONS && is_near(successor, status.committed);
+        // A damaged leader serves nobody meanwhile.
+        let is_certain = self.confirmations >= CONFIRMATIONS || own.is_damaged;
+        let is_due = is_certain && is_near(successor, status.committed);
         is_due.then_some((successor.peer.id, problem))
     }
 

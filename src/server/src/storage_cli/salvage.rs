@@ -9,7 +9,7 @@ use isthmus_broker::salvage::{LOST_AND_FOUND, Salvaged, SalvagedQueue, salvage};
 use isthmus_broker::storage::encryption::{check_keys, is_encrypted};
 use isthmus_broker::storage::fs::StagedDirectory;
 use isthmus_broker::storage::verify::{self, Finding, Severity, VerifyOptions};
-use isthmus_broker::storage::{Error, RealStorage, SharedStorage};
+use isthmus_broker::storage::{Error, RealStorage, SharedStorage, quarantine};
 use isthmus_model::stream::offset_of;
 use serde_json::{Value, json};
 
@@ -47,6 +47,7 @@ pub(super) fn run(
         return Err(StorageError::Nothing { dir });
     }
     check_access(&source).map_err(|source| StorageError::Open { dir: dir.clone(), source })?;
+    let source = quarantine::original(source).map_err(failed)?;
     let (source, bad_keys) = args.key.unlock(source, config)?;
     if let Some(Finding { file, what, .. }) = bad_keys {
         return Err(StorageError::Key(format!("{file}: {what}")));

@@ -20,12 +20,12 @@ use super::{
 use crate::{
     checkpoint,
     error::{Error, Result},
-    fs::{self, SharedStorage, Storage},
+    fs::{self, OverlayStorage, SharedStorage, Storage},
     pages, small,
 };
 
 /// The prefix of quarantined files.
-pub const PREFIX: &str = "damaged-";
+const PREFIX: &str = "damaged-";
 /// For damage during a repair, so that the first copy is not overwritten.
 const SECOND_PREFIX: &str = "damaged-again-";
 /// The copy of the state file, which marks the first copy as complete.
@@ -105,6 +105,30 @@ pub fn end(storage: &dyn Storage) -> Result<()> {
         storage.remove(name).map_err(|e| Error::io("remove", name, e))?;
     }
     if names.is_empty() { Ok(()) } else { fs::sync_dir(storage) }
+}
+
+/// A view of the directory as it was before its files were quarantined. Nothing on disk changes.
+///
+/// # Errors
+/// Errors of the operating system.
+pub fn original(storage: SharedStorage) -> Result<SharedStorage> {
+    let names = names(&*storage)?;
+    if names.iter().all(|name| !name.starts_with(PREFIX)) {
+        return Ok(storage);
+    }
+    let view = OverlayStorage::new(storage);
+    if names.iter().any(|name| name == STATE_COPY) {
+        for name in names.iter().filter(|name| is_data(name)) {
+            view.remove(name).map_err(|e| Error::io("remove", name, e))?;
+        }
+        rename(&view, STATE_COPY, STATE_NAME)?;
+    }
+    for name in &names {
+        if let Some(original) = name.strip_prefix(PREFIX).filter(|name| is_data(name)) {
+            rename(&view, name, original)?;
+        }
+    }
+    Ok(Arc::new(view))
 }
 
 fn names(storage: &dyn Storage) -> Result<Vec<String>> {

@@ -28,9 +28,13 @@ impl Damage {
         self.has_peers.store(has_peers, Ordering::Relaxed);
     }
 
+    pub(crate) fn can_repair(&self) -> bool {
+        super::is_enabled() && self.has_peers.load(Ordering::Relaxed)
+    }
+
     /// Whether `error` is damage that peers can repair.
     pub(crate) fn is_repairable(&self, error: &Error) -> bool {
-        super::is_enabled() && self.has_peers.load(Ordering::Relaxed) && error.damage().is_some()
+        self.can_repair() && error.damage().is_some()
     }
 
     /// Suspends the engine until a snapshot with entry `needed` has replaced its ledger.
