@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use isthmus_broker::Broker;
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::disk::{self, DiskReader, SlowDisk, Slowness};
+use crate::disk::{self, DiskReader, SlowDisk, Slowness, Speed};
 use crate::encryption::Encryption;
 use crate::mesh::Site;
 use crate::net::{CloseMode, Net};
@@ -22,6 +23,9 @@ use crate::oracle::{Oracle, Tally, Violation};
 
 /// How long healed nodes may take until all of them are voters.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long one attempt to add a member may take.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How often the leader is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -116,7 +120,7 @@ impl Members {
         }
     }
 
-    fn of(&self, node: usize) -> NodeIncarnation {
+    pub(crate) fn of(&self, node: usize) -> NodeIncarnation {
         self.0.lock().all[node]
     }
 }
@@ -134,7 +138,13 @@ pub(crate) async fn add_members(running: Running, members: Members) {
         {
             // Success means that the change is committed; otherwise it is tried again.
             let (member, peer) = (membership.member(), incarnation.peer());
-            let joined = tokio::time::timeout(Duration::from_secs(3), member.join(&peer)).await;
+            let join = async {
+                match incarnation.is_replica {
+                    true => member.add_replica(&peer).await,
+                    false => member.join(&peer).await,
+                }
+            };
+            let joined = tokio::time::timeout(JOIN_TIMEOUT, join).await;
             tracing::info!(?incarnation, result = ?joined, "tried to add a member");
             if matches!(joined, Ok(Ok(()))) {
                 let mut state = members.0.lock();
@@ -154,6 +164,8 @@ pub(crate) struct Cluster<'a> {
     pub(crate) running: Running,
     rng: Rng,
     disks: Vec<SlowDisk>,
+    /// How far each wall clock is ahead, in milliseconds.
+    clocks: Vec<Arc<AtomicI64>>,
     pub(crate) members: Members,
     /// `None` if all nodes stay plain.
     pub(crate) encryption: Option<Encryption>,
@@ -194,6 +206,7 @@ impl<'a> Cluster<'a> {
             running: Running::default(),
             rng: Rng::new(rng.next_u64()),
             disks: Vec::new(),
+            clocks: Vec::new(),
             members: Members::default(),
             encryption: None,
             site: None,
@@ -210,7 +223,7 @@ impl<'a> Cluster<'a> {
         };
         for _ in 0..setup.nodes {
             let is_old = setup.begins_old && rng.chance(60);
-            this.add(rng.next_u64(), true, is_old);
+            this.add(rng.next_u64(), |new| NodeIncarnation { founds: true, is_old, ..new });
         }
         this
     }
@@ -243,19 +256,20 @@ impl<'a> Cluster<'a> {
         SlowDisk { disk, slowness: Slowness::default(), simulation }
     }
 
-    fn add(&mut self, seed: u64, founds: bool, is_old: bool) {
+    fn add(&mut self, seed: u64, customise: impl FnOnce(NodeIncarnation) -> NodeIncarnation) {
         let node = self.nodes();
         self.disks.push(self.new_disk(seed));
         self.restarts.push(0);
-        self.members.add(NodeIncarnation { node, incarnation: 0, founds, is_old });
+        self.clocks.push(Arc::default());
+        self.members.add(customise(NodeIncarnation { node, ..NodeIncarnation::default() }));
         self.down.insert(node, Instant::now());
     }
 
     /// Starts another node, which joins the cluster.
-    pub(crate) fn add_node(&mut self) {
+    pub(crate) fn add_node(&mut self, is_replica: bool) {
         let seed = self.rng.next_u64();
         tracing::info!(node = self.nodes(), "adding a node");
-        self.add(seed, false, false);
+        self.add(seed, |new| NodeIncarnation { is_replica, ..new });
     }
 
     /// Makes a node lose all its data and return as a new member. Only if all nodes are voters: if
@@ -269,7 +283,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Empties the disk of a node, which becomes a new member.
-    fn empty(&mut self, node: usize) {
+    pub(crate) fn empty(&mut self, node: usize) {
         tracing::info!(node, "node lost its data");
         self.digests.push(self.disks[node].disk.digest());
         let seed = self.rng.next_u64();
@@ -344,7 +358,8 @@ impl<'a> Cluster<'a> {
         self.written = self.written.and(written(&slow.disk));
         slow.disk =
             if is_power_cut { slow.disk.crash(self.rng.next_u64()) } else { slow.disk.fork() };
-        slow.slowness = Slowness::default();
+        // Releases the threads of the stopped node.
+        std::mem::take(&mut slow.slowness).set(Speed::Normal);
         (self.prepare)(&slow.disk);
     }
 
@@ -359,7 +374,8 @@ impl<'a> Cluster<'a> {
                 biased;
                 Some((node, restart, error)) = self.failed.recv() => {
                     if self.restarts[node] == restart {
-                        // No fault damages a file of a running node, and a restart could hide it.
+                        tracing::info!(node, %error, "node failed");
+                        // Damage must be repaired, and a restart could hide it.
                         if self.encryption.is_some() && matches!(error, StorageError::Corrupt { .. }) {
                             return Err(format!("node {node} has failed: {error}"));
                         }
@@ -417,12 +433,16 @@ impl<'a> Cluster<'a> {
         // A new random value each time, so the clock may jump in both directions.
         let jumped = if self.setup.clocks_jump { self.rng.below(60_000) } else { 0 };
         let ahead = self.setup.clocks_apart * node as u32 + Duration::from_millis(jumped);
+        if !ahead.is_zero() {
+            self.set_clock(node, ahead.as_millis() as i64);
+        }
         loop {
             let (fail, restart) = (self.fail.clone(), self.restarts[node]);
             let on_failure =
                 Box::new(move |error| fail.send((node, restart, error)).unwrap_or_default());
             let context = (&self.net, &self.disks[node], self.rng.next_u64());
-            let (who, setup) = (self.members.of(node), (self.setup, ahead));
+            let (who, setup) =
+                (self.members.of(node), (self.setup, Arc::clone(&self.clocks[node])));
             let keys = self.encryption.as_mut().filter(|_| !who.is_old);
             let keys = keys.and_then(|keys| keys.starting(node, &context.1.disk, power_fails));
             let started =
@@ -456,7 +476,7 @@ impl<'a> Cluster<'a> {
         self.failing.clear();
         self.net.block(Vec::new());
         for disk in &self.disks {
-            disk.slowness.set(Duration::ZERO);
+            disk.slowness.set(Speed::Normal);
             disk.disk.forget_faults();
         }
         // Stops nodes whose disk has failed.
@@ -484,10 +504,20 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Makes the syncs of a disk wait for `time`.
-    pub(crate) fn slow_down(&mut self, node: usize, time: Duration) {
-        tracing::info!(node, ?time, "slowing down a disk");
-        self.disks[node].slowness.set(self.simulation.now() + time);
+    /// Changes the speed of a disk, until the node stops.
+    pub(crate) fn set_speed(&self, node: usize, speed: Speed) {
+        tracing::info!(node, ?speed, "changing the speed of a disk");
+        self.disks[node].slowness.set(speed);
+    }
+
+    /// Steps a wall clock.
+    pub(crate) fn set_clock(&self, node: usize, offset_ms: i64) {
+        self.clocks[node].store(offset_ms, Ordering::Relaxed);
+    }
+
+    /// Starts the stopped nodes as soon as time passes.
+    pub(crate) fn resume_nodes(&mut self) {
+        self.down.values_mut().for_each(|at| *at = Instant::now());
     }
 
     /// Stops all nodes permanently and returns the digests of all disks.

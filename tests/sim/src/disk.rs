@@ -1,12 +1,12 @@
-//! A simulated disk that can be slow, or lose synced data.
+//! A simulated disk that can be slow, hang, or lose synced data.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_storage::encryption::{EncryptionOptions, LocalMasterKey, Mode, Randomness, unlock};
-use isthmus_storage::fs::{File, Lock, Storage};
-use isthmus_storage::threads::{Simulation, pause};
+use isthmus_storage::fs::{File, Lock, Rng, Storage};
+use isthmus_storage::threads::{Simulation, pause, pause_for};
 use isthmus_storage::{SharedStorage, SimStorage};
 use parking_lot::Mutex;
 
@@ -15,14 +15,35 @@ use crate::oracle::Violation;
 /// Where the records of a segment begin, in bytes.
 const SEGMENT_HEADER: usize = 4 << 10;
 
-/// Until when a disk is slow.
+/// How often a hanging operation checks whether it may return.
+const HANG_CHECK: Duration = Duration::from_millis(100);
+
+/// How slow a disk is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Speed {
+    #[default]
+    Normal,
+    /// Syncs wait until this virtual time, but at most for about a second.
+    BusyUntil(Duration),
+    /// Each sync takes this long.
+    Slow(Duration),
+    /// Syncs do not return.
+    HangingSyncs,
+    /// Neither do reads and writes.
+    Hanging,
+}
+
+/// The current speed of a disk. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Slowness(Arc<Mutex<Duration>>);
+pub(crate) struct Slowness(Arc<Mutex<Speed>>);
 
 impl Slowness {
-    /// Makes syncs wait until this virtual time.
-    pub(crate) fn set(&self, until: Duration) {
-        *self.0.lock() = until;
+    pub(crate) fn set(&self, speed: Speed) {
+        *self.0.lock() = speed;
+    }
+
+    fn get(&self) -> Speed {
+        *self.0.lock()
     }
 }
 
@@ -35,15 +56,22 @@ pub(crate) struct SlowDisk {
 }
 
 impl SlowDisk {
+    /// Delays a sync. Pauses have an effect only on simulated threads.
     fn wait(&self) {
-        // Each pause advances virtual time a little on a simulated thread; it does nothing on
-        // others.
-        for _ in 0..1_000 {
-            if self.simulation.now() >= *self.slowness.0.lock() {
-                return;
+        match self.slowness.get() {
+            Speed::Normal => {}
+            Speed::BusyUntil(until) => {
+                (0..1_000).take_while(|_| self.simulation.now() < until).for_each(|_| pause());
             }
-            pause();
+            Speed::Slow(time) => {
+                pause_for(time);
+            }
+            speed @ (Speed::HangingSyncs | Speed::Hanging) => self.hang_while(speed),
         }
+    }
+
+    fn hang_while(&self, speed: Speed) {
+        while self.slowness.get() == speed && pause_for(HANG_CHECK) {}
     }
 }
 
@@ -96,10 +124,12 @@ struct SlowFile {
 
 impl File for SlowFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.disk.hang_while(Speed::Hanging);
         self.file.read_at(buf, offset)
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
+        self.disk.hang_while(Speed::Hanging);
         self.file.write_at(buf, offset)
     }
 
@@ -149,4 +179,16 @@ pub(crate) fn lose_tail(disk: &SimStorage, bytes: u64) -> Option<(String, usize)
     let from = end.saturating_sub(bytes as usize).max(SEGMENT_HEADER);
     disk.overwrite(&name, from as u64, &vec![0; end - from]);
     Some((name, from))
+}
+
+/// Flips a bit in the used part of a page file, checkpoint or log segment. Returns file and offset.
+pub(crate) fn flip_bit(disk: &SimStorage, rng: &mut Rng) -> Option<(String, u64)> {
+    let kind = ["pages-", "pages-", "checkpoint-", "log-"][rng.below(4) as usize];
+    let mut names = disk.list().ok()?;
+    names.retain(|name| name.starts_with(kind) && !name.ends_with(".tmp"));
+    let name = names.get(rng.below(names.len() as u64) as usize)?;
+    let contents = disk.contents(name)?;
+    let used: Vec<usize> = (0..contents.len()).filter(|at| contents[*at] != 0).collect();
+    let offset = *used.get(rng.below(used.len() as u64) as usize)? as u64;
+    disk.flip_bit(name, offset, rng.below(8) as u8).then(|| (name.clone(), offset))
 }

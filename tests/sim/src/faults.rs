@@ -6,6 +6,8 @@ use isthmus_storage::fs::Rng;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::degraded;
+use crate::disk::Speed;
 use crate::encryption;
 use crate::oracle::{Oracle, Violation};
 use crate::run::{Faults, Plan};
@@ -25,12 +27,15 @@ pub(crate) async fn inject_faults(
     let formats = if rng.chance(30) { 2000 } else { 0 };
     let start = Duration::from_millis(300 + rng.below(700) + formats);
     cluster.run_until(Instant::now() + start + later).await?;
+    if let Faults::Lasting(kinds) = plan.faults {
+        return degraded::run(cluster, rng, kinds, plan.events, oracle).await;
+    }
     for _ in 0..plan.events {
         if plan.is_encrypted {
             encryption::operate(cluster, rng, plan.faults).await?;
         }
         let lasts = match plan.faults {
-            Faults::None => Duration::ZERO,
+            Faults::None | Faults::Lasting(_) => Duration::ZERO,
             Faults::Crashes => crash(cluster, rng),
             Faults::All if rng.chance(35) => crash(cluster, rng),
             Faults::All => disrupt(cluster, rng).await,
@@ -71,7 +76,7 @@ fn crash(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
 }
 
 /// A random node; the leader is more likely than others.
-fn some_node(cluster: &Cluster<'_>, rng: &mut Rng) -> usize {
+pub(crate) fn some_node(cluster: &Cluster<'_>, rng: &mut Rng) -> usize {
     let leader = cluster.running.acting().first().copied();
     leader.filter(|_| rng.chance(40)).unwrap_or_else(|| rng.below(cluster.nodes() as u64) as usize)
 }
@@ -86,7 +91,10 @@ async fn disrupt(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
             tracing::info!("breaking connections");
             cluster.net.break_connections(10 + rng.below(90));
         }
-        58..69 => cluster.slow_down(one, Duration::from_millis(50 + rng.below(1500))),
+        58..69 => {
+            let until = cluster.simulation.now() + Duration::from_millis(50 + rng.below(1500));
+            cluster.set_speed(one, Speed::BusyUntil(until));
+        }
         69..76 => {
             tracing::info!(node = one, "handing over leadership");
             if let Some(node) = cluster.running.get(one)
@@ -109,7 +117,7 @@ async fn disrupt(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
             return Duration::from_millis(600 + rng.below(1500));
         }
         84..90 => cluster.lose_data(one, Duration::from_millis(20 + rng.below(500))),
-        90..93 if nodes == cluster.setup.nodes && cluster.is_settled() => cluster.add_node(),
+        90..93 if nodes == cluster.setup.nodes && cluster.is_settled() => cluster.add_node(false),
         _ => {
             tracing::info!("healing the network");
             cluster.net.block(Vec::new());
@@ -118,7 +126,7 @@ async fn disrupt(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
     Duration::ZERO
 }
 
-fn others(nodes: usize, one: usize) -> impl Iterator<Item = usize> + Clone {
+pub(crate) fn others(nodes: usize, one: usize) -> impl Iterator<Item = usize> + Clone {
     (0..nodes).filter(move |node| *node != one)
 }
 

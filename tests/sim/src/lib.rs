@@ -32,12 +32,16 @@
 //! - No key and nonce cover two texts. Every conversion finishes, and leaves no plaintext.
 //! - In the end all nodes have the same ledger.
 //!
+//! With [`Faults::Lasting`], the cluster must serve clients before a fault is healed, and its nodes
+//! must report their readiness truthfully.
+//!
 //! [`run_mesh`] connects three clusters as a mesh, and has checks of its own.
 
 mod aws;
 mod bridge;
 mod client;
 mod cluster;
+mod degraded;
 mod disk;
 mod encryption;
 mod faults;
@@ -55,6 +59,7 @@ mod streams;
 mod two_phase;
 mod workload;
 
+pub use degraded::LastingFault;
 pub use encryption::EncryptionTally;
 pub use mesh::{MeshTally, MeshTrace, run_mesh};
 pub use oracle::{StreamTally, Tally, Violation};

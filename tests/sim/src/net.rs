@@ -21,6 +21,9 @@ use tokio::time::{Instant, Sleep};
 /// Buffer size of a connection in each direction, in bytes, like the buffers of sockets.
 const PIPE_BYTES: usize = 256 << 10;
 
+/// The largest write that passes a path with a wrong MTU.
+const SMALL_PACKET_BYTES: usize = 1400;
+
 type Accepted = (BoxedStream, String);
 
 /// The network. Clones share it.
@@ -37,6 +40,8 @@ struct State {
     ends: BTreeMap<usize, u64>,
     /// Blocked directions, as sender and receiver.
     blocked: Vec<(usize, usize)>,
+    /// Directions in which a large write blocks its connection.
+    narrow: Vec<(usize, usize)>,
     pipes: Vec<Weak<Pipe>>,
     /// Notified when the blocked directions change.
     opened: Arc<Notify>,
@@ -92,6 +97,7 @@ impl Net {
             listeners: BTreeMap::new(),
             ends: BTreeMap::new(),
             blocked: Vec::new(),
+            narrow: Vec::new(),
             pipes: Vec::new(),
             opened: Arc::new(Notify::new()),
         })))
@@ -132,10 +138,16 @@ impl Net {
     pub(crate) fn block(&self, pairs: Vec<(usize, usize)>) {
         let mut state = self.0.lock();
         state.blocked = pairs;
+        state.narrow.clear();
         state.opened.notify_waiters();
         for pipe in state.pipes.iter().filter_map(Weak::upgrade) {
             pipe.flow.lock().wake();
         }
+    }
+
+    /// Passes only small packets in these directions, until the next [`Net::block`].
+    pub(crate) fn drop_large_packets(&self, pairs: Vec<(usize, usize)>) {
+        self.0.lock().narrow = pairs;
     }
 
     fn is_blocked(&self, from: usize, to: usize) -> bool {
@@ -262,6 +274,7 @@ impl AsyncRead for End {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         let is_blocked = this.net.is_blocked(this.input.from, this.input.to);
+        let is_narrow = this.net.0.lock().narrow.contains(&(this.input.from, this.input.to));
         let mut flow = this.input.flow.lock();
         if flow.broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -273,6 +286,9 @@ impl AsyncRead for End {
         let Some((due, piece)) = flow.pieces.front_mut() else {
             return if flow.ended { Poll::Ready(Ok(())) } else { Poll::Pending };
         };
+        if is_narrow && piece.len() > SMALL_PACKET_BYTES {
+            return Poll::Pending;
+        }
         if *due > Instant::now() {
             this.sleep.as_mut().reset(*due);
             if this.sleep.as_mut().poll(cx).is_pending() {

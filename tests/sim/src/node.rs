@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use isthmus_aws::Endpoint;
 use isthmus_broker::storage::threads::{Simulation, Threads};
 use isthmus_broker::{
     Broker, BrokerOptions, ClusterOptions, Combining, Driver, Engine, Environment, Input,
-    PagingOptions, RecoveryError, ScrubOptions, ServiceRunner,
+    Membership, PagingOptions, RecoveryError, ScrubOptions, ServiceRunner,
 };
 use isthmus_cluster::SingleOptions;
 use isthmus_cluster::member::{self, MemberOptions};
@@ -24,7 +25,7 @@ use isthmus_core::stream::StreamChange;
 use isthmus_core::{Fact, Ledger, Part};
 use isthmus_model::QueueId;
 use isthmus_storage::encryption::{EncryptionOptions, KeyId, active_key, unlock};
-use isthmus_storage::fs::Rng;
+use isthmus_storage::fs::{ReserveOptions, ReservedStorage, Rng};
 use isthmus_storage::{Error as StorageError, LogId, LogOptions, SharedStorage, WriterOptions};
 use isthmus_test_users::AcceptAll;
 use parking_lot::Mutex;
@@ -41,6 +42,8 @@ pub(crate) const VHOST: &str = "/";
 
 const CLUSTER: ClusterId = ClusterId([9; 16]);
 
+const RESERVE: ReserveOptions = ReserveOptions { bytes: 1 << 20, headroom_bytes: 64 << 10 };
+
 /// The setup of the nodes in a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
@@ -56,6 +59,8 @@ pub(crate) struct Setup {
     pub(crate) power_fails: bool,
     /// Whether disks return errors.
     pub(crate) disks_fail: bool,
+    /// Whether nodes keep a reserve for full disks.
+    pub(crate) has_reserve: bool,
     /// Whether messages are paged out early.
     pub(crate) pages: bool,
     /// Whether the log is purged so early that lagging nodes need snapshots.
@@ -69,7 +74,7 @@ pub(crate) struct Setup {
 }
 
 /// An incarnation of a node. A node that lost its data has a new one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeIncarnation {
     pub(crate) node: usize,
     /// How often the node has lost its data.
@@ -78,6 +83,8 @@ pub(crate) struct NodeIncarnation {
     pub(crate) founds: bool,
     /// Whether it runs the release before, which reads no format later than [`OLD_FORMAT`].
     pub(crate) is_old: bool,
+    /// Whether it is a disaster-recovery replica.
+    pub(crate) is_replica: bool,
 }
 
 /// The newest log format that the release before reads.
@@ -230,17 +237,16 @@ fn cluster_options(incarnation: NodeIncarnation) -> ClusterOptions {
 }
 
 impl Node {
-    /// Starts a node with the data on its disk. Its wall clock is ahead by `ahead`.
+    /// Starts a node with the data on its disk.
     pub(crate) async fn start(
         incarnation: NodeIncarnation,
-        (setup, ahead): (Setup, Duration),
+        (setup, clock_offset_ms): (Setup, Arc<AtomicI64>),
         (net, disk, seed): (&Net, &SlowDisk, u64),
         encryption: Option<EncryptionOptions>,
         simulation: &Simulation,
         on_failure: OnFailure,
     ) -> Result<Node, RecoveryError> {
-        let threads = Threads::simulated(simulation)
-            .with_clock_offset(Arc::new((ahead.as_millis() as i64).into()));
+        let threads = Threads::simulated(simulation).with_clock_offset(clock_offset_ms);
         let member = incarnation.member();
         let rng = Mutex::new(Rng::new(seed));
         let local = Local {
@@ -282,7 +288,7 @@ impl Node {
         let (network, watch) = network.guard_pre_votes(cluster.member.election_timeout);
         tokio::spawn(watch);
         let (tell, told) = oneshot::channel();
-        let runtime = Handle::current();
+        let (runtime, measured) = (Handle::current(), disk.disk.clone());
         threads.spawn("start", move || {
             let mut driver = Weak::new();
             let drive = |engine| {
@@ -291,6 +297,11 @@ impl Node {
                 combining
             };
             let start = || {
+                if setup.has_reserve {
+                    let (storage, free) =
+                        (Arc::clone(&options.storage), move || Some(measured.free()));
+                    options.storage = Arc::new(ReservedStorage::new(storage, RESERVE, free)?);
+                }
                 if let Some(encryption) = encryption {
                     options.storage = unlock(Arc::clone(&options.storage), encryption)?;
                 }
@@ -355,6 +366,11 @@ impl Node {
     /// Whether `member` has reported to this node what it had acknowledged before its restart.
     pub(crate) fn has_reported(&self, member: MemberId) -> bool {
         self.directory.has_reported(member)
+    }
+
+    /// Its part in the cluster, which every simulated node has.
+    pub(crate) fn membership(&self) -> &Membership {
+        self.broker.membership().unwrap_or_else(|| unreachable!("started as a member"))
     }
 
     /// The data key of new files; `None` if they are plain.

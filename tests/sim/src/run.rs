@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::bridge::Feeder;
 use crate::cluster::{Cluster, add_members, watch_leaders};
+use crate::degraded::LastingFault;
 use crate::encryption::{self, Backlog, Encryption};
 use crate::faults::inject_faults;
 use crate::groups::{self, Groups};
@@ -51,6 +52,8 @@ pub enum Faults {
     All,
     /// Disks that lose the last synced entries.
     LostTails,
+    /// One of these at a time, which lasts until the cluster has shown that it copes.
+    Lasting(&'static [LastingFault]),
 }
 
 /// A summary of a run. Two runs have the same one only if the same things happened.
@@ -79,7 +82,7 @@ pub fn run(seed: u64, plan: Plan, prepare: &dyn Fn(&SimStorage)) -> Result<Trace
 fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
     // By the seed itself, so that the shortest run of seeds has them.
     let (serves_aws, streams) = (seed % 5 == 3 && !plan.is_encrypted, seed % 2 == 1);
-    Setup {
+    let setup = Setup {
         nodes: plan.nodes,
         // Topics and streams need the newest format, so fewer of their runs begin without it.
         begins_old: rng.chance(if serves_aws || streams { 10 } else { 40 }),
@@ -87,11 +90,23 @@ fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
         clocks_jump: rng.chance(30),
         power_fails: plan.faults != Faults::LostTails,
         disks_fail: plan.faults == Faults::All && rng.chance(40),
+        has_reserve: false,
         pages: rng.chance(if streams || plan.is_encrypted { 70 } else { 40 }),
         forgets: rng.chance(if streams { 60 } else { 40 }),
         bridges: rng.chance(25),
         streams,
         serves_aws,
+    };
+    let Faults::Lasting(kinds) = plan.faults else { return setup };
+    // The guarantee is for one fault at a time.
+    Setup {
+        begins_old: false,
+        clocks_apart: Duration::ZERO,
+        clocks_jump: false,
+        power_fails: false,
+        has_reserve: kinds.contains(&LastingFault::FullDisk),
+        pages: true,
+        ..setup
     }
 }
 

@@ -6,12 +6,18 @@ use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use isthmus_cluster::planted::refuse_proposals;
-use isthmus_sim::{EncryptionTally, Faults, MeshTally, Plan, StreamTally, Tally, run, run_mesh};
+use isthmus_sim::{
+    EncryptionTally, Faults, LastingFault, MeshTally, Plan, StreamTally, Tally, run, run_mesh,
+};
 use isthmus_storage::SimStorage;
 use isthmus_storage::fs::SyncSite;
+use isthmus_test_simulation::virtual_time;
 use isthmus_test_support::alone::{has_passed, run_alone};
 use isthmus_test_support::planted::must_be_noticed;
 use isthmus_test_support::seeds::seeds;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
 
 /// A plan for three nodes with four faults.
 const fn plan(faults: Faults) -> Plan {
@@ -21,6 +27,11 @@ const fn plan(faults: Faults) -> Plan {
 /// The same with encryption at rest.
 const fn encrypted(faults: Faults) -> Plan {
     Plan { is_encrypted: true, ..plan(faults) }
+}
+
+/// A plan with two lasting faults of these kinds.
+const fn lasting(kinds: &'static [LastingFault]) -> Plan {
+    Plan { events: 2, ..plan(Faults::Lasting(kinds)) }
 }
 
 fn untouched(_: &SimStorage) {}
@@ -54,8 +65,12 @@ fn sum_of_seeds<T: Default + Debug>(
     run: impl Fn(u64) -> Result<T, String>,
 ) -> Option<T> {
     // Shows the logs of the nodes if RUST_LOG is set.
-    if std::env::var_os("RUST_LOG").is_some() {
-        tracing_subscriber::fmt::try_init().unwrap_or_default();
+    if let Ok(targets) = std::env::var("RUST_LOG") {
+        let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
+            |out| write!(out, "{:.3?}", virtual_time());
+        let logs = tracing_subscriber::fmt::layer().with_timer(timer);
+        let targets: Targets = targets.parse().unwrap();
+        tracing_subscriber::registry().with(logs).with(targets).try_init().unwrap_or_default();
     }
     let mut sum = T::default();
     let mut broken = Vec::new();
@@ -118,6 +133,31 @@ fn survives_all_faults() {
 #[test]
 fn survives_lost_log_tails() {
     run_seeds(6, plan(Faults::LostTails));
+}
+
+#[test]
+fn serves_with_each_lasting_fault() {
+    let run = |seed| {
+        let kind = &LastingFault::ALL[seed as usize % LastingFault::ALL.len()];
+        // Another seed, because its remainders choose the clients.
+        let plan = Plan { events: 1, ..lasting(std::slice::from_ref(kind)) };
+        Ok(run(seed + seed / 10, plan, &untouched)?.tally)
+    };
+    let Some(sum) = sum_of_seeds(10, Tally::and, run) else { return };
+    assert!(sum.confirmed > 0 && sum.page_files > 0, "too little was done");
+}
+
+#[test]
+fn serves_with_mixed_lasting_faults() {
+    let Some(sum) = tally_of_seeds(2, Plan { events: 3, ..lasting(LastingFault::ALL) }) else {
+        return;
+    };
+    assert!(sum.confirmed > 0 && sum.page_files > 0, "too little was done");
+}
+
+#[test]
+fn a_seed_with_lasting_faults_replays() {
+    must_replay(1, lasting(LastingFault::ALL));
 }
 
 #[test]
@@ -284,5 +324,47 @@ fn restored_leaders_are_noticed() {
     in_own_process("restored_leaders_are_noticed", LEDGER_PANICS, || {
         isthmus_cluster::planted::restore_leaders(true);
         must_notice("leaders restored when they come back", 0, plan(Faults::Crashes), &untouched);
+    });
+}
+
+#[test]
+fn trusted_clocks_are_noticed() {
+    in_own_process("trusted_clocks_are_noticed", &[], || {
+        isthmus_broker::planted::trust_own_clock(true);
+        must_notice(
+            "a leader that trusts its own clock",
+            0,
+            lasting(&[LastingFault::ClockStep]),
+            &untouched,
+        );
+    });
+}
+
+#[test]
+fn unfit_leaders_are_noticed() {
+    in_own_process("unfit_leaders_are_noticed", &[], || {
+        isthmus_broker::planted::keep_unfit_leaders(true);
+        must_notice(
+            "a leader that never steps down",
+            0,
+            lasting(&[LastingFault::HangingDisk]),
+            &untouched,
+        );
+    });
+}
+
+#[test]
+fn missing_repairs_are_noticed() {
+    in_own_process("missing_repairs_are_noticed", &[], || {
+        isthmus_broker::planted::skip_repair(true);
+        must_notice("damage that is not repaired", 0, lasting(&[LastingFault::BitRot]), &untouched);
+    });
+}
+
+#[test]
+fn unguarded_membership_changes_are_noticed() {
+    in_own_process("unguarded_membership_changes_are_noticed", &[], || {
+        isthmus_cluster::planted::skip_membership_guards(true);
+        must_notice("unsafe membership changes", 0, lasting(&[LastingFault::Operator]), &untouched);
     });
 }

@@ -76,6 +76,7 @@ fn setup(nodes: usize, rng: &mut Rng) -> Setup {
         clocks_jump: rng.chance(30),
         power_fails: true,
         disks_fail: false,
+        has_reserve: false,
         pages: rng.chance(40),
         forgets: rng.chance(40),
         bridges: false,
