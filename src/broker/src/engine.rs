@@ -339,10 +339,14 @@ impl Engine {
         matches!(&self.role, Role::Leading(leading) if leading.is_frozen())
     }
 
-    /// Holds publishers while messages come in faster than they are paged.
+    /// Holds publishers while messages come in faster than they are paged, or more are in flight than
+    /// a nearly full follower could store.
     fn hold_publishers(&mut self) {
         let unpaged_bytes = self.state_machine.ledger.unpaged_bytes();
-        let is_held = is_beyond(unpaged_bytes, self.unpaged_bytes_held, self.is_held);
+        let mut is_held = is_beyond(unpaged_bytes, self.unpaged_bytes_held, self.is_held);
+        if let (Some(window), Role::Leading(leading)) = (self.pressure.window(), &self.role) {
+            is_held |= is_beyond(leading.uncommitted_bytes(), window, self.is_held);
+        }
         if std::mem::replace(&mut self.is_held, is_held) != is_held {
             self.pressure.set_paging(is_held);
         }

@@ -576,7 +576,7 @@ impl Applier {
         incoming: Incoming,
         origin: Origin,
     ) -> io::Result<Install> {
-        self.space.admit_snapshot()?;
+        self.space.admit_snapshot().await?;
         // Kept until it is installed, or is not going to be.
         let permit = self.rounds.permit().await;
         let driver = self.driver.upgrade().ok_or_else(stopped)?;

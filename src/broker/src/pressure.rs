@@ -1,7 +1,7 @@
 //! The node's resource alarms and backpressure, shared with all connections.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use isthmus_contract::Shortage;
 use tokio::sync::Notify;
@@ -19,6 +19,8 @@ const PEER_DISKS: u8 = 16;
 #[derive(Debug)]
 pub(crate) struct Pressure {
     shortage: AtomicU8,
+    /// The limit of uncommitted bytes; 0 for none.
+    window: AtomicU64,
     registry: Arc<Registry>,
     /// Wakes the checkpointer, for which publishers are waiting.
     pub(crate) paging_is_behind: Notify,
@@ -27,7 +29,12 @@ pub(crate) struct Pressure {
 impl Pressure {
     /// None yet, for the connections in `registry`.
     pub(crate) fn new(registry: Arc<Registry>) -> Pressure {
-        Pressure { shortage: AtomicU8::new(0), registry, paging_is_behind: Notify::new() }
+        Pressure {
+            shortage: AtomicU8::new(0),
+            window: AtomicU64::new(0),
+            registry,
+            paging_is_behind: Notify::new(),
+        }
     }
 
     /// What the node is short of.
@@ -40,6 +47,15 @@ impl Pressure {
     /// Whether this node's own disk is short of space.
     pub(crate) fn has_disk_alarm(&self) -> bool {
         self.shortage.load(Ordering::Acquire) & (DISK | DISK_FULL) != 0
+    }
+
+    /// How many bytes may be uncommitted before publishers are held.
+    pub(crate) fn window(&self) -> Option<u64> {
+        Some(self.window.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    pub(crate) fn set_window(&self, bytes: Option<u64>) {
+        self.window.store(bytes.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Sets whether this node's disk is full, and whether other nodes' disks block publishers.

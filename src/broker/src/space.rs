@@ -24,6 +24,9 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between snapshots for a full node. Each costs the leader I/O, and most will not fit.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
 
+/// Below this much space, fast publishers could fill a disk within a few health reports.
+const NEARLY_FULL_BYTES: u64 = 4 << 30;
+
 /// The disk space of a node and its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskStatus {
@@ -114,7 +117,7 @@ impl Space {
         let cluster = member.map(Member::cluster_space).unwrap_or_default();
         let is_needed = member.is_some_and(Member::is_needed_when_full);
         let mut status = DiskStatus { blocking: cluster.blocking, ..DiskStatus::default() };
-        let mut refused_index = None;
+        let (mut refused_index, mut window_bytes) = (None, None);
         if let Some((reserve, available)) = self.reserve.as_ref().zip(available) {
             let options = reserve.options();
             let allowance = Allowance {
@@ -123,8 +126,12 @@ impl Space {
             };
             refused_index = member.and_then(|member| member.allow_entries(allowance));
             status.is_full = available <= floor(options, false) || refused_index.is_some();
+            // What is in flight must be stored before any purge. Entries get half of the reserve.
+            let is_nearly_full = allowance.soft_bytes < NEARLY_FULL_BYTES;
+            window_bytes = Some(options.bytes / 8).filter(|bytes| is_nearly_full && *bytes > 0);
             status.reserve_bytes = reserve.held_bytes();
         }
+        self.pressure.set_window(cluster.window_bytes);
         // Publishers are blocked before full voters hear that they are needed.
         self.pressure.set_disks(status.is_full, !status.blocking.is_empty());
         if let Some(member) = member {
@@ -132,6 +139,7 @@ impl Space {
             member.health().update(|own| {
                 own.is_disk_full = status.is_full;
                 own.refused_index = refused_index;
+                own.window_bytes = window_bytes;
                 own.needs_full_voters = cluster.needs_full_voters;
             });
         }
@@ -143,15 +151,21 @@ impl Space {
         state.status = status;
     }
 
-    /// Fails if this node is full and has just tried to store a snapshot.
-    pub(crate) fn admit_snapshot(&self) -> io::Result<()> {
-        let mut state = self.state.lock();
-        let is_recent = state.last_snapshot.is_some_and(|at| at.elapsed() < SNAPSHOT_PAUSE);
-        if state.status.is_full && is_recent {
-            return Err(no_space("the disk is full"));
-        }
-        state.last_snapshot = Some(Instant::now());
-        Ok(())
+    /// Pauses and fails if this node is full and has just tried to store a snapshot. The leader then
+    /// offers a newer one.
+    pub(crate) async fn admit_snapshot(&self) -> io::Result<()> {
+        let until = {
+            let mut state = self.state.lock();
+            match state.last_snapshot.map(|at| at + SNAPSHOT_PAUSE) {
+                Some(until) if state.status.is_full && Instant::now() < until => until,
+                _ => {
+                    state.last_snapshot = Some(Instant::now());
+                    return Ok(());
+                }
+            }
+        };
+        tokio::time::sleep_until(until).await;
+        Err(no_space("the disk is full"))
     }
 
     /// Opens the reserve to a snapshot that is to replace `own`.

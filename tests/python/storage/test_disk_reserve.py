@@ -4,6 +4,7 @@ import json
 import re
 import urllib.error
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -23,6 +24,7 @@ Disks = Callable[[int], SmallDisk]
 SETTINGS = DEFAULT_SEGMENTS | {"storage.body_cache_bytes": "16 MiB"}
 GUEST = "Basic Z3Vlc3Q6Z3Vlc3Q="
 WITHIN_S = 60
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
 def body(number: int) -> bytes:
@@ -42,7 +44,7 @@ def publish(broker: Broker, queue: str, count: int, blocked_s: float = WITHIN_S)
     channel.queue_declare(queue, durable=True)
     for number in range(count):
         try:
-            channel.basic_publish("", queue, body(number), pika.BasicProperties(delivery_mode=2))
+            channel.basic_publish("", queue, body(number), PERSISTENT)
         except pika.exceptions.ConnectionBlockedTimeout:
             return number
     channel.connection.close()
@@ -134,6 +136,25 @@ def test_publishers_are_blocked_before_a_majority_is_full(
         consume(leader, "backlog", confirmed)
         assert publish(leader, "later", 1) == 1
         cluster.wait_whole(WITHIN_S, voters=3)
+        assert len(cluster.running) == 3
+
+
+def flood(broker: Broker) -> None:
+    """Publishes without waiting for confirms, until it is blocked."""
+    address = pika.ConnectionParameters(*broker.amqp, heartbeat=0, blocked_connection_timeout=3)
+    channel = pika.BlockingConnection(address).channel()
+    channel.queue_declare("backlog", durable=True)
+    with pytest.raises(pika.exceptions.ConnectionBlockedTimeout):
+        for _ in range(4000):
+            channel.basic_publish("", "backlog", bytes(MIB // 16), PERSISTENT)
+
+
+def test_fast_publishers_leave_space_for_the_purge(tmp_path: Path, small_disk: Disks) -> None:
+    with cluster_on(tmp_path, [small_disk(size) for size in (2048, 64, 64)]) as cluster:
+        with ThreadPoolExecutor(4) as publishers:
+            list(publishers.map(flood, [cluster.leader()] * 4))
+        purge(cluster.leader(), "backlog")
+        assert publish(cluster.leader(), "later", 1) == 1
         assert len(cluster.running) == 3
 
 

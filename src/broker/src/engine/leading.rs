@@ -95,8 +95,8 @@ pub(crate) enum LogAccess {
 }
 
 /// Entries in flight, by their index in the log of a single node, or by their number within the term in
-/// a cluster.
-type InFlight = VecDeque<(u64, Arc<LogEntry>)>;
+/// a cluster; with their sizes in bytes.
+type InFlight = VecDeque<(u64, Arc<LogEntry>, u64)>;
 
 /// The engine's state while this node is the leader.
 pub(crate) struct Leading {
@@ -233,7 +233,13 @@ impl Leading {
 
     /// Takes out the oldest entry in flight, if it is number `at`.
     pub(super) fn take_proposed(&mut self, at: u64) -> Option<Arc<LogEntry>> {
-        self.in_flight.pop_front_if(|(next, _)| *next == at).map(|(_, entry)| entry)
+        self.in_flight.pop_front_if(|(next, ..)| *next == at).map(|(_, entry, _)| entry)
+    }
+
+    /// About how many bytes of facts are not committed yet.
+    pub(super) fn uncommitted_bytes(&self) -> u64 {
+        let proposed: u64 = self.in_flight.iter().map(|(.., bytes)| bytes).sum();
+        proposed + self.dispatcher.gathered_bytes()
     }
 
     /// Whether an entry at `position` was proposed by this node in its current term.
@@ -300,7 +306,7 @@ impl Leading {
                 (self.number, None)
             }
         };
-        self.in_flight.push_back((at, entry));
+        self.in_flight.push_back((at, entry, bytes));
         commits.proposed(bytes);
         index
     }

@@ -16,6 +16,8 @@ pub struct ClusterSpace {
     pub needs_full_voters: bool,
     /// The last committed entry that a member has no space for.
     pub refused_index: Option<u64>,
+    /// The lowest limit of bytes in flight that a voter has asked for.
+    pub window_bytes: Option<u64>,
 }
 
 impl Member {
@@ -35,10 +37,12 @@ impl Member {
         // First: a full disk implies an alarm, so this is never set without blocking publishers.
         let needs_full_voters = !needed(|it| it.is_disk_full).is_empty();
         let refused = status.peers.iter().filter_map(|it| condition(it.peer.id).refused_index);
+        let voters = status.peers.iter().filter(|it| it.is_voter);
         ClusterSpace {
             blocking: needed(|it| it.has_disk_alarm),
             needs_full_voters,
             refused_index: refused.filter(|index| *index <= status.committed).max(),
+            window_bytes: voters.filter_map(|it| condition(it.peer.id).window_bytes).min(),
         }
     }
 

@@ -41,6 +41,8 @@ pub struct Condition {
     pub is_disk_full: bool,
     /// The entry that it has no space for.
     pub refused_index: Option<u64>,
+    /// Its disk is nearly full, so the leader should keep at most this many bytes in flight.
+    pub window_bytes: Option<u64>,
     /// It leads, blocks publishers, and has no majority without voters whose disks are full.
     pub needs_full_voters: bool,
 
