@@ -43,6 +43,10 @@ impl Changes {
         (self.election_timeout * 4).clamp(Duration::from_secs(2), Duration::from_secs(8))
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.try_lock().is_ok()
+    }
+
     async fn lock(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let limit = CHANGE_TIMEOUT + self.response_timeout();
         timeout(limit, self.running.lock()).await.map_err(|_| ChangeError::Busy)
@@ -64,6 +68,13 @@ impl Member {
             (*newest.log_id(), newest.membership().clone())
         });
         read.await.map_err(|_| ChangeError::Ended)
+    }
+
+    async fn members_to_change(&self) -> Result<(Option<RaftLogId>, Membership), ChangeError> {
+        let (entry, members) = self.newest_members().await?;
+        // openraft does not expect a change from a leader that has just removed itself.
+        let votes = members.voter_ids().any(|id| id == self.id.0);
+        votes.then_some((entry, members)).ok_or(ChangeError::NotLeader)
     }
 
     /// Commits the change that `plan` derives from the membership. It must not affect the voters.
@@ -88,7 +99,7 @@ impl Member {
         let deadline = Instant::now() + self.changes.response_timeout();
         let probe = self.commit_plan(|members| plan(members).map(|_| no_change()));
         let probe = timeout_at(deadline, probe).await.map_err(|_| ChangeError::NoMajority)??;
-        let (_, members) = self.newest_members().await?;
+        let (_, members) = self.members_to_change().await?;
         let (change, voters) = plan(&members)?;
         self.await_majority(&voters, id_to_log(&probe).index, deadline).await?;
         self.commit_after(Some(probe), change).await.map(drop)
@@ -100,7 +111,7 @@ impl Member {
     ) -> Result<RaftLogId, ChangeError> {
         let until = Instant::now() + CHANGE_TIMEOUT;
         loop {
-            let (entry, members) = self.newest_members().await?;
+            let (entry, members) = self.members_to_change().await?;
             match self.commit_after(entry, plan(&members)?).await {
                 Err(ChangeError::Busy) if Instant::now() < until => sleep(CHANGE_AGAIN).await,
                 result => return result,

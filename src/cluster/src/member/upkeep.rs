@@ -30,7 +30,7 @@ impl Member {
         let (_, members) = self.newest_members().await?;
         self.store_fence(&members).await?;
         // An interrupted change needs the majorities of both the old and the new voters.
-        if members.get_joint_config().len() > 1 {
+        if members.get_joint_config().len() > 1 && self.changes.is_idle() {
             return self.change(|_| Ok(no_change())).await;
         }
         for (id, node) in members.nodes() {
