@@ -83,7 +83,7 @@ def test_an_outlier_cannot_move_log_time(tmp_path: Path) -> None:
     with ShimmedCluster(tmp_path) as cluster:
         wrong = cluster.leader()
         stale = cluster.standby()
-        third = next(node for node in cluster.running() if node not in (wrong, stale))
+        third = next(node for node in cluster.running if node not in (wrong, stale))
         # With the longer log, only the outlier can win the election after the restart.
         stale.kill()
         publish(wrong, "orders", b"kept")
@@ -151,6 +151,7 @@ def test_a_single_broker_returns_to_the_right_time(tmp_path: Path) -> None:
         assert "is corrected" in clock(broker, "correct")
         after_s = int(time.time()) + 1
         wait_for_findings(broker)
+        assert "log_time" in str(ask(broker, "GET", "activity").json)
         eventually(lambda: time.time() > after_s + 0.1 and not peek(broker, "brief"), WITHIN_S)
         publish(broker, "events", b"new")
         for stop in broker.kill, broker.stop:
