@@ -256,18 +256,8 @@ pub(crate) fn verify_copy(
     })
 }
 
-/// The error without its advice, which is for a node that does not start.
-fn describe(error: StorageError) -> String {
-    match error {
-        StorageError::Corrupt { file, offset, reason } => {
-            format!("{file} at offset {offset}: {reason}")
-        }
-        other => other.to_string(),
-    }
-}
-
 fn unverified(error: StorageError) -> BackupError {
-    BackupError::Unverified(describe(error))
+    error.damage().map_or(BackupError::Storage(error), BackupError::Unverified)
 }
 
 /// Copies a page file and verifies the copy. The original is verified only to explain a failure.
@@ -275,7 +265,7 @@ fn copy(file: &PageFile, target: &SharedStorage) -> Result<(), BackupError> {
     let read_back = || PageFile::open(&**target, file.number())?.verify().map(drop);
     let copied = file.copy_to(target, Pace::default()).map_err(BackupError::Storage);
     copied.and_then(|()| read_back().map_err(unverified)).map_err(|error| {
-        file.verify().err().map_or(error, |damage| BackupError::Damaged(describe(damage)))
+        file.verify().err().and_then(|cause| cause.damage()).map_or(error, BackupError::Damaged)
     })
 }
 

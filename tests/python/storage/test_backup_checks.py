@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from at_rest import SMALL, store_markers
+from at_rest import SMALL, is_paged, store_markers
 from broker import Broker, DidNotStart
 from cluster import Cluster
 from encrypted import peek, publish, run
 from faults import flip_bit
+from helpers import eventually
 from key_service import url_of
 
 
@@ -51,3 +52,15 @@ def test_a_stale_node_needs_an_override(tmp_path: Path) -> None:
         assert not list(tmp_path.glob("stale*"))
         assert run("backup", url_of(standby), "--allow-stale", tmp_path / "stale")[0] == 0
     assert run("storage", "verify", tmp_path / "stale")[0] == 0
+
+
+@pytest.mark.heavy
+def test_a_member_repairs_the_damage_that_a_backup_finds(tmp_path: Path) -> None:
+    with Cluster(tmp_path, SMALL | {"storage.scrub_bytes_per_second": 0}) as cluster:
+        standby = cluster.standby()
+        publish(cluster.leader(), "orders", *[bytes(200_000)] * 20)
+        eventually(lambda: is_paged(standby), 60)
+        flip_bit(min(standby.data_dir.glob("pages-*.pag")))
+        backup = ("backup", url_of(standby), tmp_path / "backup")
+        assert "data is damaged" in run(*backup)[1]
+        eventually(lambda: run(*backup)[0] == 0, 90)

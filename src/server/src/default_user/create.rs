@@ -68,6 +68,14 @@ pub(crate) async fn create(
         manage(&operator, ManageOp::DeclareVhost { name: vhost.as_str().into() }).await?;
     }
     let Some((name, password)) = login(config) else { return Ok(()) };
+    // A salvage may have lost the default virtual host together with the users.
+    let default: Arc<str> = Arc::from(&*config.amqp.default_vhost);
+    let vhost = Arc::clone(&default);
+    let exists =
+        broker.inspect(move |leader| leader.ledger().topology().queue_count(&vhost).is_ok());
+    if exists.await == Some(false) {
+        manage(&operator, ManageOp::DeclareVhost { name: default }).await?;
+    }
     let user = User {
         password_hash: users.hashing.hash(password.as_bytes())?,
         tags: vec!["administrator".to_owned()],
