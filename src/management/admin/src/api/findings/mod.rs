@@ -66,7 +66,7 @@ struct State {
 }
 
 /// The result of an evaluation.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Report {
     /// The most severe first, each with its onset in milliseconds since 1970.
     findings: Vec<(Finding, u64)>,
@@ -148,7 +148,13 @@ impl Api {
     }
 
     async fn evaluate(&self, state: &mut State) -> Result<(), ApiError> {
-        let (report, result) = match self.check(state).await {
+        // Some checks wait for a commit or for the disk.
+        let checked = tokio::select! {
+            biased;
+            checked = self.check(state) => Some(checked),
+            () = self.stalled() => None,
+        };
+        let (report, result) = match checked.unwrap_or_else(|| self.check_progress(state)) {
             Ok(report) => (report, Ok(())),
             Err(error) => {
                 // All counters but those of SNS restart with the next term.
@@ -159,6 +165,26 @@ impl Api {
         *self.findings.latest.lock() = Arc::new(report);
         state.evaluated_at = Some(Instant::now());
         result
+    }
+
+    /// Completes if the log or the disk makes no progress.
+    async fn stalled(&self) {
+        loop {
+            tokio::time::sleep(SHARED).await;
+            let progress = self.broker().map(isthmus_broker::Broker::progress).unwrap_or_default();
+            if progress.is_stalled || progress.has_hanging_disk {
+                return;
+            }
+        }
+    }
+
+    /// The latest report, with current findings about the stall.
+    fn check_progress(&self, state: &mut State) -> Result<Report, ApiError> {
+        let latest = Report::clone(&self.findings.latest());
+        let mut found = Vec::from_iter(latest.findings.into_iter().map(|(finding, _)| finding));
+        found.retain(|finding| !cluster::progress_findings::KINDS.contains(&finding.kind));
+        found.extend(cluster::progress_findings::check(self.broker()?));
+        Ok(Report { findings: state.onsets.confirm(found, Instant::now()), ..latest })
     }
 
     async fn check(&self, state: &mut State) -> Result<Report, ApiError> {

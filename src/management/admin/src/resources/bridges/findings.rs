@@ -166,7 +166,7 @@ pub(crate) fn queue_roles(bridges: &[BridgeStatus]) -> Roles {
 }
 
 /// All bridges together, for `/metrics`, which shows no names.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Totals {
     pub(crate) by_state: BTreeMap<&'static str, u64>,
     pub(crate) backlog: u64,

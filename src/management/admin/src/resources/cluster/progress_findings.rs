@@ -6,6 +6,8 @@ use isthmus_broker::cluster::peer::Progress;
 use super::nodes::name_of;
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Severity};
 
+pub(crate) const KINDS: [Kind; 3] = [Kind::CommitsStalled, Kind::NodeNetwork, Kind::DiskSlow];
+
 pub(crate) fn check(broker: &Broker) -> Vec<Finding> {
     let own = broker.progress();
     let mut found = Vec::from_iter(own.is_stalled.then(stalled));

@@ -170,7 +170,7 @@ fn unknown(settings: &Settings, key: &SettingKey, policy: &Table) -> Option<Find
 }
 
 /// All links together, for `/metrics`, which shows no names.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) by_state: BTreeMap<LinkState, u64>,
     pub(crate) rate: f64,

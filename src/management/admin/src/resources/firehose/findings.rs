@@ -111,7 +111,7 @@ fn error_records(of: &DeliveryReading, count: u64) -> Option<Finding> {
 }
 
 /// All delivery streams together, for `/metrics`, which shows no names.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) running: u64,
     pub(crate) failing: u64,
