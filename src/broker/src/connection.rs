@@ -326,6 +326,7 @@ impl Connection {
         moved |= self.session.poll_shared(cx);
         // Last, so that earlier answers still reach the client.
         if Pin::new(&mut self.closing).poll(cx).is_ready() {
+            self.closed_by_broker(CloseReason::Shutdown);
             self.session.handle_event(now, Event::Closed(CloseReason::Shutdown));
             self.leave_with_last_words(cx);
             moved = true;

@@ -119,7 +119,7 @@ impl Behaviour {
                 "Federation and mesh links dead-letter the copies for a full queue that stalls other subscribers"
             }
             Behaviour::MqttOfflineQos0 => {
-                "Offline MQTT sessions collect no QoS 0 or non-persistent messages, unless mqtt.queue_qos0_messages is true"
+                "Offline MQTT sessions collect no QoS 0 messages, unless mqtt.queue_qos0_messages is true"
             }
             Behaviour::PolicyPermissions => {
                 "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"

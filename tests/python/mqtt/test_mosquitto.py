@@ -183,7 +183,7 @@ def home(tmp_path):
         [port] = ports.take(1)
         configuration = tmp_path / "mosquitto.conf"
         configuration.write_text("\n".join(
-            [f"listener {port} 127.0.0.1", "allow_anonymous true", *lines, ""]))
+            [f"listener {port} 127.0.0.1", "allow_anonymous true", "user root", *lines, ""]))
         with (tmp_path / "mosquitto.log").open("wb") as log:
             running.append(subprocess.Popen([MOSQUITTO, "-c", configuration], stdout=log, stderr=log))
         return ["-h", "127.0.0.1", "-p", str(port)]

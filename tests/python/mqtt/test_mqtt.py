@@ -53,7 +53,7 @@ def test_who_logs_in_is_let_in_and_others_are_told_why_not(port, version):
         Client(port, version, password="wrong").connect()
     with pytest.raises(Refused, match="Not authorized"):
         Client(port, version, user=None).connect()
-    with pytest.raises(Refused, match="Not authorized"):
+    with pytest.raises(Refused, match=wrong):
         Client(port, version, user="nowhere:guest").connect()
 
 
@@ -391,7 +391,7 @@ def test_a_certificate_logs_in(secured, certificates, name, version):
         eventually(lambda: [each["vhost"] for each in api(broker, "GET", "connections")[1]]
                    == [name])
     with pytest.raises(Refused, match="Not authorized"):
-        Client(port, version, user="other", password=None, context=known).connect()
+        Client(port, version, user="nowhere:", password=None, context=known).connect()
     # TLS 1.3 tells a client that it lacks a certificate only after its handshake.
     with pytest.raises((OSError, Refused)):
         Client(port, version, context=tls_context(certificates)).connect()

@@ -9,7 +9,7 @@ import boto3
 import pika
 
 from broker import Broker
-from helpers import channel_closes
+from helpers import channel_closes, get_all
 from rawmqtt import CONNECT, Mqtt, packet, text
 from test_mqtt import api, permit
 
@@ -62,6 +62,20 @@ def test_events_need_a_permission(own_isthmus: Broker) -> None:
         body = {"exchange": exchange, "write": "", "read": ".*"}
         api(own_isthmus, "PUT", "topic-permissions/%2F/app", body)
         assert subscribe() == granted
+
+
+def test_a_policy_does_not_divert_events(own_isthmus: Broker) -> None:
+    port = own_isthmus.ports["mqtt"]
+    api(own_isthmus, "PUT", "queues/%2F/rest", {"durable": True})
+    api(own_isthmus, "POST", "bindings/%2F/e/amq.fanout/q/rest", {})
+    with Mqtt(port) as watcher:
+        watcher.subscribe("$presence/reset")
+        policy = {"pattern": ".*", "definition": {"alternate-exchange": "amq.fanout"}}
+        api(own_isthmus, "PUT", "policies/%2F/all", policy | {"apply-to": "exchanges"})
+        with Mqtt(port) as client:
+            client.publish("unrouted", b"ordinary")
+        with pika.BlockingConnection(pika.ConnectionParameters(*own_isthmus.amqp)) as amqp:
+            assert get_all(amqp.channel(), "rest") == [b"ordinary"]
 
 
 def test_clients_cannot_forge_events(own_isthmus: Broker) -> None:

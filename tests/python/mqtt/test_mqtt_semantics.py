@@ -12,12 +12,21 @@ from test_mqtt import api, permit
 from test_mqtt_reference import pytestmark as needs_mosquitto
 
 
+class Reference(Mosquitto):
+    def command(self) -> list[str]:
+        command: list[str] = super().command()
+        # The tests' namespace has no other user to switch to.
+        with (self.directory / "mosquitto.conf").open("a") as config:
+            config.write("user root\n")
+        return command
+
+
 @pytest.fixture(params=["isthmus", pytest.param("mosquitto", marks=needs_mosquitto)])
 def port(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[int]:
     if request.param == "isthmus":
         yield request.getfixturevalue("isthmus").ports["mqtt"]
     else:
-        peer = Mosquitto(tmp_path).start()
+        peer = Reference(tmp_path).start()
         yield peer.ports["mqtt"]
         peer.stop()
 

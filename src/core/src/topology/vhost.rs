@@ -121,7 +121,9 @@ impl VirtualHost {
     }
 
     pub(super) fn set_policy_alternate(&mut self, exchange: &str, alternate: Option<&Arc<str>>) {
-        if let Some(exchange) = self.exchanges.get_mut(exchange)
+        // A catch-all policy would pass presence events to users without the permission.
+        if exchange != isthmus_model::presence::EXCHANGE
+            && let Some(exchange) = self.exchanges.get_mut(exchange)
             && !exchange.is_default()
         {
             exchange.policy_alternate = alternate.cloned();

@@ -1,4 +1,4 @@
-//! A full MQTT queue drops its QoS 0 messages before any whose publisher was acknowledged.
+//! A full MQTT queue drops QoS 0 and other transient messages before persistent ones.
 
 use isthmus_model::internal::Internal;
 use isthmus_model::{DeathReason, QueueId, Record, RecordFlags};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use isthmus_model::federation::Relay;
 use isthmus_model::{
-    Annotations, Batch, DeathReason, DiscardReason, Overflow, PublishException, PublishRefusal,
-    QueueId, Record, RecordFlags, Sequence, SessionId,
+    Annotations, Batch, DeathReason, DiscardReason, EncodingId, Overflow, PublishException,
+    PublishRefusal, QueueId, Record, RecordFlags, Sequence, SessionId,
 };
 
 use super::Ingress;
@@ -463,7 +463,9 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
+        // Publishers of other protocols are confirmed, even for transient messages.
         if self.turn.drops_offline_qos0
+            && batch.encoding == EncodingId::MQTT
             && self.clients.is_offline_mqtt(queue)
             && !batch.records[record as usize].flags.has(RecordFlags::DURABLE)
         {
