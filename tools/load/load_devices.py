@@ -6,7 +6,7 @@ The failover runs with a tenth of the devices and with all (15,000). Each has it
 and a persistent session, and one unacknowledged QoS 1 message when the leader is killed. CPU time is
 that of both survivors, until every device has reconnected to the new leader and has its message.
 
-The comparison uses a tenth of the devices. Memory is the growth of the anonymous resident set for
+The comparison uses up to 1,500 devices. Memory is the growth of the anonymous resident set for
 connected devices with a persistent subscription. CPU time covers a full handshake and a clean CONNECT.
 """
 
@@ -23,7 +23,7 @@ from pathlib import Path
 
 from broker import Broker
 from cluster import Cluster
-from fleet import add_users
+from fleet import add_users, api
 from fleet_pki import TLS12, TLS13, Pki
 from peers import Mosquitto
 from rawmqtt import CONNACK, CONNECT, Mqtt, packet, text
@@ -31,6 +31,7 @@ from speed_targets import report_missed
 from with_rabbitmq import free_ports
 
 CONCURRENT = 32
+COMPARED_MAX = 1500
 GROWTH_MAX = 1.3
 SHARE_MAX = 0.5
 # The broker's reserve of file descriptors, and its own files.
@@ -49,9 +50,22 @@ def anonymous_kib(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().split("RssAnon:")[1].split()[0])
 
 
+def add_template(broker: Broker) -> None:
+    add_users(broker, "devices")
+    own = r"^devices\.{username}\."
+    permission = {"exchange": "amq.topic", "read": own, "write": own}
+    api(broker, "topic-permissions/%2F/devices", permission, "PUT")
+
+
 class Fleet:
     def __init__(self, pki: Pki, count: int) -> None:
         self.pki = pki
+        self.settings = pki.settings() | {
+            "tls.crls": None,
+            "auth.certificate_templates": f'{{ devices = "{pki.ca.pem}" }}',
+            # So that the clean connections leave the persistent sessions alone.
+            "auth.any_device_client_id": "true",
+        }
         self.names = [f"device-{number}" for number in range(count)]
         self.identities = {name: pki.issue(name) for name in self.names}
 
@@ -99,9 +113,9 @@ def failover(fleet: Fleet) -> float:
     """Returns the CPU time per device in microseconds."""
     count = len(fleet.names)
     directory = Path(tempfile.mkdtemp(dir=fleet.pki.directory))
-    with Cluster(directory, fleet.pki.settings()) as cluster:
+    with Cluster(directory, fleet.settings) as cluster:
         old = cluster.leader()
-        add_users(old, *fleet.names)
+        add_template(old)
         with fleet.connected(old.ports["mqtts"], "subscribe"):
             fleet.send_commands(old.ports["mqtt"])
             survivors = [node.pid for node in cluster.running if node is not old]
@@ -150,9 +164,8 @@ def costs(fleet: Fleet, pid: int, port: int, version: ssl.TLSVersion) -> dict[st
 
 def compare(fleet: Fleet, version: ssl.TLSVersion) -> Iterator[str]:
     """Yields the missed targets."""
-    settings = fleet.pki.settings() | {"tls.crls": None}
-    with Broker(fleet.pki.directory / version.name, settings) as broker:
-        add_users(broker, *fleet.names)
+    with Broker(fleet.pki.directory / version.name, fleet.settings) as broker:
+        add_template(broker)
         ours = costs(fleet, broker.pid, broker.ports["mqtts"], version)
     mosquitto = TlsMosquitto(fleet.pki).start()
     try:
@@ -174,9 +187,9 @@ def main() -> None:
         sys.exit(f"needs at least 10 devices, and an open file limit {SPARE_FILES} above that")
     with tempfile.TemporaryDirectory(prefix="isthmus-devices-") as directory:
         pki = Pki(Path(directory))
-        small = Fleet(pki, count // 10)
-        missed = [*compare(small, TLS12), *compare(small, TLS13)]
-        small_us = failover(small)
+        compared = Fleet(pki, min(count, COMPARED_MAX))
+        missed = [*compare(compared, TLS12), *compare(compared, TLS13)]
+        small_us = failover(Fleet(pki, count // 10))
         growth = failover(Fleet(pki, count)) / small_us
     print(f"CPU per device with ten times the devices: {growth:.2f} times")
     report_missed(missed + (["growth of CPU per device"] if growth > GROWTH_MAX else []))

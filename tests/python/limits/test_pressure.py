@@ -348,7 +348,7 @@ def test_2000_slow_strangers_on_every_port_are_closed_and_hold_nobody_up(
         tmp_path, certificates, many_descriptors):
     opened = {f"listeners.{listener}": "127.0.0.1:0" for listener in STRANGERS}
     settings = opened | {"tls.certificate": certificates / "server.pem",
-                         "tls.key": certificates / "server.key"}
+                         "tls.key": certificates / "server.key", "tls.handshake_timeout": "5s"}
     with Broker(tmp_path / "data", settings) as broker:
         assert set(broker.ports) == set(CLOSED_WITHIN_S), "a port that nobody besieges"
         trips = RoundTrips(broker.amqp)

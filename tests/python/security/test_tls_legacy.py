@@ -136,8 +136,8 @@ def test_other_extensions_are_enforced(node: Broker, pki: Fleet) -> None:
 
 
 def test_sha1_signatures_are_refused(node: Broker, pki: Fleet) -> None:
-    identity = pki.issue("device", [IS_CA], issuer=pki.rsa_ca)
-    assert_accepted(node, pki, identity)
+    assert_accepted(node, pki, pki.issue("device", [IS_CA], issuer=pki.rsa_ca))
+    identity = pki.issue("device", [IS_CA], is_self_signed=True)
     command = ["openssl", "x509", "-in", identity.pem, "-sha1", "-CA", pki.rsa_ca.pem]
     command += ["-CAkey", pki.rsa_ca.key_file]
     command += ["-set_serial", str(identity.certificate.serial_number)]

@@ -1,6 +1,7 @@
 """Record sizes, resumption, slow handshakes, proxies, origins, and the report of refused clients."""
 
 import contextlib
+import os
 import select
 import signal
 import socket
@@ -65,7 +66,9 @@ def test_a_listener_limits_its_records(node: Broker, pki: Pki, version: ssl.TLSV
 @VERSIONS
 def test_a_fleet_resumes_at_its_listener(node: Broker, pki: Pki, version: ssl.TLSVersion) -> None:
     context = pki.context(pki.issue("device"), version)
-    sessions = [connect(node.ports["mqtts"], context)[0] for _ in range(300)]
+    # More than rustls's default cache holds. Both versions share the cache.
+    count = 300 if version == TLS12 else 21
+    sessions = [connect(node.ports["mqtts"], context)[0] for _ in range(count)]
     assert all(connect(node.ports["mqtts"], context, each)[1] for each in sessions[:20])
     assert not connect(node.ports["anys"], context, sessions[-1])[1]
 
@@ -217,6 +220,17 @@ def test_failed_logins_are_explained_and_rate_limited(pki: Pki, tmp_path: Path) 
         api(broker, "users/viewer", {"password": "secret", "tags": "management"}, "PUT")
         with pytest.raises(HTTPError, match="401|403"):
             api(broker, "refused-clients", login="viewer:secret")
+
+
+@pytest.mark.browser
+def test_the_console_shows_refused_clients(node: Broker, pki: Pki) -> None:
+    assert not is_accepted(node.ports["mqtts"], pki.context(pki.issue("meter-7", version=1)))
+    subprocess.run(
+        ["node", "--test", "browser/refused.test.js"],
+        cwd=Path(__file__).parents[2] / "clients" / "node",
+        env=os.environ | {"ISTHMUS_TEST_CONSOLE": f"http://127.0.0.1:{node.ports['http']}/"},
+        check=True,
+    )
 
 
 @pytest.mark.heavy

@@ -100,7 +100,7 @@ def test_a_cbc_modem_logs_in_through_haproxy(node: Broker, pki: Pki, haproxy: in
     backlog = queue_backlog(node, modem, "modem")
     modem.set_ciphers(CBC)
     assert not is_accepted(node.ports["mqtts"], modem)
-    assert "listeners.proxy_certificates" in refusal(node, "AES_128_CBC_SHA")["remedy"]
+    assert "listeners.proxy_certificates" in refusal(node, "no cipher suite")["remedy"]
     with Device(haproxy, modem, "modem") as device:
         for payload in backlog:
             delivery = device.receive()

@@ -93,7 +93,7 @@ fn tls_client(
 ) -> Option<Peer> {
     let refuse = |client: Option<&str>, reason: &str| {
         let remedy = Some(
-            "listeners.proxy_certificates needs a verified certificate and its common name \
+            "the proxy must verify and name the certificate for listeners.proxy_certificates \
              (HAProxy: verify required, send-proxy-v2-ssl-cn)",
         );
         let refusal = Refusal::new(RefusalKind::Tls, address, reason);
