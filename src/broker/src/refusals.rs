@@ -140,6 +140,8 @@ pub struct Refusal<'a> {
     pub reason: &'a str,
     /// What an operator can do about it, where that is more exact than what the kind says.
     pub remedy: Option<&'a str>,
+    /// Whether a refused request has ended its connection.
+    pub is_fatal: bool,
 }
 
 impl<'a> Refusal<'a> {
@@ -154,6 +156,7 @@ impl<'a> Refusal<'a> {
             vhost: None,
             reason,
             remedy: None,
+            is_fatal: false,
         }
     }
 

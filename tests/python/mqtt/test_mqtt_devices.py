@@ -13,6 +13,7 @@ import pytest
 
 from broker import Broker, DidNotStart, binary
 from cluster import STABLE_LEADER, Cluster
+from fleet import refusal
 from helpers import eventually
 from rawmqtt import CONNACK, DISCONNECT, Mqtt, connect_packet, text
 from test_mqtt import api, permit
@@ -45,11 +46,13 @@ class Pki:
             "auth.certificate_templates": f'{{ devices = "{self.fleet}" }}',
         }
 
-    def issue(self, name: str, ca: Path | None, is_ca: bool = False) -> Path:
+    def issue(
+        self, name: str, ca: Path | None, is_ca: bool = False, digest: str = "sha256"
+    ) -> Path:
         path = self.directory / f"{uuid.uuid4().hex}.pem"
         subject = "/CN=" + name.replace("/", r"\/").replace("+", r"\+")
         command: list[str | Path] = ["openssl", "req", "-x509", "-nodes", "-subj", subject]
-        command += ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+        command += ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", f"-{digest}"]
         command += ["-out", path, "-keyout", path.with_suffix(".key")]
         command += ["-addext", f"basicConstraints=critical,CA:{str(is_ca).upper()}"]
         command += ["-CA", ca, "-CAkey", ca.with_suffix(".key")] if ca else []
@@ -189,6 +192,32 @@ def test_a_changed_template_applies_to_open_connections(broker: Broker, pki: Pki
         assert device.subscribe("news") == 1
         set_topics(broker, OWN_TOPICS)
         assert device.read(DISCONNECT).body[0] == NOT_AUTHORIZED
+
+
+def test_an_intermediate_ca_does_not_silently_lose_its_template(tmp_path: Path, pki: Pki) -> None:
+    unverifiable = pki.issue("line-1", pki.fleet, is_ca=True, digest="sha512")
+    orphan = pki.issue("line-2", pki.factory, is_ca=True)
+    trusted = tmp_path / "trusted.pem"
+    trusted.write_text("".join(ca.read_text() for ca in (pki.fleet, unverifiable, orphan)))
+    settings = pki.settings | {"tls.client_ca": trusted}
+    with pytest.raises(DidNotStart, match="the issuer of 'CN=line-1' has a template"):
+        Broker(tmp_path / "refused", settings).start()
+    settings["auth.certificate_templates"] = f'{{ devices = ["{pki.fleet}", "{unverifiable}"] }}'
+    with Broker(tmp_path / "data", settings) as broker:
+        create_template(broker)
+        assert pki.user(broker, "guest", unverifiable) == "devices/guest"
+        assert any("inherits no template" in line and "line-2" in line for line in broker.output)
+
+
+def test_refused_devices_are_listed_with_the_setting(broker: Broker, pki: Pki) -> None:
+    assert pki.user(broker, "d6", client_id="serial-6") == NOT_AUTHORIZED
+    assert "auth.any_device_client_id" in refusal(broker, "serial-6")["reason"]
+    for _ in range(2):
+        assert pki.user(broker, "d6", user="placeholder", password="") == BAD_LOGIN
+    eventually(lambda: refusal(broker, "placeholder")["count"] == 2)
+    assert "mqtt.prefer_certificate" in refusal(broker, "placeholder")["reason"]
+    with Mqtt(broker.ports["mqtt"], 5, "serial-7", user=None, password=None):
+        assert "listeners.anonymous_users" in refusal(broker, "serial-7")["reason"]
 
 
 def test_a_ca_cannot_have_two_templates(tmp_path: Path, pki: Pki) -> None:

@@ -72,6 +72,21 @@ def test_dollar_topics_reach_only_filters_that_name_them(port: int, name: str) -
         assert until_end(wildcard) == []
 
 
+def test_dollar_topics_do_not_evict_the_backlog_of_a_wildcard(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data", {"mqtt.queue_messages_max": 4}) as broker:
+        port = broker.ports["mqtt"]
+        with Mqtt(port, 5, "backend", lasts_s=60) as backend:
+            backend.subscribe("#")
+            backend.subscribe("$jobs/#")
+            backend.write(packet(DISCONNECT, 0, b""))
+            assert backend.read() is None
+        with Mqtt(port) as device:
+            for topic in ["alarm", "$jobs/1", *["$aws/shadow"] * 5, "end"]:
+                device.publish(topic, topic.encode())
+        with Mqtt(port, 5, "backend", lasts_s=60) as backend:
+            assert until_end(backend) == [b"alarm", b"$jobs/1"]
+
+
 def test_offline_sessions_collect_no_qos_0(port: int, name: str) -> None:
     assert backlog(port, name) == [b"alarm"]
 

@@ -140,7 +140,11 @@ impl MqttSession {
         }
         let (method, login) = match self.login(connect, vhosts.as_deref()) {
             Ok(login) => login,
-            Err(Refusal { reason, why }) => return self.refuse(reason, why),
+            Err(Refusal { reason, why }) => {
+                // The log names the client.
+                self.client.id = session_name(connect.client_id);
+                return self.refuse(reason, why);
+            }
         };
         if let Some(vhost) = login.vhost {
             // Few clients name a virtual host, so few need settings of their own.

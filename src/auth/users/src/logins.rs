@@ -98,6 +98,12 @@ async fn ask_all(
             None => {}
         }
     }
+    if matches!(credentials, Credentials::Password { .. })
+        && peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some())
+    {
+        reasons
+            .push_str("; a password overrides the certificate (MQTT: see mqtt.prefer_certificate)");
+    }
     refuse(credentials, peer, reasons, is_unavailable)
 }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_contract::{CloseReason, Credentials};
+use isthmus_model::mqtt::is_assigned_client_id;
 use isthmus_model::presence::Disconnect;
 use isthmus_model::{CommandError, Token};
 
@@ -144,8 +145,11 @@ impl Connection {
     fn log(&self, refusal: &Pending) {
         let user = self.user.as_ref().map(|user| &**user.name());
         let target = self.session.login_target();
+        let client = target.as_ref().map(|target| &*target.client);
         self.common.refusals.log(&Refusal {
-            client: target.as_ref().map(|target| &*target.client).filter(|id| !id.is_empty()),
+            // An assigned ID differs at each attempt, so one client would fill the list of refusals.
+            client: client.filter(|id| !id.is_empty() && !is_assigned_client_id(id)),
+            is_fatal: self.session.is_closed() || self.session.close_reason().is_some(),
             protocol: Some(self.session.protocol()),
             user: refusal.user.as_deref().or(user),
             vhost: refusal.vhost.as_deref().or(self.vhost.as_deref()),

@@ -47,7 +47,8 @@ impl Recent {
     pub(super) fn add(&self, refusal: &Refusal<'_>, now: Instant) {
         let kind = refusal.kind;
         // These concern established connections, and can occur for every message.
-        if matches!(kind, RefusalKind::Permission | RefusalKind::Disconnected) {
+        if kind == RefusalKind::Disconnected || kind == RefusalKind::Permission && !refusal.is_fatal
+        {
             return;
         }
         let text = |text: &str| printable(text).into_owned();

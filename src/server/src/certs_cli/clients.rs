@@ -85,7 +85,8 @@ pub(super) fn issue(args: &ClientArgs) -> Result<(), CertsError> {
     say(&format!(
         "{} in {}. Each client needs its own .pem and .key, and {} to trust the broker if this CA \
          also issued the broker's certificate.\n\
-         The broker needs a user for each: isthmus users add NAME --certificate",
+         The broker needs a template for this CA (auth.certificate_templates), or a user for each: \
+         isthmus users add NAME --certificate",
         count(names.len(), "certificate"),
         authority.dir().join(CLIENTS).display(),
         authority.dir().join("ca.pem").display(),

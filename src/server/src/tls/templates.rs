@@ -3,6 +3,7 @@
 //! Signatures decide, because any trusted CA can claim the name and key identifier of another.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use isthmus_broker::Template;
@@ -33,7 +34,7 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
 impl Templates {
     /// # Errors
     ///
-    /// If a file cannot be read, or a CA has two templates.
+    /// If a file cannot be read, a CA has two templates, or its template cannot be determined.
     pub(super) fn load(config: &Config) -> Result<Option<Templates>, TlsError> {
         if config.auth.certificate_templates.0.is_empty() {
             return Ok(None);
@@ -52,12 +53,12 @@ impl Templates {
             }
         }
         // A client need not send the intermediate CAs that are trusted directly.
-        let mut trusted = Vec::new();
+        let mut trusted: Vec<(&PathBuf, CertificateDer<'static>)> = Vec::new();
         for path in &config.tls.client_ca.0 {
-            trusted.extend(certificates("tls.client_ca", path)?);
+            trusted.extend(certificates("tls.client_ca", path)?.into_iter().map(|der| (path, der)));
         }
         let subordinate = |all: &Templates| {
-            trusted.iter().find_map(|der| {
+            trusted.iter().find_map(|(_, der)| {
                 let ca = parse(der).filter(|ca| all.find(ca).is_none())?;
                 Some((der, Arc::clone(&all.signer(&ca)?.user), ca))
             })
@@ -65,7 +66,32 @@ impl Templates {
         while let Some((der, user, ca)) = subordinate(&all) {
             all.add(der, &ca, user);
         }
+        all.check_others(&trusted)?;
         Ok(Some(all))
+    }
+
+    /// A subordinate CA that went unrecognised would log its devices in as the users with their names.
+    fn check_others(&self, trusted: &[(&PathBuf, CertificateDer<'_>)]) -> Result<(), TlsError> {
+        let cas: Vec<_> =
+            trusted.iter().filter_map(|(path, der)| Some((*path, parse(der)?))).collect();
+        for (path, ca) in cas.iter().filter(|(_, ca)| !self.0.contains_key(ca.subject().as_raw())) {
+            let (name, issuer) = (super::name::text(ca.subject()), ca.issuer().as_raw());
+            if self.0.contains_key(issuer) {
+                let why = format!(
+                    "the issuer of '{name}' has a template, but its signature cannot be verified; \
+                     list this CA in auth.certificate_templates too"
+                );
+                return Err(TlsError::new("tls.client_ca", path, why));
+            }
+            if !cas.iter().any(|(_, other)| other.subject().as_raw() == issuer) {
+                tracing::warn!(
+                    ca = name,
+                    "this CA's issuer is unknown, so it inherits no template and its certificates log \
+                     in as users; if they are devices, list it in auth.certificate_templates"
+                );
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, der: &CertificateDer<'_>, ca: &X509Certificate<'_>, user: Arc<str>) {

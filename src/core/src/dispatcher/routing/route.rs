@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table};
+use isthmus_model::internal::Internal;
+use isthmus_model::{
+    Batch, Destination, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table,
+};
 
 use super::Router;
 use super::dedup::{DedupEntry, dedup_entry};
@@ -101,6 +104,21 @@ impl Router<'_> {
         Route { len, marks, filtered_out, ..route }
     }
 
+    /// Removes the MQTT queues that have no filter with the first level of the `$` topic `key`. They
+    /// would not deliver the message [MQTT-4.7.2-1], but it could evict others.
+    fn skip_mqtt_wildcards(&self, vhost: &str, key: &str, queues: &mut Vec<QueueId>) {
+        let root = key.split('.').next();
+        queues.retain(|id| {
+            let Some(queue) = self.queues.get(*id) else { return true };
+            if !Internal::of_name(&queue.def.name).is_some_and(Internal::is_mqtt) {
+                return true;
+            }
+            let destination = Destination::Queue(Arc::clone(&queue.def.name));
+            let bindings = self.catalog.topology().bindings_to(vhost, &destination);
+            bindings.is_ok_and(|mut all| all.any(|def| def.routing_key.split('.').next() == root))
+        });
+    }
+
     fn find_route(
         &mut self,
         vhost: &Arc<str>,
@@ -152,6 +170,9 @@ impl Router<'_> {
         };
         if result.is_err() {
             return route.refused(PublishRefusal::NoExchange);
+        }
+        if key.starts_with('$') && !exchange.is_empty() {
+            self.skip_mqtt_wildcards(vhost, key, queues);
         }
         // A dying queue is gone for publishers, too: what it took now would be lost.
         if self.catalog.has_dying() {
