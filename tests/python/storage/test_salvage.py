@@ -17,6 +17,7 @@ from broker import Broker, DidNotStart
 from encrypted import files_of, files_with, key_file, run
 from faults import flip_bit
 from helpers import Consumer, eventually, message_count
+from key_service import url_of
 from streamload import channel_of
 from test_management import ask
 
@@ -223,6 +224,19 @@ def test_without_a_checkpoint_messages_go_to_lost_and_found(data: Data) -> None:
                 for _, _, body in Consumer(connection.channel(), name).wait_for(queue["kept"])
             }
     assert found >= {label(queue, n) for queue, numbers in STORED.items() for n in numbers}
+
+
+def test_definitions_before_the_damage_in_a_checkpoint_are_kept(data: Data) -> None:
+    # The checkpoint of a backup contains bodies, so it has several blocks.
+    backup = replace(data, path=data.path.with_name("backup"))
+    with Broker(data.path, {"storage.segment_bytes": "1 MiB"}) as broker:
+        publish(broker, "recent", range(5, 25), 40_000)
+        assert run("backup", url_of(broker), backup.path)[0] == 0
+    backup.damage(label("recent", 20), "checkpoint-")
+    queues = backup.salvage()
+    for name in ("orders", "events"):
+        assert queues[name]["numbers"] == list(STORED[name])
+    assert 5 < queues["recent"]["kept"] <= 20
 
 
 def test_encrypted_data_needs_its_key_and_stays_encrypted(encrypted: Data, tmp_path: Path) -> None:
