@@ -9,8 +9,9 @@ import pika
 import pytest
 
 from broker import Broker, DidNotStart, binary
-from cluster import Cluster, Node, words
+from cluster import STABLE_LEADER, Cluster, Node, words
 from clusterload import held
+from distant import replica_of, wait_caught_up
 from faults import flip_bit
 from helpers import eventually
 from test_cluster_damage import PERSISTENT, SMALL, verify
@@ -28,9 +29,11 @@ def publish(node: Node, queue: str, numbers: list[int]) -> None:
     with node.connect() as connection:
         channel = connection.channel()
         channel.queue_declare(queue, durable=True)
-        channel.confirm_delivery()
+        channel.tx_select()
         for number in numbers:
             channel.basic_publish("", queue, number.to_bytes(8, "big").ljust(16 << 10), PERSISTENT)
+            if number % 20 == 19 or number == numbers[-1]:
+                channel.tx_commit()
 
 
 @pytest.fixture
@@ -150,7 +153,7 @@ def test_two_damaged_nodes_wait_for_the_third(cluster: Cluster) -> None:
 @pytest.mark.parametrize("cluster", [{"storage.scrub_interval": "1m"}], indirect=True)
 def test_a_standby_acknowledges_entries_while_its_repair_is_blocked(cluster: Cluster) -> None:
     leader, node = cluster.leader(), cluster.standby()
-    cluster.kill(cluster.standby(node).number)
+    cluster.kill(cluster.standby([node]).number)
     # A directory has the name of a file that the snapshot needs.
     obstacle = node.data_dir / oldest(leader, "*.pag").name
     damaged = oldest(node, "*.pag")
@@ -192,3 +195,29 @@ def test_a_node_that_lost_its_vote_must_rejoin(cluster: Cluster) -> None:
     node.wipe()
     cluster.heal()
     assert held(cluster.transfer(node.number), "backlog") == BACKLOG
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("cluster", [STABLE_LEADER], indirect=True)
+def test_a_log_whose_end_is_unknown_is_refilled_without_an_election(cluster: Cluster) -> None:
+    node, term = cluster.standby(), cluster.leader().status()["term"]
+    node.kill()
+    flip_bit(max(node.data_dir.glob("log-*.seg")), 20)
+    wait_repaired(node.start())
+    assert node.status()["term"] == term
+    assert_intact(cluster, node)
+
+
+@pytest.mark.soak
+def test_a_replica_repairs_files_that_it_shares_with_the_primary(tmp_path: Path) -> None:
+    with Cluster(tmp_path, SMALL, size=1) as cluster, replica_of(cluster, 2) as replica:
+        publish(cluster.leader(), "backlog", BACKLOG * 2)
+        wait_caught_up(cluster.leader(), replica.start())
+        eventually((replica.data_dir / "cluster-position").exists, WITHIN_S)
+        for pattern in ("*.pag", "log-*.seg"):
+            assert replica.stop() == 0
+            flip_bit(oldest(replica, pattern), 100)
+            wait_repaired(replica.start())
+        assert replica.stop() == 0
+        is_damaged, printed = verify(replica)
+        assert not is_damaged, printed
