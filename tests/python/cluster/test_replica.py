@@ -294,6 +294,8 @@ def test_voters_join_a_promoted_replica(tmp_path):
         replica.link.delay_s = 0
         cluster.nodes[9] = replica
         cluster.heal()
+        # A node is listed as a voter before its change is complete.
+        eventually(lambda: replica.log().count("a node has joined the cluster") >= 2, WITHIN_S)
         replica.kill()
         leader = cluster.leader()
         assert ask(leader, "GET", "overview").json["paused_after_restore"]
