@@ -178,8 +178,9 @@ class Workload:
     def wait_for_progress(self, within_s):
         """Waits until every path has delivered a message that was sent after this call."""
         sent = {flow: len(flow.sent) for flow in self.flows}
-        until(lambda: [path.name for path, tally in self.tallies.items()
-                       if tally.newest < sent[path.flow]],
+        before = {path: tally.newest for path, tally in self.tallies.items()}
+        until(lambda: [f"{path.name} went from {before[path]} to {tally.newest} of {sent[path.flow]}"
+                       for path, tally in self.tallies.items() if tally.newest < sent[path.flow]],
               lambda stalled: not stalled, within_s)
 
     def tally(self, name):
