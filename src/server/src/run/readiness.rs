@@ -20,7 +20,9 @@ pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>
     let (mut ready_at, mut logged) = (Instant::now(), None);
     loop {
         let changed = clients.changed();
-        let (is_leader, problem) = (*leads.borrow(), broker.readiness().err());
+        // Two statements: `readiness` borrows `leads` too, which deadlocks behind a waiting writer.
+        let is_leader = *leads.borrow();
+        let problem = broker.readiness().err();
         let is_preparing = is_leader && !clients.is_serving();
         let reason = clients.refusal_as(is_leader).map(str::to_owned).or_else(|| {
             problem.or(is_preparing.then_some(NotReady::TakingOver)).map(|it| it.to_string())
