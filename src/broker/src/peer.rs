@@ -26,7 +26,7 @@ impl Peer {
     pub fn template(&self) -> Option<&Arc<str>> {
         match &self.tls.as_ref()?.certificate.as_ref()?.template {
             Template::User(user) => Some(user),
-            Template::Unknown | Template::None => None,
+            Template::Unknown | Template::Unverified | Template::None => None,
         }
     }
 
@@ -77,14 +77,18 @@ pub struct CertificateIdentity {
     pub serial: String,
     /// The permission template of its CA.
     pub template: Template,
+    /// Its SHA-256 fingerprint, if it was accepted as a pinned certificate.
+    pub pin: Option<[u8; 32]>,
 }
 
 /// What the node that verified a certificate has established about its CA.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Template {
-    /// Nothing: that node has no templates, or could not tell.
+    /// Nothing: that node has no templates.
     #[default]
     Unknown,
+    /// That node has templates, but could not tell which applies.
+    Unverified,
     /// The CA has no template.
     None,
     /// The CA's certificates get the permissions of this user.

@@ -252,14 +252,19 @@ impl RefusalLog {
     /// Logs a refusal, or counts it if there were many of its kind lately. Returns whether it was
     /// logged.
     pub fn log(&self, refusal: &Refusal<'_>) -> bool {
-        let now = Instant::now();
-        self.log_unlogged_at(now);
-        self.recent.add(refusal, now);
-        let is_logged = self.count(refusal.kind, now);
+        let is_logged = self.record(refusal);
         if is_logged {
             refusal.write();
         }
         is_logged
+    }
+
+    /// Lists and counts a refusal. Returns whether the rate limit allows the caller to log it.
+    pub fn record(&self, refusal: &Refusal<'_>) -> bool {
+        let now = Instant::now();
+        self.log_unlogged_at(now);
+        self.recent.add(refusal, now);
+        self.count(refusal.kind, now)
     }
 
     /// Logs how many refusals were not logged, of the kinds whose span has ended.

@@ -15,10 +15,11 @@ from broker import Broker, DidNotStart, binary
 from cluster import STABLE_LEADER, Cluster
 from fleet import refusal
 from helpers import eventually
-from rawmqtt import CONNACK, DISCONNECT, Mqtt, connect_packet, text
+from rawmqtt import CONNACK, DISCONNECT, Mqtt, connect_packet, packet, text
 from test_mqtt import api, permit
 
 BAD_LOGIN, NOT_AUTHORIZED = 0x86, 0x87
+WITH_WILL = b"\x04"
 OWN_TOPICS = r"^(devices|\$aws\.things)\.({username}|{client_id})(\.|$)"
 
 
@@ -203,10 +204,31 @@ def test_an_intermediate_ca_does_not_silently_lose_its_template(tmp_path: Path, 
     with pytest.raises(DidNotStart, match="the issuer of 'CN=line-1' has a template"):
         Broker(tmp_path / "refused", settings).start()
     settings["auth.certificate_templates"] = f'{{ devices = ["{pki.fleet}", "{unverifiable}"] }}'
+    with pytest.raises(DidNotStart, match="the issuer of 'CN=line-2' cannot be verified"):
+        Broker(tmp_path / "undecided", settings).start()
+    with pytest.raises(DidNotStart, match="has or inherits a template"):
+        Broker(tmp_path / "both", settings | {"auth.cas_without_template": trusted}).start()
+    settings["auth.cas_without_template"] = orphan
     with Broker(tmp_path / "data", settings) as broker:
         create_template(broker)
         assert pki.user(broker, "guest", unverifiable) == "devices/guest"
-        assert any("inherits no template" in line and "line-2" in line for line in broker.output)
+        assert pki.user(broker, "guest", orphan) == "guest"
+        added = pki.issue("line-3", pki.factory, is_ca=True)
+        trusted.write_text(trusted.read_text() + added.read_text())
+        eventually(lambda: any("reload failed" in it and "line-3" in it for it in broker.output))
+
+
+def test_a_forbidden_dollar_will_is_dropped(broker: Broker, pki: Pki) -> None:
+    assert pki.user(broker, "d8", will=("other", "gone", False)) == NOT_AUTHORIZED
+    with Mqtt(broker.ports["mqtt"]) as watcher:
+        watcher.subscribe("$aws/things/+/will")
+        for thing in "other", "d8":
+            will = (f"$aws/things/{thing}/will", thing, False)
+            with pki.connect(broker, "d8", will=will) as device:
+                assert device.reason == 0
+                device.write(packet(DISCONNECT, 0, WITH_WILL))
+                assert device.read() is None
+        assert watcher.receive().payload == b"d8"
 
 
 def test_refused_devices_are_listed_with_the_setting(broker: Broker, pki: Pki) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from broker import Broker
+from helpers import eventually
 from peers import Mosquitto
 from rawmqtt import DISCONNECT, PUBLISH, SUBACK, SUBSCRIBE, Mqtt, packet, text
 from test_mqtt import api, permit
@@ -85,6 +86,41 @@ def test_dollar_topics_do_not_evict_the_backlog_of_a_wildcard(tmp_path: Path) ->
                 device.publish(topic, topic.encode())
         with Mqtt(port, 5, "backend", lasts_s=60) as backend:
             assert until_end(backend) == [b"alarm", b"$jobs/1"]
+
+
+@pytest.mark.parametrize("kind", ["same-root", "delayed", "dead-lettered", "transient"])
+def test_other_routes_do_not_evict_a_qos_1_backlog(tmp_path: Path, kind: str) -> None:
+    with Broker(tmp_path / "data", {"mqtt.queue_messages_max": 2}) as broker:
+        port, exchange, key = broker.ports["mqtt"], "amq.topic", "$aws.d1.shadow"
+        with Mqtt(port, 5, "backend", lasts_s=60) as backend:
+            backend.subscribe("#")
+            backend.subscribe("$aws/+/jobs")
+            backend.write(packet(DISCONNECT, 0, b""))
+            assert backend.read() is None
+        with Mqtt(port) as device:
+            device.publish("$aws/d1/jobs", b"job")
+            device.publish("end", b"end")
+        properties: dict[str, object] = {"delivery_mode": 2}
+        if kind == "transient":
+            key, properties = "reading", {"delivery_mode": 1}
+        elif kind == "delayed":
+            exchange, properties["headers"] = "later", {"x-delay": 1}
+            delayed = {"type": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}}
+            api(broker, "PUT", "exchanges/%2F/later", delayed)
+            api(broker, "POST", "bindings/%2F/e/later/e/amq.topic", {})
+        elif kind == "dead-lettered":
+            exchange = "amq.fanout"
+            arguments = {"x-message-ttl": 1, "x-dead-letter-exchange": "amq.topic"}
+            api(broker, "PUT", "queues/%2F/expiring", {"durable": True, "arguments": arguments})
+            api(broker, "POST", "bindings/%2F/e/amq.fanout/q/expiring", {})
+        api(broker, "PUT", "queues/%2F/copies", {"durable": True})
+        api(broker, "POST", "bindings/%2F/e/amq.topic/q/copies", {"routing_key": "#"})
+        message = {"routing_key": key, "payload": "x", "payload_encoding": "string"}
+        path = f"exchanges/%2F/{exchange}/publish"
+        api(broker, "POST", path, message | {"properties": properties})
+        eventually(lambda: api(broker, "GET", "queues/%2F/copies")[1]["messages"] == 1)
+        with Mqtt(port, 5, "backend", lasts_s=60) as backend:
+            assert until_end(backend) == [b"job"]
 
 
 def test_offline_sessions_collect_no_qos_0(port: int, name: str) -> None:

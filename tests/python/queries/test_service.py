@@ -80,6 +80,19 @@ def test_topic_permissions_apply_to_filters_and_to_each_result(sql):
     assert "write access to topic 'alerts.other'" in wait_error(sql, "topics")
 
 
+def test_only_reserved_dollar_topics_are_refused(sql: Client) -> None:
+    text = """
+        CREATE TABLE i (n INT) WITH ('connector' = 'topic', 'topic' = '{}');
+        CREATE TABLE o (n INT) WITH ('connector' = 'topic', 'topic' = '{}');
+        INSERT INTO o SELECT n FROM i"""
+    for topics in ("$SYS/#", "out"), ("in", "$presence/connected"):
+        status, answer = sql.request("PUT", "queries/%2F/dollar", {"sql": text.format(*topics)})
+        assert (status, "reserved prefix" in answer["reason"]) == (400, True)
+    sql.create("dollar", text.format("$aws/in/+", "$aws/out"))
+    sql.publish("$aws.in.a", [{"n": 1}], "amq.topic")
+    sql.wait("dollar", lambda query: query["counts"]["written"] == 1)
+
+
 def test_nobody_gains_the_rights_of_another_user(sql):
     text = streams(sql, "rights")
     sql.create("rights", text, paused=True)

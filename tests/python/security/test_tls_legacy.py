@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from broker import Broker
-from fleet import add_users, api, is_accepted, refusal
+from fleet import Device, add_users, api, is_accepted, refusal
 from fleet_pki import DAY_S, IS_CA, TLS12, TLS13, Identity, Pki
 from helpers import eventually
 
@@ -165,6 +165,42 @@ def test_pins_need_no_ca(pki: Fleet, tmp_path: Path) -> None:
         add_users(broker, "device")
         assert_accepted(broker, pki, pki.pinned)
         assert_refused(broker, pki, pki.issue("device"), "unknown CA")
+
+
+def test_templates_apply_to_pinned_and_legacy_certificates(pki: Fleet, tmp_path: Path) -> None:
+    pins = [pki.pinned, pki.issue("device", is_self_signed=True, version=1)]
+    settings = pki.settings() | {
+        "tls.legacy_client_certificates": "true",
+        "tls.pinned_client_certificates": paths(*pins),
+        "auth.certificate_templates": f"{{ fleet = {[str(it.pem) for it in (pki.ca, *pins)]} }}",
+    }
+    with Broker(tmp_path / "data", settings) as broker:
+        add_users(broker, "device", "fleet")
+        for identity in pins + [pki.issue("device", **options) for options in KINDS.values()]:
+            with Device(broker.ports["mqtts"], pki.context(identity)) as device:
+                assert device.is_accepted
+                assert {each["user"] for each in api(broker, "connections")} == {"fleet/device"}
+
+
+def test_removing_a_pin_closes_its_connections(pki: Fleet, tmp_path: Path) -> None:
+    pins, other = tmp_path / "pins.pem", pki.issue("device", is_self_signed=True)
+    pins.write_text(pki.pinned.pem.read_text() + other.pem.read_text())
+    settings = pki.settings() | {"tls.pinned_client_certificates": pins}
+    with Broker(tmp_path / "data", settings) as broker:
+        add_users(broker, "device")
+        port = broker.ports["mqtts"]
+        with (
+            Device(port, pki.context(pki.pinned)) as first,
+            Device(port, pki.context(other)) as last,
+            Device(port, pki.context(pki.issue("device"))) as issued,
+        ):
+            assert first.is_accepted
+            pins.write_text(other.pem.read_text())
+            assert first.read() is None
+            assert last.subscribe("open") == 1
+            pins.write_text("")
+            assert last.read() is None
+            assert issued.subscribe("open") == 1
 
 
 def test_a_bridge_presents_a_version_1_certificate(node: Broker, pki: Fleet) -> None:

@@ -247,3 +247,24 @@ def test_a_standby_passes_on_what_tls_has_shown(pki: Pki, tmp_path: Path) -> Non
         for listener in ("mqtts", "https"):
             assert not is_accepted(ports[listener], pki.context(pki.issue(listener, version=1)))
             assert "version 1" in refusal(leader, f"CN={listener}")["reason"]
+
+
+def test_failed_management_logins_are_listed_and_rate_limited(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data") as broker:
+        for number in range(12):
+            with pytest.raises(OSError, match="401"):
+                api(broker, "whoami", login=f"operator-{number}:wrong")
+        assert refusal(broker, "operator-11")["protocol"] == "HTTP"
+    lines = [line for line in broker.output if "login refused" in line and "operator-" in line]
+    assert len(lines) == 10
+    assert "error" in lines[0]
+
+
+def test_max_fragment_length_does_not_split_a_tls_13_handshake(pki: Pki, tmp_path: Path) -> None:
+    with Broker(tmp_path / "data", pki.settings()) as broker:
+        command = ["openssl", "s_client", "-tls1_3", "-maxfraglen", "512", "-msg", "-connect"]
+        command.append(f"127.0.0.1:{broker.ports['mqtts']}")
+        trace = subprocess.check_output(command, input="", text=True, timeout=60)
+    flight = trace[trace.index("EncryptedExtensions") : trace.index("Finished")]
+    assert "CertificateVerify" in flight
+    assert "RecordHeader" not in flight

@@ -76,14 +76,15 @@ impl Devices {
         let template = match &certificate.template {
             _ if *credentials != Credentials::Certificate => return Ok(None),
             Template::User(template) => template,
+            Template::None => return Ok(None),
+            Template::Unknown if !self.has_templates => return Ok(None),
             // It may be a device that has the name of a user.
-            Template::Unknown if self.has_templates => {
+            Template::Unknown | Template::Unverified => {
                 return Err(refused(
                     "its CA is not established; list its CA, or \"proxy\" for a TLS proxy, in \
                      auth.certificate_templates on every node",
                 ));
             }
-            Template::Unknown | Template::None => return Ok(None),
         };
         let directory = self.directory.load();
         let exempts = |tag: &String| tag.strip_prefix(EXEMPTION_TAG) == Some(&**template);

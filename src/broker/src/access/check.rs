@@ -5,8 +5,8 @@ use std::sync::Arc;
 use isthmus_contract::{Command, ManageOp, Publish};
 use isthmus_model::advisory::AdvisoryOp;
 use isthmus_model::{
-    BRIDGE_CLIENT_PREFIX, Batch, CommandError, Encodings, RecordFlags, Span, Token, TopologyChange,
-    TransactionId,
+    BRIDGE_CLIENT_PREFIX, Batch, CommandError, Encodings, OpenSession, RecordFlags, Span, Token,
+    TopologyChange, TransactionId,
 };
 
 use super::needs::{
@@ -150,7 +150,16 @@ fn look_at(
             let will = open.will.as_ref().filter(|_| !access.writes_everything());
             let records = will.map_or(0, |will| will.batch.records.len());
             let check = |at| check_record(access, encodings, &will?.batch, at).err();
-            (open.token, (0..records).find_map(check).map_or(Ok(()), Err))
+            let denied = (0..records).find_map(check);
+            // Earlier releases dropped every will on a `$` topic, so its client needed no permission.
+            if matches!(&denied, Some(Denied::Refused(error)) if !error.is_temporary())
+                && let Some(will) = will
+                && will.batch.records.iter().all(|it| will.batch.routing_key(it).starts_with('$'))
+            {
+                let open = OpenSession { will: None, ..open.clone() };
+                return Checked::allowed(Command::OpenSession(open));
+            }
+            (open.token, denied.map_or(Ok(()), Err))
         }
         Command::Advisory(AdvisoryOp::OpenProducer(_, to)) => {
             match check_later(access, owned, &to.writing()) {

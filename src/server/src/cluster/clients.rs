@@ -369,6 +369,10 @@ struct Tls {
     #[serde(default)]
     server_name: Option<Box<str>>,
     certificate: Option<Certificate>,
+    /// Replaces `certificate` if a template may apply. A leader that predates templates ignores this
+    /// field, so it cannot log the device in as the user with its name.
+    #[serde(default)]
+    device: Option<Certificate>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -392,6 +396,8 @@ struct Certificate {
     /// The template's user, or empty for a CA without one; `None` if that is not established.
     #[serde(default)]
     template: Option<String>,
+    #[serde(default)]
+    pin: Option<[u8; 32]>,
 }
 
 impl From<CertificateIdentity> for Certificate {
@@ -407,8 +413,9 @@ impl From<CertificateIdentity> for Certificate {
             issuer: identity.issuer,
             issuer_key: identity.issuer_key,
             serial: identity.serial,
+            pin: identity.pin,
             template: match identity.template {
-                Template::Unknown => None,
+                Template::Unknown | Template::Unverified => None,
                 Template::None => Some(String::new()),
                 Template::User(user) => Some(user.to_string()),
             },
@@ -429,6 +436,7 @@ impl From<Certificate> for CertificateIdentity {
             issuer: sent.issuer,
             issuer_key: sent.issuer_key,
             serial: sent.serial,
+            pin: sent.pin,
             template: match sent.template.as_deref() {
                 None => Template::Unknown,
                 Some("") => Template::None,
@@ -440,12 +448,15 @@ impl From<Certificate> for CertificateIdentity {
 
 fn encode_tls(tls: Option<&TlsPeer>) -> Bytes {
     let Some(tls) = tls else { return Bytes::new() };
-    let certificate = tls.certificate.clone().map(Certificate::from);
+    let mut certificate = tls.certificate.clone();
+    let device =
+        certificate.take_if(|it| matches!(it.template, Template::User(_) | Template::Unverified));
     let tls = Tls {
         version: tls.version.clone(),
         cipher: tls.cipher.clone(),
         server_name: tls.server_name.clone(),
-        certificate,
+        certificate: certificate.map(Certificate::from),
+        device: device.map(Certificate::from),
     };
     // Plain strings can always be serialized.
     serde_json::to_vec(&tls).unwrap_or_default().into()
@@ -455,7 +466,13 @@ fn encode_tls(tls: Option<&TlsPeer>) -> Bytes {
 /// it has authenticated as a member of the cluster.
 pub(super) fn peer_of(address: SocketAddr, tls: &[u8]) -> Peer {
     let tls = serde_json::from_slice::<Tls>(tls).ok().map(|tls| {
-        let certificate = tls.certificate.map(CertificateIdentity::from);
+        let device = tls.device.map(CertificateIdentity::from).map(|mut device| {
+            if device.template == Template::Unknown {
+                device.template = Template::Unverified;
+            }
+            device
+        });
+        let certificate = device.or(tls.certificate.map(CertificateIdentity::from));
         Arc::new(TlsPeer {
             version: tls.version,
             cipher: tls.cipher,
@@ -490,6 +507,32 @@ mod tests {
         let peer = peer_of(address, &encode_tls(Some(&tls)));
         assert_eq!((peer.address, peer.tls.as_deref()), (address, Some(&tls)));
         assert_eq!(peer_of(address, &encode_tls(None)).tls, None);
+    }
+
+    #[test]
+    fn old_leaders_see_no_certificate_of_a_device() {
+        for (template, is_hidden) in [
+            (Template::User("devices".into()), true),
+            (Template::Unverified, true),
+            (Template::Unknown, false),
+            (Template::None, false),
+        ] {
+            let identity = CertificateIdentity {
+                template,
+                pin: Some([7; 32]),
+                ..CertificateIdentity::default()
+            };
+            let tls = TlsPeer {
+                version: String::new(),
+                cipher: String::new(),
+                server_name: None,
+                certificate: Some(identity),
+            };
+            let sent = encode_tls(Some(&tls));
+            let json: serde_json::Value = serde_json::from_slice(&sent).expect("JSON");
+            assert_eq!(json["certificate"].is_null(), is_hidden);
+            assert_eq!(peer_of(([192, 0, 2, 1], 5).into(), &sent).tls.as_deref(), Some(&tls));
+        }
     }
 
     /// A client that reads nothing, and the task that passes it data. The leader has sent more than

@@ -68,7 +68,7 @@ pub(crate) use sources::{Origin, Problem, Sources};
 pub(crate) use sql::Sql;
 pub(crate) use stream::StreamProtocol;
 pub(crate) use templates::CertificateTemplates;
-pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
+pub(crate) use tls::{ClientAuth, ExpiredCrls, Paths, Tls, TlsVersion};
 pub(crate) use traces::Traces;
 use value::{Setting, Value, read_word};
 use volume::AutoSize;
@@ -227,6 +227,9 @@ settings! {
         /// Whether such a device may use a client ID other than its name. It can then lock out a
         /// device that has no session, by taking its ID.
         any_device_client_id: bool = false;
+        /// Intermediate CAs whose certificates log in as users (one path or a list). With templates,
+        /// a CA that tls.client_ca has without its issuer must be listed here or in a template.
+        cas_without_template: Paths = "";
         /// The authentication backends. A login tries them in this order until one accepts it; that
         /// one also decides what the user may do: "internal" (its own users), "oauth2"
         /// ([auth.oauth2]), "ldap" ([auth.ldap]), "http" ([auth.http]).

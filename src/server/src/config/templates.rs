@@ -54,6 +54,7 @@ impl Setting for CertificateTemplates {
 
 impl CertificateTemplates {
     pub(crate) const KEY: &str = "auth.certificate_templates";
+    pub(crate) const EXEMPT_KEY: &str = "auth.cas_without_template";
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &Path> {
         self.0.iter().flat_map(|template| template.files.iter().map(PathBuf::as_path))
@@ -61,10 +62,14 @@ impl CertificateTemplates {
 
     pub(crate) fn of_proxies(&self) -> Template {
         let template = self.0.iter().find(|template| template.includes_proxy);
-        template.map_or(Template::Unknown, |template| Template::User(Arc::clone(&template.user)))
+        let unlisted = if self.0.is_empty() { Template::Unknown } else { Template::Unverified };
+        template.map_or(unlisted, |template| Template::User(Arc::clone(&template.user)))
     }
 
     pub(super) fn check(&self, config: &Config) -> Option<(&'static str, String)> {
+        if self.0.is_empty() && !config.auth.cas_without_template.0.is_empty() {
+            return Some((Self::EXEMPT_KEY, format!("has no effect without {}", Self::KEY)));
+        }
         let proxies = self.0.iter().filter(|template| template.includes_proxy).count();
         let message = if !self.0.is_empty() && !config.auth.backends.0.contains(&Backend::Internal)
         {

@@ -8,17 +8,23 @@ use std::sync::Arc;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
 
 use super::dates::{Dated, Kind};
+use super::identity::fingerprint;
 use super::legacy::Issuers;
 use super::resolver::BySni;
 use super::revocation::Revocations;
 use super::verifier::Verifier;
 use crate::config::{ClientAuth, Listeners, Tls as TlsConfig, TlsVersion};
+
+/// The encrypted part of the server's TLS 1.3 handshake, without certificates and CA names. It
+/// allows for an RSA-8192 signature.
+const FLIGHT_OVERHEAD_BYTES: usize = 1280;
 
 /// A file that cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +51,10 @@ pub(super) struct Loaded {
     pub(super) revocations: Option<Arc<Revocations>>,
     /// When each file expires.
     pub(super) dates: Vec<Dated>,
+    /// The fingerprints of the pinned client certificates.
+    pub(super) pins: HashSet<[u8; 32]>,
+    /// An upper bound for the encrypted part of the server's TLS 1.3 handshake.
+    pub(super) flight_bytes: usize,
 }
 
 /// Reads all files that `config` names.
@@ -56,10 +66,13 @@ pub(super) fn load(config: &TlsConfig, listeners: &Listeners) -> Result<Loaded, 
     let provider = isthmus_ciphers::provider();
     let mut certificates = Vec::new();
     let mut dates = Vec::new();
+    let mut chain_bytes = 0_usize;
     for (chain, key) in config.certificate.0.iter().zip(&config.key.0) {
         let certified = certified_key(chain, key, &provider)?;
         warn_if_not_valid_yet(chain, &certified.cert);
         dates.extend(Dated::of(Kind::Certificate, chain, &certified.cert));
+        // Each entry has two length fields.
+        chain_bytes = chain_bytes.max(certified.cert.iter().map(|der| der.len() + 5).sum());
         certificates.push(certified);
     }
     let resolver = BySni::new(certificates)
@@ -90,7 +103,16 @@ pub(super) fn load(config: &TlsConfig, listeners: &Listeners) -> Result<Loaded, 
     };
     let secure = listeners.iter().filter(|each| each.is_tls);
     let configs = secure.map(|each| for_listener(each.listener.name)).collect();
+    let pins =
+        verifier.iter().flat_map(|it| it.pinned.iter()).map(|der| fingerprint(der)).collect();
+    let hint_bytes: usize = verifier
+        .iter()
+        .flat_map(Verifier::root_hint_subjects)
+        .map(|name| name.as_ref().len() + 2)
+        .sum();
     Ok(Loaded {
+        pins,
+        flight_bytes: FLIGHT_OVERHEAD_BYTES + chain_bytes + hint_bytes,
         configs,
         resolver,
         revocations: verifier.map(|verifier| verifier.revocations),
@@ -135,7 +157,7 @@ fn client_verifier(
     let mut pinned = HashSet::new();
     for path in &config.pinned_client_certificates.0 {
         let key = "tls.pinned_client_certificates";
-        for certificate in certificates(key, path)? {
+        for certificate in certificates_or_none(key, path)? {
             X509Certificate::from_der(&certificate).map_err(|e| TlsError::new(key, path, e))?;
             pinned.insert(certificate.to_vec());
         }
@@ -153,6 +175,17 @@ fn client_verifier(
         algorithms,
         is_mandatory: true,
     })
+}
+
+/// Also accepts a blank file, so that the last pin can be removed.
+pub(super) fn certificates_or_none(
+    key: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    if std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty()) {
+        return Ok(Vec::new());
+    }
+    certificates(key, path)
 }
 
 pub(super) fn certificates(

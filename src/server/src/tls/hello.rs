@@ -19,6 +19,9 @@ const HELLO_BYTES_MAX: usize = 64 * 1024;
 /// The number of a client's cipher suites that a failure names.
 const SUITES_SHOWN: usize = 6;
 
+/// The largest record that TLS allows.
+const RECORD_BYTES_MAX: usize = 16 * 1024;
+
 /// A ClientHello.
 pub(super) struct Hello {
     accepted: Accepted,
@@ -59,13 +62,28 @@ impl Hello {
         self.accepted.client_hello().cipher_suites().iter().take(SUITES_SHOWN).copied().collect()
     }
 
+    /// The limit for a client that requests one. In TLS 1.3 it leaves room for the server's handshake:
+    /// some clients cannot reassemble that, and encrypted records cannot be realigned.
+    fn record_bytes(&self, flight_bytes: usize) -> Option<usize> {
+        let requested = self.max_fragment_length?;
+        let hello = self.accepted.client_hello();
+        let offers_tls13 = hello.cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13);
+        Some(if offers_tls13 {
+            requested.max(flight_bytes.min(RECORD_BYTES_MAX))
+        } else {
+            requested
+        })
+    }
+
     /// Signs the server's response at once. The future sends it and completes the handshake.
     pub(super) fn respond(
         self,
         stream: TcpStream,
         mut config: Arc<ServerConfig>,
+        flight_bytes: usize,
     ) -> impl Future<Output = io::Result<TlsStream<TcpStream>>> {
-        if let Some(size) = self.max_fragment_length.map(|length| length + records::HEADER_BYTES)
+        if let Some(size) =
+            self.record_bytes(flight_bytes).map(|length| length + records::HEADER_BYTES)
             && config.max_fragment_size.is_none_or(|configured| size < configured)
         {
             Arc::make_mut(&mut config).max_fragment_size = Some(size);

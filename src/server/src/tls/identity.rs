@@ -2,6 +2,7 @@
 
 use isthmus_broker::{CertificateIdentity, Template, TlsPeer};
 use rustls::ServerConnection;
+use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Extension};
 
 use super::name;
@@ -60,6 +61,10 @@ pub(crate) fn proxy_identity(common_name: &str, template: Template) -> Certifica
         template,
         ..CertificateIdentity::default()
     }
+}
+
+pub(super) fn fingerprint(der: &[u8]) -> [u8; 32] {
+    Sha256::digest(der).into()
 }
 
 /// A serial number without leading zeros, which some authorities write and others do not.

@@ -22,8 +22,9 @@ mod sessions;
 mod templates;
 mod verifier;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::num::NonZero;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::{io, thread};
@@ -79,11 +80,13 @@ struct Current {
     dates: Vec<Dated>,
     /// `None` without permission templates.
     templates: Option<Templates>,
+    pins: HashSet<[u8; 32]>,
+    flight_bytes: usize,
 }
 
 impl Current {
     fn load(config: &Config) -> Result<Current, TlsError> {
-        let Loaded { configs, resolver, revocations, dates } =
+        let Loaded { configs, resolver, revocations, dates, pins, flight_bytes } =
             files::load(&config.tls, &config.listeners)?;
         let finish = |(listener, mut server): (&'static str, ServerConfig)| {
             // Only at `anys` and `awss` may the client select its protocol. It is refused if it
@@ -105,6 +108,16 @@ impl Current {
             templates: Templates::load(config)?,
             revocations,
             dates,
+            pins,
+            flight_bytes,
+        })
+    }
+
+    /// Whether a certificate that was accepted earlier is in a CRL or has lost its pin.
+    fn revokes(&self, certificate: &CertificateIdentity) -> bool {
+        self.revocations.as_ref().is_some_and(|revocations| {
+            revocations.names(certificate)
+                || certificate.pin.is_some_and(|pin| !self.pins.contains(&pin))
         })
     }
 }
@@ -138,8 +151,9 @@ impl Tls {
     /// [`TlsError`], naming the file and what is wrong with it.
     pub(crate) fn load(config: &Config) -> Result<Self, TlsError> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
+        let exempt = config.auth.cas_without_template.0.iter().map(PathBuf::as_path);
         let files = Arc::new(Files::watch(
-            config.tls.files().chain(config.auth.certificate_templates.files()),
+            config.tls.files().chain(config.auth.certificate_templates.files()).chain(exempt),
         ));
         Ok(Self {
             current: Arc::new(ArcSwap::from_pointee(Current::load(config)?)),
@@ -166,11 +180,11 @@ impl Tls {
 
     /// Closes the connections of clients whose certificates have been revoked since they connected.
     fn close_revoked(&self, broker: &Broker) {
-        let Some(revocations) = self.current.load().revocations.clone() else { return };
+        let current = self.current.load_full();
         for connection in broker.connections() {
             let tls = connection.peer.tls.as_deref();
             let certificate = tls.and_then(|tls| tls.certificate.as_ref());
-            if let Some(certificate) = certificate.filter(|it| revocations.names(it))
+            if let Some(certificate) = certificate.filter(|it| current.revokes(it))
                 && broker.close_revoked(connection.id)
             {
                 tracing::info!(
@@ -199,7 +213,7 @@ impl Tls {
             let permit = self.signatures.acquire().await.map_err(io::Error::other)?;
             let current = self.current.load_full();
             let config = current.configs.get(listener).ok_or(io::ErrorKind::Unsupported)?;
-            let response = hello.respond(stream, Arc::clone(config));
+            let response = hello.respond(stream, Arc::clone(config), current.flight_bytes);
             drop(permit);
             Ok::<_, io::Error>((response.await?, current))
         });
@@ -218,6 +232,13 @@ impl Tls {
         if let (Some(certificate), Some(templates)) = (&mut peer.certificate, &used.templates) {
             certificate.template = templates.of(connection.peer_certificates().unwrap_or_default());
         }
+        if !used.pins.is_empty()
+            && let Some(certificate) = &mut peer.certificate
+            && let Some([leaf, ..]) = connection.peer_certificates()
+        {
+            certificate.pin =
+                Some(identity::fingerprint(leaf)).filter(|pin| used.pins.contains(pin));
+        }
         if let Some(certificate) = &peer.certificate
             && self.has_revoked_since(&used, certificate)
         {
@@ -230,7 +251,6 @@ impl Tls {
     /// a reload since then. [`Tls::close_revoked`] does not see clients in their handshake.
     fn has_revoked_since(&self, used: &Arc<Current>, certificate: &CertificateIdentity) -> bool {
         let now = self.current.load();
-        !Arc::ptr_eq(&now, used)
-            && now.revocations.as_ref().is_some_and(|revocations| revocations.names(certificate))
+        !Arc::ptr_eq(&now, used) && now.revokes(certificate)
     }
 }

@@ -13,7 +13,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
-use super::files::{TlsError, certificates};
+use super::files::{TlsError, certificates, certificates_or_none};
 use crate::config::{CertificateTemplates, Config};
 
 /// The CAs that have a template, by their encoded subject.
@@ -43,7 +43,9 @@ impl Templates {
         for template in &config.auth.certificate_templates.0 {
             for path in &template.files {
                 let error = |why: &str| TlsError::new(CertificateTemplates::KEY, path, why);
-                for der in certificates(CertificateTemplates::KEY, path)? {
+                let has_pins = config.tls.pinned_client_certificates.0.contains(path);
+                let read = if has_pins { certificates_or_none } else { certificates };
+                for der in read(CertificateTemplates::KEY, path)? {
                     let ca = parse(&der).ok_or_else(|| error("it has an invalid certificate"))?;
                     if all.find(&ca).is_some_and(|known| known.user != template.user) {
                         return Err(error("its CA already has another template"));
@@ -66,12 +68,26 @@ impl Templates {
         while let Some((der, user, ca)) = subordinate(&all) {
             all.add(der, &ca, user);
         }
-        all.check_others(&trusted)?;
+        let (key, mut exempt) = (CertificateTemplates::EXEMPT_KEY, Vec::new());
+        for path in &config.auth.cas_without_template.0 {
+            for der in certificates(key, path)? {
+                if parse(&der).is_some_and(|ca| all.find(&ca).is_some()) {
+                    return Err(TlsError::new(key, path, "its CA has or inherits a template"));
+                }
+                exempt.push(der);
+            }
+        }
+        all.check_others(&trusted, &exempt)?;
         Ok(Some(all))
     }
 
     /// A subordinate CA that went unrecognised would log its devices in as the users with their names.
-    fn check_others(&self, trusted: &[(&PathBuf, CertificateDer<'_>)]) -> Result<(), TlsError> {
+    fn check_others(
+        &self,
+        trusted: &[(&PathBuf, CertificateDer<'_>)],
+        exempt: &[CertificateDer<'_>],
+    ) -> Result<(), TlsError> {
+        let exempt: Vec<_> = exempt.iter().filter_map(|der| parse(der)).collect();
         let cas: Vec<_> =
             trusted.iter().filter_map(|(path, der)| Some((*path, parse(der)?))).collect();
         for (path, ca) in cas.iter().filter(|(_, ca)| !self.0.contains_key(ca.subject().as_raw())) {
@@ -83,12 +99,19 @@ impl Templates {
                 );
                 return Err(TlsError::new("tls.client_ca", path, why));
             }
-            if !cas.iter().any(|(_, other)| other.subject().as_raw() == issuer) {
-                tracing::warn!(
-                    ca = name,
-                    "this CA's issuer is unknown, so it inherits no template and its certificates log \
-                     in as users; if they are devices, list it in auth.certificate_templates"
+            let is_decided = ca.subject().as_raw() == issuer
+                || exempt.iter().any(|other| other.public_key().raw == ca.public_key().raw)
+                || cas.iter().any(|(_, other)| {
+                    other.subject().as_raw() == issuer
+                        && ca.verify_signature(Some(other.public_key())).is_ok()
+                });
+            if !is_decided {
+                let why = format!(
+                    "the issuer of '{name}' cannot be verified, so it inherits no template; list \
+                     this CA in auth.certificate_templates, or in auth.cas_without_template if \
+                     its certificates log in as users"
                 );
+                return Err(TlsError::new("tls.client_ca", path, why));
             }
         }
         Ok(())
@@ -123,7 +146,7 @@ impl Templates {
     pub(super) fn of(&self, chain: &[CertificateDer<'_>]) -> Template {
         let parsed: Option<Vec<_>> = chain.iter().map(|der| parse(der)).collect();
         let (Some(parsed), [leaf, intermediates @ ..]) = (parsed, chain) else {
-            return Template::Unknown;
+            return Template::Unverified;
         };
         // A pinned certificate is listed itself.
         if let Some(authority) = self.find(&parsed[0]).or_else(|| self.signer(&parsed[0])) {
@@ -145,7 +168,7 @@ impl Templates {
             Some(user) if users.all(|other| other == user) => Template::User(Arc::clone(user)),
             None if named.is_empty() => Template::None,
             // A client must not choose its template, or shed it, by the chain that it sends.
-            _ => Template::Unknown,
+            _ => Template::Unverified,
         }
     }
 }

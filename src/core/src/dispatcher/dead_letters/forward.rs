@@ -140,6 +140,7 @@ impl DeadLetters<'_> {
         };
         let mut why = DiscardReason::DeadLetterUnroutable;
         routed.map_err(|_| why)?;
+        self.router().skip_mqtt_wildcards(vhost, exchange, key, &mut targets);
         targets.retain(|id| {
             let Some(name) = self.queues.get(*id).filter(|q| !q.is_closed()).map(|q| &q.def.name)
             else {

@@ -98,6 +98,7 @@ impl Router<'_> {
         let keys: Vec<&str> = first.chain(more.iter().map(String::as_str)).collect();
         let topology = self.catalog.topology();
         let found = topology.route_now(vhost, batch.exchange(own), &keys, &mut message, queues);
+        self.skip_mqtt_wildcards(vhost, batch.exchange(own), batch.routing_key(own), queues);
         queues.retain(|queue| !self.catalog.is_dying(*queue));
         let is_in_mesh = |id: &QueueId| self.queues.get(*id).is_some_and(Queue::is_in_mesh);
         let mut served = Vec::new();

@@ -27,6 +27,15 @@ pub(super) fn is_delayed_by_vhost(
     }
 }
 
+/// Whether the binding key of an MQTT filter matches the routing key of a `$` topic.
+fn matches_dollar_topic(filter: &str, key: &str) -> bool {
+    let mut levels = key.split('.');
+    let mut words = filter.split('.').take_while(|word| *word != "#");
+    filter.starts_with('$')
+        && words.all(|word| levels.next().is_some_and(|level| word == "*" || word == level))
+        && (filter.ends_with('#') || levels.next().is_none())
+}
+
 /// How a message is routed, beside the queues that it goes to.
 #[derive(Default)]
 pub(crate) struct Route {
@@ -104,10 +113,19 @@ impl Router<'_> {
         Route { len, marks, filtered_out, ..route }
     }
 
-    /// Removes the MQTT queues that have no filter with the first level of the `$` topic `key`. They
+    /// Removes the MQTT queues that a `$` topic has reached only through a leading wildcard. They
     /// would not deliver the message [MQTT-4.7.2-1], but it could evict others.
-    fn skip_mqtt_wildcards(&self, vhost: &str, key: &str, queues: &mut Vec<QueueId>) {
-        let root = key.split('.').next();
+    #[inline]
+    pub(crate) fn skip_mqtt_wildcards(
+        &self,
+        vhost: &str,
+        exchange: &str,
+        key: &str,
+        queues: &mut Vec<QueueId>,
+    ) {
+        if !key.starts_with('$') || exchange.is_empty() {
+            return;
+        }
         queues.retain(|id| {
             let Some(queue) = self.queues.get(*id) else { return true };
             if !Internal::of_name(&queue.def.name).is_some_and(Internal::is_mqtt) {
@@ -115,7 +133,7 @@ impl Router<'_> {
             }
             let destination = Destination::Queue(Arc::clone(&queue.def.name));
             let bindings = self.catalog.topology().bindings_to(vhost, &destination);
-            bindings.is_ok_and(|mut all| all.any(|def| def.routing_key.split('.').next() == root))
+            bindings.is_ok_and(|mut all| all.any(|def| matches_dollar_topic(&def.routing_key, key)))
         });
     }
 
@@ -171,9 +189,7 @@ impl Router<'_> {
         if result.is_err() {
             return route.refused(PublishRefusal::NoExchange);
         }
-        if key.starts_with('$') && !exchange.is_empty() {
-            self.skip_mqtt_wildcards(vhost, key, queues);
-        }
+        self.skip_mqtt_wildcards(vhost, exchange, key, queues);
         // A dying queue is gone for publishers, too: what it took now would be lost.
         if self.catalog.has_dying() {
             queues.retain(|queue| !self.catalog.is_dying(*queue));

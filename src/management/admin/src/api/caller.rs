@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_broker::{Authenticate, Client, Peer, User};
+use isthmus_broker::{Authenticate, Client, Peer, Refusal, RefusalKind, User};
 use isthmus_contract::{Credentials, Secret};
 use isthmus_model::CommandError;
 use tokio::sync::Semaphore;
@@ -88,7 +88,7 @@ impl Caller {
         if let Some(wait) = api.failures.wait(address, &tried, Instant::now()) {
             return Err(ApiError::TooManyFailures(wait));
         }
-        let result = api.logins.log_in(credentials, peer).await;
+        let result = log_in_or_report(api, credentials, peer).await;
         match &result {
             // With an access token for a password, anybody can log in beside somebody else's name.
             // A token without a name counts for itself.
@@ -203,6 +203,38 @@ impl Caller {
     }
 }
 
+/// Logs in, and adds a failure to the refused clients and the rate-limited log.
+async fn log_in_or_report(
+    api: &Api,
+    credentials: Credentials,
+    peer: &Peer,
+) -> Result<Arc<dyn User>, ApiError> {
+    let (Some(refusals), Credentials::Password { user, .. }) =
+        (api.http_refusals.get(), &credentials)
+    else {
+        return api.logins.log_in(credentials, peer).await;
+    };
+    let (name, failure) = (user.clone(), Arc::new(OnceLock::<String>::new()));
+    let peer = Peer { login_failure: Some(Arc::clone(&failure)), ..peer.clone() };
+    let result = api.logins.log_in(credentials, &peer).await;
+    let Some(error) = failure.get() else { return result };
+    let refusal = Refusal {
+        protocol: Some("HTTP"),
+        user: Some(name.as_str()),
+        ..Refusal::new(RefusalKind::Login, peer.address, error)
+    };
+    if refusals.record(&refusal) {
+        // Operators' log filters depend on these fields.
+        let (user, peer) = (name.escape_debug(), peer.address.ip());
+        if matches!(result, Err(ApiError::Unauthorized)) {
+            tracing::info!(%user, %peer, %error, "login refused");
+        } else {
+            tracing::warn!(%user, %peer, %error, "login could not be verified");
+        }
+    }
+    result
+}
+
 /// Logins over HTTP, of which at most [`WAITING_MAX`] wait.
 pub(crate) struct Logins {
     backends: Arc<dyn Authenticate>,
@@ -264,7 +296,7 @@ impl Caller {
         match login.kind {
             Kind::SingleSignOn => login::oidc::caller(api, &login.secret, &peer),
             Kind::Password => {
-                Caller::new(api.logins.log_in(login.credentials(), &peer).await?, &peer)
+                Caller::new(log_in_or_report(api, login.credentials(), &peer).await?, &peer)
             }
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isthmus_broker::topology::is_service_queue;
 use isthmus_broker::{Access, Client, Leader, decide};
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::stream::{self, Offset, StreamDescription};
 use isthmus_model::{
@@ -147,10 +148,10 @@ impl Source {
                 None
             }
             Endpoint::Topic { name }
-                if name.starts_with('$') || !(config.is_topic_filter)(name) =>
+                if Reserved::of_topic(name).is_some() || !(config.is_topic_filter)(name) =>
             {
                 return Err(Error::invalid(format!(
-                    "'{name}' must be an MQTT topic filter that does not begin with '$'"
+                    "'{name}' must be an MQTT topic filter without a reserved prefix such as $SYS"
                 )));
             }
             Endpoint::Topic { name } => {

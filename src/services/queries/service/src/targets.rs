@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::{Access, Client, Denied, decide};
 use isthmus_model::internal::firehose_buffer;
+use isthmus_model::mqtt::Reserved;
 use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::{
     Action, Batch, BatchBuilder, CommandError, EncodingId, Properties, PublishException,
@@ -103,7 +104,7 @@ pub(crate) struct Writer<'a> {
 }
 
 fn is_topic_name(topic: &str) -> bool {
-    !topic.is_empty() && !topic.starts_with('$') && !topic.contains(['+', '#', '\0'])
+    !topic.is_empty() && Reserved::of_topic(topic).is_none() && !topic.contains(['+', '#', '\0'])
 }
 
 impl Writer<'_> {
@@ -156,7 +157,7 @@ impl Writer<'_> {
             }
             Endpoint::Topic { name } if !name.is_empty() && !is_topic_name(name) => {
                 return Err(Error::invalid(format!(
-                    "'{name}' must be an MQTT topic without wildcards that does not begin with '$'"
+                    "'{name}' must be an MQTT topic without wildcards or a reserved prefix such as $SYS"
                 )));
             }
             Endpoint::Topic { name } => {
