@@ -244,5 +244,5 @@ def test_a_single_broker_reports_its_hanging_disk(tmp_path: Path) -> None:
             shim.heal()
         wait_ready(broker)
         wait_confirms(confirmed)
-        assert metric(broker, "isthmus_disk_sync_duration_seconds_sum") >= 5
-        assert metric(broker, "isthmus_commit_duration_seconds_sum") >= 5
+        eventually(lambda: metric(broker, "isthmus_disk_sync_duration_seconds_sum") >= 5)
+        eventually(lambda: metric(broker, "isthmus_commit_duration_seconds_sum") >= 5)
