@@ -151,7 +151,7 @@ impl Trial<'_, '_> {
             LastingFault::Operator => self.operate(node).await?,
         }
         // Sometimes long enough for every timeout, and for the checks of readiness.
-        let longest = if self.rng.chance(20) { 30_000 } else { 1000 };
+        let longest = if self.rng.chance(15) { 30_000 } else { 1000 };
         let time = Duration::from_millis(self.rng.below(longest));
         self.wait(time).await
     }

@@ -106,6 +106,10 @@ fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
         power_fails: false,
         has_reserve: kinds.contains(&LastingFault::FullDisk),
         pages: true,
+        // These runs are long, so most have fewer clients.
+        streams: seed % 6 == 1,
+        serves_aws: seed % 20 == 3,
+        bridges: setup.bridges && seed.is_multiple_of(3),
         ..setup
     }
 }
@@ -133,20 +137,22 @@ async fn in_simulation(
     let mut clients = Vec::new();
     let (publishers_ended, ended) = watch::channel(false);
     let mut subscribers = Vec::new();
-    if rng.chance(50) {
+    let is_long = matches!(plan.faults, Faults::Lasting(_));
+    let (rarer, pairs) = if is_long { (5, 1) } else { (1, 2) };
+    if rng.chance(50 / rarer) {
         let (subscribed, is_subscribed) = watch::channel(false);
         let own = Rng::new(rng.next_u64());
         subscribers.push(tokio::spawn(mqtt::subscriber(context.clone(), own, subscribed, ended)));
         let own = Rng::new(rng.next_u64());
         clients.push(tokio::spawn(mqtt::publisher(0, context.clone(), own, is_subscribed)));
     }
-    for number in 0..2 {
+    for number in 0..pairs {
         let own = Rng::new(rng.next_u64());
         clients.push(tokio::spawn(publisher(number, context.clone(), own)));
         let own = Rng::new(rng.next_u64());
         clients.push(tokio::spawn(consumer(context.clone(), own)));
     }
-    let groups = rng.chance(40).then(|| Groups::new(&oracle));
+    let groups = rng.chance(40 / rarer).then(|| Groups::new(&oracle));
     if let Some(groups) = &groups {
         let own = Rng::new(rng.next_u64());
         clients.push(tokio::spawn(groups::sender(groups.clone(), context.clone(), own)));
@@ -156,7 +162,7 @@ async fn in_simulation(
         }
     }
     let coordinator = rng
-        .chance(40)
+        .chance(40 / rarer)
         .then(|| tokio::spawn(Coordinator::run(context.clone(), Rng::new(rng.next_u64()))));
     let feeder = setup.bridges.then(|| {
         tokio::spawn(Feeder::run(context.clone(), Rng::new(rng.next_u64()), setup.streams))
@@ -164,7 +170,8 @@ async fn in_simulation(
     let sns = setup
         .serves_aws
         .then(|| tokio::spawn(sns::Publisher::run(context.clone(), Rng::new(rng.next_u64()))));
-    let jobs = (seed % 3 == 1).then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
+    let jobs = (seed % (3 * rarer) == 1)
+        .then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
     let streams =
         setup.streams.then(|| Streams::start(&context, Rng::new(rng.next_u64()), &mut clients));
     let backlog = plan
