@@ -35,6 +35,8 @@ pub struct Salvaged {
     pub lost_entries: Vec<RangeInclusive<u64>>,
     /// Whether an unknown number of entries may be lost at the end of the log.
     pub is_log_end_lost: bool,
+    /// Whether the log ends without a seal, so that a loss after its end would leave no trace.
+    pub is_log_end_unverified: bool,
     /// Lost pages whose queue is unknown.
     pub unattributed_pages: u64,
 }
@@ -47,7 +49,9 @@ impl Salvaged {
 
     /// Whether no loss was found.
     pub fn is_complete(&self) -> bool {
-        !self.may_lack_changes() && self.queues.iter().all(|queue| queue.lost == Some(0))
+        !self.may_lack_changes()
+            && !self.is_log_end_unverified
+            && self.queues.iter().all(|queue| queue.lost == Some(0))
     }
 }
 
@@ -152,6 +156,7 @@ fn replay(salvage: &mut Salvage, log: &SalvagedLog, covered: u64, report: &mut S
         expected = index + 1;
     }
     report.is_log_end_lost = log.is_end_lost || log.last.index < covered;
+    report.is_log_end_unverified = !report.is_log_end_lost && !log.is_sealed;
     if report.is_log_end_lost {
         salvage.skip_entries();
     }

@@ -46,7 +46,7 @@ pub(crate) enum StorageCommand {
     /// List the log, checkpoints, page files and queues
     Inspect(DirArgs),
     /// Copy what is readable of a damaged single broker to a new directory, and report each queue's
-    /// loss; exits with 0 if no loss was found, 1 if the copy is incomplete, and 2 if there is none
+    /// loss; exits with 0 if no loss was found, 1 if the copy may be incomplete, 2 if there is none
     Salvage(salvage::SalvageArgs),
     /// Replace a lost master key, using the recovery key
     Rekey(rekey::RekeyArgs),

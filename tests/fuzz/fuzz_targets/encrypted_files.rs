@@ -1,7 +1,7 @@
 //! The file of data keys, and the readers of encrypted files, over any bytes: no panic, and nothing
 //! but what was written is ever read.
 //!
-//! The input is laid over a directory that was really written. `KEYS` gets a valid checksum.
+//! The input is laid over a directory that was really written. Key files get a valid checksum.
 #![no_main]
 
 use std::{
@@ -12,7 +12,10 @@ use std::{
 use isthmus_storage::{
     AppendEntry, EntryMeta, Log, LogOptions, Result, SalvagedLog, SharedStorage, SimStorage,
     Storage, checkpoint,
-    encryption::{EncryptionOptions, LocalMasterKey, Mode, Randomness, Secret, unlock, usage},
+    encryption::{
+        EncryptionOptions, KeyError, KeyId, LocalMasterKey, MasterKey, Mode, Randomness,
+        RecoveryKey, Secret, Wrapping, unlock, unlock_for_recovery, usage,
+    },
     fs::Pace,
     pages::{PageAddress, PageFile, PageOptions, PageReceiver, PageWriter},
     small,
@@ -23,11 +26,37 @@ use libfuzzer_sys::fuzz_target;
 const TEXT: [u8; 30] = [7; 30];
 const PAGE: PageAddress = PageAddress { file: 1, offset: 32, len: 30 };
 const KEYS: [&str; 2] = ["KEYS", "KEYS.copy"];
+const RECOVERY_KEYS: [&str; 1] = ["KEYS.recovery"];
+
+fn private_key() -> Secret {
+    Secret::from_bytes(&[2; 32]).expect("32 bytes")
+}
+
+struct WithRecoveryKey(LocalMasterKey);
+
+impl MasterKey for WithRecoveryKey {
+    fn wrap(&self, id: KeyId, secret: &Secret) -> Result<Wrapping, KeyError> {
+        self.0.wrap(id, secret)
+    }
+
+    fn unwrap(&self, id: KeyId, wrapping: &Wrapping) -> Result<Secret, KeyError> {
+        self.0.unwrap(id, wrapping)
+    }
+
+    fn is_current(&self, wrapping: &Wrapping) -> bool {
+        self.0.is_current(wrapping)
+    }
+
+    fn recovery_key(&self) -> Option<RecoveryKey> {
+        Some(RecoveryKey::of(&private_key()))
+    }
+}
 
 fn open(disk: &SimStorage) -> Result<SharedStorage> {
     let randomness = Randomness::simulated(1);
     let secret = Secret::from_bytes(&[1; 32]).expect("32 bytes");
-    let master = Arc::new(LocalMasterKey::new(secret, Vec::new(), randomness.clone()));
+    let master =
+        Arc::new(WithRecoveryKey(LocalMasterKey::new(secret, Vec::new(), randomness.clone())));
     let options = EncryptionOptions { master, mode: Mode::Encrypt, randomness, now_ms: 0 };
     unlock(Arc::new(disk.clone()), options)
 }
@@ -73,6 +102,12 @@ fn read(disk: &SimStorage) -> Result<()> {
     Ok(())
 }
 
+fn recover(disk: &SimStorage) -> Result<()> {
+    let storage = unlock_for_recovery(Arc::new(disk.clone()), &[private_key()])?;
+    assert_eq!(PageFile::open(&storage, PAGE.file)?.read(PAGE)?, TEXT);
+    Ok(())
+}
+
 fn receive(disk: &SimStorage, bytes: &[u8], piece: usize) -> Result<()> {
     let mut receiver = PageReceiver::create(&open(disk)?, PAGE.file, Pace::default())?;
     bytes.chunks(piece).try_for_each(|piece| receiver.append(piece))?;
@@ -83,6 +118,7 @@ fn receive(disk: &SimStorage, bytes: &[u8], piece: usize) -> Result<()> {
 fuzz_target!(|input: &[u8]| {
     static WRITTEN: OnceLock<(SimStorage, Vec<u8>)> = OnceLock::new();
     let (disk, sent) = WRITTEN.get_or_init(|| write().expect("the disk has no faults"));
+    assert!(RecoveryKey::from_checked_bytes(input).is_none() || input.len() == 36);
     let Some((&[which, low, high], overlay)) = input.split_first_chunk() else { return };
     let laid_over = |mut bytes: Vec<u8>| {
         let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
@@ -93,9 +129,10 @@ fuzz_target!(|input: &[u8]| {
     match which % 4 {
         0 => return drop(receive(&disk, &laid_over(sent.clone()), usize::from(which) + 1)),
         1 => {
-            let keys = small::read(&disk, KEYS[0]).ok().flatten().expect("it was written");
+            let names = if which & 4 == 0 { &KEYS[..] } else { &RECOVERY_KEYS[..] };
+            let keys = small::read(&disk, names[0]).ok().flatten().expect("it was written");
             let keys = if which > 127 { overlay.to_vec() } else { laid_over(keys) };
-            KEYS.iter().for_each(|name| drop(small::write(&disk, name, &keys)));
+            names.iter().for_each(|name| drop(small::write(&disk, name, &keys)));
         }
         _ => {
             let names = disk.list().expect("the disk has no faults");
@@ -103,5 +140,6 @@ fuzz_target!(|input: &[u8]| {
             disk.overwrite(name, 0, &laid_over(disk.contents(name).expect("it was listed")));
         }
     }
+    drop(recover(&disk));
     drop(read(&disk));
 });

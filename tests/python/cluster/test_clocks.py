@@ -10,6 +10,7 @@ import pytest
 
 from broker import Broker, binary
 from cluster import words
+from distant import fails, succeeds
 from faults import Shim, ShimmedCluster
 from helpers import eventually
 from test_management import ask
@@ -103,6 +104,21 @@ def test_an_outlier_cannot_move_log_time(tmp_path: Path) -> None:
         wait_for_findings(third)
         assert "clock offset" in clock(cluster.wait_whole())
         assert peek(cluster.leader(), "orders") == [b"kept"]
+
+
+def test_a_survivor_does_not_recover_with_a_wrong_clock(tmp_path: Path) -> None:
+    with ShimmedCluster(tmp_path) as cluster:
+        leader, survivor = cluster.leader(), cluster.standby()
+        cluster.shims[survivor.number].set_clock(SKEW_S)
+        words(survivor, "clock differs from the majority's")
+        cluster.standby(other_than=[survivor]).kill()
+        publish(leader, "orders", b"kept")
+        leader.kill()
+        eventually(lambda: "expire early" in fails(survivor, "recover", "--yes"), WITHIN_S)
+        cluster.shims[survivor.number].set_clock(0)
+        eventually(lambda: "confirm it with --yes" in fails(survivor, "recover"), WITHIN_S)
+        succeeds(survivor, "recover", "--yes")
+        assert peek(survivor, "orders") == [b"kept"]
 
 
 def test_catching_up_does_not_age_new_messages(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from cluster import STABLE_LEADER, Cluster, Node, words
 from distant import WITHIN_S, fails, replica_of, succeeds, wait_caught_up, wait_serving
+from encrypted import run
 from helpers import eventually
 from test_management import ask
 from test_replica import (
@@ -140,6 +141,9 @@ def test_a_survivor_recovers_the_cluster_and_fences_the_old_members(tmp_path: Pa
         leader.kill()
         eventually(lambda: "confirmed after it are lost" in fails(survivor, "recover"), WITHIN_S)
         assert "recovered: this node leads" in succeeds(survivor, "recover", "--yes")
+        for expected in "resumed", "nothing is paused":
+            code, printed = run("resume-outgoing", "--url", survivor.url)
+            assert (code, expected in printed) == (0, True), printed
         publish(survivor, sent, 5)
 
         cluster.start_nodes()
@@ -155,6 +159,24 @@ def test_a_survivor_recovers_the_cluster_and_fences_the_old_members(tmp_path: Pa
             node.wipe()
         cluster.heal()
         assert take_all(cluster.transfer(other.number)) == sent
+
+
+def test_a_former_replica_recovers_with_its_old_configuration(tmp_path: Path) -> None:
+    with Cluster(tmp_path, TOKEN, size=1) as cluster, replica_of(cluster, delay_s=0) as replica:
+        sent: list[bytes] = []
+        other = cluster.nodes[1]
+        wait_caught_up(other, replica.start())
+        other.kill()
+        succeeds(replica, "promote", "--yes")
+        other.wipe()
+        other.settings["cluster.nodes"] = replica.settings["cluster.nodes"]
+        other.start()
+        eventually(lambda: sum(one["voter"] for one in replica.status()["members"]) == 2, WITHIN_S)
+        publish(replica, sent, 5)
+        other.kill()
+        eventually(lambda: "confirm it with --yes" in fails(replica, "recover"), WITHIN_S)
+        succeeds(replica, "recover", "--yes")
+        assert take_all(replica) == sent
 
 
 def test_a_promotion_fences_the_old_primary_but_a_drill_does_not(tmp_path: Path) -> None:
@@ -182,6 +204,10 @@ def test_a_promotion_fences_the_old_primary_but_a_drill_does_not(tmp_path: Path)
         assert "the cluster is fenced" in succeeds(primary, "status")
         eventually(lambda: metric(primary, "isthmus_cluster_fenced") == 1, WITHIN_S)
         eventually(lambda: "old_cluster_running" in findings(replica), WITHIN_S)
+        backup = ("backup", "--url", primary.url, tmp_path / "backup")
+        code, printed = run(*backup)
+        assert (code, "its cluster is fenced" in printed) == (1, True), printed
+        assert run(*backup, "--allow-stale")[0] == 0
 
         replica.stop()
         wait_fenced(primary.restart(), by=replica)

@@ -201,6 +201,25 @@ def test_the_log_continues_after_a_damaged_entry(data: Data) -> None:
     assert [queues[name]["lost"] for name in ("recent", "orders", "last")] == [None, None, 0]
 
 
+def test_a_truncated_log_is_not_reported_as_complete(tmp_path: Path) -> None:
+    data = Data(tmp_path / "data")
+    with Broker(data.path, {"storage.segment_bytes": "1 MiB"}) as broker:
+        with channel_of(broker) as channel:
+            channel.queue_declare("orders", durable=True)
+        publish(broker, "orders", range(20))
+        assert run("backup", url_of(broker), tmp_path / "backup")[0] == 0
+        broker.kill()
+    assert run("storage", "salvage", tmp_path / "backup", tmp_path / "whole")[0] == 0
+    [segment] = data.files_with(label("orders", 10), "log-")
+    content = segment.read_bytes()
+    # Several cuts, because a pause may have put a seal right before one of them.
+    codes = set()
+    for number in 12, 11, 10:
+        os.truncate(segment, content.index(label("orders", number)))
+        codes.add(run("storage", "salvage", data.path, tmp_path / str(number))[0])
+    assert codes - {0} == {1}
+
+
 def test_a_missing_log_leaves_the_checkpoint(data: Data) -> None:
     for file in data.path.glob("log-*"):
         file.unlink()

@@ -26,12 +26,18 @@ pub enum Stale {
     /// It has not applied so many committed entries.
     #[error("it is at least {0} log entries behind the leader")]
     Behind(u64),
+    /// Clients use another cluster now.
+    #[error("its cluster is fenced, and node {0} has formed a new one")]
+    Fenced(u16),
 }
 
 /// Waits until the engine has applied all that was committed when this was called.
 pub(super) async fn catch_up(member: &Member, driver: &dyn Driver) -> Result<(), Stale> {
     let (started, mut target) = (Instant::now(), None);
     loop {
+        if let Some(successor) = member.fenced_by() {
+            return Err(Stale::Fenced(successor.node()));
+        }
         target = target.or_else(|| committed(member, started));
         let stale = match target.zip(applied(driver).await) {
             // A new leader's commit index is current only once an entry of its term is committed.

@@ -27,7 +27,7 @@ use isthmus_ldap::Secret;
 
 use super::clients::Clients;
 use super::forming::Forming;
-use super::replica::check_promotion;
+use super::replica::{check_clock, check_promotion};
 use super::survivor::check_recovery;
 
 /// How long handing over leadership may take.
@@ -117,6 +117,10 @@ impl Operations {
     /// Where clients are served; `None` until this node accepts them.
     pub(super) fn clients(&self) -> Option<&Clients> {
         self.clients.get()
+    }
+
+    fn check_clock(&self) -> Result<(), Refusal> {
+        check_clock(self.broker.get().ok_or(Refusal::NoMember)?).map_err(Refusal::Conflict)
     }
 
     fn membership(&self) -> Result<&Membership, Refusal> {
@@ -329,6 +333,9 @@ async fn promote(
         return Err(Refusal::Conflict(reason.to_owned()));
     }
     let drained = check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
+    if !force {
+        operations.check_clock()?;
+    }
     // A drill must never stop the primary, even if the link is down at this moment.
     let fences = !force;
     let cluster =
@@ -348,6 +355,7 @@ async fn recover(
     let (forming, member) = (&operations.forming, operations.membership()?.member());
     let old = forming.identity().ok_or(Refusal::NoMember)?;
     let warning = check_recovery(forming, member).await?;
+    operations.check_clock()?;
     if !confirm {
         return Err(Refusal::Conflict(format!(
             "a recovery cannot be undone. If the other nodes are permanently lost, confirm it with \

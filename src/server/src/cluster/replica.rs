@@ -4,18 +4,23 @@
 //! converts the data before it starts the broker. So a crash at any point leaves either a replica
 //! or a node that finishes its promotion.
 
+use std::time::{Duration, SystemTime};
+
 use futures_util::future::join_all;
 use isthmus_api::cluster::OldSiteDrained;
 use isthmus_broker::cluster::member::{ClusterStatus, Drain};
 use isthmus_broker::cluster::raft::RaftLogOptions;
 use isthmus_broker::storage::SharedStorage;
-use isthmus_broker::{Promoted, RecoveryError};
+use isthmus_broker::{Broker, Promoted, RecoveryError};
 
 use super::ClusterError;
 use super::control::{Answer, Hello, Question};
 use super::forming::Forming;
 use super::identity::{self, Kind, Known};
 use crate::config::NodeRole;
+
+/// A smaller clock error does not justify delaying a promotion or recovery.
+const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(60);
 
 /// Why clients are refused here, if that lasts until an operator changes it.
 pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
@@ -37,10 +42,8 @@ pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
 pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterError> {
     match (role, known.kind) {
         (NodeRole::Voter, Kind::Replica) => Err(ClusterError::ReplicasData),
-        (NodeRole::Replica, Kind::OneOfSeveral | Kind::Alone | Kind::Recovering) => {
-            Err(ClusterError::NotReplicasData)
-        }
-        (NodeRole::Replica, Kind::Promoting | Kind::Promoted) => {
+        (NodeRole::Replica, Kind::OneOfSeveral | Kind::Alone) => Err(ClusterError::NotReplicasData),
+        (NodeRole::Replica, Kind::Promoting | Kind::Promoted | Kind::Recovering) => {
             tracing::warn!(
                 "this node was promoted and is a voter; cluster.role = \"replica\" applies again \
                  only if its data directory is emptied"
@@ -49,6 +52,19 @@ pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterErr
         }
         _ => Ok(()),
     }
+}
+
+/// Refuses a clock that is known to be ahead, because the only voter of a new cluster trusts it.
+pub(super) fn check_clock(broker: &Broker) -> Result<(), String> {
+    let ahead = SystemTime::now().duration_since(broker.wall_clock()).unwrap_or_default();
+    if ahead <= CLOCK_AHEAD_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "this node's clock is {} s ahead of its cluster's, so messages would expire early: \
+         synchronise it. If the clock is right, restart this node",
+        ahead.as_secs()
+    ))
 }
 
 /// Checks that this node may be promoted. With `force`, the old site may still be running.

@@ -124,6 +124,11 @@ fn warnings(salvaged: &Salvaged) -> Vec<String> {
         format!("messages without a queue definition are in virtual host {LOST_AND_FOUND}");
     let others = [
         (salvaged.is_log_end_lost, "entries at the end of the log may be lost"),
+        (
+            salvaged.is_log_end_unverified,
+            "the log ends abruptly. That is normal after a crash, but if its newest segment was \
+             truncated or deleted, later changes are lost and not counted",
+        ),
         (salvaged.is_checkpoint_lost, "the checkpoint is damaged or missing"),
         (salvaged.unattributed_pages > 0, pages.as_str()),
         (
@@ -153,7 +158,8 @@ fn print(args: &SalvageArgs, damage: &[Finding], salvaged: &Salvaged) {
     for warning in warnings(salvaged) {
         line(&format_args!("warning: {warning}"));
     }
-    let result = if salvaged.is_complete() { "no loss was found" } else { "it is INCOMPLETE" };
+    let result =
+        if salvaged.is_complete() { "no loss was found" } else { "it is or may be INCOMPLETE" };
     line(&format_args!("wrote and verified {}: {result}", args.new_dir.display()));
     line(&"Start a standalone broker on it, check it, then run `isthmus resume-outgoing`.");
 }

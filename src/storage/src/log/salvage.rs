@@ -24,6 +24,8 @@ pub struct SalvagedLog {
     pub last: LogId,
     /// Whether there may have been entries after that.
     pub is_end_lost: bool,
+    /// Whether the last record is a seal. Otherwise a truncated log looks the same as a crash.
+    pub is_sealed: bool,
 }
 
 impl SalvagedLog {
@@ -40,7 +42,7 @@ impl SalvagedLog {
         let names = recovery::list(storage)?.segments;
         for (at, (name, incarnation)) in names.iter().enumerate() {
             let is_last = at + 1 == names.len();
-            log.is_end_lost = true;
+            (log.is_end_lost, log.is_sealed) = (true, false);
             let segment = recovery::open_segment(storage, name, *incarnation).ok();
             let is_trusted = segment.is_some();
             let Some(segment) = segment.or_else(|| open_unchecked(storage, name)) else { continue };
@@ -71,6 +73,7 @@ impl SalvagedLog {
             }
             has_gap |= header.sequence > expected;
             expected = header.sequence + 1;
+            self.is_sealed = matches!(header.record, RecordKind::IdleSeal | RecordKind::CleanSeal);
             self.last.term = self.last.term.max(header.term);
             self.last.index = self.last.index.max(header.committed);
             if matches!(header.record, RecordKind::Entry | RecordKind::Truncate) {
