@@ -82,6 +82,8 @@ impl Readiness {
     ) -> Result<(), NotReady> {
         let now = Instant::now();
         state.commits.clear();
+        // A new leader that is still applying committed entries is busy, as its successor would be.
+        progress.is_stalled &= *self.leads.borrow() || status.committed < status.last;
         state.is_stalled = progress.is_stalled;
         if self.member.lease().holds() {
             state.lease_held_at = Some(now);
