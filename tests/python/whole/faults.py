@@ -316,7 +316,7 @@ class Faults:
         duplicate = Broker(self.deployment.directory / "duplicate", settings)
         duplicate.begin_start()
         try:
-            words(duplicate, "is already running", within_s=WITHIN_S)
+            words(self.cluster.leader(), f"node {node.number} is already running", within_s=WITHIN_S)
             self._linger()
         finally:
             duplicate.kill()
