@@ -108,7 +108,7 @@ fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
         pages: true,
         // These runs are long, so most have fewer clients.
         streams: seed % 6 == 1,
-        serves_aws: seed % 20 == 3,
+        serves_aws: seed % 20 == 13,
         bridges: setup.bridges && seed.is_multiple_of(3),
         ..setup
     }

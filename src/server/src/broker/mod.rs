@@ -74,7 +74,7 @@ impl Broker {
         let started = tokio::task::spawn_blocking(move || {
             let _entered = runtime.enter();
             let started =
-                start::start(&starting, storage, &recovering, peers.as_deref(), encodings);
+                start::start(&starting, &storage, &recovering, peers.as_deref(), encodings);
             // Recovery has allocated more than the broker keeps.
             crate::memory::give_back();
             started

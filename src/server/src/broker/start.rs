@@ -117,7 +117,7 @@ pub(crate) fn open_storage(config: &Config) -> Result<SharedStorage, BrokerError
 /// If the data is damaged or cannot be read.
 pub(super) fn start(
     config: &Config,
-    storage: SharedStorage,
+    storage: &SharedStorage,
     users: &Users,
     peers: Option<&Peers>,
     encodings: Encodings,
@@ -129,7 +129,7 @@ pub(super) fn start(
     let mut name_seed = [0; 32];
     getrandom::fill(&mut name_seed)?;
     let options = BrokerOptions {
-        storage: Arc::clone(&storage),
+        storage: Arc::clone(storage),
         node: SingleOptions { log: log.clone(), writer: crate::workers::writer_options() },
         encodings,
         filters: FILTERS,
@@ -172,7 +172,7 @@ pub(super) fn start(
         http.set_exchanges(broker.exchange_kinds());
     }
     let started = started.and_then(|broker| {
-        crate::empty_dir::remove_marker(&*storage)?;
+        crate::empty_dir::remove_marker(&**storage)?;
         Ok(broker)
     });
     started.map_err(|source| {
