@@ -199,6 +199,8 @@ export interface BackupSummary {
   /** The name of the master key that a restore needs, if the backup is encrypted. */
   master_key: string | null
   page_files: number
+  /** The name of the recovery key that also opens it. */
+  recovery_key: string | null
 }
 /** A new default that is disabled in upgraded data directories. */
 export interface BehaviourFlag {
@@ -451,6 +453,24 @@ export interface ClientSession {
   vhost: string
   will: boolean
 }
+export interface ClockCorrected {
+  /** How far log time was ahead; negative if it was behind, and 0 if nothing was changed. */
+  offset_ms: number
+}
+/** Offsets are from the majority's time, or from a single node's clock, and positive if ahead. */
+export interface ClockReport {
+  /** Null unless a majority of the voters' clocks agrees. */
+  log_offset_ms: number | null
+  /** The timestamp of a message that arrives now, in milliseconds since 1970. */
+  log_time: number
+  /** Empty without a cluster. */
+  nodes: NodeClock[]
+}
+export interface NodeClock {
+  name: string
+  /** Null if the node is unreachable or runs an earlier release. */
+  offset_ms: number | null
+}
 export interface ClusterName {
   name: string
 }
@@ -564,8 +584,12 @@ export interface CreateAccessKey {
   user?: string | null
 }
 export interface CreateBackup {
+  /** Copy the node's data even if it is cut off from its cluster, or behind. */
+  allow_stale?: boolean
   /** A new or empty directory on the node. */
   directory: string
+  /** Do not test the master key. */
+  skip_key_check?: boolean
 }
 export interface CreateBinding {
   /** Optional arguments, such as x-match. */
@@ -862,18 +886,24 @@ export interface NodeEncryption {
   error: string | null
   key_problems?: KeyProblems
   keys?: DataKeyUsage[]
+  /** Whether the master key was tested for this response. */
+  master_key_tested?: boolean
   name: string
   /** The node's number; null without a cluster. */
   node: number | null
   percent_done?: number
   plain_bytes?: number
   plain_files?: number
+  /** The name of the recovery key that opens the node's data. */
+  recovery_key?: string | null
   remaining_bytes?: number
   remaining_files?: number
   state: EncryptionState
 }
 /** What is wrong with a node's master key or scheduled rotation. The texts contain no secrets. */
 export interface KeyProblems {
+  /** Why the key service was unavailable at the last test. The next start would wait for it. */
+  key_service_error: string | null
   /** Why the next start would not find the master key that the data needs. */
   missing_master_key: string | null
   /** Why the rotation by age fails. */
@@ -1603,6 +1633,8 @@ export interface NodeDetails {
   os_pid: string
   /** Always empty. */
   partitions: string[]
+  /** Why the node should not lead, the worst first, such as `hanging disk`. */
+  problems?: string[]
   proc_total: number
   /** Threads. */
   proc_used?: number
@@ -2176,6 +2208,23 @@ export interface ReceiveSqsMessages {
   visibility_timeout?: number | null
   /** How long to wait for a message. */
   wait_seconds?: number
+}
+/** The recent refusals of one client for one reason. */
+export interface RefusedClient {
+  /** The MQTT client ID, or the subject of a refused certificate. Not verified. */
+  client: string | null
+  count: number
+  /** The log message, such as `TLS handshake failed` or `login refused`. */
+  event: string
+  /** In milliseconds since 1970. */
+  last_at: number
+  node: string
+  peer_host: string
+  /** The listener, until the protocol is known. */
+  protocol: string | null
+  reason: string
+  remedy: string | null
+  user: string | null
 }
 export interface ResetOffset {
   /** first, last, next, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. */

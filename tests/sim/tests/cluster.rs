@@ -346,7 +346,7 @@ fn unfit_leaders_are_noticed() {
         isthmus_broker::planted::keep_unfit_leaders(true);
         must_notice(
             "a leader that never steps down",
-            0,
+            1,
             lasting(&[LastingFault::HangingDisk]),
             &untouched,
         );
@@ -365,6 +365,6 @@ fn missing_repairs_are_noticed() {
 fn unguarded_membership_changes_are_noticed() {
     in_own_process("unguarded_membership_changes_are_noticed", &[], || {
         isthmus_cluster::planted::skip_membership_guards(true);
-        must_notice("unsafe membership changes", 0, lasting(&[LastingFault::Operator]), &untouched);
+        must_notice("unsafe membership changes", 1, lasting(&[LastingFault::Operator]), &untouched);
     });
 }
