@@ -72,11 +72,7 @@ pub struct Trace {
 pub fn run(seed: u64, plan: Plan, prepare: &dyn Fn(&SimStorage)) -> Result<Trace, Violation> {
     let mut rng = Rng::new(seed);
     let order = rng.next_u64();
-    let (result, digest) =
-        simulated(order, |simulation| in_simulation(seed, rng, plan, simulation, prepare))?;
-    let mut trace = result?;
-    trace.digests.push(digest);
-    Ok(trace)
+    simulated(order, |simulation| in_simulation(seed, rng, plan, simulation, prepare))?.0
 }
 
 fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
@@ -206,7 +202,10 @@ async fn in_simulation(
     };
     watching.abort();
     taking_in.abort();
+    // Before the shutdown, in which tokio wakes many tasks in an order that cannot be seeded.
+    let schedule = cluster.simulation.digest();
     let mut digests = cluster.end_all().await;
+    digests.push(schedule);
     checked?;
     digests.push(oracle.digest());
     oracle.broken().map_or(Ok(()), Err)?;

@@ -106,7 +106,7 @@ pub(super) async fn contents(
         ledger.check_streams()?;
         let each = STREAMS.into_iter().map(|name| {
             let queue = stream_of(ledger, name).ok_or_else(|| "it is missing".to_owned());
-            let records = queue.and_then(|queue| records(queue, &*disk));
+            let records = queue.and_then(|queue| records(ledger, queue, &*disk));
             Ok((name, records.map_err(|what| format!("stream '{name}': {what}"))?))
         });
         each.collect()
@@ -114,13 +114,18 @@ pub(super) async fn contents(
     node.look(read).await.ok_or("it has ended")?
 }
 
-pub(super) fn records(queue: &QueueLedger, disk: &dyn Storage) -> Result<Records, Violation> {
+pub(super) fn records(
+    ledger: &Ledger,
+    queue: &QueueLedger,
+    disk: &dyn Storage,
+) -> Result<Records, Violation> {
     let first = queue.stream.as_deref().ok_or("it is an ordinary queue")?.first.sequence;
     let mut records = Records::new();
     let mut add = |run: &MessageRun, from: u64| {
         for sequence in run.first.max(from)..run.end() {
             let record = &run.batch.records[run.record as usize + (sequence - run.first) as usize];
-            let record = Record::new(&run.batch, record, run.enqueued_at)?;
+            let record =
+                Record::new(&run.batch, record, ledger.calendar().to_unix(run.enqueued_at))?;
             if records.insert(offset_of(sequence), record).is_some() {
                 return Err(format!("it has offset {} twice", offset_of(sequence)));
             }

@@ -131,7 +131,7 @@ impl ShardHistory {
             if queue.stream.as_ref().is_none_or(|s| s.control.is_closed == shard.is_open()) {
                 return Err(format!("the stream of {shard:?} is not closed as the map says"));
             }
-            for (offset, record) in ledgers::records(queue, disk)? {
+            for (offset, record) in ledgers::records(ledger, queue, disk)? {
                 if !shard.range.contains(&hash_key_of(record.id))
                     || stored.insert(record.id, (shard.number, offset)).is_some()
                 {
