@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from statistics import median
 
 from broker import Broker
 from cluster import Cluster
@@ -32,6 +33,7 @@ from with_rabbitmq import free_ports
 
 CONCURRENT = 32
 COMPARED_MAX = 1500
+PAIRS = 5
 GROWTH_MAX = 1.3
 SHARE_MAX = 0.5
 # The broker's reserve of file descriptors, and its own files.
@@ -162,9 +164,8 @@ def costs(fleet: Fleet, pid: int, port: int, version: ssl.TLSVersion) -> dict[st
     return {"KiB per device": memory_kib, "µs of CPU per handshake": cpu_us}
 
 
-def compare(fleet: Fleet, version: ssl.TLSVersion) -> Iterator[str]:
-    """Yields the missed targets."""
-    with Broker(fleet.pki.directory / version.name, fleet.settings) as broker:
+def pair(fleet: Fleet, version: ssl.TLSVersion) -> tuple[dict[str, float], dict[str, float]]:
+    with Broker(Path(tempfile.mkdtemp(dir=fleet.pki.directory)), fleet.settings) as broker:
         add_template(broker)
         ours = costs(fleet, broker.pid, broker.ports["mqtts"], version)
     mosquitto = TlsMosquitto(fleet.pki).start()
@@ -172,9 +173,16 @@ def compare(fleet: Fleet, version: ssl.TLSVersion) -> Iterator[str]:
         theirs = costs(fleet, mosquitto.pid(), mosquitto.ports["mqtts"], version)
     finally:
         mosquitto.stop()
-    for what, own in ours.items():
-        label, ratio = f"{version.name}, {what}", own / theirs[what]
-        print(f"{label}: {own:.1f}, Mosquitto {theirs[what]:.1f}, ratio {ratio:.2f}", flush=True)
+    return ours, theirs
+
+
+def compare(fleet: Fleet, version: ssl.TLSVersion) -> Iterator[str]:
+    """Yields the missed targets."""
+    pairs = [pair(fleet, version) for _ in range(PAIRS)]
+    for what in pairs[0][0]:
+        own, other = (median(each[side][what] for each in pairs) for side in (0, 1))
+        label, ratio = f"{version.name}, {what}", own / other
+        print(f"{label}: {own:.1f}, Mosquitto {other:.1f}, ratio {ratio:.2f}", flush=True)
         if ratio > SHARE_MAX:
             yield label
 
