@@ -261,7 +261,8 @@ $(BENCH_LOADS): bench-%: build $(VENV)/requirements.txt
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way. Each part
 # is a target, and `make --keep-going soak` runs the others after one has failed.
-SOAK := $(addprefix soak-,clients deploy flink aws firehose vault bridges federation kinesis migrate upgrade whole)
+SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis \
+  migrate upgrade whole)
 .PHONY: $(SOAK)
 soak: peers-rabbitmq-all peers-reference $(SOAK)
 soak $(SOAK): export ISTHMUS_SOAK := 1
@@ -275,6 +276,17 @@ soak-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES)
 soak-deploy: build sql $(VENV)/requirements.txt
 	PATH=$$(tools/build/conda-install kubernetes-helm docker-compose | sed 's|$$|/bin:|' | tr -d '\n')$$PATH; \
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
+
+# Generated scenarios on Isthmus and on each peer, an hour each. DIFFERENTIAL holds further options, such
+# as `--seconds 300`.
+PEERS := rabbitmq activemq mosquitto
+soak-differential: build $(VENV)/requirements.txt
+	tools/build/apt-install activemq default-jdk-headless mosquitto
+	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; status=0; \
+	for peer in $(PEERS); do \
+	  $(NAMESPACE) tools/python -m differential $$peer --out $(TARGET)/differences $(DIFFERENTIAL) || status=$$?; \
+	done; \
+	exit $$status
 
 soak-flink: build sql $(VENV)/requirements.txt
 	$(PYTEST) queries/suite_flink.py --timeout=900
