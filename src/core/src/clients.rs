@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{NEVER_EXPIRES, Note, QueueId, Time, Will};
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 pub use self::notes::{NOTES_BYTES_MAX, NOTES_MAX, Notes};
 
@@ -122,8 +122,8 @@ impl Client {
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
     map: RedBlackTreeMapSync<ClientKey, Arc<Client>>,
-    /// The sessions that hold each held queue.
-    holders: RedBlackTreeMapSync<QueueId, Arc<BTreeSet<ClientKey>>>,
+    /// The sessions that hold each held queue. Most have one, for which a B-tree node is too large.
+    holders: RedBlackTreeMapSync<QueueId, RedBlackTreeSetSync<ClientKey>>,
     /// How many clients are connected.
     connected: usize,
 }
@@ -209,16 +209,8 @@ impl Clients {
                 if !self.map.contains_key(key) {
                     return;
                 }
-                // Changed in its place: a shared subscription may have very many.
-                match self.holders.get_mut(queue) {
-                    Some(holders) => {
-                        Arc::make_mut(holders).insert(key.clone());
-                    }
-                    None => {
-                        let holders = Arc::new(BTreeSet::from([key.clone()]));
-                        self.holders.insert_mut(*queue, holders);
-                    }
-                }
+                let holders = self.holders.get(queue).cloned().unwrap_or_default();
+                self.holders.insert_mut(*queue, holders.insert(key.clone()));
                 self.change(key, |client| {
                     client.held.insert(*queue);
                 });
@@ -248,8 +240,7 @@ impl Clients {
 
     fn forget_holder(&mut self, queue: QueueId, key: &ClientKey) {
         let Some(holders) = self.holders.get_mut(&queue) else { return };
-        let holders = Arc::make_mut(holders);
-        holders.remove(key);
+        holders.remove_mut(key);
         if holders.is_empty() {
             self.holders.remove_mut(&queue);
         }
@@ -258,7 +249,7 @@ impl Clients {
     /// Forgets a deleted queue.
     pub(crate) fn forget_queue(&mut self, queue: QueueId) {
         let Some(holders) = self.holders.get(&queue).cloned() else { return };
-        for key in holders.iter() {
+        for key in &holders {
             self.change(key, |client| {
                 client.held.remove(&queue);
             });
