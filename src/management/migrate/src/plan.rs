@@ -11,8 +11,12 @@ use crate::wider::{WiderAccess, Withheld};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It works as before.
+    /// No application can tell a difference.
     Same,
+    /// No difference is known, but the behaviour was not compared with the source broker's.
+    // Scripts that read the report know four outcomes.
+    #[serde(rename = "same")]
+    Unverified,
     /// Isthmus has the effect by other means, or with a difference that the item names.
     Changed,
     /// The operator must do something.

@@ -10,14 +10,15 @@ use super::setting_keys;
 use crate::table::printable;
 
 /// What needs the most attention comes last, where it stays on the screen.
-const OUTCOMES: [(Outcome, &str); 4] = [
+const OUTCOMES: [(Outcome, &str); 5] = [
     (Outcome::Same, "same"),
+    (Outcome::Unverified, "unverified"),
     (Outcome::Changed, "changed"),
     (Outcome::Manual, "manual"),
     (Outcome::Unsupported, "unsupported"),
 ];
 
-/// How many changed items with the same detail are listed without `--verbose`.
+/// How many unverified or changed items with the same detail are listed without `--verbose`.
 const ALIKE_MAX: usize = 5;
 
 /// How many items are manual or unsupported.
@@ -29,6 +30,15 @@ fn count(plan: &Plan, outcome: Outcome) -> usize {
     plan.items.iter().filter(|item| item.outcome == outcome).count()
 }
 
+/// The number of items by outcome. Unverified items count as same.
+fn counts(plan: &Plan) -> impl Iterator<Item = (&'static str, usize)> {
+    OUTCOMES.into_iter().filter_map(move |(outcome, name)| match outcome {
+        Outcome::Unverified => None,
+        Outcome::Same => Some((name, count(plan, outcome) + count(plan, Outcome::Unverified))),
+        _ => Some((name, count(plan, outcome))),
+    })
+}
+
 /// The number of objects in each section that has any.
 fn sections(plan: &Plan) -> BTreeMap<&str, usize> {
     let lists = plan.definitions.iter();
@@ -37,12 +47,20 @@ fn sections(plan: &Plan) -> BTreeMap<&str, usize> {
 }
 
 pub(super) fn json(plan: &Plan, source: &str) -> Value {
-    let counts = OUTCOMES.map(|(outcome, name)| (name, count(plan, outcome)));
+    let counts: BTreeMap<_, _> = counts(plan).collect();
+    let item = |item: &Item| {
+        let mut value = json!(item);
+        if item.outcome == Outcome::Unverified {
+            value["unverified"] = true.into();
+        }
+        value
+    };
+    let items: Vec<Value> = plan.items.iter().map(item).collect();
     json!({
         "product": plan.product,
         "source": source,
-        "counts": BTreeMap::from(counts),
-        "items": plan.items,
+        "counts": counts,
+        "items": items,
         "settings": setting_keys(&plan.settings),
         "definitions": sections(plan),
     })
@@ -61,18 +79,23 @@ pub(super) fn json_text(value: &Value) -> String {
 }
 
 pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
-    let counts = OUTCOMES.map(|(outcome, name)| format!("{} {name}", count(plan, outcome)));
+    let counts: Vec<_> = counts(plan).map(|(name, count)| format!("{count} {name}")).collect();
     let mut lines = vec![
         format!("{} ({source})", plan.product),
         format!("Items:        {}", counts.join(", ")),
     ];
+    if let unverified @ 1.. = count(plan, Outcome::Unverified) {
+        lines.push(format!(
+            "Unverified:   {unverified} counted as same, but not compared with the source broker"
+        ));
+    }
     if !sections(plan).is_empty() {
         lines.push(format!("Definitions:  {}", counted(&sections(plan))));
     }
     // What makes the exit status 2 is always listed.
     let is_listed = |item: &&Item| match item.outcome {
         Outcome::Same => is_verbose,
-        Outcome::Changed => is_verbose || !item.vendor_default,
+        Outcome::Unverified | Outcome::Changed => is_verbose || !item.vendor_default,
         Outcome::Manual | Outcome::Unsupported => true,
     };
     let (listed, others): (Vec<_>, Vec<_>) =
@@ -82,7 +105,7 @@ pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
         if !groups.is_empty() {
             lines.extend([String::new(), name.to_uppercase()]);
         }
-        let most = if is_verbose || outcome != Outcome::Changed { usize::MAX } else { ALIKE_MAX };
+        let most = if is_verbose || outcome > Outcome::Changed { usize::MAX } else { ALIKE_MAX };
         for group in groups {
             lines.extend(group.iter().take(most).map(|item| heading(item, source)));
             if group.len() > most {
