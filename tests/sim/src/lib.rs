@@ -28,6 +28,7 @@
 //!   stored offset is never ahead of the acknowledgements.
 //! - Each confirmed message of an SNS topic reaches each subscribed queue whose policy allows it, and no
 //!   other; that of a FIFO topic once and in order.
+//! - Presence events tell who is connected, also across changes of leader.
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
 //! - No key and nonce cover two texts. Every conversion finishes, and leaves no plaintext.
 //! - In the end all nodes have the same ledger.
@@ -50,6 +51,7 @@ mod mesh;
 mod net;
 mod node;
 mod oracle;
+mod presence;
 mod protocols;
 mod run;
 mod runtime;

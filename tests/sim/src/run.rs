@@ -17,6 +17,7 @@ use crate::faults::inject_faults;
 use crate::groups::{self, Groups};
 use crate::node::{Held, Node, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
+use crate::presence;
 use crate::protocols::mqtt;
 use crate::runtime::simulated;
 use crate::scheduler::Jobs;
@@ -168,6 +169,8 @@ async fn in_simulation(
         .then(|| tokio::spawn(sns::Publisher::run(context.clone(), Rng::new(rng.next_u64()))));
     let jobs = (seed % (3 * rarer) == 1)
         .then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
+    let presence = (seed % (4 * rarer) == 2)
+        .then(|| tokio::spawn(presence::subscribe(context.clone(), Rng::new(!seed))));
     let streams =
         setup.streams.then(|| Streams::start(&context, Rng::new(rng.next_u64()), &mut clients));
     let backlog = plan
@@ -193,6 +196,7 @@ async fn in_simulation(
                 feeder,
                 sns,
                 jobs,
+                presence,
                 streams,
                 backlog,
             };
@@ -227,6 +231,7 @@ struct Clients {
     feeder: Option<JoinHandle<Feeder>>,
     sns: Option<JoinHandle<sns::Publisher>>,
     jobs: Option<JoinHandle<Jobs>>,
+    presence: Option<JoinHandle<bool>>,
     streams: Option<Streams>,
     backlog: Option<JoinHandle<Backlog>>,
 }
@@ -259,7 +264,7 @@ async fn check(
     cluster.heal().await?;
     let (groups, feeder, sns) = (clients.groups.take(), clients.feeder.take(), clients.sns.take());
     let (jobs, streams) = (clients.jobs.take(), clients.streams.take());
-    let backlog = clients.backlog.take();
+    let (backlog, presence) = (clients.backlog.take(), clients.presence.take());
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -300,6 +305,11 @@ async fn check(
     }
     if let Some(streams) = &streams {
         streams.replay(&context, rng).await?;
+    }
+    if let Some(presence) = presence
+        && presence.await.map_err(|error| error.to_string())?
+    {
+        presence::check(&context, rng).await?;
     }
     oracle.broken().map_or(Ok(()), Err)?;
     compare(cluster).await?;
