@@ -22,6 +22,8 @@ from differential.compare import PEERS, driver_of, first_difference
 
 # A difference counts only if it remains with waits that are this much longer.
 PATIENT = 4
+# After ten examples, Hypothesis mostly mutates earlier ones, which repeats nearly the same scenario.
+BATCH = 10
 
 
 class Stop(BaseException):
@@ -33,6 +35,7 @@ class Search:
         self.driver, self.sides, self.options = driver, sides, options
         self.counts = Counter()
         self.kinds = Counter()
+        self.tried = set()
 
     def compare(self, scenario, patience):
         started = time.monotonic()
@@ -51,6 +54,9 @@ class Search:
 
     def discover(self, scenario):
         """Returns the kind and the case of a difference that is new."""
+        if (key := hash(json.dumps(scenario))) in self.tried:
+            return None
+        self.tried.add(key)
         difference, _ = self.compare(scenario, 1)
         self.counts["compared"] += 1
         if not difference:
@@ -94,7 +100,7 @@ class Search:
             return False
 
         settings = hypothesis.settings(
-            max_examples=500, deadline=None, database=None, phases=["generate", "shrink"], derandomize=False
+            max_examples=BATCH, deadline=None, database=None, phases=["generate", "shrink"], derandomize=False
         )
         with suppress(Stop, hypothesis.errors.NoSuchExample, hypothesis.errors.Flaky):
             hypothesis.find(self.driver.scenarios(), differs, settings=settings, random=random.Random(seed))
@@ -107,13 +113,13 @@ class Search:
         return path
 
     def run(self):
-        seed, deadline = self.options.seed, time.monotonic() + self.options.seconds
+        batch, deadline = 0, time.monotonic() + self.options.seconds
         try:
             while time.monotonic() < deadline:
-                self.until_first_difference(seed, deadline)
-                seed += 1
+                self.until_first_difference(f"{self.options.seed}-{batch}", deadline)
+                batch += 1
         finally:
-            print(f"seeds {self.options.seed} to {seed}: {dict(self.counts)}; {len(self.kinds)} kinds of difference")
+            print(f"seed {self.options.seed}: {dict(self.counts)}; {len(self.kinds)} kinds of difference")
             for kind, count in self.kinds.most_common():
                 print(f"{count:6} {kind}")
         return bool(self.kinds or self.counts["errors"] or not self.counts["compared"])
