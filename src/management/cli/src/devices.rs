@@ -1,6 +1,7 @@
 //! `isthmus devices`
 
 use clap::{Args, Subcommand};
+use isthmus_api::overview::Overview;
 use isthmus_api::policies::{GlobalParameter, SetParameter};
 use isthmus_model::{SettingKey, SettingKind};
 
@@ -34,11 +35,19 @@ enum DevicesCommand {
 
 const PARAMETERS: &str = "/api/global-parameters";
 
+/// The version that all releases before 0.4.0 report. They store a block, but ignore it.
+const VERSION_WITHOUT_BLOCKS: &str = "0.1.0";
+
 fn path(device: &str) -> String {
     format!("{PARAMETERS}/{}", segment(&SettingKey::device_block(device).name))
 }
 
 pub(super) fn run(broker: &Broker, args: &DevicesArgs) -> Result<(), ManageError> {
+    if !matches!(args.command, DevicesCommand::Unblock { .. })
+        && broker.get::<Overview>("/api/overview")?.product_version == VERSION_WITHOUT_BLOCKS
+    {
+        return Err(ManageError::EarlierRelease("block devices"));
+    }
     match &args.command {
         DevicesCommand::Block { name } => {
             broker.put(&path(name), &SetParameter { value: true.into() })?;

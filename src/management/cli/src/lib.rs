@@ -208,6 +208,11 @@ pub enum ManageError {
     /// An argument does not make sense.
     #[error("{0}")]
     Usage(String),
+    /// The broker would ignore the request.
+    #[error(
+        "the broker or its leader runs an earlier release, which cannot {0}: upgrade all nodes first"
+    )]
+    EarlierRelease(&'static str),
     /// A key was not rotated on some or all nodes.
     #[error("the rotation failed: {0}")]
     Rotation(String),

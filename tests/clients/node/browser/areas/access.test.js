@@ -211,3 +211,18 @@ test('a virtual host is created, limited, protected and deleted', async () => {
   await act('Delete', { 'Type “shop/eu” to confirm': 'shop/eu' }, 'Delete')
   assert.deepEqual((await s.api('GET', 'vhosts')).map(({ name }) => name), ['/'])
 })
+
+test('a device is blocked and unblocked', async () => {
+  const name = `devices/${MARKUP}`
+  const blocks = async () => (await s.api('GET', 'global-parameters')).map((one) => one.name)
+    .filter((one) => one.startsWith('blocked-device:'))
+  await open(s.page, 'users')
+  await tab('Blocked devices')
+  await submit('Block device', { Name: `${name} ` }, 'Block')
+  await cell(name)
+  assert.deepEqual(await blocks(), [`blocked-device:${name}`])
+  await checkPage(s.page)
+  await submit(`Unblock ${name}`, {}, 'Unblock')
+  await s.page.getByText('No blocked devices').waitFor()
+  assert.deepEqual(await blocks(), [])
+})

@@ -4,10 +4,13 @@ import { get, path } from '../../api.js'
 import { el, field } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
-import { ask } from '../../ui/dialog.js'
+import { ask, inform } from '../../ui/dialog.js'
 import { localList } from '../../ui/list.js'
 
 const PREFIX = 'blocked-device:'
+
+/** The version that all releases before 0.4.0 report. They store a block, but ignore it. */
+const VERSION_WITHOUT_BLOCKS = '0.1.0'
 
 /** @returns {import('../../ui/tabs.js').View} */
 export function blockedDevices() {
@@ -30,12 +33,18 @@ async function load() {
   return all.filter(({ name }) => name.startsWith(PREFIX)).map(({ name }) => ({ name: name.slice(PREFIX.length) }))
 }
 
-function block() {
-  const name = el('input', { required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
+async function block() {
+  const overview = await /** @type {Promise<Api.Overview>} */ (get('overview')).catch(() => null)
+  if (overview?.product_version === VERSION_WITHOUT_BLOCKS) {
+    inform({ title: 'Devices cannot be blocked yet',
+      content: [el('p', {}, 'The leader runs an earlier release. Upgrade all nodes first.')] })
+    return
+  }
+  const name = el('input', { required: true, pattern: '.*\\S.*', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
   ask({
     title: 'Block device', action: 'Block', done: 'Device blocked.',
     content: [field('Name', name, 'The name in its certificate. Its connections are closed, and its session is kept.')],
-    requests: () => [{ method: 'PUT', path: path`global-parameters/${PREFIX + name.value}`, body: { value: true } }],
+    requests: () => [{ method: 'PUT', path: path`global-parameters/${PREFIX + name.value.trim()}`, body: { value: true } }],
   })
 }
 
