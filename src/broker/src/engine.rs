@@ -16,6 +16,7 @@
 mod checkpoints;
 mod input;
 mod leading;
+mod log_space;
 mod repair;
 mod state_machine;
 mod timekeeping;
@@ -271,6 +272,7 @@ impl Engine {
                 let topology = leading.dispatcher.topology();
                 leading.notes = self.traced.begin_turn(&self.threads, topology);
                 let (held, now) = leading.begin_turn();
+                leading.limit_log_space(&self.pressure, now);
                 (held, now, now)
             }
             _ => (Vec::new(), Time(0), monotonic(self.start)),

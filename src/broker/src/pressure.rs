@@ -21,6 +21,8 @@ pub(crate) struct Pressure {
     shortage: AtomicU8,
     /// The limit of uncommitted bytes; 0 for none.
     window: AtomicU64,
+    /// The cluster's disk space for log entries; `u64::MAX` if there is plenty.
+    log_space: AtomicU64,
     registry: Arc<Registry>,
     /// Wakes the checkpointer, for which publishers are waiting.
     pub(crate) paging_is_behind: Notify,
@@ -32,6 +34,7 @@ impl Pressure {
         Pressure {
             shortage: AtomicU8::new(0),
             window: AtomicU64::new(0),
+            log_space: AtomicU64::new(u64::MAX),
             registry,
             paging_is_behind: Notify::new(),
         }
@@ -56,6 +59,14 @@ impl Pressure {
 
     pub(crate) fn set_window(&self, bytes: Option<u64>) {
         self.window.store(bytes.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn log_space(&self) -> Option<u64> {
+        Some(self.log_space.load(Ordering::Relaxed)).filter(|bytes| *bytes < u64::MAX)
+    }
+
+    pub(crate) fn set_log_space(&self, bytes: Option<u64>) {
+        self.log_space.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Sets whether this node's disk is full, and whether other nodes' disks block publishers.

@@ -117,7 +117,7 @@ impl Space {
         let cluster = member.map(Member::cluster_space).unwrap_or_default();
         let is_needed = member.is_some_and(Member::is_needed_when_full);
         let mut status = DiskStatus { blocking: cluster.blocking, ..DiskStatus::default() };
-        let (mut refused_index, mut window_bytes) = (None, None);
+        let (mut refused_index, mut window_bytes, mut log_space_bytes) = (None, None, None);
         if let Some((reserve, available)) = self.reserve.as_ref().zip(available) {
             let options = reserve.options();
             let allowance = Allowance {
@@ -129,6 +129,7 @@ impl Space {
             // What is in flight must be stored before any purge. Entries get half of the reserve.
             let is_nearly_full = allowance.soft_bytes < NEARLY_FULL_BYTES;
             window_bytes = Some(options.bytes / 8).filter(|bytes| is_nearly_full && *bytes > 0);
+            log_space_bytes = is_nearly_full.then_some(allowance.hard_bytes);
             status.reserve_bytes = reserve.held_bytes();
         }
         self.pressure.set_window(cluster.window_bytes);
@@ -140,8 +141,10 @@ impl Space {
                 own.is_disk_full = status.is_full;
                 own.refused_index = refused_index;
                 own.window_bytes = window_bytes;
+                own.log_space_bytes = log_space_bytes;
                 own.needs_full_voters = cluster.needs_full_voters;
             });
+            self.pressure.set_log_space(member.log_space_bytes());
         }
         let mut state = self.state.lock();
         log_changes(&state.status, &status);

@@ -1,5 +1,6 @@
 """Wrong clocks expire nothing early and are reported, and log time can be corrected."""
 
+import os
 import subprocess
 import time
 from datetime import UTC, datetime
@@ -179,6 +180,24 @@ def test_a_single_broker_returns_to_the_right_time(tmp_path: Path) -> None:
             assert [days_ahead(one["appended_at"]) for one in records] == [-5, 0, 0]
             assert first_event_since(broker, after_s - DAY_S) == b"ahead"
             assert first_event_since(broker, after_s) == b"new"
+
+
+@pytest.mark.browser
+def test_the_console_corrects_log_time(tmp_path: Path) -> None:
+    broker = Broker(tmp_path / "data")
+    shim = Shim(broker)
+    shim.set_clock(SKEW_S)
+    with broker:
+        eventually(lambda: log_days_ahead(broker) == 5, WITHIN_S)
+        shim.set_clock(0)
+        wait_for_findings(broker, "log_time_offset")
+        subprocess.run(
+            ["node", "--test", "browser/clock.test.js"],
+            cwd=Path(__file__).parents[2] / "clients" / "node",
+            env=os.environ | {"ISTHMUS_TEST_CONSOLE": f"http://127.0.0.1:{broker.ports['http']}/"},
+            check=True,
+        )
+        assert log_days_ahead(broker) == 0
 
 
 def test_a_step_at_run_time_does_not_count_as_downtime(tmp_path: Path) -> None:

@@ -40,6 +40,17 @@ def unfence(node: Node) -> None:
     eventually(lambda: node.cli("resume", "--force")[0] == 0, WITHIN_S)
 
 
+def audited(node: Node) -> list[tuple[str, str]]:
+    """The cluster operations in the audit log."""
+    eventually(lambda: ask(node, "GET", "activity").status == 200, WITHIN_S)
+    return [
+        (change["kind"], change["name"])
+        for entry in ask(node, "GET", "activity").json
+        if (entry["user"], entry["address"]) == ("(cluster operator)", "127.0.0.1")
+        for change in entry["changes"]
+    ]
+
+
 def node_list(cluster: Cluster) -> str:
     return json.dumps([f"{number}@{cluster.peer_address(number)}" for number in cluster.nodes])
 
@@ -54,6 +65,7 @@ def test_mistakes_are_refused_and_the_cluster_scales_down(tmp_path: Path) -> Non
                 words(cluster.leader(), f"node {member.number} is already running")
                 eventually(duplicate.status, WITHIN_S)
                 assert "already belongs to cluster" in fails(duplicate, "init")
+                words(duplicate, "no longer tries to join")
         assert member_ids(cluster.wait_whole()) == [1, 2, 3]
 
         leader, dead = cluster.leader(), cluster.standby()
@@ -73,6 +85,26 @@ def test_mistakes_are_refused_and_the_cluster_scales_down(tmp_path: Path) -> Non
         leader.kill()
         assert "only voter" in fails(other, "remove", other.number)
         assert take_all(other) == sent
+
+
+@pytest.mark.soak
+@long_form
+def test_a_refused_duplicate_replaces_the_member_only_when_restarted(tmp_path: Path) -> None:
+    with Cluster(tmp_path, SETTINGS) as cluster:
+        member = cluster.standby()
+        with replica_of(cluster, member.number, 0, **{"cluster.role": "voter"}) as duplicate:
+            duplicate.begin_start()
+            words(duplicate, "no longer tries to join", within_s=WITHIN_S)
+            member.kill()
+            # This is logged after many rounds, in each of which it could have asked.
+            words(duplicate, "waiting to join a cluster", within_s=WITHIN_S)
+            assert member_ids(cluster.heal()) == [1, 2, 3]
+            assert "restart this node" in fails(duplicate, "join", cluster.peer_address(1))
+
+            member.kill()
+            duplicate.restart()
+            eventually(lambda: duplicate.status().get("role") == "standby", WITHIN_S)
+            assert member.number not in member_ids(duplicate)
 
 
 def test_changed_addresses_take_effect(tmp_path: Path) -> None:
@@ -141,6 +173,7 @@ def test_a_survivor_recovers_the_cluster_and_fences_the_old_members(tmp_path: Pa
         leader.kill()
         eventually(lambda: "confirmed after it are lost" in fails(survivor, "recover"), WITHIN_S)
         assert "recovered: this node leads" in succeeds(survivor, "recover", "--yes")
+        assert audited(survivor) == [("cluster_recovery", f"node {survivor.number}")]
         for expected in "resumed", "nothing is paused":
             code, printed = run("resume-outgoing", "--url", survivor.url)
             assert (code, expected in printed) == (0, True), printed
@@ -152,6 +185,7 @@ def test_a_survivor_recovers_the_cluster_and_fences_the_old_members(tmp_path: Pa
         assert "is fenced" in fails(other, "recover", "--yes")
         eventually(lambda: "the fence is stored" in leader.log() + other.log(), WITHIN_S)
         unfence(other)
+        assert audited(other) == [("cluster_fence", f"node {survivor.number}")]
         assert take_all(cluster.leader(among=[leader, other])) == sent[:10]
 
         for node in leader, other:
@@ -184,6 +218,7 @@ def test_a_promotion_fences_the_old_primary_but_a_drill_does_not(tmp_path: Path)
         primary = cluster.nodes[1]
         wait_caught_up(primary, replica.start())
         assert "is not fenced" in succeeds(replica, "promote", "--yes", "--force")
+        assert audited(replica) == [("replica_promotion", "node 9")]
         # A node asks for a successor before it serves clients.
         wait_serving(primary.restart())
         publish(primary, [], 1)
@@ -199,6 +234,7 @@ def test_a_promotion_fences_the_old_primary_but_a_drill_does_not(tmp_path: Path)
         publish(primary, [], 1)
         replica.settings |= TOKEN
         wait_serving(replica.restart())
+        assert audited(replica) == []
         wait_fenced(primary, by=replica)
         words(primary, "the fence is stored")
         assert "the cluster is fenced" in succeeds(primary, "status")

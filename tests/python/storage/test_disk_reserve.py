@@ -139,6 +139,38 @@ def test_publishers_are_blocked_before_a_majority_is_full(
         assert len(cluster.running) == 3
 
 
+def test_a_message_that_no_majority_can_store_is_refused(tmp_path: Path, small_disk: Disks) -> None:
+    with cluster_on(tmp_path, [small_disk(size) for size in (512, 32, 32)]) as cluster:
+        leader = cluster.nodes[1]
+        assert publish(leader, "kept", 2) == 2
+        with pytest.raises(pika.exceptions.AMQPError, match="no disk space"):
+            channel_of(leader).basic_publish("", "kept", bytes(32 * MIB), PERSISTENT)
+        transaction = channel_of(leader).connection.channel()
+        transaction.tx_select()
+        for number in range(64):
+            transaction.basic_publish("", "kept", body(number), PERSISTENT)
+        with pytest.raises(pika.exceptions.AMQPError, match="no disk space"):
+            transaction.tx_commit()
+
+        consume(leader, "kept", 2)
+        channel = channel_of(leader)
+        channel.basic_publish("", "kept", bytes(2 * MIB), PERSISTENT)
+        assert channel.queue_declare("kept", passive=True).method.message_count == 1
+
+
+def test_a_survivor_reports_the_entries_that_it_had_no_space_for(
+    tmp_path: Path, small_disk: Disks
+) -> None:
+    with cluster_on(tmp_path, [small_disk(size) for size in (512, 512, 32)]) as cluster:
+        leader, full = cluster.nodes[1], cluster.nodes[3]
+        channel = channel_of(leader)
+        channel.queue_declare("large", durable=True)
+        channel.basic_publish("", "large", bytes(32 * MIB), PERSISTENT)
+        words(full, "the disk is full", within_s=WITHIN_S)
+        cluster.kill(1, 2)
+        until(lambda: full.cli("recover")[1], lambda text: "entries are lost" in text, WITHIN_S)
+
+
 def flood(broker: Broker) -> None:
     """Publishes without waiting for confirms, until it is blocked."""
     address = pika.ConnectionParameters(*broker.amqp, heartbeat=0, blocked_connection_timeout=3)

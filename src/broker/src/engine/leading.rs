@@ -14,9 +14,11 @@ use isthmus_model::{
 };
 use isthmus_storage::EncodeEntry;
 
+use super::log_space::LargeEntries;
 use super::{Input, Wakes};
 use crate::clock::ClockSource;
 use crate::mailbox::Mailbox;
+use crate::pressure::Pressure;
 use crate::progress::CommitMonitor;
 use crate::trace::Notes;
 
@@ -103,6 +105,7 @@ pub(crate) struct Leading {
     pub(super) dispatcher: Dispatcher,
     pub(super) log: LogAccess,
     pub(super) in_flight: InFlight,
+    large_entries: LargeEntries,
     mailboxes: IdMap<SessionId, Arc<Mailbox>>,
     pub(super) clock: ClockSource,
     /// The term of its entries.
@@ -131,6 +134,7 @@ impl Leading {
             dispatcher,
             log,
             in_flight: InFlight::new(),
+            large_entries: LargeEntries::default(),
             mailboxes: IdMap::default(),
             clock,
             term: ledger.term(),
@@ -166,6 +170,18 @@ impl Leading {
         let now = self.clock.now();
         self.dispatcher.set_clock(now);
         (std::mem::take(&mut self.held), now.monotonic)
+    }
+
+    /// Tells the dispatcher how much the cluster's disks can still take.
+    pub(super) fn limit_log_space(&mut self, pressure: &Pressure, now: Time) {
+        let space = pressure.log_space();
+        let threshold = space.map(|_| pressure.window().unwrap_or(2 * ENTRY_BYTES_ENOUGH));
+        self.large_entries.begin_turn(threshold, now);
+        let left = space.map(|space| {
+            let proposed: u64 = self.in_flight.iter().map(|(.., bytes)| bytes).sum();
+            space.saturating_sub(proposed + self.large_entries.unreported_bytes())
+        });
+        self.dispatcher.set_log_space(left);
     }
 
     /// Handles input of a session, or holds it while frozen. Commands go to the dispatcher one by one
@@ -233,7 +249,9 @@ impl Leading {
 
     /// Takes out the oldest entry in flight, if it is number `at`.
     pub(super) fn take_proposed(&mut self, at: u64) -> Option<Arc<LogEntry>> {
-        self.in_flight.pop_front_if(|(next, ..)| *next == at).map(|(_, entry, _)| entry)
+        let (_, entry, bytes) = self.in_flight.pop_front_if(|(next, ..)| *next == at)?;
+        self.large_entries.committed(bytes);
+        Some(entry)
     }
 
     /// About how many bytes of facts are not committed yet.

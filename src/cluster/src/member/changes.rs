@@ -172,7 +172,7 @@ impl Member {
     /// Checks that the members which `id` would replace are not running, and returns them.
     ///
     /// # Errors
-    /// [`ChangeError::Refused`] if one is, and [`ChangeError::NotLeader`].
+    /// [`ChangeError::Duplicate`] if one is, and [`ChangeError::NotLeader`].
     pub async fn check_eviction(&self, id: MemberId) -> Result<BTreeSet<u64>, ChangeError> {
         let members = self.leader_status()?.peers.into_iter().map(|status| status.peer);
         let mut earlier: Vec<_> = members.filter(|peer| peer.id.node() == id.node()).collect();
@@ -181,12 +181,7 @@ impl Member {
         earlier.retain(|peer| peer.id < id);
         for peer in &earlier {
             if !is_admitted && !skips_membership_guards() && self.is_running(peer).await {
-                return Err(ChangeError::Refused(format!(
-                    "node {} is already running at {}: give the new node its own cluster.node, or \
-                     stop the old one to replace it",
-                    id.node(),
-                    peer.addr
-                )));
+                return Err(ChangeError::Duplicate(peer.clone()));
             }
         }
         Ok(earlier.iter().map(|peer| peer.id.0).collect())

@@ -35,6 +35,9 @@ pub struct PeerStatus {
     pub peer: MemberAddress,
     /// Whether it votes.
     pub is_voter: bool,
+    /// Whether it votes and has finished joining. Until then, the earlier voters still need a
+    /// majority of their own, so operators must not count on it.
+    pub is_established_voter: bool,
     /// Whether it is a disaster-recovery replica.
     pub is_replica: bool,
     /// How far a replica is behind; only the leader knows, once `matched` is known.
@@ -95,6 +98,9 @@ pub enum ChangeError {
          Use the new cluster, or run `isthmus cluster resume --force` to serve clients beside it"
     )]
     Fenced(u16),
+    /// An empty node has the number of this running member.
+    #[error("node {} is already running at {}", .0.id.node(), .0.addr)]
+    Duplicate(MemberAddress),
     /// The change is invalid.
     #[error("{0}")]
     Refused(String),
@@ -309,6 +315,7 @@ impl Member {
                 addr: addresses.reached(MemberId(*id)).unwrap_or_else(|| node.addr.clone()),
             },
             is_voter: voters.contains(id),
+            is_established_voter: is_established_voter(stored.membership(), *id),
             is_replica: node.is_replica(),
             lag: matched(id).filter(|_| node.is_replica()).map(lag),
             matched: matched(id),
@@ -326,6 +333,10 @@ impl Member {
             peers: peers.collect(),
         }
     }
+}
+
+fn is_established_voter(members: &Membership, id: u64) -> bool {
+    members.get_joint_config().first().is_some_and(|voters| voters.contains(&id))
 }
 
 /// Whether `a` is a later incarnation of the same node as `b`.
@@ -360,5 +371,23 @@ pub(super) fn refused(
         ) => ChangeError::Busy,
         RaftError::APIError(error) => ChangeError::Refused(error.to_string()),
         RaftError::Fatal(_) => ChangeError::Ended,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_joining_node_is_not_established_while_the_membership_is_joint() {
+        let established = |configs: &[[u64; 3]]| {
+            let nodes: BTreeMap<u64, MemberNode> =
+                (1..=4).map(|id| (id, MemberNode::new(String::new()))).collect();
+            let configs = configs.iter().copied().map(BTreeSet::from).collect();
+            let members = Membership::new(configs, nodes).expect("valid");
+            (1..=4).filter(|id| is_established_voter(&members, *id)).collect::<Vec<u64>>()
+        };
+        assert_eq!(established(&[[1, 2, 3], [1, 2, 4]]), [1, 2, 3]);
+        assert_eq!(established(&[[1, 2, 4]]), [1, 2, 4]);
     }
 }

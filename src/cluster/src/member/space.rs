@@ -46,6 +46,24 @@ impl Member {
         }
     }
 
+    /// The space for entries on this node and on a majority of the voters; `None` if there is
+    /// plenty. Standbys compute it too, so that it applies from the start of a term.
+    pub fn log_space_bytes(&self) -> Option<u64> {
+        let health = self.health();
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        let own = health.own().log_space_bytes.unwrap_or(u64::MAX);
+        let space = |id| {
+            if id == self.id {
+                return Some(own);
+            }
+            let reported = health.of(id).and_then(|report| report.condition.log_space_bytes);
+            health.is_reachable(id).then_some(reported.unwrap_or(u64::MAX))
+        };
+        let configs = membership.membership().get_joint_config().iter();
+        let bytes = configs.filter_map(|voters| majority_space(voters, space)).fold(own, u64::min);
+        (bytes < u64::MAX).then_some(bytes)
+    }
+
     /// Whether the leader needs this node's entries even if its disk is full. A leader of an earlier
     /// release does not say, and is assumed to.
     pub fn is_needed_when_full(&self) -> bool {
@@ -64,6 +82,13 @@ impl Member {
         gate.allow(allowance);
         gate.refused_index()
     }
+}
+
+/// The space that a majority of `voters` has, or all reachable ones if they are fewer.
+fn majority_space(voters: &BTreeSet<u64>, space: impl Fn(MemberId) -> Option<u64>) -> Option<u64> {
+    let mut known: Vec<u64> = voters.iter().filter_map(|id| space(MemberId(*id))).collect();
+    known.sort_unstable();
+    known.into_iter().rev().take(voters.len() / 2 + 1).min()
 }
 
 /// The voters that are short of space, of each configuration that has no majority without them.
@@ -93,6 +118,15 @@ mod tests {
         let needed =
             needed_voters(&configs, |id| !down.contains(&id.0), |id| short.contains(&id.0));
         needed.iter().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn the_smallest_disk_counts_only_without_another_majority() {
+        let voters = BTreeSet::from([1, 2, 3]);
+        let without = |down: &[u64]| {
+            majority_space(&voters, |id| (!down.contains(&id.0)).then_some(id.0 * 10))
+        };
+        assert_eq!([without(&[]), without(&[2]), without(&[1, 2])], [20, 10, 30].map(Some));
     }
 
     #[test]

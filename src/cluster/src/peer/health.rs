@@ -43,6 +43,8 @@ pub struct Condition {
     pub refused_index: Option<u64>,
     /// Its disk is nearly full, so the leader should keep at most this many bytes in flight.
     pub window_bytes: Option<u64>,
+    /// Its disk is nearly full, and has this much space for entries that the majority needs.
+    pub log_space_bytes: Option<u64>,
     /// It leads, blocks publishers, and has no majority without voters whose disks are full.
     pub needs_full_voters: bool,
 

@@ -152,6 +152,11 @@ impl Dispatcher {
         Some(entry)
     }
 
+    /// Limits large publishes and transactions to the disk space for entries that are not taken yet.
+    pub fn set_log_space(&mut self, bytes: Option<u64>) {
+        self.turn.proposals.set_space(bytes);
+    }
+
     /// About how many bytes the next entry has so far.
     pub fn gathered_bytes(&self) -> u64 {
         self.turn.proposals.bytes()

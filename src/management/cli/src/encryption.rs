@@ -107,14 +107,14 @@ pub(super) fn run(args: &EncryptionArgs, host: &dyn Host) -> Result<(), ManageEr
     }
 }
 
-/// Has every node test its master key; false if a test fails. Names the nodes that were not tested.
+/// Has every node test its master key; false if a test fails or cannot run.
 pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
     let path = "/api/encryption/check";
     let report = match broker.api.answer("GET", path, None)? {
         (200, response) => Reply::<EncryptionReport>::decode(path, response)?.body,
         (404, _) => {
             complain(&"the master keys were not tested: the leader runs an earlier release");
-            return Ok(true);
+            return Ok(false);
         }
         (code, response) => {
             return Err(refused("key test", code, &response).with_hint(path).into());
@@ -129,6 +129,7 @@ pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
         } else if !details.is_some_and(|it| it.master_key_tested) {
             let why = if details.is_some() { "runs an earlier release" } else { "is unreachable" };
             complain(&format_args!("{name}: the master key was not tested: the node {why}"));
+            all_work = false;
         }
     }
     Ok(all_work)

@@ -49,7 +49,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
     let overview = broker.get::<Overview>("/api/overview")?;
     let (nodes, nodes_json) = get_list::<NodeDetails>(broker, "/api/nodes")?;
     // Before the findings, which then include the result.
-    let has_failing_key = args.check.is_some()
+    let has_unverified_key = args.check.is_some()
         && encryption::may_be_encrypted(&nodes)
         && !encryption::test_master_keys(broker)?;
     let report: Option<Reply<FindingList>> = match args.check {
@@ -89,7 +89,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
     let is_serving = code == 200 && health.is_some_and(|health| health.alarms.is_empty());
     let fails = |check: Threshold| {
         findings.unwrap_or_default().iter().any(|one| check.is_reached_by(one))
-            || ((is_node_down || has_failing_key) && matches!(check, Threshold::Warning))
+            || ((is_node_down || has_unverified_key) && matches!(check, Threshold::Warning))
     };
     if is_serving && !args.check.is_some_and(fails) { Ok(()) } else { Err(ManageError::Unwell) }
 }

@@ -96,7 +96,7 @@ fn histogram(durations: &Durations) -> Histogram {
 }
 
 fn cluster(status: &ClusterStatus) -> Cluster {
-    let voters = || status.peers.iter().filter(|peer| peer.is_voter);
+    let voters = || status.peers.iter().filter(|peer| peer.is_established_voter);
     let is_leader = status.role == Role::Leader;
     let is_heard = |peer: &&PeerStatus| {
         peer.peer.id == status.id || peer.silent.is_some_and(|silent| silent < HEARD_WITHIN)

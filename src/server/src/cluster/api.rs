@@ -15,6 +15,8 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use isthmus_admin::Api;
+use isthmus_api::audit_log::AuditAction;
 use isthmus_api::cluster::{
     ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRecovery, ClusterRefusal, ClusterState,
     ClusterView, JoinCluster, PromoteReplica, RecoverCluster, RemoveMember, ReplicaPromotion,
@@ -29,6 +31,7 @@ use super::clients::Clients;
 use super::forming::Forming;
 use super::replica::{check_clock, check_promotion};
 use super::survivor::check_recovery;
+use super::takeover;
 
 /// How long handing over leadership may take.
 const HAND_OVER: Duration = Duration::from_secs(5);
@@ -43,6 +46,7 @@ const REPLICA_SILENT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Operations {
     tokens: Vec<Secret>,
     forming: Arc<Forming>,
+    api: Arc<Api>,
     broker: OnceLock<Broker>,
     clients: OnceLock<Clients>,
 }
@@ -100,11 +104,16 @@ impl IntoResponse for Refusal {
 }
 
 impl Operations {
-    pub(crate) fn new(tokens: Vec<Secret>, forming: Arc<Forming>) -> Operations {
-        Operations { tokens, forming, broker: OnceLock::new(), clients: OnceLock::new() }
+    pub(crate) fn new(tokens: Vec<Secret>, forming: Arc<Forming>, api: Arc<Api>) -> Operations {
+        Operations { tokens, forming, api, broker: OnceLock::new(), clients: OnceLock::new() }
     }
 
     pub(crate) fn set_broker(&self, broker: Broker) {
+        if let Some(own) = self.forming.identity()
+            && let Err(error) = takeover::audit(&**self.forming.storage(), own, &self.api)
+        {
+            tracing::warn!(%error, "cannot move a promotion or recovery to the audit log");
+        }
         // Set once, when the broker has started.
         self.broker.set(broker).ok();
     }
@@ -189,7 +198,7 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
         member: peer.peer.id.0,
         node: peer.peer.id.node(),
         address: peer.peer.addr.clone(),
-        voter: peer.is_voter,
+        voter: peer.is_established_voter,
         replica: peer.is_replica,
         leader: Some(peer.peer.id) == status.leader,
         problems: membership.problems_of(peer.peer.id).map(|it| it.to_string()).collect(),
@@ -199,6 +208,8 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
         lag_bytes: peer.lag.map(|lag| lag.bytes),
         silent_ms: peer.silent.map(|silent| silent.as_millis() as u64),
     };
+    let is_joining =
+        status.peers.iter().any(|it| it.peer.id == status.id && !it.is_established_voter);
     Json(ClusterState::Member(ClusterView {
         cluster: identity.map(|identity| identity.cluster.to_string()),
         member: status.id.0,
@@ -206,8 +217,8 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState>
         role: match status.role {
             _ if operations.forming.is_replica() => ClusterMemberRole::Replica,
             Role::Leader => ClusterMemberRole::Leader,
-            Role::Follower => ClusterMemberRole::Standby,
-            Role::Learner => ClusterMemberRole::Learner,
+            Role::Follower if !is_joining => ClusterMemberRole::Standby,
+            Role::Follower | Role::Learner => ClusterMemberRole::Learner,
         },
         term: status.term,
         leader: status.leader.map(|leader| leader.0),
@@ -299,7 +310,15 @@ async fn resume(
         if !force {
             return Err(ChangeError::Fenced(successor.node()).into());
         }
-        membership.member().unfence().await?;
+        let (member, api) = (membership.member().clone(), Arc::clone(&operations.api));
+        let address = peer.address;
+        // In its own task, so that the audit log is complete even if the client disconnects.
+        let ending = tokio::spawn(async move {
+            member.unfence().await?;
+            api.audit_cluster(address, AuditAction::Deleted, "cluster_fence", successor.node());
+            Ok(())
+        });
+        ending.await.unwrap_or(Err(ChangeError::Ended))?;
         tracing::warn!(address = %peer.address, node = successor.node(), "an operator has ended the fence: this cluster serves clients beside its successor");
     } else if status.drain != Drain::Off {
         let is_silent = |peer: &PeerStatus| {
@@ -338,8 +357,9 @@ async fn promote(
     }
     // A drill must never stop the primary, even if the link is down at this moment.
     let fences = !force;
-    let cluster =
-        forming.promote(replica, fences).map_err(|error| Refusal::Conflict(error.to_string()))?;
+    let cluster = forming
+        .promote(replica, fences, peer.address)
+        .map_err(|error| Refusal::Conflict(error.to_string()))?;
     tracing::warn!(
         address = %peer.address, old_cluster = %replica.cluster, %cluster, ?drained, force,
         "an operator is promoting this replica"
@@ -362,8 +382,9 @@ async fn recover(
              --yes (in the API, \"confirm\": true)\n{warning}"
         )));
     }
-    let cluster =
-        forming.promote(old, true).map_err(|error| Refusal::Conflict(error.to_string()))?;
+    let cluster = forming
+        .promote(old, true, peer.address)
+        .map_err(|error| Refusal::Conflict(error.to_string()))?;
     tracing::warn!(
         address = %peer.address, old_cluster = %old.cluster, %cluster,
         "an operator is recovering the cluster from this node"

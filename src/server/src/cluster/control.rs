@@ -102,6 +102,9 @@ pub(super) enum Answer {
         reason: String,
         /// The address of the node to ask instead.
         leader: Option<String>,
+        /// The asking node has the number of a running member, and must not ask again.
+        #[serde(default)]
+        is_duplicate: bool,
     },
 }
 

@@ -11,6 +11,7 @@
 //! No acknowledged message can be lost by this: a cluster is formed only if no node has data, and a
 //! node that has lost its data never counts as the member that had it.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 
 use super::control::{Answer, Hello, Join, Question, ask, is_unknown_question};
 use super::identity::{self, Kind, Known};
+use super::takeover::Takeover;
 use crate::config::{Config, NodeRole};
 
 /// The interval between two rounds of requests.
@@ -48,6 +50,8 @@ pub(crate) struct Forming {
     nodes: Vec<(u16, String)>,
     /// Further addresses that an operator has given.
     more: Mutex<Vec<String>>,
+    /// Why this node no longer asks to join.
+    refusal: Mutex<Option<String>>,
     storage: SharedStorage,
     dialer: Dialer,
     /// The node's identity, once it is on disk.
@@ -75,12 +79,17 @@ impl Forming {
             lacks_master_key: config.encryption.current().is_none() && !cluster.join_unencrypted,
             nodes: nodes.collect(),
             more: Mutex::default(),
+            refusal: Mutex::default(),
             storage,
             dialer,
             decided: watch::channel(known).0,
             deciding: Mutex::new(()),
             promoted: watch::Sender::default(),
         }
+    }
+
+    pub(super) fn storage(&self) -> &SharedStorage {
+        &self.storage
     }
 
     /// The nodes of the configuration: number and address.
@@ -130,7 +139,12 @@ impl Forming {
     ///
     /// # Errors
     /// If the identity cannot be written to disk.
-    pub(super) fn promote(&self, old: Identity, fences: bool) -> Result<ClusterId, StorageError> {
+    pub(super) fn promote(
+        &self,
+        old: Identity,
+        fences: bool,
+        operator: SocketAddr,
+    ) -> Result<ClusterId, StorageError> {
         let _deciding = self.deciding.lock();
         if let Some(cluster) = *self.promoted.borrow() {
             return Ok(cluster);
@@ -140,6 +154,8 @@ impl Forming {
         if fences {
             identity::save_predecessor(&*self.storage, identity.cluster, old.cluster)?;
         }
+        let cluster = identity.cluster.to_string();
+        Takeover { cluster, is_promotion: self.is_replica(), operator }.save(&*self.storage)?;
         let kind = if self.is_replica() { Kind::Promoting } else { Kind::Recovering };
         identity::save(&*self.storage, &Known { identity, kind })?;
         self.promoted.send_replace(Some(identity.cluster));
@@ -160,6 +176,21 @@ impl Forming {
             true => Question::JoinAsReplica(join),
             false => Question::Join(join),
         }
+    }
+
+    /// A duplicate that kept asking would replace the member as soon as that restarts.
+    pub(super) fn stop_joining(&self, reason: &str) {
+        let text = format!(
+            "{reason}, so this node no longer tries to join. Give it its own cluster.node and an \
+             empty data directory; or, to replace that member, stop it and restart this node"
+        );
+        tracing::error!("{text}");
+        *self.refusal.lock() = Some(text);
+    }
+
+    /// Why this node no longer asks to join.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.refusal.lock().clone()
     }
 
     /// Tries until this node has an identity.
@@ -208,6 +239,9 @@ impl Forming {
     /// Asks every node once and acts on the answers. Returns what this node waits for, if it has no
     /// identity yet.
     async fn try_once(&self) -> Result<Option<String>, StorageError> {
+        if let Some(refusal) = self.refusal() {
+            return Ok(Some(refusal));
+        }
         let (addrs, configured) = self.others();
         let answers = self.hellos(&addrs).await;
         if let Some(leader) = begun(&addrs, &answers) {
@@ -271,6 +305,10 @@ impl Forming {
                 let kind = if self.is_replica() { Kind::Replica } else { Kind::OneOfSeveral };
                 self.decide(Known { identity, kind })?;
                 Ok(None)
+            }
+            Ok(Answer::Refused { reason, is_duplicate: true, .. }) => {
+                self.stop_joining(&reason);
+                Ok(self.refusal())
             }
             Ok(Answer::Refused { reason, .. }) if is_unknown_question(&reason) => {
                 Ok(Some(format!(
@@ -355,6 +393,9 @@ impl Forming {
     /// # Errors
     /// Why it is refused, as text.
     pub(super) fn also_ask(&self, addr: String) -> Result<(), String> {
+        if let Some(refusal) = self.refusal() {
+            return Err(refusal);
+        }
         if self.identity().is_some() {
             return Err("this node is already a member of a cluster".to_owned());
         }

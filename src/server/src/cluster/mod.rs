@@ -21,6 +21,7 @@ mod replica;
 mod runtime;
 mod standalone;
 mod survivor;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod watch;

@@ -64,6 +64,8 @@ pub(super) struct Handling {
     said: Mutex<HashMap<String, Instant>>,
     /// Members that this node is adding.
     joining: Arc<Mutex<HashSet<MemberId>>>,
+    /// Nodes that turned out to be duplicates after they got an id, until they ask again.
+    duplicates: Arc<Mutex<HashMap<MemberId, ChangeError>>>,
     /// The number of served clients that peers have passed through, by the client's address. There
     /// may be several for an address, if the client has connected to several peers from the same
     /// port.
@@ -101,6 +103,7 @@ impl Handling {
             serve: OnceLock::new(),
             said: Mutex::default(),
             joining: Arc::default(),
+            duplicates: Arc::default(),
             passed: Mutex::default(),
         }
     }
@@ -231,7 +234,7 @@ impl Handling {
 
     async fn refused_by_follower(&self) -> Answer {
         let reason = "this node is not the leader".to_owned();
-        Answer::Refused { reason, leader: self.hello().await.leader }
+        Answer::Refused { reason, leader: self.hello().await.leader, is_duplicate: false }
     }
 
     /// Whether another member reports that it is unencrypted. An outage must not open the cluster,
@@ -288,12 +291,16 @@ impl Handling {
         if let Err(error) = membership.member().check_join(id, is_replica) {
             return refused(error.to_string());
         }
+        let late_refusal = member.and_then(|_| self.duplicates.lock().remove(&id));
+        if let Some(error) = late_refusal {
+            return refused_join(&error);
+        }
         let eviction = membership.member().check_eviction(id);
         if let Ok(Err(error)) = tokio::time::timeout(EVICTION_TIMEOUT, eviction).await {
             if self.is_news(&addr, &error) {
                 tracing::warn!(node, addr, "refusing a node: {error}");
             }
-            return refused(error.to_string());
+            return refused_join(&error);
         }
         // Replacements for a lost majority stay empty, so that they can join after a recovery.
         let is_replacement = status.peers.iter().any(|peer| peer.peer.id.node() == node);
@@ -308,6 +315,7 @@ impl Handling {
             return Answer::Joined { cluster, member: id.0 };
         }
         let (member, joining) = (membership.member().clone(), Arc::clone(&self.joining));
+        let duplicates = Arc::clone(&self.duplicates);
         tokio::spawn(async move {
             let joined =
                 if is_replica { member.add_replica(&peer).await } else { member.join(&peer).await };
@@ -319,7 +327,10 @@ impl Handling {
                 // The node asks again, and reaches the new leader.
                 Err(ChangeError::NotLeader) => {}
                 Err(error) => {
-                    tracing::warn!(node = peer.id.node(), member = %peer.id, %error, "a node could not join the cluster")
+                    tracing::warn!(node = peer.id.node(), member = %peer.id, %error, "a node could not join the cluster");
+                    if matches!(error, ChangeError::Duplicate(_)) {
+                        duplicates.lock().insert(peer.id, error);
+                    }
                 }
             }
         });
@@ -328,7 +339,12 @@ impl Handling {
 }
 
 fn refused(reason: impl Into<String>) -> Answer {
-    Answer::Refused { reason: reason.into(), leader: None }
+    Answer::Refused { reason: reason.into(), leader: None, is_duplicate: false }
+}
+
+fn refused_join(error: &ChangeError) -> Answer {
+    let is_duplicate = matches!(error, ChangeError::Duplicate(_));
+    Answer::Refused { reason: error.to_string(), leader: None, is_duplicate }
 }
 
 impl Handler for Handling {

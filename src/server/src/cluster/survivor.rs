@@ -39,6 +39,14 @@ pub(super) async fn check_recovery(
     if let Some(silent) = member.status().leader_silent {
         lines.push(format!("this node last followed a leader {} s ago", silent.as_secs()));
     }
+    lines.push(match member.leader_commit().filter(|commit| *commit > own.index) {
+        Some(commit) => format!(
+            "this node is behind: the cluster had committed entry {commit}, so at least {} \
+             committed entries are lost",
+            commit - own.index
+        ),
+        None => "this node cannot tell whether it is behind".to_owned(),
+    });
     lines.push(format!(
         "this node's log ends at entry {}: messages and definitions that the other nodes confirmed \
          after it are lost, and messages that were acknowledged after it are delivered again",

@@ -205,6 +205,9 @@ async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, is_led: bool) {
 
 /// Asks the leader to add this node. If this node knows no leader, it asks the others for one.
 async fn ask_again(forming: Arc<Forming>, member: MemberId, leader: Option<String>) {
+    if forming.refusal().is_some() {
+        return;
+    }
     let leader = match leader {
         Some(leader) => leader,
         None => match forming.find().await {
@@ -213,6 +216,7 @@ async fn ask_again(forming: Arc<Forming>, member: MemberId, leader: Option<Strin
         },
     };
     match forming.ask(&leader, &forming.join_request(Some(member.0))).await {
+        Ok(Answer::Refused { reason, is_duplicate: true, .. }) => forming.stop_joining(&reason),
         Ok(Answer::Refused { reason, .. }) => {
             tracing::debug!(reason, "this node has not joined yet");
         }

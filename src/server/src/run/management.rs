@@ -78,7 +78,7 @@ impl Management {
         let router = isthmus_admin::router(admin, super::console::files(), Some(Arc::clone(&api)));
         let operations = peers.map(|peers| {
             let tokens = config.cluster.tokens().cloned().collect();
-            Arc::new(Operations::new(tokens, Arc::clone(peers.forming())))
+            Arc::new(Operations::new(tokens, Arc::clone(peers.forming()), Arc::clone(&api)))
         });
         let router = match &operations {
             Some(operations) => {

@@ -325,6 +325,13 @@ impl Dispatcher {
             let result = self.add_to_transaction(session, transaction, token, batch);
             return self.sessions.answer(&mut self.turn, session, token, result);
         }
+        if let Err(error) = self.turn.proposals.check_space([&batch]) {
+            // A link's later messages must not overtake these.
+            if let Some(halt) = batch.marks.halt() {
+                halt.set();
+            }
+            return self.refuse_now(session, token, error, None);
+        }
         let exceptions = self.ingress().publish_batch(ledger, session, &batch);
         if token == Token::SILENT && exceptions.is_empty() {
             return;

@@ -287,6 +287,7 @@ impl Coordinator<'_> {
             let text = format!("nothing of the transaction took effect: {why}");
             return Err(CommandError::Precondition(text));
         }
+        self.turn.proposals.check_space(gathered.batches())?;
         if let Err(error) = self.clients.check_notes(self.sessions, id, &gathered.notes) {
             *self.sessions.transaction(id, tx)? = gathered;
             return Err(error);

@@ -354,6 +354,9 @@ impl Coordinator<'_> {
         if !work.settlements.iter().all(|settlement| self.is_checked_out(settlement)) {
             return Err(rolled_back(key, "a message that it consumed was requeued or deleted"));
         }
+        if let Err(error) = self.turn.proposals.check_space(work.batches()) {
+            return Err(rolled_back(key, &error.to_string()));
+        }
         let refused = self.ingress().predict_refusals(ledger, id, work.batches());
         let Some(refused) = refused.first() else { return Ok(()) };
         let record = &refused.batch.records[refused.record as usize];

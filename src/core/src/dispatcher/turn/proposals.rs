@@ -9,11 +9,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use isthmus_model::{Event, SessionId, SettingKey, Time};
+use isthmus_model::{Batch, CommandError, Event, SessionId, SettingKey, Time};
 
 use crate::dispatcher::queues::{DelayChange, QueueEffect};
 use crate::dispatcher::topology::DefinitionChange;
 use crate::{Fact, LogEntry};
+
+/// Up to this size, publishes rely on the disk reserve, and alarms block their publishers in time.
+const UNCHECKED_BYTES_MAX: u64 = 1 << 20;
 
 /// What happens once an entry is committed.
 #[derive(Debug)]
@@ -51,6 +54,8 @@ pub(crate) struct Proposals {
     moves: u64,
     /// The number of the latest entry that is committed.
     committed: u64,
+    /// The disk space for the next entry and later ones; `None` if there is plenty.
+    space_bytes: Option<u64>,
 }
 
 /// The next entry, as far as it is gathered.
@@ -145,6 +150,31 @@ impl Proposals {
         self.next.bytes
     }
 
+    pub(crate) fn set_space(&mut self, bytes: Option<u64>) {
+        self.space_bytes = bytes;
+    }
+
+    /// Refuses messages that could not be committed, because no later entry could pass them.
+    pub(crate) fn check_space<'b>(
+        &self,
+        batches: impl IntoIterator<Item = &'b Arc<Batch>>,
+    ) -> Result<(), CommandError> {
+        let Some(space) = self.space_bytes else { return Ok(()) };
+        let size = |batch: &Arc<Batch>| batch.payload_bytes(0, batch.records.len() as u32);
+        let bytes: u64 = batches.into_iter().map(size).sum();
+        // Messages are stored twice for a while: in the log and in pages.
+        let limit = (space.saturating_sub(self.next.bytes) / 2).max(UNCHECKED_BYTES_MAX);
+        if bytes <= limit {
+            return Ok(());
+        }
+        Err(CommandError::Limit(format!(
+            "the cluster has no disk space for a message or transaction of {} KiB, only for {} \
+             KiB; consume or purge messages, or add disk space",
+            bytes.div_ceil(1024),
+            limit / 1024
+        )))
+    }
+
     /// Whether the next entry has any facts.
     pub(crate) fn has_facts(&self) -> bool {
         !self.next.facts.is_empty()
@@ -175,7 +205,8 @@ impl Proposals {
         if !self.has_facts() {
             return None;
         }
-        let Draft { facts, effects, moves, .. } = std::mem::take(&mut self.next);
+        let Draft { facts, effects, moves, bytes, .. } = std::mem::take(&mut self.next);
+        self.space_bytes = self.space_bytes.map(|space| space.saturating_sub(bytes));
         self.in_flight.push_back((effects, moves));
         Some(LogEntry { time, facts })
     }

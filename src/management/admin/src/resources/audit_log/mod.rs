@@ -9,6 +9,7 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -125,13 +126,32 @@ impl AuditLog {
 impl Api {
     /// Records a change by the current request that is no definition, such as a stream's offset.
     pub(crate) fn audit(&self, action: Action, kind: &'static str, vhost: &str, name: &str) {
-        let (Ok(broker), Some(author)) = (self.broker(), request::author()) else { return };
+        if let Some(author) = request::author() {
+            self.audit_as(author, Changed::new(action, kind, vhost, name));
+        }
+    }
+
+    /// Records a cluster operation. It is authorised by the cluster's token, so it has no user.
+    pub fn audit_cluster(
+        &self,
+        address: SocketAddr,
+        action: Action,
+        kind: &'static str,
+        node: u16,
+    ) {
+        let author =
+            Author { user: "(cluster operator)".into(), address, protocol: HTTP, request: 0 };
+        self.audit_as(author, Changed::new(action, kind, "", &format!("node {node}")));
+    }
+
+    fn audit_as(&self, author: Author, change: Changed) {
+        let Ok(broker) = self.broker() else { return };
         self.audit_log.catch_up(broker.changes());
         let mut last = self.audit_log.last.lock();
         let at = last.activity_of(author, SystemTime::now());
         let entry = &mut last.entries[at];
         entry.final_because = Some("only definitions can be restored");
-        entry.add(vec![Changed::new(action, kind, vhost, name)], Vec::new(), true);
+        entry.add(vec![change], Vec::new(), true);
     }
 }
 

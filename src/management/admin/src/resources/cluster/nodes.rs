@@ -266,7 +266,7 @@ async fn all(api: &Api) -> Result<Vec<NodeDetails>, ApiError> {
     for peer in &status.peers {
         let member = Member::of(&status, peer, None);
         let replication = NodeReplication {
-            cluster_role: match (status.leader, peer.is_voter) {
+            cluster_role: match (status.leader, peer.is_established_voter) {
                 (Some(leader), _) if leader == peer.peer.id => NodeClusterRole::Leader,
                 (_, true) => NodeClusterRole::Standby,
                 (_, false) if peer.is_replica => NodeClusterRole::Replica,
@@ -338,7 +338,7 @@ impl Member {
             .flat_map(|stats| [(stats.mem_alarm, "memory"), (stats.disk_free_alarm, "disk")]);
         Member {
             name: name_of(status, peer),
-            is_voter: peer.is_voter,
+            is_voter: peer.is_established_voter,
             is_replica: peer.is_replica,
             replica_lag: peer.lag,
             is_running: peer.peer.id == status.id

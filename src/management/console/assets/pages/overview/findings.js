@@ -103,6 +103,7 @@ function row(finding) {
 /** @param {Api.Finding} finding @param {string} [here] an address that is not offered */
 function action({ kind, title, about, related = [] }, here) {
   if (kind === 'paused_after_restore') return button('Resume', resumeOutgoing, { tag: 'administrator' })
+  if (kind === 'log_time_offset') return button('Correct log time', correctLogTime, { tag: 'administrator' })
   const [label, href] = target(kind, related.length === 1 && related[0].subscription ? related[0] : about)
   // The address of a queue or stream may end with a tab.
   const isHere = href === here || (/^#\/(queues|streams)\//.test(href) && here?.startsWith(`${href}/`))
@@ -138,6 +139,20 @@ function target(finding, about) {
     case 'key_ring': return ['View users', link('users')]
     default: return ['View cluster', link('cluster')]
   }
+}
+
+async function correctLogTime() {
+  const clock = await /** @type {Promise<Api.ClockReport>} */ (get('clock')).catch(() => null)
+  ask({
+    title: 'Set log time to the broker’s clock?', action: 'Correct', isDangerous: true,
+    content: [
+      clock && clock.log_offset_ms !== null && el('p', {}, 'Log time changes from ', el('b', {}, date(clock.log_time)),
+        ' to ', el('b', {}, date(clock.log_time - clock.log_offset_ms)), '.'),
+      el('p', {}, 'TTLs, delays and leases keep their remaining time. Stream records with a timestamp in the ' +
+        'future get the time of the correction.'),
+      notice('warning', 'This cannot be undone. If the broker’s clock is wrong, fix the clock instead.')],
+    requests: () => [{ method: 'POST', path: 'clock/correct' }], done: 'Log time agrees with the clock.',
+  })
 }
 
 function resumeOutgoing() {
