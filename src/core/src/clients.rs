@@ -5,6 +5,7 @@
 //! memory.
 
 mod notes;
+mod small_map;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
