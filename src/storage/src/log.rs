@@ -53,6 +53,8 @@
 //! after them, they look like a torn write. The next group of records ends this window, or the seal
 //! of an idle log. In a cluster another node sends such entries again.
 //!
+//! A deleted or truncated last segment takes its headers with it. The [`EndMark`] detects that.
+//!
 //! # Where recovery continues
 //!
 //! Recovery never appends after a dropped tail. It opens a new segment whose header names the
@@ -72,6 +74,7 @@
 mod entry;
 mod examine;
 mod index;
+mod mark;
 pub mod quarantine;
 mod read;
 mod record;
@@ -89,6 +92,7 @@ use parking_lot::RwLock;
 
 use self::{
     index::{Index, Placed},
+    mark::EndMark,
     record::{ENCRYPTION_BYTES, HEADER_BYTES, HeaderBytes, RecordHeader, checksum, record_bytes},
     segment::SEGMENT_HEADER_BYTES,
     state::StateFile,
@@ -536,6 +540,11 @@ impl Log {
             segment.file.sync_data().map_err(|e| Error::io("sync", &segment.name, e))?;
             self.dirty = false;
             self.growing_syncs = self.growing_syncs.map(|syncs| syncs + 1);
+            if self.written > self.state.saved.mark.bytes {
+                // The file has grown. Syncing the mark too would double the commit latency.
+                let incarnation = segment.header.incarnation;
+                self.state.write_mark(EndMark { incarnation, bytes: self.written })?;
+            }
         }
         self.durable = self.sequence;
         self.durable_index = self.last.index;
@@ -591,6 +600,8 @@ impl Log {
         // beyond what this node has after a power cut, so it is clamped to what is durable here.
         let committed = self.hard.committed.min(self.durable_index.max(purged.index));
         let hard = HardState { committed, ..self.hard };
-        Saved { hard, purged, durable: self.durable }
+        let has_vote_floor = self.state.saved.has_vote_floor
+            && !matches!(quarantine::vote_floor(&*self.storage), Ok(None));
+        Saved { hard, purged, durable: self.durable, has_vote_floor, mark: self.state.saved.mark }
     }
 }

@@ -4,9 +4,11 @@ use std::io::Read;
 
 use crate::common::{append, contents, payload, shared, spoil, tiny};
 use isthmus_storage::{
-    Error, HardState, Log, LogId, LogOptions, Recovered, SimStorage, Storage, checkpoint,
+    Error, HardState, Log, LogId, LogOptions, Recovered, SalvagedLog, SimStorage, Storage,
+    checkpoint,
     fs::{OpKind, Rng},
     reader,
+    verify::{VerifyOptions, verify},
 };
 use isthmus_test_support::seeds::{Announce, seeds};
 
@@ -197,6 +199,39 @@ fn rejects_damaged_and_missing_segments() {
         sim.remove(segment).unwrap();
     }
     assert_eq!(refused(&sim, "all segments missing").0, "state");
+}
+
+#[test]
+fn detects_a_deleted_or_truncated_newest_segment() {
+    for has_spare in [false, true] {
+        let sim = SimStorage::new(5);
+        let (mut log, _) = open(&sim).unwrap();
+        if has_spare {
+            log.prepare_spare().unwrap();
+        }
+        let before = sim.trace().len();
+        for index in 1..=100 {
+            append(&mut log, id(index), &body(index, 100)).unwrap();
+            log.sync().unwrap();
+        }
+        drop(log);
+        let operations = sim.trace().into_iter().skip(before);
+        let syncs = operations.filter(|op| op.kind == OpKind::Sync && op.file == "state");
+        assert_eq!(syncs.count(), 1, "one for the second segment");
+        let name = last_segment(&sim);
+        let whole = sim.contents(&name).unwrap();
+        for kept in [0, FIRST_RECORD, FIRST_RECORD + 168, whole.len() - 1] {
+            // The size of a growing segment is not synced.
+            let disk = if has_spare || kept == 0 { sim.crash(1) } else { sim.fork() };
+            disk.remove(&name).unwrap();
+            if kept > 0 {
+                disk.create(&name).unwrap().write_at(&whole[..kept], 0).unwrap();
+            }
+            assert_eq!(refused(&disk, "the end is lost"), (name.clone(), kept as u64));
+            assert_eq!(verify(&disk, &VerifyOptions::default(), &mut |_| {}).unwrap().damage, 1);
+            assert!(SalvagedLog::read(&disk).unwrap().is_end_lost);
+        }
+    }
 }
 
 /// Fills a directory with files of every kind and closes the log cleanly.

@@ -209,6 +209,12 @@ impl Examiner<'_, '_> {
         }
         report.last_sequence = end.last_sequence;
         report.end_offset = end.offset;
+        if matches!(next, Next::Nothing)
+            && let Err(error) = self.saved.mark.check(head.incarnation, bytes.len() as u64)
+        {
+            self.findings.error(&error);
+            damaged = true;
+        }
         if damaged || matches!(next, Next::Unreadable) {
             // The unreadable part may have contained entries.
             self.last = None;

@@ -1,6 +1,7 @@
 //! Quarantines the data of a cluster member whose log is damaged, so that it can start with an empty
 //! log and its old vote. The steps, each durable before the next:
-//! 1. the *vote floor* is stored: an upper bound of the entries that the member had acknowledged;
+//! 1. the *vote floor* is stored: an upper bound of the entries that the member had acknowledged.
+//!    Before that, the state file gets a version that earlier releases refuse;
 //! 2. segments, checkpoints and page files are renamed, and the state file is copied;
 //! 3. an empty log takes their place.
 //!
@@ -43,6 +44,7 @@ pub fn begin(shared: &SharedStorage, options: &LogOptions) -> Result<()> {
     let saved = saved_state(storage)?;
     let last = last_written(storage, &saved).unwrap_or(end_of_term(&saved));
     let floor = vote_floor(storage)?.map_or(last, |earlier| earlier.max(last));
+    StateFile::write(storage, STATE_NAME, &Saved { has_vote_floor: true, ..saved })?;
     small::write(storage, FLOOR_NAME, &[floor.term, floor.index].map(u64::to_le_bytes).concat())?;
     let names = names(storage)?;
     let prefix = if names.iter().any(|name| name == STATE_COPY) { SECOND_PREFIX } else { PREFIX };
@@ -52,7 +54,8 @@ pub fn begin(shared: &SharedStorage, options: &LogOptions) -> Result<()> {
     fs::sync_dir(storage)?;
     StateFile::write(storage, &format!("{prefix}{STATE_NAME}"), &saved)?;
     let hard = HardState { committed: 0, vote_committed: false, ..saved.hard };
-    StateFile::write(storage, STATE_NAME, &Saved { hard, ..Saved::default() })?;
+    let empty = Saved { hard, has_vote_floor: true, ..Saved::default() };
+    StateFile::write(storage, STATE_NAME, &empty)?;
     let spares = Spares::new(Arc::clone(shared), options.segment_bytes, 0, options.spares_max);
     list(storage)?.spares.iter().try_for_each(|name| spares.adopt(name))?;
     first_segment(shared, &spares).map(drop)
@@ -161,6 +164,7 @@ fn last_written(storage: &dyn Storage, saved: &Saved) -> Option<LogId> {
     let (name, incarnation) = list(storage).ok()?.segments.pop()?;
     let segment = open_segment(storage, &name, incarnation).ok()?;
     let (head, bytes) = (segment.header, fs::read_whole(&*segment.file, &name).ok()?);
+    saved.mark.check(incarnation, bytes.len() as u64).ok()?;
     let mut last = Some(LogId { term: head.previous_term, index: head.previous_index });
     let (mut at, mut sequence) = (SEGMENT_HEADER_BYTES, head.first_sequence.saturating_sub(1));
     while at < bytes.len() {
@@ -221,6 +225,35 @@ mod tests {
             let (_, found) = Log::open(Arc::new(sim), options()).unwrap();
             assert_eq!((found.hard_state, found.last), (VOTE, LogId::ZERO));
         }
+    }
+
+    #[test]
+    fn the_floor_covers_a_deleted_newest_segment() {
+        let storage: SharedStorage = Arc::new(SimStorage::new(1));
+        let (mut log, _) = Log::open(Arc::clone(&storage), options()).unwrap();
+        log.save_hard_state(VOTE).unwrap();
+        for index in 1..=LAST.index {
+            let meta = EntryMeta { term: LAST.term, index, ..EntryMeta::default() };
+            log.append(&[AppendEntry { meta, payload: &[[1; 5000].as_slice()] }]).unwrap();
+        }
+        log.sync().unwrap();
+        drop(log);
+        storage.remove(&segment_name(2)).unwrap();
+        begin(&storage, &options()).unwrap();
+        assert!(vote_floor(&*storage).unwrap() >= Some(LAST));
+    }
+
+    #[test]
+    fn the_state_has_a_new_version_only_during_the_repair() {
+        let sim = quarantined(SEGMENT_HEADER_BYTES);
+        let version = || sim.contents(STATE_NAME).unwrap()[8];
+        assert_eq!(version(), 2);
+        let (mut log, _) = Log::open(Arc::new(sim.clone()), options()).unwrap();
+        log.save_hard_state(HardState { term: 4, ..VOTE }).unwrap();
+        assert_eq!(version(), 2);
+        end(&sim).unwrap();
+        log.close().unwrap();
+        assert_eq!(version(), 1);
     }
 
     #[test]

@@ -322,6 +322,7 @@ impl Replay {
         if let Some(next) = next {
             return wrong_end(&end, &next.header, &next.name).map_or(Ok(end), damaged);
         }
+        saved.mark.check(head.incarnation, bytes.len() as u64)?;
         end.durable = end.durable.max(saved.durable);
         let last = self.index.last.index.max(saved.purged.index);
         if let Some(reason) = wrong_tail(&end, last, self.committed) {
@@ -426,7 +427,9 @@ fn go_on(
     // Repairs a damaged copy of the state and makes what was read durable.
     let saved = log.state_with(purged);
     log.state.renew(&*log.storage, saved)?;
-    if !clean {
+    if clean {
+        log.mark_segment()?;
+    } else {
         log.open_segment(last)?;
         if was_empty {
             // The new header says the same. Without this every restart would leave an empty

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{
     Log, LogId, LogOptions,
+    mark::EndMark,
     segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader, segment_name},
     spare::{Spare, Spares},
 };
@@ -84,7 +85,19 @@ impl Log {
         self.current = segment;
         self.written = SEGMENT_HEADER_BYTES as u64;
         self.sealed = false;
-        Ok(())
+        self.mark_segment()
+    }
+
+    /// Stores the number and size of the current segment, which must be synced.
+    pub(super) fn mark_segment(&mut self) -> Result<()> {
+        let Segment { name, file, header, .. } = &*self.current;
+        let bytes = file.size().map_err(|e| Error::io("measure", name, e))?;
+        let mark = EndMark { incarnation: header.incarnation, bytes };
+        if mark == self.state.saved.mark {
+            return Ok(());
+        }
+        self.state.write_mark(mark)?;
+        self.state.sync()
     }
 
     /// Turns segments without live entries into spares.
@@ -115,6 +128,11 @@ pub(super) fn activate(
 ) -> Result<Segment> {
     let protection = header.protect(ActiveKey::of(&**storage));
     let spare = spares.take(header.key())?;
+    let size = spare.file.size().map_err(|e| Error::io("measure", &spare.name, e))?;
+    if size > 0 {
+        // The end mark relies on the size, which after a failed sync may exist only in the cache.
+        fs::write_all_at(&*spare.file, &spare.name, &[0], size - 1)?;
+    }
     fs::write_all_at(&*spare.file, &spare.name, &header.encode(), 0)?;
     spare.file.sync_data().map_err(|e| Error::io("sync", &spare.name, e))?;
     let name = segment_name(header.incarnation);

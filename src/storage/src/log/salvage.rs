@@ -24,7 +24,7 @@ pub struct SalvagedLog {
     pub last: LogId,
     /// Whether there may have been entries after that.
     pub is_end_lost: bool,
-    /// Whether the last record is a seal. Otherwise a truncated log looks the same as a crash.
+    /// Whether the last record is a seal. Otherwise a truncated log may look the same as a crash.
     pub is_sealed: bool,
 }
 
@@ -54,7 +54,9 @@ impl SalvagedLog {
             if is_trusted || !records.is_empty() {
                 let durable = if is_last { durable.max(saved.durable) } else { u64::MAX };
                 let previous = if is_trusted { segment.header.previous_index } else { 0 };
+                let bytes = segment.file.size().unwrap_or(0);
                 let end = log.add(segment, &records, durable).unwrap_or(previous);
+                log.is_end_lost |= saved.mark.check(*incarnation, bytes).is_err();
                 log.last.index = log.last.index.max(if is_last { end } else { 0 });
             }
         }

@@ -18,7 +18,7 @@
 //! ```text
 //! offset size (within a slot)
 //!      0    8  magic "ISTHSTA\0"
-//!      8    4  format version
+//!      8    4  format version: 1, or 2 while there is a vote floor
 //!     12    4  flags: 1 voted for someone, 2 the vote is granted by a quorum
 //!     16    8  save count: the higher one of the slots is newer
 //!     24    8  term
@@ -29,10 +29,13 @@
 //!     64    8  durable sequence of the log
 //!   4092    4  checksum of bytes 0..4092
 //! ```
+//!
+//! The [`EndMark`] follows the slots, in a block of its own so that writing it cannot tear them.
+//! Earlier releases ignore it.
 
 use std::{io, sync::Arc};
 
-use super::{LogId, record::checksum};
+use super::{LogId, mark::EndMark, record::checksum};
 use crate::{
     error::{Error, Result},
     fs::{self, File, Storage},
@@ -43,9 +46,12 @@ pub(crate) const STATE_NAME: &str = "state";
 const SLOT_BYTES: usize = 4096;
 /// Where the slots are, by offset in bytes.
 const SLOTS: [u64; 2] = [0, SLOT_BYTES as u64];
+const MARK_AT: usize = 2 * SLOT_BYTES;
 const CRC_AT: usize = SLOT_BYTES - 4;
 const MAGIC: [u8; 8] = *b"ISTHSTA\0";
 const VERSION: u32 = 1;
+/// Earlier releases refuse this version. They would ignore the vote floor.
+const VERSION_WITH_FLOOR: u32 = 2;
 const FLAG_VOTED: u32 = 1;
 const FLAG_VOTE_COMMITTED: u32 = 2;
 
@@ -78,6 +84,9 @@ pub(crate) struct Saved {
     pub(crate) purged: LogId,
     /// Last sequence of the log known to be durable.
     pub(crate) durable: u64,
+    pub(crate) has_vote_floor: bool,
+    /// Not part of the slots: [`StateFile::write_mark`] changes it.
+    pub(crate) mark: EndMark,
 }
 
 /// The open file.
@@ -102,7 +111,8 @@ fn encode(saved: &Saved, count: u64) -> Vec<u8> {
     let voted = if hard.voted_for.is_some() { FLAG_VOTED } else { 0 };
     let committed = if hard.vote_committed { FLAG_VOTE_COMMITTED } else { 0 };
     slot[..8].copy_from_slice(&MAGIC);
-    slot[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    let version = if saved.has_vote_floor { VERSION_WITH_FLOOR } else { VERSION };
+    slot[8..12].copy_from_slice(&version.to_le_bytes());
     slot[12..16].copy_from_slice(&(voted | committed).to_le_bytes());
     let numbers = [
         count,
@@ -121,8 +131,12 @@ fn encode(saved: &Saved, count: u64) -> Vec<u8> {
     slot
 }
 
+fn whole_file(slot: &[u8], mark: EndMark) -> Vec<u8> {
+    [slot, slot, mark.encode().as_slice()].concat()
+}
+
 /// `None` if the slot is damaged or torn.
-fn decode(slot: &[u8]) -> Result<Option<(Saved, u64)>> {
+fn decode(slot: &[u8], mark: EndMark) -> Result<Option<(Saved, u64)>> {
     if slot.len() != SLOT_BYTES || slot[..8] != MAGIC {
         return Ok(None);
     }
@@ -131,11 +145,12 @@ fn decode(slot: &[u8]) -> Result<Option<(Saved, u64)>> {
     }
     let word = number(slot, 8);
     let (version, flags) = (word as u32, (word >> 32) as u32);
-    if version != VERSION {
+    let has_vote_floor = version == VERSION_WITH_FLOOR;
+    if version != VERSION && !has_vote_floor {
         return Err(Error::UnknownVersion {
             file: STATE_NAME.to_owned(),
             found: version.to_string(),
-            supported: VERSION,
+            supported: VERSION_WITH_FLOOR,
         });
     }
     let hard = HardState {
@@ -145,13 +160,15 @@ fn decode(slot: &[u8]) -> Result<Option<(Saved, u64)>> {
         committed: number(slot, 40),
     };
     let purged = LogId { index: number(slot, 48), term: number(slot, 56) };
-    Ok(Some((Saved { hard, purged, durable: number(slot, 64) }, number(slot, 16))))
+    let saved = Saved { hard, purged, durable: number(slot, 64), has_vote_floor, mark };
+    Ok(Some((saved, number(slot, 16))))
 }
 
 /// What the slots hold; `None` for one that is damaged or torn.
 fn read_slots(file: &dyn File) -> Result<[Option<(Saved, u64)>; 2]> {
     let bytes = fs::read_whole(file, STATE_NAME)?;
-    let slot = |at: usize| decode(bytes.get(at..at + SLOT_BYTES).unwrap_or_default());
+    let mark = bytes.get(MARK_AT..).and_then(EndMark::decode).unwrap_or_default();
+    let slot = |at: usize| decode(bytes.get(at..at + SLOT_BYTES).unwrap_or_default(), mark);
     Ok([slot(0)?, slot(SLOT_BYTES)?])
 }
 
@@ -168,7 +185,7 @@ impl StateFile {
 
     /// Writes `saved` durably to a new file `name`.
     pub(crate) fn write(storage: &dyn Storage, name: &str, saved: &Saved) -> Result<()> {
-        fs::replace(storage, name, &encode(saved, 1).repeat(SLOTS.len()))
+        fs::replace(storage, name, &whole_file(&encode(saved, 1), saved.mark))
     }
 
     /// Creates the file with an empty state.
@@ -200,7 +217,7 @@ impl StateFile {
     /// Makes `saved` durable in a new file that replaces this one.
     pub(crate) fn renew(&mut self, storage: &dyn Storage, saved: Saved) -> Result<()> {
         let slot = self.next(&saved);
-        match fs::prepare(storage, STATE_NAME, &[slot.as_slice(), slot.as_slice()].concat()) {
+        match fs::prepare(storage, STATE_NAME, &whole_file(&slot, saved.mark)) {
             // A node must start on a full disk too: the old file already has its space.
             Err(error) if error.is_disk_full() => return self.save(saved),
             prepared => prepared?,
@@ -209,6 +226,20 @@ impl StateFile {
         self.file = storage.open(STATE_NAME).map_err(|e| Error::io("open", STATE_NAME, e))?;
         self.saved = saved;
         Ok(())
+    }
+
+    /// Writes the mark without a sync.
+    pub(super) fn write_mark(&mut self, mark: EndMark) -> Result<()> {
+        self.saved.mark = mark;
+        match fs::write_all_at(&*self.file, STATE_NAME, &mark.encode(), MARK_AT as u64) {
+            // A node must start on a full disk, where an earlier release's file cannot grow.
+            Err(error) if error.is_disk_full() => Ok(()),
+            written => written,
+        }
+    }
+
+    pub(super) fn sync(&self) -> Result<()> {
+        self.file.sync_data().map_err(|e| Error::io("sync", STATE_NAME, e))
     }
 
     /// The next slot to be written.
@@ -224,7 +255,7 @@ impl StateFile {
         let slot = self.next(&saved);
         for at in self.order {
             fs::write_all_at(&*self.file, STATE_NAME, &slot, at)?;
-            self.file.sync_data().map_err(|e| Error::io("sync", STATE_NAME, e))?;
+            self.sync()?;
         }
         self.saved = saved;
         Ok(())

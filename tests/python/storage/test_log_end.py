@@ -1,0 +1,36 @@
+"""A deleted or truncated newest log segment is damage, also after a crash."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from broker import Broker, DidNotStart
+from encrypted import run
+from streamload import channel_of
+from test_salvage import label, publish
+
+
+@pytest.mark.parametrize(
+    ("count", "loss"),
+    [(2, "truncated"), (15, "truncated"), (15, "missing")],
+    ids=["first segment truncated", "later segment truncated", "deleted"],
+)
+def test_a_lost_end_is_reported(tmp_path: Path, count: int, loss: str) -> None:
+    with Broker(tmp_path / "data", {"storage.segment_bytes": "1 MiB"}) as broker:
+        with channel_of(broker) as channel:
+            channel.queue_declare("orders", durable=True)
+        publish(broker, "orders", range(count), 100_000)
+        broker.kill()
+        assert run("storage", "verify", broker.data_dir)[0] == 0
+        newest = max(broker.data_dir.glob("log-*.seg"))
+        if loss == "missing":
+            newest.unlink()
+        else:
+            os.truncate(newest, newest.read_bytes().index(label("orders", count - 1)))
+        code, printed = run("storage", "verify", broker.data_dir)
+        assert code == 1 and newest.name in printed and f"segment is {loss}" in printed
+        with pytest.raises(DidNotStart, match=f"segment is {loss}"):
+            broker.start()
+        code, printed = run("storage", "salvage", broker.data_dir, tmp_path / "new")
+        assert code == 1 and "entries at the end of the log may be lost" in printed
