@@ -85,7 +85,7 @@ pub(crate) fn offset_ms(time: Time, reference: Time) -> i64 {
     time.as_millis().cast_signed() - reference.as_millis().cast_signed()
 }
 
-fn distance(one: Time, other: Time) -> Duration {
+pub(crate) fn distance(one: Time, other: Time) -> Duration {
     Duration::from_nanos(one.0.abs_diff(other.0))
 }
 

@@ -193,7 +193,7 @@ impl Engine {
     ) -> Engine {
         let options = context.dispatcher;
         let mut engine = Engine::follow(recovered, context);
-        let mut clock = engine.term_clock();
+        let mut clock = engine.term_clock(engine.clocks.reference());
         let state_machine = &mut engine.state_machine;
         engine.committed = state_machine.applied;
         // The dispatcher needs a ledger that has this entry applied. That is safe before the commit:
@@ -408,7 +408,13 @@ impl Engine {
         if elected.proposed.is_some() || self.state_machine.applied_term != elected.election.term {
             return;
         }
-        let mut clock = self.term_clock();
+        let reference = self.clocks.reference();
+        let is_blocked = self.is_downtime_unconfirmed(reference);
+        self.clocks.set_blocked_term(is_blocked.then_some(elected.election.term));
+        if is_blocked {
+            return;
+        }
+        let mut clock = self.term_clock(reference);
         let Role::Standby(Some(elected)) = &mut self.role else { return };
         let ledger = &self.state_machine.ledger;
         let term = elected.election.term.max(ledger.term() + 1);
@@ -522,7 +528,7 @@ impl Engine {
                 if let Some(Elected { election, .. }) = elected.take_if(has_begun) {
                     let Election { proposer, lease, .. } = election;
                     let log = LogAccess::Cluster { proposer, lease };
-                    let clock = self.term_clock();
+                    let clock = self.term_clock(self.clocks.reference());
                     let leading = Leading::new(log, ledger, self.dispatcher, clock);
                     self.begin(leading);
                 }

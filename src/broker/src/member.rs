@@ -7,6 +7,7 @@
 //! - [`purging`] reports checkpoints, so that the log entries they cover can be purged;
 //! - [`repair`] replaces damaged data.
 
+mod clock_guard;
 mod leadership;
 mod purging;
 mod readiness;
@@ -36,6 +37,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::clock_guard::ClockGuard;
 use self::leadership::lead;
 pub(crate) use self::purging::Checkpointed;
 use self::readiness::Readiness;
@@ -112,6 +114,7 @@ pub struct Membership {
     member: Member,
     applier: Arc<Applier>,
     readiness: Arc<Readiness>,
+    clock_guard: Arc<ClockGuard>,
     /// Where consensus runs.
     runtime: Handle,
     threads: Threads,
@@ -355,6 +358,7 @@ impl Broker {
             threads: assembly.options().threads.clone(),
             stop: assembly.stopping(),
         });
+        let clock_guard = ClockGuard::open(Arc::clone(&assembly.clocks), Arc::clone(&applier))?;
         let state_machine: Arc<dyn StateMachine> = Arc::clone(&applier) as _;
         let threads = assembly.options().threads.clone();
         let (on_failure, stop) = (Arc::clone(&assembly.on_failure), assembly.stopping());
@@ -394,11 +398,21 @@ impl Broker {
             Arc::clone(&readiness),
             election_timeout,
             Arc::clone(&is_leaving),
+            Arc::clone(&assembly.clocks),
         ));
+        runtime.spawn(Arc::clone(&clock_guard).run());
         let log = Mutex::new(Some(log));
         let runtime = runtime.clone();
-        let membership =
-            Membership { member, applier, readiness, runtime, threads, log, is_leaving };
+        let membership = Membership {
+            member,
+            applier,
+            readiness,
+            clock_guard,
+            runtime,
+            threads,
+            log,
+            is_leaving,
+        };
         assembly.finish(driver, prepared.services, Some(membership))
     }
 }

@@ -11,9 +11,10 @@ import pytest
 
 from broker import Broker, binary
 from cluster import words
-from distant import fails, succeeds
+from distant import fails, replica_of, succeeds, wait_caught_up
 from faults import Shim, ShimmedCluster
 from helpers import eventually
+from releases import release_binary_or_skip
 from test_management import ask
 
 DAY_S = 86_400
@@ -24,7 +25,7 @@ pytestmark = [pytest.mark.heavy, pytest.mark.timeout(240, func_only=True)]
 
 
 def connect(node: Broker) -> pika.BlockingConnection:
-    eventually(lambda: ask(node, "GET", "clock").status == 200, WITHIN_S)
+    eventually(lambda: ask(node, "GET", "queues").status == 200, WITHIN_S)
     return pika.BlockingConnection(pika.ConnectionParameters(*node.amqp))
 
 
@@ -116,10 +117,51 @@ def test_a_survivor_does_not_recover_with_a_wrong_clock(tmp_path: Path) -> None:
         publish(leader, "orders", b"kept")
         leader.kill()
         eventually(lambda: "expire early" in fails(survivor, "recover", "--yes"), WITHIN_S)
+        survivor.kill()
+        cluster.start_nodes(survivor.number)
+        eventually(lambda: "expire early" in fails(survivor, "recover", "--yes"), WITHIN_S)
+        assert "confirm it with --yes" in fails(survivor, "recover", "--trust-clock")
         cluster.shims[survivor.number].set_clock(0)
         eventually(lambda: "confirm it with --yes" in fails(survivor, "recover"), WITHIN_S)
         succeeds(survivor, "recover", "--yes")
         assert peek(survivor, "orders") == [b"kept"]
+
+
+@pytest.mark.soak
+def test_a_restarted_replica_is_not_promoted_with_a_wrong_clock(tmp_path: Path) -> None:
+    with ShimmedCluster(tmp_path) as cluster, replica_of(cluster) as replica:
+        publish(cluster.leader(), "orders", b"kept")
+        wait_caught_up(cluster.leader(), replica.start())
+        shim, stored = Shim(replica), replica.data_dir / "clock-ahead"
+        shim.set_clock(SKEW_S)
+        replica.restart()
+        eventually(stored.exists, WITHIN_S)
+        replica.kill()
+        cluster.kill(1, 2, 3)
+        replica.start()
+        eventually(lambda: "expire early" in fails(replica, "promote", "--yes"), WITHIN_S)
+        succeeds(replica, "promote", "--yes", "--trust-clock")
+        eventually(lambda: not stored.exists(), WITHIN_S)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("is_outage", [True, False], ids=["long outage", "wrong clock"])
+def test_a_partly_upgraded_cluster_expires_nothing_early(tmp_path: Path, is_outage: bool) -> None:
+    with ShimmedCluster(tmp_path, program=release_binary_or_skip("b81cc1e0")) as cluster:
+        upgraded, stale = cluster.leader(), cluster.standby()
+        third = cluster.standby(other_than=[stale])
+        # With the longer log, only the upgraded node can win the election after the restart.
+        stale.kill()
+        publish(upgraded, "orders", b"old")
+        cluster.kill(upgraded.number, third.number)
+        upgraded.program = None
+        for number in cluster.nodes if is_outage else [upgraded.number]:
+            cluster.shims[number].set_clock(SKEW_S)
+        cluster.start_nodes(upgraded.number, stale.number)
+        publish(stale, "orders", b"new")
+        upgraded.kill()
+        cluster.start_nodes(third.number)
+        assert peek(cluster.leader(), "orders") == ([b"new"] if is_outage else [b"old", b"new"])
 
 
 def test_catching_up_does_not_age_new_messages(tmp_path: Path) -> None:

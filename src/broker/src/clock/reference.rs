@@ -62,6 +62,8 @@ struct State {
     /// The last time on which a majority agreed.
     agreed: Option<(Time, Instant)>,
     status: ClockStatus,
+    /// The term that this node cannot begin, because no majority confirms the downtime.
+    blocked_term: Option<u64>,
 }
 
 impl Clocks {
@@ -78,8 +80,27 @@ impl Clocks {
     /// The system clock, or the majority's time if the system clock is wrong.
     pub(crate) fn time_of_day(&self) -> Time {
         let own = self.system_time();
-        let agreed = self.state.read().agreed.map(|(time, at)| time + at.elapsed());
-        agreed.filter(|agreed| distance(*agreed, own) > CLOCK_TOLERANCE).unwrap_or(own)
+        self.agreed_time().filter(|agreed| distance(*agreed, own) > CLOCK_TOLERANCE).unwrap_or(own)
+    }
+
+    /// The majority's time; `None` if no majority has agreed since this node started.
+    pub(crate) fn agreed_time(&self) -> Option<Time> {
+        self.state.read().agreed.map(|(time, at)| time + at.elapsed())
+    }
+
+    pub(crate) fn blocked_term(&self) -> Option<u64> {
+        self.state.read().blocked_term
+    }
+
+    pub(crate) fn set_blocked_term(&self, term: Option<u64>) {
+        let before = std::mem::replace(&mut self.state.write().blocked_term, term);
+        if term.is_some() && term != before {
+            tracing::warn!(
+                term,
+                "too few voters report their clocks to confirm the time since the last log entry; \
+                 this node is handing over leadership"
+            );
+        }
     }
 
     /// `None` while too few voters have reported.

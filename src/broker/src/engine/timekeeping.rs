@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const COMMIT_POLL: Duration = Duration::from_millis(10);
 
 /// The longest downtime that is believed while old peers cannot confirm it. Believing none would
-/// leave log time behind, and the next old leader's jump would expire new messages.
+/// cost a second election after most restarts.
 const UNWITNESSED_DOWNTIME_MAX: Duration = Duration::from_secs(3600);
 
 /// Checks log time for as long as the engine exists.
@@ -29,7 +29,11 @@ pub(crate) async fn keep_time(driver: Weak<dyn Driver>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(driver) = driver.upgrade() else { return };
-        driver.submit(Input::Inspect(Box::new(|engine| engine.check_time(false))));
+        driver.submit(Input::Inspect(Box::new(|engine| {
+            engine.check_time(false);
+            // Missing clock reports may have blocked it.
+            engine.begin_term();
+        })));
     }
 }
 
@@ -42,11 +46,25 @@ impl Engine {
         }
     }
 
+    /// Whether a new term could leave log time behind without being able to log that. The next
+    /// leader would then jump ahead, and expire the messages of this term.
+    pub(super) fn is_downtime_unconfirmed(&self, reference: Option<Reference>) -> bool {
+        let ledger = &self.state_machine.ledger;
+        let (time, limit) = match reference {
+            _ if ledger.format() >= FORMAT_5 || ledger.time() == Time(0) => return false,
+            Some(Reference { time, support: Support::OldPeers }) => {
+                (time, UNWITNESSED_DOWNTIME_MAX)
+            }
+            Some(_) => return false,
+            None => (self.clocks.system_time(), CLOCK_TOLERANCE),
+        };
+        time.since(ledger.unix_time()) > self.time_applied_at.elapsed() + limit
+    }
+
     /// The clock of a new term. Only here does log time jump, by the time since the last entry.
-    pub(super) fn term_clock(&self) -> ClockSource {
+    pub(super) fn term_clock(&self, reference: Option<Reference>) -> ClockSource {
         let ledger = &self.state_machine.ledger;
         let (last, calendar) = (ledger.time(), ledger.calendar());
-        let reference = self.clocks.reference();
         let observed = self.time_applied_at.elapsed();
         let gap = |time: Time| time.since(calendar.to_unix(last));
         let passed = match reference {

@@ -288,7 +288,7 @@ impl Applier {
     }
 
     /// Does `work` where it may block. A failed sync is fatal, as everywhere.
-    async fn on_storage<T: Send + 'static>(
+    pub(super) async fn on_storage<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Storage) -> Result<T, StorageError> + Send + 'static,
     ) -> io::Result<T> {

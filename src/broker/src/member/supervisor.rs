@@ -12,7 +12,10 @@ use isthmus_cluster::peer::{Condition, Fitness, Problem};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::readiness::Readiness;
-use super::succession::{best, fitness, is_in_sync, is_near, other_voters, others_have_majority};
+use super::succession::{
+    best, fitness, is_heard, is_in_sync, is_near, other_voters, others_have_majority,
+};
+use crate::clock::Clocks;
 use crate::progress::STALL_TIMEOUT;
 
 /// The time between checks.
@@ -42,6 +45,7 @@ pub(super) async fn supervise(
     readiness: Arc<Readiness>,
     election_timeout: Duration,
     is_leaving: Arc<AtomicBool>,
+    clocks: Arc<Clocks>,
 ) {
     let mut supervisor = Supervisor {
         member: member.clone(),
@@ -66,6 +70,10 @@ pub(super) async fn supervise(
         member.allow_campaigns(supervisor.may_campaign(&status, own.fitness()));
         if let Some((successor, problem)) = supervisor.successor(&status, &own) {
             supervisor.step_down(status.term, successor, problem).await;
+        } else if clocks.blocked_term() == Some(status.term)
+            && let Some(successor) = supervisor.old_successor(&status)
+        {
+            supervisor.transfer(successor).await;
         }
     }
 }
@@ -124,6 +132,17 @@ impl Supervisor {
         is_due.then_some((successor.peer.id, problem))
     }
 
+    /// An up-to-date voter that reports no clock, and so sets log time by its own (ADR 37).
+    fn old_successor(&self, status: &ClusterStatus) -> Option<MemberId> {
+        let member = &self.member;
+        let candidates = other_voters(status).filter(|peer| {
+            member.condition_of(peer.peer.id).is_none()
+                && is_heard(peer)
+                && peer.matched >= Some(status.last)
+        });
+        best(member, status, candidates).filter(|_| member.lease().holds()).map(|one| one.peer.id)
+    }
+
     async fn step_down(&mut self, term: u64, successor: MemberId, problem: Problem) {
         tracing::warn!(successor = successor.node(), "this node is stepping down: {problem}");
         self.confirmations = 0;
@@ -131,6 +150,10 @@ impl Supervisor {
             let pause = self.election_timeout * DEFERRAL_IF_FAILED;
             self.member.suspend_replication(term, self.election_timeout, pause);
         }
+        self.transfer(successor).await;
+    }
+
+    async fn transfer(&self, successor: MemberId) {
         // The lease ends at once. If consensus is stuck, it sends no heartbeats either, and the
         // others elect a leader without being asked.
         let member = self.member.clone();

@@ -136,6 +136,9 @@ pub struct PromoteReplica {
     /// Promote even if the old site responds, and do not fence it.
     #[serde(default)]
     pub force: bool,
+    /// Accept this node's clock although it was ahead of its cluster's.
+    #[serde(default)]
+    pub trust_clock: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -153,6 +156,9 @@ pub struct RecoverCluster {
     /// The operator confirms that the majority is permanently lost.
     #[serde(default)]
     pub confirm: bool,
+    /// Accept this node's clock although it was ahead of its cluster's.
+    #[serde(default)]
+    pub trust_clock: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

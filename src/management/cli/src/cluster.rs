@@ -89,12 +89,18 @@ enum ClusterCommand {
         /// Promote even if the old site still responds, and never fence it, as in a drill
         #[arg(long)]
         force: bool,
+        /// Accept this node's clock although it was ahead of its cluster's
+        #[arg(long)]
+        trust_clock: bool,
     },
     /// Make this surviving node the only node of a new cluster, after the majority was lost
     Recover {
         /// Confirm that the other nodes are permanently lost; without it, show what may be lost
         #[arg(long)]
         yes: bool,
+        /// Accept this node's clock although it was ahead of its cluster's
+        #[arg(long)]
+        trust_clock: bool,
     },
 }
 
@@ -173,8 +179,10 @@ pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
         }
         ClusterCommand::Drain { timeout } => node.drain(Duration::from_secs(*timeout))?,
         ClusterCommand::Resume { force } => node.resume(*force)?,
-        ClusterCommand::Promote { yes, force } => node.promote(*yes, *force)?,
-        ClusterCommand::Recover { yes } => node.recover(*yes)?,
+        ClusterCommand::Promote { yes, force, trust_clock } => {
+            node.promote(*yes, *force, *trust_clock)?
+        }
+        ClusterCommand::Recover { yes, trust_clock } => node.recover(*yes, *trust_clock)?,
     }
     Ok(())
 }

@@ -128,8 +128,8 @@ impl Operations {
         self.clients.get()
     }
 
-    fn check_clock(&self) -> Result<(), Refusal> {
-        check_clock(self.broker.get().ok_or(Refusal::NoMember)?).map_err(Refusal::Conflict)
+    async fn check_clock(&self) -> Result<(), Refusal> {
+        check_clock(self.membership()?).await.map_err(Refusal::Conflict)
     }
 
     fn membership(&self) -> Result<&Membership, Refusal> {
@@ -338,7 +338,7 @@ async fn resume(
 async fn promote(
     State(operations): State<Arc<Operations>>,
     Extension(peer): Extension<Peer>,
-    Json(PromoteReplica { confirm, force }): Json<PromoteReplica>,
+    Json(PromoteReplica { confirm, force, trust_clock }): Json<PromoteReplica>,
 ) -> Result<Json<ReplicaPromotion>, Refusal> {
     if !confirm {
         let reason = r#"confirm that the old site is off or drained: {"confirm": true}"#;
@@ -352,8 +352,8 @@ async fn promote(
         return Err(Refusal::Conflict(reason.to_owned()));
     }
     let drained = check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
-    if !force {
-        operations.check_clock()?;
+    if !force && !trust_clock {
+        operations.check_clock().await?;
     }
     // A drill must never stop the primary, even if the link is down at this moment.
     let fences = !force;
@@ -370,12 +370,14 @@ async fn promote(
 async fn recover(
     State(operations): State<Arc<Operations>>,
     Extension(peer): Extension<Peer>,
-    Json(RecoverCluster { confirm }): Json<RecoverCluster>,
+    Json(RecoverCluster { confirm, trust_clock }): Json<RecoverCluster>,
 ) -> Result<Json<ClusterRecovery>, Refusal> {
     let (forming, member) = (&operations.forming, operations.membership()?.member());
     let old = forming.identity().ok_or(Refusal::NoMember)?;
     let warning = check_recovery(forming, member).await?;
-    operations.check_clock()?;
+    if !trust_clock {
+        operations.check_clock().await?;
+    }
     if !confirm {
         return Err(Refusal::Conflict(format!(
             "a recovery cannot be undone. If the other nodes are permanently lost, confirm it with \

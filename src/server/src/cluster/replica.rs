@@ -4,23 +4,18 @@
 //! converts the data before it starts the broker. So a crash at any point leaves either a replica
 //! or a node that finishes its promotion.
 
-use std::time::{Duration, SystemTime};
-
 use futures_util::future::join_all;
 use isthmus_api::cluster::OldSiteDrained;
 use isthmus_broker::cluster::member::{ClusterStatus, Drain};
 use isthmus_broker::cluster::raft::RaftLogOptions;
 use isthmus_broker::storage::SharedStorage;
-use isthmus_broker::{Broker, Promoted, RecoveryError};
+use isthmus_broker::{Membership, Promoted, RecoveryError};
 
 use super::ClusterError;
 use super::control::{Answer, Hello, Question};
 use super::forming::Forming;
 use super::identity::{self, Kind, Known};
 use crate::config::NodeRole;
-
-/// A smaller clock error does not justify delaying a promotion or recovery.
-const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(60);
 
 /// Why clients are refused here, if that lasts until an operator changes it.
 pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
@@ -55,14 +50,12 @@ pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterErr
 }
 
 /// Refuses a clock that is known to be ahead, because the only voter of a new cluster trusts it.
-pub(super) fn check_clock(broker: &Broker) -> Result<(), String> {
-    let ahead = SystemTime::now().duration_since(broker.wall_clock()).unwrap_or_default();
-    if ahead <= CLOCK_AHEAD_MAX {
-        return Ok(());
-    }
+pub(super) async fn check_clock(membership: &Membership) -> Result<(), String> {
+    let Some(ahead) = membership.clock_ahead().await else { return Ok(()) };
     Err(format!(
-        "this node's clock is {} s ahead of its cluster's, so messages would expire early: \
-         synchronise it. If the clock is right, restart this node",
+        "this node's clock was {} s ahead of its cluster's when last compared, so messages would \
+         expire early: synchronise it. If it is right now, add --trust-clock (in the API, \
+         \"trust_clock\": true)",
         ahead.as_secs()
     ))
 }

@@ -45,11 +45,17 @@ impl Node {
     }
 
     /// Promotes this node, and waits until it serves clients.
-    pub(super) fn promote(&self, is_confirmed: bool, force: bool) -> Result<(), ClusterCliError> {
+    pub(super) fn promote(
+        &self,
+        is_confirmed: bool,
+        force: bool,
+        trust_clock: bool,
+    ) -> Result<(), ClusterCliError> {
         if !is_confirmed {
             return Err(ClusterCliError::Unconfirmed);
         }
-        let promoted = self.post("/promote", &PromoteReplica { confirm: true, force })?;
+        let promoted =
+            self.post("/promote", &PromoteReplica { confirm: true, force, trust_clock })?;
         let ReplicaPromotion { cluster, drained, fences } =
             Reply::decode(&self.base, promoted)?.body;
         self.wait_until_serving(&cluster)?;
@@ -75,8 +81,8 @@ impl Node {
     }
 
     /// Recovers the cluster from this node, and waits until it serves clients.
-    pub(super) fn recover(&self, confirm: bool) -> Result<(), ClusterCliError> {
-        let recovered = self.post("/recover", &RecoverCluster { confirm })?;
+    pub(super) fn recover(&self, confirm: bool, trust_clock: bool) -> Result<(), ClusterCliError> {
+        let recovered = self.post("/recover", &RecoverCluster { confirm, trust_clock })?;
         let ClusterRecovery { cluster, warning } = Reply::decode(&self.base, recovered)?.body;
         say(&warning);
         self.wait_until_serving(&cluster)?;
