@@ -251,6 +251,13 @@ groups:
         annotations:
           summary: "Queues whose messages are not being consumed: {{ $value }}"
           description: *details
+      - alert: IsthmusUnsupportedAdvisory
+        expr: isthmus_findings{kind="unsupported_advisory", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "Advisories that have subscribers and are never sent: {{ $value }}"
+          description: *details
       - alert: IsthmusBacklogGrows
         expr: isthmus_findings{kind="falls_behind", severity!="note"} > 0
         for: 15m

@@ -82,7 +82,7 @@ pub use access::{
     Access, Authenticate, DeliveryChecks, Denied, Entering, Limits, Login, PendingCheck, Rates,
     Unrestricted, User, decide,
 };
-pub use activemq::{DestinationStatistics, Destinations};
+pub use activemq::{DestinationStatistics, Destinations, DurableSubscription};
 pub use backup::{Backup, BackupError, BackupOptions, Stale};
 pub use blocking::blocking;
 pub use broker::{Broker, BrokerOptions, Stats};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use isthmus_model::binding::Verdicts;
 use isthmus_model::{
-    Annotations, Batch, BindingFilter, BindingFilters, Encoding, EncodingId, Encodings,
+    Annotations, Batch, BindingFilter, BindingFilters, Candidate, Encoding, EncodingId, Encodings,
     FilterContext, Filtered, QueueId, RecordFlags, Stamp, Table,
 };
 
@@ -160,6 +160,20 @@ impl Routed<'_> {
     /// Its route depends on more than its address, so its neighbours may go elsewhere.
     pub(crate) fn route_individually(&mut self) {
         self.alike_until = self.record + 1;
+    }
+
+    /// The message as a consumer's filter sees it.
+    pub(crate) fn candidate(&mut self) -> Candidate<'_> {
+        self.route_individually();
+        let Filtered { batch, record, context, .. } = self.message;
+        Candidate {
+            batch,
+            record,
+            redelivered: false,
+            delivery_count: 0,
+            annotations: None,
+            context,
+        }
     }
 
     /// Reads the head, which sets the message apart.

@@ -43,7 +43,8 @@ pub use dispatcher::{
     Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
     DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link, LinkCount,
     Links, Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueStats, QueueStatus,
-    QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Warning, Watch,
+    QueueTotals, ReaderStatus, RoutingChanges, SilentSubscription, Stop, StreamStatus,
+    TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

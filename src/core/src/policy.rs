@@ -9,6 +9,7 @@
 //! | `priority` | integer | 0 if not given |
 //! | `definition` | table | what holds for those that match |
 
+mod delivery_keys;
 mod effective;
 mod federation_keys;
 mod forwarding;
@@ -26,6 +27,7 @@ use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Valu
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
+pub use self::delivery_keys::DeliveryKeys;
 pub(crate) use self::effective::VirtualTopics;
 pub use self::effective::{Changed, Effective, NamedPolicy, Policies};
 pub use self::federation_keys::Upstreams;
@@ -251,6 +253,8 @@ pub struct Definition {
     pub virtual_topic_prefix: Option<VirtualTopicPrefix>,
     /// `last-value-key`, or its default for `last-value-queue`.
     pub last_value_key: Option<Arc<str>>,
+    /// Prefetch, priorities and the like.
+    pub delivery: DeliveryKeys,
     /// `max-age`, `stream-max-segment-size-bytes` and `stream-filter-size-bytes`.
     pub stream: StreamOptions,
     /// Where its queues and exchanges federate from.
@@ -267,6 +271,8 @@ pub struct Policy {
     without_effect: Vec<Arc<str>>,
     /// Whether it has a key that needs data format 4.
     needs_format_4: bool,
+    /// The same for format 5.
+    pub(crate) needs_format_5: bool,
     /// Whether streams support all of its keys.
     fits_streams: bool,
     is_of_operator: bool,
@@ -311,6 +317,7 @@ impl Policy {
             definition: Definition::default(),
             without_effect: Vec::new(),
             needs_format_4: false,
+            needs_format_5: false,
             is_of_operator: kind == SettingKind::OperatorPolicy,
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
@@ -369,7 +376,11 @@ impl Policy {
         for (key, value) in &table.0 {
             let key = key.as_str();
             let is_jms = d.read_jms_key(key, value)?;
-            jms_keys::check_scope(key, is_jms, self.apply_to)?;
+            let is_of_delivery = d.delivery.read(key, value, self.apply_to)?;
+            self.needs_format_5 |= is_of_delivery;
+            if !is_of_delivery {
+                jms_keys::check_scope(key, is_jms, self.apply_to)?;
+            }
             let federates = d.read_federation_key(key, value)?;
             self.needs_format_4 |= is_jms || federates;
             // Earlier releases stored any value of these keys; see `check_stream_keys`.
@@ -377,7 +388,7 @@ impl Policy {
                 continue;
             }
             match key {
-                _ if is_jms || federates => {}
+                _ if is_jms || is_of_delivery || federates => {}
                 "message-ttl" => d.message_ttl_ms = Some(number(key, value, 0, MS_MAX)?),
                 "expires" => d.expires_ms = Some(number(key, value, 1, MS_MAX)?),
                 "max-length" => d.length_max = Some(number(key, value, 0, u64::MAX)?),

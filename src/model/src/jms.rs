@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::Death;
 pub use crate::advisory::TOPIC_EXCHANGE;
 
 /// The queue for poison and expired JMS messages that no dead-letter exchange takes.
@@ -9,6 +10,15 @@ pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
 
 /// The property that keeps a dead letter's expiration time, in milliseconds since 1970.
 pub const ORIGINAL_EXPIRATION: &str = "originalExpiration";
+
+/// The property that says why a message was dead-lettered.
+pub const FAILURE_CAUSE: &str = "dlqDeliveryFailureCause";
+
+/// The property of a retained message that a new subscriber gets.
+pub const RETAINED: &str = "ActiveMQ.Retained";
+
+/// The default prefetch of ActiveMQ's non-durable subscribers.
+pub const TOPIC_PREFETCH: u32 = 32_767;
 
 /// The queue argument that is true if a subscription leaves out its own connection's messages.
 pub const NO_LOCAL: &str = "x-jms-no-local";
@@ -25,6 +35,39 @@ pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
 /// The argument that the broker gives a consumer, or the declaration of a queue, if its user may not
 /// read the queue's virtual topic.
 pub const TOPIC_REFUSED: &str = "x-virtual-topic-refused";
+
+/// JMS properties for what JMS has no header field for.
+pub mod property {
+    /// The content type, under ActiveMQ's name.
+    pub const CONTENT_TYPE: &str = "JMS_AMQP_ContentType";
+    /// The content encoding, under ActiveMQ's name.
+    pub const CONTENT_ENCODING: &str = "JMS_AMQP_ContentEncoding";
+    /// Another protocol's message id.
+    pub const MESSAGE_ID: &str = "isthmus-message-id";
+    /// A correlation id that is not text.
+    pub const CORRELATION_ID: &str = "isthmus-correlation-id";
+    /// Another protocol's user id.
+    pub const USER_ID: &str = "isthmus-user-id";
+    /// AMQP 0-9-1's application id.
+    pub const APP_ID: &str = "isthmus-app-id";
+}
+
+/// What the policy of a queue or topic sets for a new consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerPolicy {
+    /// Replaces the client's default prefetch.
+    pub prefetch: Option<u32>,
+    /// Whether messages that the application has received count against the prefetch until they are
+    /// settled.
+    pub strict_prefetch: bool,
+    /// How many messages may wait for a non-durable subscriber, beyond its prefetch.
+    pub pending_max: Option<u32>,
+}
+
+/// The [`FAILURE_CAUSE`] of a dead letter whose consumer gave none.
+pub fn failure_cause(death: &Death) -> String {
+    format!("dead-lettered from queue '{}': {}", death.queue, death.reason.name())
+}
 
 /// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
 pub fn binding_key(topic: &str) -> Cow<'_, str> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::advisory::Reports;
+use crate::jms::ConsumerPolicy;
 use crate::jobs::Job;
 use crate::shards::{Placed, ShardRoutes};
 use crate::stream::{Partition, StreamDescription};
@@ -46,6 +47,8 @@ pub enum Reply {
     },
     /// A consumer is attached.
     Attached,
+    /// What policies set for a consumer.
+    ConsumerPolicy(ConsumerPolicy),
     /// How many messages were purged or deleted.
     Messages(u64),
     /// Every message of the batch (or of the transaction) is where it should be, save these.

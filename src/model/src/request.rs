@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::advisory::Target;
 use crate::{
     BindingDef, ConsumerId, ExchangeDef, QueueDef, SharedFilter, Table, Time, Token, Use, Value,
     WindowId,
@@ -98,6 +99,14 @@ pub enum TopologyChange {
     LookUpVirtualTopics {
         /// The queue's name.
         name: Arc<str>,
+    },
+    /// Ask what policies set for a JMS consumer. Answer:
+    /// [`Reply::ConsumerPolicy`](crate::Reply::ConsumerPolicy).
+    LookUpConsumerPolicy {
+        /// Its queue or topic, which need not exist.
+        target: Target,
+        /// Whether it is a durable subscriber.
+        is_durable: bool,
     },
     /// Find up to 1,000 queues by name, leaving out exclusive ones and those with reserved names. It
     /// needs no permission, so the names are not for the client to see. Answer:
@@ -224,6 +233,8 @@ impl Attach {
     /// An argument, true for an exclusive consumer of JMS: the first such consumer gets all messages,
     /// and the queue's other consumers stand by until it leaves.
     pub const SOLE: &str = "x-sole-consumer";
+    /// An argument, true for a consumer without a prefetch of its own: a policy may set its window.
+    pub const DEFAULT_PREFETCH: &str = "x-default-prefetch";
     /// An argument, true for a browser that also sees the messages which arrive later.
     pub const KEEPS_BROWSING: &str = "x-keep-browsing";
     /// An argument, true for a browser that also sees the messages which consumers have not settled.

@@ -7,7 +7,7 @@ use std::hash::BuildHasher;
 
 use isthmus_contract::jms::{Destination, ORIGINAL_EXPIRATION, SCHEDULED_PREFIX};
 use isthmus_contract::typed::as_text;
-use isthmus_model::jms::REDELIVERY_DELAY;
+use isthmus_model::jms::{FAILURE_CAUSE, REDELIVERY_DELAY, RETAINED, failure_cause};
 use isthmus_model::{
     Annotations, Delivery, Encodings, LeaseEpoch, Properties, Record, Sequence, Typed, Value,
 };
@@ -21,15 +21,9 @@ use super::{
 use crate::codec::values::{self, from_value};
 use crate::codec::{EndpointId, Fields, MessageId, Text, WireDestination, types};
 
-/// ActiveMQ's property for why a message was dead-lettered.
-pub(crate) const FAILURE_CAUSE: &str = "dlqDeliveryFailureCause";
-
 /// Properties that only repeat a JMS sender's `JMSDestination`, `JMSExpiration` and `JMSMessageID`.
 /// Their names are no JMS identifiers, so an application that copies all properties would fail.
 const IN_JMS_HEADERS: [&str; 3] = ["isthmus-to", "isthmus-absolute-expiry-time", MESSAGE_ID];
-
-/// The property of a retained message that a new subscriber gets.
-const RETAINED: &str = "ActiveMQ.Retained";
 
 const DEFAULT_PRIORITY: u8 = 4;
 const PRIORITY_MAX: u8 = 9;
@@ -67,8 +61,7 @@ fn added_properties(annotations: &Annotations) -> Vec<(String, Typed)> {
     let mut added = annotations.headers.clone();
     added.0.retain(|(name, _)| name != "JMSXUserID");
     if let (None, Some(death)) = (added.get(FAILURE_CAUSE), annotations.deaths.first()) {
-        let cause = format!("dead-lettered from queue '{}': {}", death.queue, death.reason.name());
-        added.0.push((FAILURE_CAUSE.to_owned(), Value::String(cause)));
+        added.0.push((FAILURE_CAUSE.to_owned(), Value::String(failure_cause(death))));
     }
     if annotations.recalled {
         added.0.push((RETAINED.to_owned(), Value::Bool(true)));

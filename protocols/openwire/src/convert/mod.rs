@@ -10,16 +10,11 @@ mod neutral;
 pub(crate) mod replayed;
 pub(crate) mod stored;
 
+use isthmus_model::jms::property::{
+    APP_ID, CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, MESSAGE_ID, USER_ID,
+};
 use isthmus_model::shape::{self, SHAPE};
 pub use neutral::OpenWireEncoding;
-
-// JMS properties for what JMS has no header field for. The first two have ActiveMQ's names.
-const CONTENT_TYPE: &str = "JMS_AMQP_ContentType";
-const CONTENT_ENCODING: &str = "JMS_AMQP_ContentEncoding";
-const MESSAGE_ID: &str = "isthmus-message-id";
-const CORRELATION_ID: &str = "isthmus-correlation-id";
-const USER_ID: &str = "isthmus-user-id";
-const APP_ID: &str = "isthmus-app-id";
 
 // Headers for what other protocols have no field for.
 pub(crate) const GROUP_SEQUENCE: &str = "JMSXGroupSeq";

@@ -30,6 +30,7 @@ pub(super) enum Wait {
     PartOf(Token),
     /// The stream of a consumer with options is looked up.
     Stream(Box<Opening>, Arc<str>),
+    Policy(Box<Opening>),
     Attached(Box<Opening>),
     /// The queues that match a pattern of the consumer with this id, and the rest of its opening.
     Found((i64, i64), Option<Box<Opening>>),
@@ -99,6 +100,7 @@ impl OpenWireSession {
                 }
             }
             Some(Wait::Stream(opening, stream)) => self.attach(opening, answer.map(|_| stream)),
+            Some(Wait::Policy(opening)) => self.apply_policy(opening, &answer),
             Some(Wait::Attached(opening)) => self.attached(opening, answer),
             Some(Wait::Found(id, opening)) => self.found(id, opening, answer),
             Some(Wait::Matched(source)) => self.matched(source, &answer),

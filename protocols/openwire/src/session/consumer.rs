@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use isthmus_contract::push_merged;
+use isthmus_model::jms::ConsumerPolicy;
 use isthmus_model::{
     Attach, ConsumerId, IdMap, LeaseEpoch, Outcome, QueueId, Sequence, Settlement, Time,
 };
@@ -97,6 +98,9 @@ pub(super) struct Consumer {
     pub(super) is_composite: bool,
     /// 0 if it pulls each message.
     pub(super) prefetch: u32,
+    /// The client's defaults for such a consumer. As in ActiveMQ, a policy replaces only these.
+    pub(super) default_prefetches: &'static [u32],
+    pub(super) policy: ConsumerPolicy,
     /// The size of its window, as the broker has it.
     pub(super) window: u32,
     /// Set while the client waits to hear that there are no more messages: until when to wait for

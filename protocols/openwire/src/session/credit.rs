@@ -58,7 +58,9 @@ impl OpenWireSession {
             0 => 0,
             tag => consumer.unacked.partition_point(|entry| entry.tag <= tag),
         };
-        let window = consumer.prefetch as usize + seen + consumer.in_transactions;
+        let extension =
+            if consumer.policy.strict_prefetch { 0 } else { seen + consumer.in_transactions };
+        let window = consumer.prefetch as usize + extension;
         let window = u32::try_from(window).unwrap_or(u32::MAX);
         if consumer.pulls() || std::mem::replace(&mut consumer.window, window) == window {
             return;
@@ -76,12 +78,34 @@ impl OpenWireSession {
     /// Takes a `ConsumerControl`. A failover client restores its consumers with a prefetch of 0 first.
     pub(super) fn set_prefetch(&mut self, id: (i64, i64), prefetch: i32) {
         let Some(key) = self.consumers.key_of(id) else { return };
-        self.consumers.all[key].prefetch = prefetch.max(0).cast_unsigned();
+        let (consumer, asked) = (&mut self.consumers.all[key], prefetch.max(0).cast_unsigned());
+        let by_policy =
+            consumer.policy.prefetch.filter(|_| consumer.default_prefetches.contains(&asked));
+        let was_pulling = consumer.pulls();
+        consumer.prefetch = by_policy.unwrap_or(asked);
+        if by_policy == Some(0) {
+            // The client has to know that it must pull.
+            self.control_consumer(key, false);
+            if was_pulling {
+                return;
+            }
+        }
         self.update_credit(key);
         if !self.consumers.all[key].browses() {
             self.consumers.all[key].waits_until = None;
             self.grant(key, |_| true);
         }
+    }
+
+    /// Sends a `ConsumerControl` that closes the client's consumer, or else sets its prefetch to 0.
+    pub(super) fn control_consumer(&mut self, key: usize, closes: bool) {
+        let (consumer, version) = (&self.consumers.all[key], self.peer.version);
+        self.outbox.buf().put_command(types::CONSUMER_CONTROL, |out| {
+            out.put_unset(usize::from(version >= 6)); // destination
+            out.push(closes.into());
+            out.extend_from_slice(&consumer.wire_id);
+            out.put_unset(if version >= 2 { 7 } else { 4 }); // prefetch; flush, start, stop
+        });
     }
 
     /// Takes a `MessagePull`. A timeout of 0 waits for ever, a negative one not at all.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use isthmus_contract::Command as BrokerCommand;
 use isthmus_contract::jms::{DEAD_LETTER_QUEUE, Destination, Failure, Setup};
+use isthmus_model::jms::FAILURE_CAUSE;
 use isthmus_model::{
     CommandError, ManageOp, Outcome, Reply, Settlement, Table, TopologyChange, Transfer, Value,
 };
@@ -18,7 +19,6 @@ use super::OpenWireSession;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{Entry, Origin, in_runs};
 use crate::codec::{Request, Throwable};
-use crate::convert::foreign::FAILURE_CAUSE;
 use crate::fault::Fault;
 
 /// The longest cause that is kept, in characters.

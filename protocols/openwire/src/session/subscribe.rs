@@ -10,7 +10,9 @@ use isthmus_contract::jms::{
     is_pattern, stream_options,
 };
 use isthmus_contract::{Command as BrokerCommand, is_congested};
+use isthmus_model::advisory::Target;
 use isthmus_model::internal::SUBSCRIPTION_PREFIXES;
+use isthmus_model::jms::{ConsumerPolicy, TOPIC_PREFETCH};
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, AttachMode, CommandError, ConsumerId, Credit, DetachReason, Recall, Reply,
@@ -23,7 +25,7 @@ use super::advisory::TEMPORARY_QUEUES;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
 use super::not_local::NotLocal;
-use crate::codec::{ConsumerInfo, Put, Request, types};
+use crate::codec::{ConsumerInfo, Request, types};
 use crate::fault::{Exception, Fault};
 
 /// How often wildcard consumers look for new queues.
@@ -36,6 +38,11 @@ const PATTERNS_MAX: usize = 100;
 /// it has seen none.
 const UNKNOWN: i64 = -2;
 const NONE: i64 = -1;
+
+/// The Java client's default prefetch for queues, and for durable subscriptions. With
+/// `optimizeAcknowledge`, those have the former.
+const QUEUE_PREFETCH: u32 = 1000;
+const DURABLE_PREFETCH: u32 = 100;
 
 /// A consumer whose queues are being set up, one after the other.
 pub(super) struct Opening {
@@ -108,6 +115,9 @@ impl OpenWireSession {
         let mut wire_id = Vec::new();
         info.id.write(&mut wire_id, types::CONSUMER_ID);
         let first_tag = consumers.make_tag();
+        let first = parts.first().filter(|_| !info.browses);
+        let target = first.and_then(|part| Target::at(&part.exchange, &part.key));
+        let is_durable = info.subscription.is_some();
         let key = consumers.all.insert(Consumer {
             id,
             wire_id,
@@ -117,6 +127,12 @@ impl OpenWireSession {
             tried: HashSet::new(),
             is_composite: opening.setups.len() > 1 || !opening.patterns.is_empty(),
             prefetch: info.prefetch.max(0).cast_unsigned(),
+            default_prefetches: match target {
+                Some(Target::Topic(_)) if is_durable => &[DURABLE_PREFETCH, QUEUE_PREFETCH],
+                Some(Target::Topic(_)) => &[TOPIC_PREFETCH],
+                _ => &[QUEUE_PREFETCH],
+            },
+            policy: ConsumerPolicy::default(),
             window: 0,
             waits_until: None,
             first_tag,
@@ -127,8 +143,27 @@ impl OpenWireSession {
         });
         consumers.by_id.insert(id, key);
         self.update_credit(key);
-        self.go_on_opening(Box::new(opening));
+        let opening = Box::new(opening);
+        if let Some(target) = target {
+            let change = TopologyChange::LookUpConsumerPolicy { target, is_durable };
+            self.ask_first(Wait::Policy(opening), |token| BrokerCommand::Topology {
+                token,
+                change,
+            });
+        } else {
+            self.go_on_opening(opening);
+        }
         Ok(())
+    }
+
+    pub(super) fn apply_policy(&mut self, opening: Box<Opening>, answer: &Answer) {
+        if let (Some(key), Ok(Reply::ConsumerPolicy(policy))) =
+            (self.consumers.key_of(opening.id), answer)
+        {
+            self.consumers.all[key].policy = *policy;
+            self.set_prefetch(opening.id, self.consumers.all[key].prefetch.cast_signed());
+        }
+        self.go_on_opening(opening);
     }
 
     fn attach_of(&self, info: &ConsumerInfo<'_>) -> Result<Attach, Fault> {
@@ -470,14 +505,9 @@ impl OpenWireSession {
         let fault = Exception::IllegalState.with(text);
         // Another consumer may get the messages that these transactions acknowledge.
         self.transactions.fail_if(&fault, |open| open.held.iter().any(|entry| entry.source == id));
-        let (consumer, version) = (&self.consumers.all[source.consumer], self.peer.version);
-        self.outbox.buf().put_command(types::CONSUMER_CONTROL, |out| {
-            out.put_unset(usize::from(version >= 6)); // destination
-            out.push(1); // close
-            out.extend_from_slice(&consumer.wire_id);
-            out.put_unset(if version >= 2 { 7 } else { 4 }); // prefetch; flush, start, stop
-        });
-        self.close_consumers(consumer.id..=consumer.id, UNKNOWN);
+        let (key, id) = (source.consumer, self.consumers.all[source.consumer].id);
+        self.control_consumer(key, true);
+        self.close_consumers(id..=id, UNKNOWN);
         self.refuse(Request::default(), &fault);
     }
 

@@ -193,7 +193,7 @@ impl StompSession {
             None => number::<u32>(headers, "activemq.prefetchSize")?,
             some => some,
         };
-        let options = SubscribeOptions {
+        let mut options = SubscribeOptions {
             id,
             // Browsed messages are not settled.
             mode: if browses { AckMode::Auto } else { mode },
@@ -202,6 +202,9 @@ impl StompSession {
             limit: limit.filter(|n| *n > 0),
             arguments: consumer_arguments(headers, browses)?,
         };
+        if limit.is_none() && options.mode != AckMode::Auto {
+            options.arguments.0.push((Attach::DEFAULT_PREFETCH.to_owned(), Value::Bool(true)));
+        }
         let sources = self.sources(headers, &destination, browses)?;
         let number = self.begin(frame);
         self.add(number, options, with_uses(sources));

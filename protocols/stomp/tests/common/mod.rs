@@ -116,7 +116,11 @@ impl Rig {
                 (token, result)
             }
             Command::Topology { token, change } => (token, self.topology(&change)),
-            Command::Attach(attach) => {
+            Command::Attach(mut attach) => {
+                attach
+                    .arguments
+                    .0
+                    .retain(|(name, _)| name != isthmus_model::Attach::DEFAULT_PREFETCH);
                 let credit = match (attach.mode, attach.credit) {
                     (AttachMode::ConsumeSettled, Credit::Unlimited) => "settled".to_owned(),
                     (AttachMode::Consume, Credit::Window { limit, shared: None }) => {

@@ -169,6 +169,7 @@ pub(super) fn check_change(
         | TopologyChange::ForgetSendTarget { .. }
         | TopologyChange::DescribeQueue { .. }
         | TopologyChange::LookUpVirtualTopics { .. }
+        | TopologyChange::LookUpConsumerPolicy { .. }
         | TopologyChange::FindQueues { .. }
         | TopologyChange::ListUses { .. }
         | TopologyChange::DeclareOwnQueue(_)

@@ -120,7 +120,7 @@ impl Destinations {
     }
 
     /// Runs `list` on a snapshot of the topology, where it may take long.
-    async fn list<T: Send + 'static>(
+    pub(super) async fn list<T: Send + 'static>(
         &self,
         list: impl FnOnce(&Topology, &str) -> T + Send + 'static,
     ) -> Result<T, CommandError> {

@@ -3,6 +3,7 @@
 mod advisory;
 mod destinations;
 mod statistics;
+mod subscriptions;
 
 use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{BatchBuilder, EncodingId, Encodings, Properties, RecordOptions, Typed, Value};
@@ -10,6 +11,7 @@ use isthmus_model::{BatchBuilder, EncodingId, Encodings, Properties, RecordOptio
 pub(crate) use self::advisory::encode_advisory;
 pub use self::destinations::{DestinationStatistics, Destinations};
 pub(crate) use self::statistics::serve_statistics;
+pub use self::subscriptions::DurableSubscription;
 
 /// The name and the id of the broker in messages.
 const BROKER_NAME: &str = "isthmus";

@@ -4,6 +4,7 @@
 //! Applications read every key, and a missing one would throw. So what Isthmus does not measure is 0.
 
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use isthmus_contract::jms::{Destination, is_pattern};
 use isthmus_model::advisory::{Subject, Target};
@@ -134,7 +135,9 @@ impl Answering {
 
     async fn reply(&mut self, body: Entries) -> Result<(), CommandError> {
         let correlation_id = self.requester.request.correlation_id.clone();
-        let properties = Properties { correlation_id, ..Properties::default() };
+        let now = self.requester.common.threads.wall_clock().duration_since(UNIX_EPOCH);
+        let timestamp_ms = now.ok().map(|now| now.as_millis() as i64);
+        let properties = Properties { correlation_id, timestamp_ms, ..Properties::default() };
         self.replies.add((&self.reply_to.exchange, &self.reply_to.key), properties, body);
         if self.replies.batch.len() < REPLIES_AT_ONCE { Ok(()) } else { self.publish().await }
     }

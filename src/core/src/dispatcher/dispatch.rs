@@ -71,8 +71,13 @@ impl Dispatcher {
             }
             return self.stream_manager().serve(ledger, id);
         }
+        if queue.rare().is_some_and(|rare| rare.must_reorder) {
+            queue.reorder(ledger);
+        }
         let has_last_values = queue.ready.last_values_mut().is_some();
         let rare = queue.rare();
+        let scans = rare.is_some_and(|rare| rare.expiry_scan.is_some());
+        let limits_pending = rare.is_some_and(|rare| rare.pending_max.is_some());
         let holds_dead_letters = rare.is_some_and(|rare| rare.held_dead_letters.is_some());
         if rare.is_some_and(|rare| rare.leased.is_some() || rare.retention.is_some()) {
             if has_last_values && !self.deliverer().replace_old_values(ledger, id) {
@@ -102,6 +107,14 @@ impl Dispatcher {
             self.dead_letters().retry_dead_letters(ledger, id);
         }
         self.dead_letters().expire_front(ledger, id);
+        if scans {
+            self.dead_letters().expire_behind_front(ledger, id);
+        }
+        if limits_pending
+            && let Some(max) = self.queues.get(id).and_then(|q| self.consumers.pending_max(q))
+        {
+            self.dead_letters().evict_pending(ledger, id, max);
+        }
         self.dead_letters().drop_overflow(ledger, id);
         self.consumer_manager().report_credit(id);
         self.ingress().resume_recalls(ledger, id);

@@ -81,7 +81,7 @@ use self::turn::{Effect, Turn, has_attributes, has_jms_dead_letters};
 use crate::paging::{PageContent, PageKey};
 use crate::{FormatsHeard, Ledger, LogEntry};
 
-pub use self::advisories::ConsumerStatistics;
+pub use self::advisories::{ConsumerStatistics, SilentSubscription};
 pub use self::clients::ClientStatus;
 pub use self::queues::Federated;
 pub use self::sessions::Output;

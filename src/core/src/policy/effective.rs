@@ -29,8 +29,8 @@ use super::internal::MeshScopes;
 use super::names::{durable_queue, may_overlap};
 use super::retry::RETRY_MAX_MS;
 use super::{
-    ApplyTo, CONSUMER_TIMEOUT, Definition, Policy, Retry, RetryType, UNLIMITED, is_quorum,
-    milliseconds,
+    ApplyTo, CONSUMER_TIMEOUT, Definition, DeliveryKeys, Policy, Retry, RetryType, UNLIMITED,
+    is_quorum, milliseconds,
 };
 use crate::Settings;
 
@@ -162,6 +162,11 @@ impl Effective {
         self.policy.as_ref().map(|named| &named.policy.definition)
     }
 
+    /// How its policy has a queue deliver.
+    pub(crate) fn delivery(&self) -> DeliveryKeys {
+        self.definition().map(|definition| definition.delivery).unwrap_or_default()
+    }
+
     /// The definitions that hold, the operators' first.
     fn definitions(&self) -> impl Iterator<Item = &Definition> {
         let policies = [&self.operator, &self.policy].into_iter().flatten();
@@ -285,6 +290,7 @@ pub struct Policies {
     /// Those that apply to topics, for the virtual hosts that have any.
     topics: HashMap<Arc<str>, Vec<Arc<NamedPolicy>>>,
     have_forwarded: bool,
+    have_selected: bool,
     flags: Flags,
     pub(crate) mesh: MeshScopes,
 }
@@ -382,6 +388,7 @@ impl Policies {
             named
         });
         self.have_forwarded |= named.iter().any(|n| n.policy.definition.forward_to.is_some());
+        self.have_selected |= named.iter().any(|n| n.policy.definition.delivery.is_selector_aware);
         let topics = lists[0].iter().filter(|named| named.policy.apply_to == ApplyTo::Topics);
         match topics.cloned().collect::<Vec<_>>() {
             topics if topics.is_empty() => self.topics.remove(&key.vhost),
@@ -409,6 +416,12 @@ impl Policies {
     #[inline]
     pub(crate) fn have_forwarded(&self) -> bool {
         self.have_forwarded
+    }
+
+    /// False if no policy has ever had `virtual-topic-selector-aware`.
+    #[inline]
+    pub(crate) fn have_selected(&self) -> bool {
+        self.have_selected
     }
 
     /// Whether a policy can name this queue for dead letters or expired messages.

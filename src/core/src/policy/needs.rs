@@ -78,6 +78,10 @@ impl Policy {
             if definition.forward_to.is_some() {
                 add("forward-to", Action::Read, self.apply_to == ApplyTo::Topics, matched.clone());
             }
+            // The excess goes to `ActiveMQ.DLQ`, which the author may be able to read.
+            if definition.delivery.pending_max.is_some() {
+                add("pending-message-limit", Action::Read, true, matched.clone());
+            }
             let prefix = definition.virtual_topic_prefix.as_ref();
             if let Some(topics) = prefix.and_then(|prefix| prefix.topics(&matched)) {
                 add("virtual-topic-prefix", Action::Read, true, topics);

@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use isthmus_model::jms::TRANSACTION_PROPERTY;
+use isthmus_model::jms::{
+    FAILURE_CAUSE, ORIGINAL_EXPIRATION, RETAINED, TRANSACTION_PROPERTY, failure_cause, property,
+};
 use isthmus_model::{
-    Annotations, BindingFilter, Candidate, Encoding, Encodings, Filter, Filtered, Properties,
-    REPLY_QUEUE_PREFIX, Table, Value as Header, binding,
+    Annotations, BindingFilter, Candidate, Encoding, EncodingId, Encodings, Filter, Filtered,
+    Properties, REPLY_QUEUE_PREFIX, SCHEDULED_DELAY, Table, Value as Header, binding,
 };
 
 use crate::{Selector, Value};
@@ -212,12 +214,57 @@ impl<'a> Message<'a> {
     /// A header of the sender, or one that was added later, such as `dlqDeliveryFailureCause`.
     fn header(&self, name: &str) -> Option<Value<'a>> {
         let annotations = self.stored.and_then(|stored| stored.candidate.annotations);
+        if let Some(value) = annotations.and_then(|added| self.derived(name, added)) {
+            return Some(value);
+        }
         let header =
             annotations.and_then(|a| a.headers.get(name)).or_else(|| match &self.by_name {
                 Some(by_name) => by_name.get(name).copied(),
                 None => self.properties.headers.get(name),
             });
-        of_header(header?, self.converts_headers)
+        header.map_or_else(|| self.renamed(name), |header| of_header(header, self.converts_headers))
+    }
+
+    /// A property that a delivery derives from the message's history. It replaces the sender's.
+    fn derived(&self, name: &str, annotations: &Annotations) -> Option<Value<'a>> {
+        match name {
+            FAILURE_CAUSE if annotations.headers.get(name).is_none() => {
+                Some(Value::String(failure_cause(annotations.deaths.first()?).into()))
+            }
+            ORIGINAL_EXPIRATION if annotations.expiry_spent() && self.is_of_openwire() => {
+                match self.properties.timestamp_ms.zip(self.properties.expiry_ms) {
+                    Some((sent, ttl)) => Some(Value::Int(sent.saturating_add_unsigned(ttl))),
+                    None => annotations.headers.get(name).is_none().then_some(Value::Int(0)),
+                }
+            }
+            RETAINED if annotations.recalled => Some(Value::Bool(true)),
+            _ => None,
+        }
+    }
+
+    /// A JMS property that [`Properties`] has as a field, or under another name.
+    fn renamed(&self, name: &str) -> Option<Value<'a>> {
+        let properties = self.properties;
+        let field = |text: &'a Option<String>| Some(string(text.as_deref()?, self.converts_fields));
+        let header = |value: Option<&'a Header>| of_header(value?, self.converts_headers);
+        match name {
+            property::CONTENT_TYPE => field(&properties.content_type),
+            property::CONTENT_ENCODING => field(&properties.content_encoding),
+            property::USER_ID => field(&properties.user_id),
+            property::APP_ID => field(&properties.app_id),
+            property::MESSAGE_ID => header(properties.message_id.as_ref()),
+            property::CORRELATION_ID => header(properties.correlation_id.as_ref()),
+            // Only a browsed job still shows its delay.
+            SCHEDULED_DELAY if self.is_of_openwire() => {
+                let is_spent = self.stored?.candidate.annotations.is_some_and(|a| a.delay_spent);
+                header(properties.headers.get("x-delay").filter(|_| !is_spent))
+            }
+            _ => None,
+        }
+    }
+
+    fn is_of_openwire(&self) -> bool {
+        self.stored.is_some_and(|stored| stored.candidate.batch.encoding == EncodingId::OPENWIRE)
     }
 }
 

@@ -21,6 +21,17 @@ const OF_OBJECTS: [&str; 7] =
     ["Connection", "Consumer", "Producer", "Queue", "Topic", "TempQueue", "TempTopic"];
 const OF_MESSAGES: [&str; 4] = ["Expired", "MessageDLQd", "*", "#"];
 
+/// A subscription to an advisory that the broker never sends.
+#[derive(Clone, Debug)]
+pub struct SilentSubscription {
+    /// Its virtual host.
+    pub vhost: Arc<str>,
+    /// The name of its queue.
+    pub queue: Arc<str>,
+    /// The kind of advisory, such as `SlowConsumer`.
+    pub kind: Arc<str>,
+}
+
 fn not_durable() -> CommandError {
     let text = "a subscription to an advisory topic cannot be durable, shared or named: subscribe \
                 with an ordinary consumer";
@@ -28,6 +39,11 @@ fn not_durable() -> CommandError {
 }
 
 impl Dispatcher {
+    /// The subscriptions to advisories that are never sent, oldest first.
+    pub fn silent_subscriptions(&self) -> impl Iterator<Item = &SilentSubscription> {
+        self.stats.advisories.silent.values()
+    }
+
     /// Executes `change` if it is part of a subscription to advisories.
     pub(crate) fn subscribe_to_advisories(
         &mut self,
@@ -70,6 +86,9 @@ impl Dispatcher {
         let word = def.routing_key[PREFIX.len()..].split('.').next().unwrap_or_default();
         let is_of_messages = OF_MESSAGES.contains(&word);
         if !is_of_messages && !OF_OBJECTS.contains(&word) {
+            let (vhost, kind) = (Arc::clone(vhost), word.into());
+            let silent = SilentSubscription { vhost, queue: Arc::clone(&queue.def.name), kind };
+            self.stats.advisories.silent.insert(queue.id, silent);
             return Ok(());
         }
         let is_new = !self.stats.advisories.watched.contains_key(vhost);

@@ -24,6 +24,7 @@ use self::subscribers::Subscribers;
 use super::queues::Queue;
 use crate::MessageRun;
 
+pub use self::commands::SilentSubscription;
 pub(crate) use self::index::Source;
 pub use self::subjects::ConsumerStatistics;
 
@@ -44,6 +45,7 @@ pub(crate) struct Advisories {
     /// The state of virtual hosts that are no longer watched. Each step frees some of it.
     retired: Vec<Box<dyn Iterator<Item = ()> + Send>>,
     registrations: Registrations,
+    silent: BTreeMap<QueueId, SilentSubscription>,
 }
 
 #[derive(Default)]
@@ -136,6 +138,7 @@ impl Advisories {
 
     /// A queue is deleted. If it was a subscription to advisories, that ends.
     pub(super) fn forget_queue(&mut self, queue: &Queue) {
+        self.silent.remove(&queue.id);
         let Some(watched) = self.watched.get_mut(&queue.vhost) else { return };
         watched.subscribers.remove(queue);
         if !watched.subscribers.is_empty() {

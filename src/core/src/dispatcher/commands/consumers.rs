@@ -27,7 +27,13 @@ impl Dispatcher {
             }
             check_not_for_stream(ledger, attach)?;
             let reclaims = attach.exclusive && self.clients.holds(&self.sessions, id, queue);
-            self.consumer_manager().add_consumer(id, queue, attach, reclaims).map(drop)
+            let key = self.consumer_manager().add_consumer(id, queue, attach, reclaims)?;
+            let consumed = self.queues.get(queue).filter(|_| !attach.look);
+            if let Some(policy) = consumed.and_then(|queue| self.catalog.consumer_policy_at(queue))
+            {
+                self.consumer_manager().apply_policy(key, attach, policy);
+            }
+            Ok(())
         });
         self.sessions.answer(&mut self.turn, id, attach.token, result.map(|()| Reply::Attached));
     }

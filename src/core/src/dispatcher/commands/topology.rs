@@ -139,6 +139,9 @@ impl Dispatcher {
             TopologyChange::LookUpVirtualTopics { name } => {
                 self.catalog.look_up_virtual_topics(vhost, &name).map(|()| Reply::Ok)
             }
+            TopologyChange::LookUpConsumerPolicy { target, is_durable } => {
+                Ok(Reply::ConsumerPolicy(self.catalog.consumer_policy(vhost, &target, is_durable)))
+            }
             TopologyChange::ForgetSendTarget { name } => {
                 self.sessions.remove_send_target(id, &name);
                 Ok(Reply::Ok)

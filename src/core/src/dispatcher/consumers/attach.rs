@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::advisory::is_subscription;
 use isthmus_model::federation::ConsumerRole;
 use isthmus_model::{
     Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
@@ -125,7 +126,13 @@ impl ConsumerManager<'_> {
             self.queues.mark_used(self.turn, queue_id);
         } else {
             queue.add_consumer(key, self.consumers[key].seniority(), attach.exclusive);
-            if attach.asks_for(Attach::SOLE) && !browses && !one_at_a_time {
+            if let Some(filter) = &attach.filter {
+                queue.rare_mut().selectors.insert(key, filter.clone());
+            }
+            let by_policy = queue.policies().delivery().is_exclusive
+                && !is_link
+                && !is_subscription(&queue.def);
+            if (by_policy || attach.asks_for(Attach::SOLE)) && !browses && !one_at_a_time {
                 self.add_sole(queue_id, key);
             }
         }
@@ -137,7 +144,14 @@ impl ConsumerManager<'_> {
     /// Adds a consumer that wants its queue for itself. If it is the first, the others stand by.
     fn add_sole(&mut self, id: QueueId, key: usize) {
         let Some(queue) = self.queues.get_mut(id) else { return };
-        queue.rare_mut().sole.push_back(key);
+        let (sole, priority) = (&mut queue.rare_mut().sole, self.consumers[key].priority);
+        let outranked =
+            Vec::from_iter(sole.iter().filter(|other| self.consumers[*other].priority < priority));
+        sole.push_back(key);
+        for other in outranked {
+            sole.remove(other);
+            sole.push_back(other);
+        }
         if queue.sole_consumer() != Some(key) {
             return;
         }
@@ -216,6 +230,9 @@ impl ConsumerManager<'_> {
                 queue.turns.remove(consumer.priority, key);
             }
             queue.ready.end_choosing(key);
+            if consumer.filter.is_some() {
+                queue.rare_mut().selectors.remove(&key);
+            }
             if consumer.is_mesh_link() {
                 queue.federation_mut().links.retain(|link| *link != key);
             }

@@ -6,6 +6,7 @@
 mod attach;
 mod consumer;
 mod credit;
+mod policy;
 mod sticky_groups;
 
 use std::ops::{Index, IndexMut};

@@ -8,7 +8,7 @@ use crate::dispatcher::routing::Origin;
 use crate::{Ledger, MessageRun, Part};
 
 /// Messages that are dead-lettered in one step, to bound a turn.
-const MOVES_MAX: u64 = 64;
+pub(super) const MOVES_MAX: u64 = 64;
 
 impl DeadLetters<'_> {
     /// Drops or dead-letters up to `len` messages from the head of the queue: of the highest

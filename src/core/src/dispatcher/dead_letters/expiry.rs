@@ -9,7 +9,7 @@ use crate::{Ledger, MessageRun, Part};
 impl DeadLetters<'_> {
     /// Drops or dead-letters expired messages at the head of the queue, and sets the timer for the
     /// next. Like RabbitMQ, it looks at the head only: a message that expires behind one that does not
-    /// stays until it gets there, so a long queue needs no scan. Each priority has a head of its own.
+    /// stays until it gets there, or until a scan finds it. Each priority has a head of its own.
     /// In a queue that a persistent session holds, requeued messages do not expire: their delivery is
     /// repeated when the client is back.
     ///

@@ -27,6 +27,7 @@ impl DeadLetters<'_> {
             Cause::Plain(DeathReason::DeliveryLimit) => queue.retries_poison(),
             Cause::Plain(DeathReason::Expired) if queue.discards_expired() => false,
             Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => self.turn.jms_dead_letters,
+            Cause::SlowSubscriber => true,
             Cause::Plain(_) | Cause::FullForLink => false,
         };
         let name = &*queue.def.name;
@@ -53,7 +54,9 @@ impl DeadLetters<'_> {
             };
             record.flags.has(RecordFlags::DURABLE)
                 && match cause {
-                    Cause::Poison | Cause::Plain(DeathReason::DeliveryLimit) => true,
+                    Cause::SlowSubscriber
+                    | Cause::Poison
+                    | Cause::Plain(DeathReason::DeliveryLimit) => true,
                     Cause::FullWhenDue => is_jms(),
                     Cause::FullForLink => false,
                     // An operator sets a queue's time to live to get rid of messages.

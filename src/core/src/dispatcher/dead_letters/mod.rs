@@ -7,12 +7,14 @@
 mod deaths;
 mod discard;
 mod expiry;
+mod expiry_scan;
 mod forward;
 mod held;
 mod jms;
 mod linked;
 mod named;
 mod qos0;
+mod slow_subscribers;
 
 use isthmus_model::DeathReason;
 
@@ -23,6 +25,7 @@ use super::stats::Stats;
 use super::topology::Catalog;
 use super::turn::Turn;
 
+pub(crate) use self::expiry_scan::ExpiryScan;
 pub(crate) use self::held::HeldDeadLetters;
 
 /// Drops and dead-letters messages.
@@ -45,6 +48,8 @@ pub(crate) enum Cause {
     FullWhenDue,
     /// It has crossed an exchange link, which no longer waits for its full queue.
     FullForLink,
+    /// Its subscriber is beyond the `pending-message-limit`.
+    SlowSubscriber,
 }
 
 impl From<DeathReason> for Cause {
@@ -58,7 +63,9 @@ impl Cause {
         match self {
             Cause::Plain(reason) => reason,
             Cause::Poison => DeathReason::Rejected,
-            Cause::FullWhenDue | Cause::FullForLink => DeathReason::MaxLength,
+            Cause::FullWhenDue | Cause::FullForLink | Cause::SlowSubscriber => {
+                DeathReason::MaxLength
+            }
         }
     }
 }

@@ -120,6 +120,7 @@ impl Ingress<'_> {
         // If it fails, the exchange is being deleted.
         let _ = self.catalog.topology().route_now(&vhost, exchange, &keys, &mut head, &mut routes);
         self.router().skip_mqtt_wildcards(&vhost, exchange, key, &mut routes);
+        self.router().skip_unselected(exchange, &mut head, &mut routes);
         let copies = self.router().forward(&vhost, (exchange, key), &mut head, &mut routes);
         let mut marks = self.router().end_routing(head, &routes);
         marks.readdress(copies.as_ref().map_or(&[], |copies| &copies.addresses));

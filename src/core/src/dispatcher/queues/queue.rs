@@ -1,15 +1,16 @@
 //! One queue as the dispatcher knows it.
 
 mod consumers;
+mod priorities;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use isthmus_model::internal::Internal;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
     Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence,
-    SessionId, Table, Time,
+    SessionId, SharedFilter, Table, Time,
 };
 
 use super::checkouts::Checkouts;
@@ -21,7 +22,7 @@ use super::ready::Ready;
 use super::turns::Turns;
 use crate::dedup::DedupOptions;
 use crate::dispatcher::consumers::{Owners, Seniority};
-use crate::dispatcher::dead_letters::{Cause, HeldDeadLetters};
+use crate::dispatcher::dead_letters::{Cause, ExpiryScan, HeldDeadLetters};
 use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::ingress::{Delays, RecallProgress};
 use crate::dispatcher::stats::StatsTracker;
@@ -42,7 +43,7 @@ pub(crate) struct Queue {
     pub(crate) def: Arc<QueueDef>,
     /// If policies apply to it.
     policy_effects: Option<Box<PolicyEffects>>,
-    /// The highest priority that messages have in it, if it looks at priorities. No policy changes it.
+    /// The highest priority that messages have in it, if it looks at priorities.
     pub(super) priority_max: Option<u8>,
     /// Whether transient messages are logged too, provided that it is durable.
     pub(super) stores_transient: bool,
@@ -136,8 +137,16 @@ pub(crate) struct RareState {
     /// The others, in the order in which their turn comes.
     successors: BTreeSet<(Seniority, usize)>,
     /// Consumers that want the queue for themselves ([`Attach::SOLE`](isthmus_model::Attach::SOLE)),
-    /// oldest first. While there are any, only the first is served.
+    /// by priority and then by age. While there are any, only the first is served.
     pub(crate) sole: Keys,
+    /// The filters of its consumers, by their keys.
+    pub(crate) selectors: BTreeMap<usize, SharedFilter>,
+    /// The `pending-message-limit` of its subscriber.
+    pub(crate) pending_max: Option<u32>,
+    /// If messages may expire behind its head.
+    pub(crate) expiry_scan: Option<Box<ExpiryScan>>,
+    /// Whether its ready messages are not yet in the order that its policy asks for.
+    pub(crate) must_reorder: bool,
     /// Messages that are requeued once their failed delivery is committed; and one for each connection
     /// that has ended and has not given all of its deliveries back.
     pub(crate) returning: u64,
@@ -351,6 +360,8 @@ impl Queue {
         self.policy_effects = (policies.are_any() || options.is_some())
             .then(|| Box::new(PolicyEffects { policies, options }));
         self.can_expire |= self.options().message_ttl_ms.is_some();
+        self.follow_priority_policy();
+        self.follow_expiry_policy();
     }
 
     /// The options in effect.
@@ -465,6 +476,7 @@ impl Queue {
 
     /// Remembers that messages of a part expire, if any does.
     fn note_ttl(&mut self, part: &Part) {
+        self.note_jms_ttl(part);
         if self.can_expire {
             return;
         }

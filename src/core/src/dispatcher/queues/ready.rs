@@ -210,6 +210,22 @@ impl Ready {
         })
     }
 
+    /// The same for a message whose priority is known.
+    pub(crate) fn find_at(&self, priority: u8, sequence: Sequence) -> Option<Range> {
+        let level =
+            if priority == 0 { &self.lowest } else { self.more.as_ref()?.higher.get(&priority)? };
+        Some(Range { first: sequence, len: 1, priority, location: level.find(sequence)? })
+    }
+
+    /// All ready messages, roughly in the order of delivery: priority, first sequence, how many.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (u8, Sequence, u64)> + '_ {
+        let higher = self.more.iter().flat_map(|more| more.higher.iter().rev());
+        let levels = higher.map(|(priority, level)| (*priority, level)).chain([(0, &self.lowest)]);
+        levels.flat_map(|(priority, level)| {
+            level.ranges().map(move |(first, len)| (priority, first, len))
+        })
+    }
+
     /// Takes messages that [`Ready::find`] has found.
     pub(crate) fn remove(&mut self, range: Range) {
         let Range { first, len, priority, location } = range;

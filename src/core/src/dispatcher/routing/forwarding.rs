@@ -57,7 +57,7 @@ impl Forwarder<'_, '_, '_> {
     #[inline(never)]
     fn apply(&mut self, topic: Option<&str>, queues: &mut Vec<QueueId>) -> Option<Box<Copies>> {
         let forwards = |named: Arc<NamedPolicy>| named.policy.definition().forward_to.is_some();
-        if topic.and_then(|topic| self.policy_of_topic(topic)).is_none()
+        if !topic.and_then(|topic| self.policy_of_topic(topic)).is_some_and(forwards)
             && !queues.iter().any(|queue| self.policy_of_queue(queue).is_some_and(forwards))
         {
             return None;
@@ -98,6 +98,7 @@ impl Destinations for Forwarder<'_, '_, '_> {
                 .route_now(vhost, TOPIC_EXCHANGE, &[name], self.message, &mut queues)
                 .ok();
             queues.retain(|queue| !catalog.is_dying(*queue));
+            self.router.skip_unselected(TOPIC_EXCHANGE, self.message, &mut queues);
         } else {
             queues.extend(self.router.topology_editor().ensure_durable_queue(vhost, name));
         }

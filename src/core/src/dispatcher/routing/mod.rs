@@ -13,6 +13,7 @@ mod recalls;
 mod relayed;
 mod retained;
 mod route;
+mod selector_aware;
 
 use std::sync::Arc;
 

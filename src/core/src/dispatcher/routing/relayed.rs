@@ -108,6 +108,7 @@ impl Router<'_> {
             topology.route_directly(vhost, batch.exchange(own), &keys, &mut again, &mut served);
             served.retain(is_in_mesh);
         }
+        self.skip_unselected(batch.exchange(own), &mut message, queues);
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.route_individually();
         }

@@ -190,6 +190,9 @@ impl Router<'_> {
             return route.refused(PublishRefusal::NoExchange);
         }
         self.skip_mqtt_wildcards(vhost, exchange, key, queues);
+        if !is_delayed {
+            self.skip_unselected(exchange, message, queues);
+        }
         // A dying queue is gone for publishers, too: what it took now would be lost.
         if self.catalog.has_dying() {
             queues.retain(|queue| !self.catalog.is_dying(*queue));

@@ -154,6 +154,7 @@ pub(crate) fn is_of_definitions(change: &TopologyChange) -> bool {
         | TopologyChange::Check(_)
         | TopologyChange::ListUses { .. }
         | TopologyChange::LookUpVirtualTopics { .. }
+        | TopologyChange::LookUpConsumerPolicy { .. }
         | TopologyChange::FindQueues { .. }
         | TopologyChange::LookUpBindings(_)
         | TopologyChange::SetQueueAttributes { .. }

@@ -10,6 +10,7 @@
 mod access;
 mod atomic_deletion;
 mod bindings;
+mod consumer_policies;
 mod declarations;
 mod definitions;
 mod deletion;

@@ -137,8 +137,12 @@ pub(crate) fn check_policy(
     kind: SettingKind,
     policy: &Policy,
 ) -> Result<(), CommandError> {
-    let format = if policy.needs_format_4() { FORMAT_4 } else { FORMAT_3 };
-    if ledger.format() >= format || !policy.needs_format_4() && policy.is_of_first_format(kind) {
+    let format = match (policy.needs_format_5, policy.needs_format_4()) {
+        (true, _) => crate::FORMAT_5,
+        (_, true) => FORMAT_4,
+        _ => FORMAT_3,
+    };
+    if ledger.format() >= format || format == FORMAT_3 && policy.is_of_first_format(kind) {
         return Ok(());
     }
     Err(CommandError::DefinitionNeedsUpgrade(format!(

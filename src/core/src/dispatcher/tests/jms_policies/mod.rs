@@ -1,6 +1,8 @@
 //! The policy keys for what `activemq.xml` and `broker.xml` configure.
 
 mod dead_letters;
+mod delivery;
+mod expiry;
 mod forwarding;
 mod last_values;
 mod lifecycle;
@@ -65,6 +67,10 @@ fn wrong_values_are_refused_by_the_name_of_their_key() {
         ("forward-mode", text("only")),
         ("virtual-topic-prefix", text("Consumer.*")),
         ("last-value-key", text("")),
+        ("consumer-prefetch", Value::Int(-1)),
+        ("exclusive-consumers", text("yes")),
+        ("expiry-scan-period", Value::Int(99)),
+        ("pending-message-limit", Value::Int(1)),
     ] {
         let refused = Policy::parse(SettingKind::Policy, &policy("a", &[(key, value)]));
         let why = refused.expect_err(key).to_string();

@@ -97,6 +97,7 @@ kinds! {
     DeadLettersDiscarded "dead_letters_discarded" Warning,
     Unroutable "unroutable" Warning,
     Dropped "dropped" Note,
+    UnsupportedAdvisory "unsupported_advisory" Warning,
     Reconnects "reconnects" Warning,
     SqsRefused "sqs_refused" Warning,
     CloudWatchExport "cloudwatch_export" Warning,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use isthmus_broker::DestinationStatistics;
+use isthmus_broker::{DestinationStatistics, DurableSubscription};
 use isthmus_model::advisory::Target;
 use serde_json::{Map, Value, json};
 
-use super::beans::{Inventory, destination_name};
+use super::beans::{Inventory, destination_name, subscription_name};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
 
@@ -63,6 +63,24 @@ pub(super) fn of_destination(target: &Target, of: &DestinationStatistics) -> Map
     }))
 }
 
+pub(super) fn of_subscription(subscription: &DurableSubscription) -> Map<String, Value> {
+    let of = &subscription.statistics;
+    object(json!({
+        "ClientId": subscription.client_id,
+        "SubscriptionName": subscription.name,
+        "DestinationName": subscription.topic,
+        "Selector": subscription.selector,
+        "Durable": true,
+        "Active": of.consumers > 0,
+        "PendingQueueSize": of.ready,
+        "DispatchedQueueSize": of.in_flight,
+        "MessageCountAwaitingAcknowledge": of.in_flight,
+        "EnqueueCounter": of.enqueued,
+        "DequeueCounter": of.dequeued,
+        "DispatchedCounter": of.dispatched,
+    }))
+}
+
 pub(super) fn of_broker(broker: &str, inventory: &Inventory) -> Map<String, Value> {
     let names = |all: &[(Target, DestinationStatistics)]| {
         let name = |target| json!({ "objectName": destination_name(broker, target).text(true) });
@@ -87,6 +105,14 @@ pub(super) fn of_broker(broker: &str, inventory: &Inventory) -> Map<String, Valu
     });
     attributes["Queues"] = names(&inventory.queues);
     attributes["Topics"] = names(&inventory.topics);
+    for (key, is_active) in
+        [("DurableTopicSubscribers", true), ("InactiveDurableTopicSubscribers", false)]
+    {
+        let all = inventory.subscriptions.iter();
+        let listed = all.filter(|one| (one.statistics.consumers > 0) == is_active);
+        let name = |one| json!({ "objectName": subscription_name(broker, one).text(true) });
+        attributes[key] = listed.map(name).collect();
+    }
     if let Some((used, limit)) = node.memory {
         attributes["MemoryLimit"] = limit.into();
         attributes["MemoryPercentUsage"] = (used * 100 / limit.max(1)).into();

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use isthmus_broker::DestinationStatistics;
+use isthmus_broker::{DestinationStatistics, DurableSubscription};
 use isthmus_model::advisory::Target;
 use serde_json::{Map, Value};
 
@@ -39,6 +39,7 @@ pub(super) struct Bean {
 pub(super) struct Inventory {
     pub(super) queues: Vec<(Target, DestinationStatistics)>,
     pub(super) topics: Vec<(Target, DestinationStatistics)>,
+    pub(super) subscriptions: Vec<DurableSubscription>,
     pub(super) node: Node,
 }
 
@@ -68,6 +69,18 @@ pub(super) fn destination_name(broker: &str, target: &Target) -> ObjectName {
         broker,
         &[("destinationType", target.family()), ("destinationName", target.key())],
     )
+}
+
+pub(super) fn subscription_name(broker: &str, of: &DurableSubscription) -> ObjectName {
+    let consumer = format!("Durable({}:{})", of.client_id, of.name);
+    let properties = [
+        ("destinationType", "Topic"),
+        ("destinationName", of.topic.as_str()),
+        ("endpoint", "Consumer"),
+        ("clientId", of.client_id.as_str()),
+        ("consumerId", consumer.as_str()),
+    ];
+    activemq_name(broker, &properties)
 }
 
 /// The name of Artemis' broker, or of a queue with its address and routing type.
@@ -126,6 +139,12 @@ fn matching(pattern: &ObjectName, broker: &str, inventory: &Inventory, max: usiz
             add_destination(pattern, broker, destination, &mut found);
         }
     }
+    for subscription in crate::pace::each(inventory.subscriptions.iter()) {
+        let name = subscription_name(broker, subscription);
+        if found.len() <= max && pattern.matches(&name) {
+            found.push(Bean { name, attributes: attributes::of_subscription(subscription) });
+        }
+    }
     found
 }
 
@@ -141,7 +160,8 @@ impl Registry {
             let mut found = self.find_queue(name, &broker, &vhost).await?;
             if found.is_empty() && self.found <= FOUND_MAX && self.compared <= COMPARED_MAX {
                 let inventory = self.inventory(vhost).await?;
-                self.compared += inventory.queues.len() + inventory.topics.len();
+                self.compared +=
+                    inventory.queues.len() + inventory.topics.len() + inventory.subscriptions.len();
                 let (name, max) = (name.clone(), FOUND_MAX - self.found);
                 found = spawn_blocking(move || matching(&name, &broker, &inventory, max)).await?;
             }
@@ -218,6 +238,7 @@ impl Registry {
         let inventory = Arc::new(Inventory {
             queues: destinations.queues(|_| true).await?,
             topics: destinations.topics(|_| true).await?,
+            subscriptions: destinations.durable_subscriptions().await?,
             node: Node::read(&self.api).await?,
         });
         self.inventories.insert(vhost, Arc::clone(&inventory));

@@ -1,5 +1,6 @@
 //! Connections, with their channels and consumers.
 
+pub(crate) mod advisory_findings;
 mod channels;
 pub(crate) mod consumers;
 mod groups;

@@ -81,6 +81,20 @@ export const GROUPS = [
   { title: 'JMS', scopes: ['queues'], keys: [
     { name: 'last-value-key', label: 'Last-value key', type: 'text', hint: 'A header, such as _AMQ_LVQ_NAME.' },
     { name: 'virtual-topic-prefix', label: 'Virtual topic prefix', type: 'text', hint: 'Such as Consumer.*.' },
+    { name: 'virtual-topic-selector-aware', label: 'Selector-aware virtual topic', type: 'flag',
+      hint: 'Queues get only what a connected consumer selects.' },
+    { name: 'prioritized-messages', label: 'Prioritized messages', type: 'flag' },
+    { name: 'expiry-scan-period', label: 'Expiry scan period', type: 'time',
+      hint: 'Expires messages behind the head of the queue.' },
+  ] },
+  { title: 'Consumers', scopes: ['queues', 'topics'], keys: [
+    { name: 'consumer-prefetch', label: 'Consumer prefetch', type: 'count',
+      hint: 'Replaces the default of OpenWire and STOMP clients.' },
+    { name: 'durable-prefetch', label: 'Durable subscriber prefetch', type: 'count', only: 'topics' },
+    { name: 'prefetch-extension', label: 'Prefetch extension', type: 'flag' },
+    { name: 'exclusive-consumers', label: 'Exclusive consumers', type: 'flag', only: 'queues' },
+    { name: 'pending-message-limit', label: 'Pending message limit', type: 'count', only: 'topics',
+      hint: 'A slow non-durable subscriber loses its oldest messages.' },
   ] },
 ]
 

@@ -42,6 +42,7 @@ const ARGUMENTS = {
   'message-ttl': ['Message TTL', milliseconds],
   expires: ['Delete when unused for', milliseconds],
   'expires-when-empty': ['Delete when empty and unused for', milliseconds],
+  'expiry-scan-period': ['Expiry scan period', milliseconds],
   'max-length': ['Maximum length', count],
   'max-length-bytes': ['Maximum size', bytes],
   overflow: ['Overflow', (name) => new Map(OVERFLOWS).get(name) ?? name],
