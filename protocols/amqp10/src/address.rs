@@ -1,7 +1,9 @@
 //! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/reference/amqp10.md` has the
 //! table.
 
-use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, percent_decoded, stream_options};
+use isthmus_contract::jms::{
+    Destination, Kind, NAME_BYTES_MAX, Prefixes, percent_decoded, stream_options,
+};
 use isthmus_contract::url_encoded;
 
 use crate::codec::Item;
@@ -42,6 +44,17 @@ impl Address {
             return Err(Fault::new(INVALID_FIELD, text));
         }
         Ok(Address { nodes: vec![node], rules, bound_to: None })
+    }
+
+    /// As [`Address::parse`], after removing a configured prefix.
+    pub(crate) fn parse_with(
+        prefixes: &Prefixes,
+        text: &str,
+        kind: Kind,
+        has_stream_options: bool,
+    ) -> Result<Address, Fault> {
+        let (text, kind) = prefixes.strip(text).unwrap_or((text, kind));
+        Address::parse(text, kind, has_stream_options)
     }
 
     /// Reads an address. `kind` applies to a name without a prefix. With `has_stream_options`, they

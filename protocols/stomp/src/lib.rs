@@ -9,9 +9,11 @@
 pub mod codec;
 pub mod convert;
 pub mod destination;
+mod dialect;
 mod fault;
 mod session;
 
 pub use convert::StompEncoding;
+pub use dialect::Dialect;
 pub use fault::Fault;
 pub use session::{SessionConfig, StompSession};

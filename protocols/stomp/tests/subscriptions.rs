@@ -154,12 +154,13 @@ fn durable_subscriptions_end_without_their_destination() {
 }
 
 #[test]
-fn queues_are_not_found_by_a_pattern() {
+fn wildcards_cannot_be_browsed() {
     let mut rig = Rig::accepted("1.2");
     rig.refuse = Some(CommandError::NotFound("no queue 'shop.>' in vhost '/'".to_owned()));
-    let said = rig.send("SUBSCRIBE\nid:s\nreceipt:r\ndestination:/queue/shop.>\n\n\0");
+    let said =
+        rig.send("SUBSCRIBE\nid:s\nreceipt:r\ndestination:/queue/shop.>\nbrowser:true\n\n\0");
     assert!(said.starts_with("ERROR\nmessage:Not implemented\nreceipt-id:r\n"), "{said}");
-    assert!(said.contains("SUBSCRIBE to each"), "{said}");
+    assert!(said.contains("browse each queue"), "{said}");
 }
 
 #[test]
@@ -480,9 +481,9 @@ fn subscriptions_can_cover_several_destinations() {
     assert_eq!(
         rig.asked,
         [
-            "declare a Durable".to_owned(),
             format!("own {own} auto-delete"),
             format!("bind amq.topic t {own}"),
+            "declare a Durable".to_owned(),
             "attach a all filtered".to_owned(),
             format!("attach {own} all alone"),
             "attach b all filtered".to_owned(),

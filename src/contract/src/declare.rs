@@ -27,28 +27,6 @@ const WITHOUT_EFFECT: [&str; 8] = [
 /// Arguments that only streams can have.
 const OF_STREAMS: [&str; 2] = [stream::MAX_AGE, stream::SEGMENT_BYTES];
 
-/// Arguments that streams cannot have, because only retention removes their messages.
-const NOT_OF_STREAMS: [&str; 18] = [
-    "x-dead-letter-exchange",
-    "x-dead-letter-routing-key",
-    "x-dead-letter-strategy",
-    "x-delayed-retry-max",
-    "x-delayed-retry-min",
-    "x-delayed-retry-type",
-    "x-delivery-limit",
-    "x-expires",
-    "x-max-in-memory-bytes",
-    "x-max-in-memory-length",
-    "x-max-length",
-    "x-max-priority",
-    "x-message-deduplication",
-    "x-message-ttl",
-    "x-overflow",
-    "x-queue-mode",
-    "x-quorum-initial-group-size",
-    "x-single-active-consumer",
-];
-
 /// The largest number of milliseconds that RabbitMQ takes.
 const MS_MAX: i64 = TTL_MS_MAX as i64;
 
@@ -61,9 +39,13 @@ pub fn queue(
     name: Arc<str>,
     lifetime: Lifetime,
     auto_delete: bool,
-    arguments: Table,
+    mut arguments: Table,
     vhost: &str,
 ) -> Result<QueueDef, CommandError> {
+    // Some versions of RabbitMQ export this for a queue without a type.
+    arguments
+        .0
+        .retain(|(name, value)| name != "x-queue-type" || value.as_str() != Some("undefined"));
     let (options, kind) = queue_options(&arguments, &name, vhost)?;
     let options = options.into();
     let def = QueueDef { name, lifetime, auto_delete, options, arguments };
@@ -113,7 +95,7 @@ fn queue_options(
             ))
         };
         match argument.as_str() {
-            other if is_stream && NOT_OF_STREAMS.contains(&other) => {
+            other if is_stream && stream::UNSUPPORTED_ARGUMENTS.contains(&other) => {
                 return Err(invalid("streams do not support it".to_owned()));
             }
             other if !is_stream && OF_STREAMS.contains(&other) => {

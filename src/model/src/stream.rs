@@ -91,6 +91,28 @@ impl QueueDef {
     }
 }
 
+/// Arguments that streams cannot have, because only retention removes their messages.
+pub const UNSUPPORTED_ARGUMENTS: [&str; 18] = [
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+    "x-dead-letter-strategy",
+    "x-delayed-retry-max",
+    "x-delayed-retry-min",
+    "x-delayed-retry-type",
+    "x-delivery-limit",
+    "x-expires",
+    "x-max-in-memory-bytes",
+    "x-max-in-memory-length",
+    "x-max-length",
+    "x-max-priority",
+    "x-message-deduplication",
+    "x-message-ttl",
+    "x-overflow",
+    "x-queue-mode",
+    "x-quorum-initial-group-size",
+    "x-single-active-consumer",
+];
+
 /// Whether these are the arguments of a stream.
 pub fn declares_stream(arguments: &Table) -> bool {
     arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")

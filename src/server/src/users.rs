@@ -153,6 +153,7 @@ impl Users {
         let backends = backends(config, &directory, &hashing, http.as_ref(), &sender)?;
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
+        let logins = logins.with_anonymous_fallback(auth.anonymous_fallback);
         let logins = logins.with_devices(Devices {
             directory: Arc::clone(&directory),
             certificate_name: auth.certificate_user.0,

@@ -73,6 +73,29 @@ def test_only_the_named_listeners_admit_clients_without_credentials(broker: Brok
         assert amqp.read("outcome").code == 0
 
 
+def test_the_fallback_accepts_any_credentials(tmp_path: Path) -> None:
+    settings = {
+        "listeners.anonymous_users": "any=visitor,http=visitor",
+        "auth.anonymous_fallback": "true",
+    }
+    with Broker(tmp_path / "data", settings) as broker:
+        permit(broker, "visitor")
+        port = broker.ports["any"]
+        logins = [("guest", "guest"), ("guest", "wrong"), ("unknown", "x"), ("unknown", None)]
+        for number, (user, password) in enumerate(logins):
+            with Mqtt(port, 4, f"c{number}", user=user, password=password):
+                assert user_of(broker, f"c{number}") == ("visitor" if number else "guest")
+            with Stomp(port, login=user, passcode=password), OpenWire(port) as jms:
+                jms.request(CONNECTION, jms.login_fields(user, password))
+        with Client(port) as amqp:
+            amqp.log_in("unknown", "x")
+        assert stomp_answer(broker.ports["stomp"], "unknown") == "ERROR"
+        url = f"http://127.0.0.1:{broker.ports['http']}/api/whoami"
+        request = urllib.request.Request(url, headers={"authorization": "Basic YTpi"})
+        with pytest.raises(urllib.error.HTTPError, match="401"):
+            urllib.request.urlopen(request)
+
+
 def test_anonymous_clients_have_the_users_permissions(broker: Broker) -> None:
     with (
         Stomp(broker.ports["any"], login=None, passcode=None) as stomp,

@@ -88,7 +88,7 @@ impl Amqp10Session {
         let place = Place { id: ConsumerId(self.links_made), channel, handle: request.handle };
         self.channel(channel)?.handles.insert(place.handle, Some(place.id));
 
-        match source_queue(&request, self.config.stream_options) {
+        match source_queue(&request, &self.config) {
             Some(name) => {
                 let describe = TopologyChange::DescribeQueue { name };
                 self.start([describe.into()], Goal::Source(place, Encoded::of(&fields)));
@@ -214,7 +214,12 @@ impl Amqp10Session {
             Some(MANAGEMENT) => Node::Management(request.name.into()),
             Some(text) => {
                 let kind = kind_of_terminus(target.capabilities);
-                let address = Address::parse(text, kind, self.config.stream_options)?;
+                let address = Address::parse_with(
+                    &self.config.prefixes,
+                    text,
+                    kind,
+                    self.config.stream_options,
+                )?;
                 address.nodes.iter().try_for_each(|node| self.check_temporary_topic(node))?;
                 prepare_target(&address, tasks);
                 Node::Messages(Router::fixed(address))

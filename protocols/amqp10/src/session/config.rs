@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_contract::jms::Prefixes;
 use isthmus_model::{Credentials, Encodings, SessionId};
 
 /// The settings of one connection.
@@ -34,6 +35,8 @@ pub struct SessionConfig {
     pub name_secret: u128,
     /// Whether the name of a queue may end in stream options (`Behaviour::StreamArguments`).
     pub stream_options: bool,
+    /// Prefixes of addresses.
+    pub prefixes: Prefixes,
     /// Milliseconds from 1970 to the zero of the session's time.
     pub unix_ms_at_zero: i64,
     /// Reads the messages of all protocols.
@@ -57,6 +60,7 @@ impl SessionConfig {
             anonymous: None,
             name_secret: 0,
             stream_options: true,
+            prefixes: Prefixes::default(),
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),
         }

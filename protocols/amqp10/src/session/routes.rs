@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX};
+use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, Prefixes};
 
 use super::confirm::Received;
 use crate::address::{Address, Rules, kind_of_to};
@@ -18,6 +18,7 @@ const KNOWN_MAX: usize = 1000;
 pub(super) struct KnownQueues {
     /// See [`SessionConfig::stream_options`](super::SessionConfig::stream_options).
     has_stream_options: bool,
+    prefixes: Prefixes,
     names: HashSet<Arc<str>>,
     /// Short addresses whose queues are among them, by their text.
     addresses: HashMap<Box<str>, (Kind, Arc<Address>)>,
@@ -26,8 +27,8 @@ pub(super) struct KnownQueues {
 }
 
 impl KnownQueues {
-    pub(super) fn new(has_stream_options: bool) -> KnownQueues {
-        KnownQueues { has_stream_options, ..KnownQueues::default() }
+    pub(super) fn new(prefixes: Prefixes, has_stream_options: bool) -> KnownQueues {
+        KnownQueues { has_stream_options, prefixes, ..KnownQueues::default() }
     }
 
     pub(super) fn add(&mut self, queues: Vec<Arc<str>>) {
@@ -48,7 +49,8 @@ impl KnownQueues {
         if let Some((_, address)) = self.addresses.get(to).filter(|known| known.0 == kind) {
             return Ok((Arc::clone(address), true));
         }
-        let address = Arc::new(Address::parse(to, kind, self.has_stream_options)?);
+        let address =
+            Arc::new(Address::parse_with(&self.prefixes, to, kind, self.has_stream_options)?);
         let is_known = |node: &Destination| !node.is_queue() || self.names.contains(&node.key);
         let is_ready = address.rules != Rules::Jms || address.nodes.iter().all(is_known);
         if is_ready && address.nodes.len() == 1 && to.len() <= NAME_BYTES_MAX {

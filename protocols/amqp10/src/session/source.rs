@@ -8,6 +8,7 @@ use isthmus_contract::jms::{
 use isthmus_contract::{Attach as Consume, AttachMode, Credit, Token, TopologyChange};
 use isthmus_model::{Action, BindingDef, Destination as BoundTo, Encodings, Table, Use, Value};
 
+use super::SessionConfig;
 use super::attach::{Link, dynamic_node_properties};
 use super::deliver::Consumer;
 use super::filters::Filters;
@@ -162,12 +163,11 @@ impl Plan<'_> {
 }
 
 /// The queue that a link wants to receive from, if its address names exactly one.
-pub(super) fn source_queue(request: &Attach<'_>, has_stream_options: bool) -> Option<Arc<str>> {
+pub(super) fn source_queue(request: &Attach<'_>, config: &SessionConfig) -> Option<Arc<str>> {
     let source = Source::decode(request.source).ok().filter(|_| request.role == RECEIVER)?;
     let text = source.address.filter(|text| !source.dynamic && *text != MANAGEMENT)?;
-    match &Address::parse(text, kind_of_terminus(source.capabilities), has_stream_options)
-        .ok()?
-        .nodes[..]
+    let kind = kind_of_terminus(source.capabilities);
+    match &Address::parse_with(&config.prefixes, text, kind, config.stream_options).ok()?.nodes[..]
     {
         [queue] if queue.is_queue() => Some(Arc::clone(&queue.key)),
         _ => None,
@@ -275,7 +275,8 @@ impl Amqp10Session {
             None => return Err(Fault::new(INVALID_FIELD, "a source needs an address, or dynamic")),
         }
         let has_options = self.config.stream_options;
-        let address = Address::parse(&text, kind_of_terminus(source.capabilities), has_options)?;
+        let kind = kind_of_terminus(source.capabilities);
+        let address = Address::parse_with(&self.config.prefixes, &text, kind, has_options)?;
         // Filters come before the options: of two arguments with one name, the first applies.
         let filters = plan.filters(source.filter, &address, self.config.encodings)?;
         let (name, options) = split_options(&text);

@@ -56,6 +56,8 @@ pub struct SessionConfig {
     pub prefers_certificate: bool,
     /// Whether the listener has an anonymous user.
     pub allows_anonymous: bool,
+    /// Whether clients with incomplete credentials get that user too.
+    pub anonymous_fallback: bool,
     /// Client identifiers for clients without one are made from it. It must be unpredictable and
     /// unique to this session.
     pub name_secret: u128,
@@ -128,6 +130,7 @@ impl SessionConfig {
             has_certificate: false,
             prefers_certificate: false,
             allows_anonymous: false,
+            anonymous_fallback: false,
             name_secret: 0,
             replays: true,
             elsewhere: None,

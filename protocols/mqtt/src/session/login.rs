@@ -33,13 +33,20 @@ pub(super) enum ImplicitLogin {
     /// Even if it sends a password.
     CertificateAlways,
     Anonymous,
+    /// Even if it sends credentials that no user can have.
+    AnonymousFallback,
 }
 
 impl ImplicitLogin {
-    pub(super) fn of(config: &OwnConfig, prefers_certificate: bool) -> ImplicitLogin {
+    pub(super) fn of(
+        config: &OwnConfig,
+        prefers_certificate: bool,
+        has_fallback: bool,
+    ) -> ImplicitLogin {
         match (config.has_certificate, config.allows_anonymous) {
             (true, _) if prefers_certificate => ImplicitLogin::CertificateAlways,
             (true, _) => ImplicitLogin::Certificate,
+            (false, true) if has_fallback => ImplicitLogin::AnonymousFallback,
             (false, true) => ImplicitLogin::Anonymous,
             (false, false) => ImplicitLogin::None,
         }
@@ -77,6 +84,10 @@ impl<'a> Login<'a> {
         };
         // Before the colon stands a name, if anything does.
         let vhost = vhost.filter(|vhost| !vhost.is_empty());
+        let is_complete = user.is_some()
+            && connect
+                .password
+                .is_some_and(|bytes| !bytes.is_empty() && str::from_utf8(bytes).is_ok());
         let credentials = match (user, connect.password) {
             _ if implicit == ImplicitLogin::CertificateAlways => Credentials::Certificate,
             // AWS's SDKs send their version as the user name.
@@ -86,6 +97,9 @@ impl<'a> Login<'a> {
                 Credentials::Certificate
             }
             (None | Some(""), None | Some([])) if implicit == ImplicitLogin::Anonymous => {
+                Credentials::Anonymous
+            }
+            _ if implicit == ImplicitLogin::AnonymousFallback && !is_complete => {
                 Credentials::Anonymous
             }
             (Some(user), Some(password)) => {

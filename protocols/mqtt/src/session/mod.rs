@@ -142,7 +142,11 @@ impl MqttSession {
             assigned_aliases: AssignedAliases::default(),
             gate: PublishGate::new(),
             eof: false,
-            implicit_login: ImplicitLogin::of(&own, config.prefers_certificate),
+            implicit_login: ImplicitLogin::of(
+                &own,
+                config.prefers_certificate,
+                config.anonymous_fallback,
+            ),
             config,
             id: own.id,
             name_secret: own.name_secret.to_le_bytes(),

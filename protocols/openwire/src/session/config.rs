@@ -36,6 +36,8 @@ pub struct SessionConfig {
     pub has_certificate: bool,
     /// Whether the listener has an anonymous user.
     pub allows_anonymous: bool,
+    /// Whether clients with incomplete credentials get that user too.
+    pub anonymous_fallback: bool,
     /// Unpredictable and unique to this session, for the names of its subscriptions' queues.
     pub name_secret: u128,
     /// Whether the name of a queue may end in stream options (`Behaviour::StreamArguments`).
@@ -64,6 +66,7 @@ impl SessionConfig {
             populate_user_id: false,
             has_certificate: false,
             allows_anonymous: false,
+            anonymous_fallback: false,
             name_secret: 0,
             stream_options: true,
             unix_ms_at_zero: 0,

@@ -215,7 +215,10 @@ impl OpenWireSession {
             (user, _) if user.is_empty() && self.config.has_certificate => {
                 Ok(Credentials::Certificate)
             }
-            (user, _) if user.is_empty() && self.config.allows_anonymous => {
+            (user, _)
+                if (user.is_empty() || self.config.anonymous_fallback)
+                    && self.config.allows_anonymous =>
+            {
                 Ok(Credentials::Anonymous)
             }
             _ => Err(Exception::Security.with(

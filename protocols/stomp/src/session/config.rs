@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use isthmus_model::{Encodings, SessionId};
 
+use crate::Dialect;
 use crate::codec::{Limits, Version};
 
 /// Settings of one session. Cloning costs a few reference counts.
@@ -17,6 +18,8 @@ pub struct SessionConfig {
     /// Whether the header `host` of a CONNECT names a virtual host. ActiveMQ does not look at it,
     /// and its clients put the name of the machine there.
     pub host_is_vhost: bool,
+    /// How clients write destinations.
+    pub dialect: Dialect,
     /// The versions that are spoken, the preferred one first: the latest, or the one that the
     /// client's transport has agreed on.
     pub versions: &'static [Version],
@@ -34,6 +37,8 @@ pub struct SessionConfig {
     pub has_certificate: bool,
     /// Whether the listener has an anonymous user.
     pub allows_anonymous: bool,
+    /// Whether clients with incomplete credentials get that user too.
+    pub anonymous_fallback: bool,
     /// Queue names that nobody may guess are made from it. It must be unpredictable and unique to
     /// this session.
     pub name_secret: u128,
@@ -53,6 +58,7 @@ impl SessionConfig {
             id,
             vhost: Arc::from("/"),
             host_is_vhost: true,
+            dialect: Dialect::default(),
             versions: &Version::ALL,
             limits: Limits::default(),
             connect_timeout: Duration::from_secs(10),
@@ -61,6 +67,7 @@ impl SessionConfig {
             transactions_max: 100,
             has_certificate: false,
             allows_anonymous: false,
+            anonymous_fallback: false,
             name_secret: 0,
             id_prefix: id.0,
             unix_ms_at_zero: 0,

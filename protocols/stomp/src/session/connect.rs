@@ -92,6 +92,7 @@ fn credentials(headers: Headers<'_>, config: &SessionConfig) -> Result<Credentia
             user: login.unwrap_or_default().into_owned(),
             password: Secret(passcode.into_owned()),
         }),
+        _ if config.allows_anonymous && config.anonymous_fallback => Ok(Credentials::Anonymous),
         (Some(_), None) => {
             Err(Fault::new("Access refused", "header 'passcode' is missing: it is the password"))
         }
@@ -253,7 +254,12 @@ impl StompSession {
             | Phase::Authenticating { deadline, .. }
             | Phase::Entering { deadline, .. }
             | Phase::Failing { deadline, .. } => deadline,
-            Phase::Running => self.peer.heartbeat.deadline().min(self.peer.idle.deadline()),
+            Phase::Running => self
+                .peer
+                .heartbeat
+                .deadline()
+                .min(self.peer.idle.deadline())
+                .min(self.wildcards.next_search()),
             Phase::Disconnecting | Phase::Closed => Time::NEVER,
         }
     }
@@ -273,6 +279,7 @@ impl StompSession {
                 return;
             }
         }
+        self.search_if_due();
         if self.now >= self.peer.heartbeat.deadline() {
             self.peer.heartbeat.restart(self.now);
             // Bytes that wait to be written serve as a heart-beat as well.

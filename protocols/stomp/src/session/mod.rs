@@ -18,6 +18,7 @@ mod streams;
 mod subscribe;
 mod transaction;
 mod unsubscribe;
+mod wildcards;
 
 use std::collections::VecDeque;
 
@@ -25,7 +26,7 @@ use isthmus_contract::{
     Command as BrokerCommand, CommandError, Description, Event, Input, Outbox, PublishGate, Reply,
     Session, TokenCounter, is_congested,
 };
-use isthmus_model::{PublishException, PublishRefusal, Time, Token};
+use isthmus_model::{PublishException, PublishRefusal, Time, Token, TopologyChange};
 
 use crate::codec::{Command, Decoder, Frame, Rules, Version, frame, header, write_frame};
 use crate::fault::Fault;
@@ -36,6 +37,7 @@ use pending::{FrameNumber, Pending, Purpose, Receipt};
 use queues::Queues;
 use subscribe::Subscriptions;
 use transaction::Transactions;
+use wildcards::{WILDCARDS_MAX, Wildcards};
 
 /// A client's connection that speaks STOMP.
 pub struct StompSession {
@@ -51,6 +53,7 @@ pub struct StompSession {
     pending: Pending,
     queues: Queues,
     subscriptions: Subscriptions,
+    wildcards: Wildcards,
     transactions: Transactions,
     gate: PublishGate,
     /// The client will send no more.
@@ -73,6 +76,7 @@ impl StompSession {
             pending: Pending::default(),
             queues: Queues::default(),
             subscriptions: Subscriptions::default(),
+            wildcards: Wildcards::default(),
             transactions: Transactions::default(),
             gate: PublishGate::new(),
             eof: false,
@@ -113,6 +117,10 @@ impl StompSession {
     /// Asks the broker for something that `frame` waits for.
     fn ask(&mut self, frame: FrameNumber, ask: impl FnOnce(Token) -> BrokerCommand) {
         self.ask_for(frame, Purpose::Done, ask);
+    }
+
+    fn ask_topology(&mut self, frame: FrameNumber, purpose: Purpose, change: TopologyChange) {
+        self.ask_for(frame, purpose, |token| BrokerCommand::Topology { token, change });
     }
 
     fn ask_for(
@@ -199,10 +207,36 @@ impl StompSession {
         }
         let answered = self.pending.answered(token);
         match (answered, result) {
-            (Some((frame, Purpose::VirtualTopics)), _) => {
-                return self.open_wildcard(frame, result.is_ok());
+            (Some((frame, Purpose::VirtualTopics(consumer))), _) => {
+                return self.open_wildcard(frame, consumer, result.is_ok());
             }
-            (Some((frame, Purpose::Ready | Purpose::Pattern)), Ok(_))
+            (Some((frame, Purpose::SourceLookup)), _) => {
+                return self.open_source(frame, result.is_ok());
+            }
+            (Some((frame, Purpose::TargetLookup)), _) => {
+                self.open_target(frame, result.is_ok());
+                return self.tell_receipts();
+            }
+            (Some((frame, Purpose::Pattern(consumer))), Err(CommandError::NotFound(_)))
+                if self.subscriptions.get(consumer).is_some_and(|s| s.browses.is_none()) =>
+            {
+                if !self.wildcards.has_room() {
+                    let detail =
+                        format!("a connection may subscribe to {WILDCARDS_MAX} queue wildcards");
+                    return self.fail(&Fault::new("Limit reached", detail));
+                }
+                self.wildcards.mark(consumer);
+                return self.consume_waiting(frame);
+            }
+            (Some((frame, Purpose::Search(wildcard))), Ok(Reply::Names(names))) => {
+                self.attach_matches(frame, wildcard, names);
+            }
+            // Not an ERROR: the client must not learn the names of queues that it may not read.
+            (Some((_, Purpose::Match(consumer))), Err(error)) => {
+                self.drop_match(consumer, matches!(error, CommandError::NotFound(_)));
+                return self.tell_receipts();
+            }
+            (Some((frame, Purpose::Ready | Purpose::Pattern(_))), Ok(_))
             | (Some((frame, Purpose::Bound)), Ok(_) | Err(CommandError::Refused(_))) => {
                 self.consume_waiting(frame);
             }
@@ -214,12 +248,10 @@ impl StompSession {
         }
         let failed = match result {
             Err(error @ CommandError::NotFound(_))
-                if matches!(answered, Some((_, Purpose::Pattern))) =>
+                if matches!(answered, Some((_, Purpose::Pattern(_)))) =>
             {
-                let detail = format!(
-                    "{error}, and queues are not found by a pattern: SUBSCRIBE to each, as in \
-                     '/queue/a,/queue/b', or to /topic/"
-                );
+                let detail =
+                    format!("{error}, and a wildcard cannot be browsed: browse each queue");
                 Some((None, Fault::new("Not implemented", detail)))
             }
             Err(CommandError::Refused(_)) if matches!(answered, Some((_, Purpose::Bound))) => None,

@@ -18,6 +18,10 @@ pub(super) enum Purpose {
     Done,
     /// The broker has stopped a consumer.
     Detached(ConsumerId),
+    /// Whether the queue of a SEND exists.
+    TargetLookup,
+    /// Whether the queue of a SUBSCRIBE exists.
+    SourceLookup,
     /// The queue that a SEND waits for is there.
     Declared,
     /// The queue that a SUBSCRIBE waits for is there, and bound.
@@ -26,9 +30,13 @@ pub(super) enum Purpose {
     /// else may have done so.
     Bound,
     /// Whether a wildcard in a queue's name selects virtual topics.
-    VirtualTopics,
+    VirtualTopics(ConsumerId),
     /// It does not, and a queue with that literal name is looked up.
-    Pattern,
+    Pattern(ConsumerId),
+    /// There is none either, and the queues that match the wildcard are searched for.
+    Search(ConsumerId),
+    /// A consumer attaches to one of them.
+    Match(ConsumerId),
 }
 
 /// A receipt that a client asked for.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_contract::declare;
 use isthmus_model::internal::STOMP_SUBSCRIPTION_PREFIX;
-use isthmus_model::{Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Table, Value};
+use isthmus_model::{Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Table, TopologyChange, Value};
 
 use super::StompSession;
 use crate::codec::{Headers, truth};
@@ -49,6 +49,8 @@ pub(super) struct Queues {
     declared: HashSet<Box<str>>,
     /// The one that a SEND waits for.
     declaring: Option<Box<str>>,
+    /// Its declaration, while it is being looked up.
+    pub(super) declaration: Option<Box<TopologyChange>>,
     /// Temporary queues, by the client's names for them.
     pub(super) temporary: HashMap<String, Arc<str>>,
     /// Names made so far.
@@ -79,6 +81,12 @@ impl Queues {
             self.declared.insert(name);
         }
     }
+}
+
+/// Whether a frame asks for no particular kind of queue. As in ActiveMQ, it then uses an existing one
+/// whatever its arguments are, and without the configure permission.
+pub(super) fn is_default(def: &QueueDef) -> bool {
+    def.lifetime == Lifetime::Durable && !def.auto_delete && def.arguments.is_empty()
 }
 
 /// A header that is `true` or `false`.

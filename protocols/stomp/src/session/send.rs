@@ -6,14 +6,14 @@ use std::sync::Arc;
 use isthmus_contract::jms::{
     SCHEDULED_PREFIX, SERVICE_IN_COMPOSITE, Schedule, Service, TOPIC_EXCHANGE,
 };
-use isthmus_contract::{Command as BrokerCommand, Input, Publish};
+use isthmus_contract::{Input, Publish};
 use isthmus_model::{
     Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use, Value,
 };
 
 use super::StompSession;
-use super::pending::{Purpose, Receipt};
-use super::queues::number;
+use super::pending::{FrameNumber, Purpose, Receipt};
+use super::queues::{is_default, number};
 use super::repeated::Template;
 use crate::codec::{Frame, Headers, Raw, frame, header, truth};
 use crate::convert::stored::{Draft, Drafts, place_of};
@@ -202,9 +202,21 @@ impl StompSession {
             .map_err(|fault| fault.with_receipt(receipt.as_deref()))?;
         self.queues.declare(name);
         let frame = self.pending.add_before(receipt);
-        let change = TopologyChange::DeclareQueueFor { def, uses };
-        self.ask_for(frame, Purpose::Declared, |token| BrokerCommand::Topology { token, change });
+        let look_up = is_default(&def).then(|| TopologyChange::LookUpSendTarget(def.clone()));
+        self.queues.declaration = Some(Box::new(TopologyChange::DeclareQueueFor { def, uses }));
+        match look_up {
+            Some(change) => self.ask_topology(frame, Purpose::TargetLookup, change),
+            None => self.open_target(frame, false),
+        }
         Ok(())
+    }
+
+    /// Declares the queue that a SEND waits for, unless it `exists`.
+    pub(super) fn open_target(&mut self, frame: FrameNumber, exists: bool) {
+        match self.queues.declaration.take().filter(|_| !exists) {
+            Some(change) => self.ask_topology(frame, Purpose::Declared, *change),
+            None => self.queues.declared(),
+        }
     }
 
     /// Takes the SEND that begins at `at` into the run, if it belongs there. `checked` is the
@@ -229,7 +241,7 @@ impl StompSession {
             let detail = "it is missing: where the message goes, '/queue/NAME' or '/topic/NAME'";
             return Err(Fault::header("destination", detail));
         };
-        let text = headers.unescaped(destination);
+        let text = self.config.dialect.normalize(headers.unescaped(destination));
         let scheduled =
             if known.is_scheduled { schedule(headers)?.flags() } else { RecordFlags::default() };
         let ttl_ms = self.ttl_ms(headers, known.expires)?;

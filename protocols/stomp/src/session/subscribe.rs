@@ -18,7 +18,7 @@ use isthmus_model::{
 use isthmus_selector::{Selected, Selector};
 
 use super::pending::{FrameNumber, Purpose};
-use super::queues::{is_durable, number, switch};
+use super::queues::{is_default, is_durable, number, switch};
 use super::send::is_multicast;
 use super::transaction::Ack;
 use super::{StompSession, streams};
@@ -81,6 +81,8 @@ pub(super) struct Subscriptions {
     waiting: Vec<(Attach, Option<Recall>)>,
     /// Wildcard queues whose virtual topics are being looked up, with their declarations.
     wildcards: VecDeque<(Arc<str>, TopologyChange)>,
+    /// Queues that are being looked up, with their declarations and bindings.
+    lookups: VecDeque<(TopologyChange, Option<BindingDef>)>,
     last_consumer: u64,
 }
 
@@ -96,6 +98,26 @@ impl Subscriptions {
 
     pub(super) fn get_mut(&mut self, consumer: ConsumerId) -> Option<&mut Subscription> {
         self.by_consumer.get_mut(&self.first_of(consumer))
+    }
+
+    /// Adds a consumer to the subscription of `other`, unless the connection has `max` consumers.
+    pub(super) fn add_consumer(&mut self, other: ConsumerId, max: usize) -> Option<ConsumerId> {
+        if self.first_of.len() >= max {
+            return None;
+        }
+        self.last_consumer += 1;
+        let consumer = ConsumerId(self.last_consumer);
+        self.get_mut(other)?.consumers.push(consumer);
+        self.first_of.insert(consumer, self.first_of(other));
+        Some(consumer)
+    }
+
+    /// Undoes [`Subscriptions::add_consumer`].
+    pub(super) fn remove_consumer(&mut self, consumer: ConsumerId) {
+        if let Some(subscription) = self.get_mut(consumer) {
+            subscription.consumers.retain(|other| *other != consumer);
+        }
+        self.first_of.remove(&consumer);
     }
 
     fn remove(&mut self, consumer: ConsumerId) {
@@ -167,6 +189,7 @@ impl StompSession {
                 format!("header 'id': subscription '{id}' is there already: UNSUBSCRIBE it");
             return Err(Fault::new("Subscription exists", detail));
         }
+        let destination = self.config.dialect.normalize(destination);
         // Each of its destinations counts as one.
         let max = self.config.subscriptions_max;
         if self.subscriptions.first_of.len() + split_destinations(&destination).count() > max {
@@ -324,7 +347,7 @@ impl StompSession {
     }
 
     fn attach(&mut self, number: FrameNumber, source: Source, attach: Attach) {
-        let Source { queue, mut declare, bind, alone, is_own, is_pattern, no_local, recalls } =
+        let Source { queue, mut declare, mut bind, alone, is_own, is_pattern, no_local, recalls } =
             source;
         // What the subscription does not want is dropped from a queue of its own.
         let has_selector =
@@ -340,10 +363,14 @@ impl StompSession {
         if let Some(declare) = declare.take_if(|_| is_pattern) {
             self.subscriptions.wildcards.push_back((Arc::clone(&queue), declare));
             let change = TopologyChange::LookUpVirtualTopics { name: Arc::clone(&queue) };
-            self.ask_for(number, Purpose::VirtualTopics, |token| BrokerCommand::Topology {
-                token,
-                change,
-            });
+            self.ask_topology(number, Purpose::VirtualTopics(attach.consumer), change);
+        }
+        let accepts_existing = !is_own
+            && matches!(&declare, Some(TopologyChange::DeclareQueueFor { def, .. }) if is_default(def));
+        if let Some(declare) = declare.take_if(|_| accepts_existing) {
+            self.subscriptions.lookups.push_back((declare, bind.take()));
+            let change = TopologyChange::LookUpQueue { name: Arc::clone(&queue) };
+            self.ask_topology(number, Purpose::SourceLookup, change);
         }
         let mut left = usize::from(declare.is_some()) + usize::from(bind.is_some());
         for change in declare.into_iter().chain(bind.map(TopologyChange::Bind)) {
@@ -354,7 +381,7 @@ impl StompSession {
                 _ if is_last => Purpose::Ready,
                 _ => Purpose::Done,
             };
-            self.ask_for(number, purpose, |token| BrokerCommand::Topology { token, change });
+            self.ask_topology(number, purpose, change);
         }
         let attach = Attach { queue, exclusive, no_local, ..attach };
         self.subscriptions.awaited += usize::from(must_wait);
@@ -365,21 +392,46 @@ impl StompSession {
         }
     }
 
+    /// Declares the next queue that was looked up, or only checks permissions if it `exists`.
+    pub(super) fn open_source(&mut self, number: FrameNumber, exists: bool) {
+        let Some((declare, bind)) = self.subscriptions.lookups.pop_front() else { return };
+        let change = match declare {
+            TopologyChange::DeclareQueueFor { uses, .. } if exists => TopologyChange::Check(uses),
+            declare => declare,
+        };
+        self.ask_topology(
+            number,
+            if bind.is_some() { Purpose::Done } else { Purpose::Ready },
+            change,
+        );
+        if let Some(bind) = bind {
+            self.ask_topology(number, Purpose::Bound, TopologyChange::Bind(bind));
+        }
+    }
+
     fn consume(&mut self, number: FrameNumber, attach: Attach, recalled: Option<Recall>) {
+        if self.wildcards.take_mark(attach.consumer) {
+            return self.add_wildcard(number, attach);
+        }
         self.ask(number, |token| BrokerCommand::Attach(Attach { token, ..attach }));
         if let Some(recall) = recalled {
             self.ask(number, |token| BrokerCommand::Recall(Recall { token, ..recall }));
         }
     }
 
-    /// Declares the next wildcard queue if it `has_topics`. Otherwise it must exist already.
-    pub(super) fn open_wildcard(&mut self, number: FrameNumber, has_topics: bool) {
+    /// Declares the next wildcard queue if it `has_topics`. Otherwise looks for one of that name.
+    pub(super) fn open_wildcard(
+        &mut self,
+        number: FrameNumber,
+        consumer: ConsumerId,
+        has_topics: bool,
+    ) {
         let Some((name, declare)) = self.subscriptions.wildcards.pop_front() else { return };
         let (purpose, change) = match has_topics {
             true => (Purpose::Ready, declare),
-            false => (Purpose::Pattern, TopologyChange::LookUpQueue { name }),
+            false => (Purpose::Pattern(consumer), TopologyChange::LookUpQueue { name }),
         };
-        self.ask_for(number, purpose, |token| BrokerCommand::Topology { token, change });
+        self.ask_topology(number, purpose, change);
     }
 
     /// A queue that a subscription waits for is there. After the last one, what they have comes.
@@ -548,7 +600,8 @@ impl StompSession {
 /// Sources whose queues are declared only if the user may use all of them.
 fn with_uses(mut sources: Vec<Source>) -> Vec<Source> {
     let mut uses = Vec::new();
-    for source in &sources {
+    // The queues of a wildcard are checked when they are found.
+    for source in sources.iter().filter(|source| !source.is_pattern) {
         // What is the connection's own needs no permission.
         let is_own = matches!(source.declare, Some(TopologyChange::DeclareOwnQueue(_)));
         // The queue of a virtual topic is consumed from even if the user may not bind it.
@@ -562,6 +615,9 @@ fn with_uses(mut sources: Vec<Source>) -> Vec<Source> {
     for source in &mut sources {
         if let Some(TopologyChange::DeclareQueueFor { uses: known, .. }) = &mut source.declare {
             known.clone_from(&uses);
+            known.extend(
+                source.is_pattern.then(|| Use::Queue(Action::Read, Arc::clone(&source.queue))),
+            );
         }
     }
     sources

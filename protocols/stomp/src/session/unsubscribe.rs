@@ -42,6 +42,7 @@ impl StompSession {
         self.subscriptions.by_id.remove(&*id);
         let number = self.begin(frame);
         for consumer in consumers {
+            self.wildcards.remove(consumer);
             let purpose = Purpose::Detached(consumer);
             self.ask_for(number, purpose, |token| BrokerCommand::Detach { token, consumer });
         }
@@ -67,7 +68,8 @@ impl StompSession {
                 return Err(Fault::header("destination", detail));
             }
         };
-        split_destinations(text).map(|one| self.durable_name(headers, one)).collect()
+        let text = self.config.dialect.normalize(text.into());
+        split_destinations(&text).map(|one| self.durable_name(headers, one)).collect()
     }
 
     /// The queue of a subscription was deleted. Only an ERROR can tell the client.
@@ -76,6 +78,9 @@ impl StompSession {
         let id = subscription.id.clone();
         if self.subscriptions.by_id.get(&id) != Some(&self.subscriptions.first_of(consumer)) {
             // The client has ended it itself.
+            return;
+        }
+        if reason == DetachReason::QueueDeleted && self.drop_match(consumer, true) {
             return;
         }
         let detail = match reason {

@@ -212,8 +212,11 @@ impl Rig {
             TopologyChange::LookUpVirtualTopics { name } => {
                 return Err(CommandError::NotFound(name.to_string()));
             }
-            TopologyChange::LookUpQueue { .. } => {
+            TopologyChange::LookUpQueue { name } if name.ends_with('>') => {
                 return self.refuse.take().map_or(Ok(Reply::Ok), Err);
+            }
+            TopologyChange::LookUpQueue { .. } | TopologyChange::LookUpSendTarget(_) => {
+                return Err(CommandError::NotFound("no such queue".to_owned()));
             }
             TopologyChange::DeclareOwnQueue(def) => format!("own {}", described(def)),
             TopologyChange::DeleteQueue { name, .. } => format!("delete {name}"),

@@ -19,12 +19,25 @@ pub struct Logins {
     /// The time limit of a login, over all backends.
     timeout: Duration,
     class: LoginClass,
+    has_anonymous_fallback: bool,
 }
 
 impl Logins {
     /// Asks `backends` in this order; after `timeout` the client is told to retry.
     pub fn new(backends: Vec<Box<dyn Backend>>, timeout: Duration) -> Logins {
-        Logins { backends: backends.into(), devices: None, timeout, class: LoginClass::Messaging }
+        Logins {
+            backends: backends.into(),
+            devices: None,
+            timeout,
+            class: LoginClass::Messaging,
+            has_anonymous_fallback: false,
+        }
+    }
+
+    /// Whether a client whose password is refused becomes the anonymous user of its listener.
+    #[must_use]
+    pub fn with_anonymous_fallback(self, has_anonymous_fallback: bool) -> Logins {
+        Logins { has_anonymous_fallback, ..self }
     }
 
     /// Applies permission templates and blocks to clients with certificates.
@@ -37,7 +50,13 @@ impl Logins {
     #[must_use]
     pub fn for_management(&self) -> Logins {
         let (backends, devices) = (Arc::clone(&self.backends), self.devices.clone());
-        Logins { backends, devices, class: LoginClass::Management, ..*self }
+        Logins {
+            backends,
+            devices,
+            class: LoginClass::Management,
+            has_anonymous_fallback: false,
+            ..*self
+        }
     }
 }
 
@@ -49,13 +68,14 @@ impl Authenticate for Logins {
     fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
         let (backends, timeout, peer) = (Arc::clone(&self.backends), self.timeout, peer.clone());
         let (class, devices) = (self.class, self.devices.clone());
+        let has_fallback = self.has_anonymous_fallback;
         Box::pin(async move {
             match devices.and_then(|devices| devices.log_in(&credentials, &peer).transpose()) {
                 Some(Ok(device)) => return Ok(device),
                 Some(Err(why)) => return refuse(&credentials, &peer, why, false),
                 None => {}
             }
-            let asked = ask_all(&backends, &credentials, &peer, class);
+            let asked = ask_all(&backends, &credentials, &peer, class, has_fallback);
             tokio::time::timeout(timeout, asked).await.unwrap_or_else(|_| {
                 let text = format!("the login could not be verified within {timeout:?}: try again");
                 Err(CommandError::Unavailable(text))
@@ -69,6 +89,7 @@ async fn ask_all(
     credentials: &Credentials,
     peer: &Peer,
     class: LoginClass,
+    has_fallback: bool,
 ) -> Result<Arc<dyn User>, CommandError> {
     let mut reasons = String::new();
     let mut is_unavailable = false;
@@ -89,6 +110,8 @@ async fn ask_all(
             break;
         }
     }
+    // A valid user must not silently get other permissions because its backend is down.
+    may_be_anonymous |= has_fallback && !is_unavailable;
     if may_be_anonymous && peer.anonymous_user.is_some() {
         match backends.iter().find_map(|backend| backend.log_in_anonymously(peer)) {
             Some(Ok(user)) => return Ok(user),

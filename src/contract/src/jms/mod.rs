@@ -10,6 +10,7 @@
 
 mod destination;
 mod names;
+mod prefixes;
 mod service;
 mod setup;
 pub mod stream_options;
@@ -24,6 +25,7 @@ pub use names::{
     NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key, is_pattern, percent_decoded, percent_encoded,
     session_name, virtual_topic,
 };
+pub use prefixes::Prefixes;
 pub use service::{SERVICE_IN_COMPOSITE, Service};
 pub use setup::{Setup, Step};
 pub use subscription::{Subscription, SubscriptionName};

@@ -29,8 +29,7 @@ const OF_QUEUES: [&str; 13] = [
 ];
 
 /// Arguments that say where an exchange routes.
-const OF_EXCHANGES: [&str; 4] =
-    ["alternate-exchange", "hash-header", "hash-property", "x-delayed-type"];
+const OF_EXCHANGES: [&str; 3] = ["alternate-exchange", "hash-header", "hash-property"];
 
 const QUEUE_TYPE: &str = "x-queue-type";
 
@@ -106,6 +105,9 @@ pub(super) fn check_exchange(
         compare("durable", &existing.durable, &given.durable)?;
         compare("auto_delete", &existing.auto_delete, &given.auto_delete)?;
         compare("internal", &existing.internal, &given.internal)?;
+        if existing.delayed {
+            compare_arguments(&existing.arguments, &given.arguments, &["x-delayed-type"])?;
+        }
         compare_arguments(&existing.arguments, &given.arguments, &OF_EXCHANGES)
     };
     compared().map_err(|d| d.error(ResourceKind::Exchange, &existing.name, vhost))

@@ -54,7 +54,7 @@ pub struct VhostMetadata {
 pub struct PutVhost {
     pub description: Option<String>,
     pub tags: Option<TagList>,
-    /// The type of queues that are declared without one: classic or quorum.
+    /// The type of queues that are declared without one: classic, quorum or stream.
     pub default_queue_type: Option<String>,
     pub protected_from_deletion: Option<bool>,
 }

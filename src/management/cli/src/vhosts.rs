@@ -32,7 +32,7 @@ enum VhostsCommand {
         #[arg(long, value_name = "TAGS")]
         tags: Option<String>,
         /// The type of queues that are declared without one
-        #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum"])]
+        #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum", "stream"])]
         default_queue_type: Option<String>,
     },
     /// Delete a virtual host with all its queues, messages, exchanges and permissions

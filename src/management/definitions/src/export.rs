@@ -6,7 +6,9 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::{Settings, Topology};
 use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
-use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table, json};
+use isthmus_model::{
+    BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table, VHOST_QUEUE_TYPE, json,
+};
 use serde_json::{Value, json};
 
 use crate::definitions::blocking;
@@ -121,12 +123,19 @@ async fn add_attributes(source: &Definitions, queues: &mut [Value]) -> Result<()
     let found = source.inspect(move |leader| {
         let attributes = |(vhost, name): &(String, String)| {
             let id = leader.dispatcher().topology().queue(vhost, name).ok()?.id;
-            Some(Arc::clone(&leader.ledger().queue(id)?.attributes))
+            let properties = leader.ledger().settings().get(&vhost::key(vhost));
+            let default = properties.and_then(|table| table.get(VHOST_QUEUE_TYPE)?.as_str());
+            Some((Arc::clone(&leader.ledger().queue(id)?.attributes), default == Some("stream")))
         };
         names.iter().map(attributes).collect::<Vec<_>>()
     });
     for (queue, found) in queues.iter_mut().zip(found.await?) {
-        let attributes = without_state(found);
+        let Some((attributes, defaults_to_stream)) = found else { continue };
+        // An import would turn a queue without a type into a stream.
+        if defaults_to_stream && queue["arguments"].get("x-queue-type").is_none() {
+            queue["arguments"]["x-queue-type"] = "classic".into();
+        }
+        let attributes = without_state(Some(attributes));
         if !attributes.is_empty() {
             queue["attributes"] = json::object(&attributes);
         }

@@ -215,6 +215,9 @@ settings! {
         /// and ISTHMUS_DEFAULT_PASS in the environment create another user instead: see
         /// docs/guides/containers.md.
         guest: bool = true;
+        /// Accepts any credentials at the listeners in listeners.anonymous_users: a client with an
+        /// unknown user or a wrong password becomes the anonymous user. Never for the management API.
+        anonymous_fallback: bool = false;
         /// The part of a client's certificate that is the user name in certificate logins (SASL
         /// EXTERNAL): "common_name", "distinguished_name" (in RFC 4514 format), "dns_name", "email"
         /// or "uri" (the first of the certificate's alternative names).
@@ -330,6 +333,11 @@ settings! {
         anonymous_user: String = "";
         /// That user's password.
         anonymous_password: backends::Password = "";
+        /// Prefixes that mark an AMQP 1.0 address as a queue and are not part of its name, like
+        /// Artemis's anycastPrefix: ["jms.queue."].
+        anycast_prefixes: Vec<String> = [];
+        /// Prefixes that mark it as a topic, like Artemis's multicastPrefix: ["jms.topic."].
+        multicast_prefixes: Vec<String> = [];
     }
 }
 
@@ -349,6 +357,14 @@ settings! {
         /// Whether the header "host" of CONNECT selects the virtual host, if there is one of that
         /// name. With false all clients use the one above.
         host_is_vhost: bool = true;
+        /// Whether every comma separates destinations, as in ActiveMQ: /queue/a,b is then two queues.
+        /// Otherwise only a comma before a slash does.
+        split_at_commas: bool = false;
+        /// Prefixes that mark a destination as a queue and are not part of its name, like
+        /// Artemis's anycastPrefix: ["jms.queue."].
+        anycast_prefixes: Vec<String> = [];
+        /// Prefixes that mark it as a topic, like Artemis's multicastPrefix: ["jms.topic."].
+        multicast_prefixes: Vec<String> = [];
         /// The largest body of a message.
         body_bytes_max: ByteSize = "16 MiB", range("1 KiB"..="16 MiB");
         /// Subscriptions per client.
@@ -481,6 +497,20 @@ impl Config {
             report(&key, message);
         }
         let has_anonymous_users = self.listeners.anonymous_users.values().next().is_some();
+        if self.auth.anonymous_fallback && !has_anonymous_users {
+            report("auth.anonymous_fallback", "needs listeners.anonymous_users".to_owned());
+        }
+        let Self { amqp, stomp, .. } = self;
+        for (key, prefixes, others) in [
+            ("amqp.anycast_prefixes", &amqp.anycast_prefixes, &[][..]),
+            ("amqp.multicast_prefixes", &amqp.multicast_prefixes, &amqp.anycast_prefixes[..]),
+            ("stomp.anycast_prefixes", &stomp.anycast_prefixes, &[][..]),
+            ("stomp.multicast_prefixes", &stomp.multicast_prefixes, &stomp.anycast_prefixes[..]),
+        ] {
+            if prefixes.iter().any(|prefix| prefix.is_empty() || others.contains(prefix)) {
+                report(key, "a prefix must not be empty, or both anycast and multicast".to_owned());
+            }
+        }
         if has_anonymous_users && !self.auth.backends.0.contains(&Backend::Internal) {
             report("listeners.anonymous_users", "needs \"internal\" in auth.backends".to_owned());
         }

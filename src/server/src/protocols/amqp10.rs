@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_amqp10::{Amqp10Encoding, Amqp10Session, SessionConfig};
+use isthmus_contract::jms::Prefixes;
 use isthmus_contract::model::{Credentials, EncodingId, Encodings, Secret, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
@@ -65,6 +66,7 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         message_bytes_max: usize::try_from(limits.message_bytes_max.0).unwrap_or(usize::MAX),
         heartbeat: amqp.heartbeat.0,
         anonymous,
+        prefixes: Prefixes::new(&amqp.anycast_prefixes, &amqp.multicast_prefixes),
         encodings,
         ..SessionConfig::new(SessionId(0))
     }

@@ -111,6 +111,7 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         vhost: config.vhost_or_default(&settings.vhost).into(),
         exchange: settings.exchange.as_str().into(),
         system_exchange: SYSTEM_EXCHANGE.into(),
+        anonymous_fallback: config.auth.anonymous_fallback,
         prefers_certificate: settings.prefer_certificate,
         packet_bytes_max: u32_of(bytes_max),
         connect_bytes_max: u32_of(settings.connect_bytes_max.0.min(bytes_max)),

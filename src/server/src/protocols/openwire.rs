@@ -32,6 +32,7 @@ pub(super) const ROW: Protocol = Protocol {
             message_bytes_max: config.limits.message_bytes_max.0 as usize,
             consumers_max: settings.consumers_max as usize,
             prioritized_messages: settings.prioritized_messages,
+            anonymous_fallback: config.auth.anonymous_fallback,
             populate_user_id: settings.populate_user_id,
             encodings,
             ..SessionConfig::new(SessionId(0))

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use isthmus_contract::jms::Prefixes;
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
 use isthmus_front::upgrade::Subprotocol;
 use isthmus_stomp::codec::{Limits, Version};
-use isthmus_stomp::{SessionConfig, StompEncoding, StompSession};
+use isthmus_stomp::{Dialect, SessionConfig, StompEncoding, StompSession};
 
 use super::{ListenerPair, Protocol};
 use crate::config::Config;
@@ -65,6 +66,11 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
     SessionConfig {
         vhost: config.vhost_or_default(&settings.vhost).into(),
         host_is_vhost: settings.host_is_vhost,
+        anonymous_fallback: config.auth.anonymous_fallback,
+        dialect: Dialect {
+            prefixes: Prefixes::new(&settings.anycast_prefixes, &settings.multicast_prefixes),
+            splits_at_commas: settings.split_at_commas,
+        },
         limits: Limits {
             body_bytes_max: usize::try_from(body_max).unwrap_or(usize::MAX),
             ..defaults.limits

@@ -96,7 +96,9 @@ impl Dispatcher {
             TopologyChange::DeleteExchange { name, if_unused } => {
                 self.topology_editor().delete_exchange(vhost, &name, if_unused)
             }
-            TopologyChange::DeclareQueue(def) => {
+            TopologyChange::DeclareQueue(mut def) => {
+                // Only here: SQS, JMS and STOMP clients expect that consuming removes a message.
+                self.declarations().fill_in_stream_type(ledger, vhost, &mut def)?;
                 self.declarations().declare_queue_with(ledger, vhost, def, Table::default())
             }
             TopologyChange::DeclareQueueFor { def, uses } => {

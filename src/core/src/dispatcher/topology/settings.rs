@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use isthmus_model::federation::MeshScope;
+use isthmus_model::internal::Internal;
 use isthmus_model::{
     Behaviour, CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply,
-    SessionId, SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value,
+    SessionId, SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value, stream,
 };
 
 use super::Declarations;
@@ -19,6 +20,11 @@ use crate::{Fact, Ledger};
 
 /// The argument that says which type a queue has.
 const QUEUE_TYPE: &str = "x-queue-type";
+
+fn default_queue_type<'a>(ledger: &'a Ledger, vhost: &str) -> Option<&'a str> {
+    let key = SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "");
+    ledger.settings().get(&key)?.get(VHOST_QUEUE_TYPE)?.as_str()
+}
 
 /// About how many bytes a setting has in the log.
 const SETTING_BYTES: u64 = 256;
@@ -98,13 +104,45 @@ impl Declarations<'_> {
             }
             SettingKind::VhostProperties => match value.get(VHOST_QUEUE_TYPE).map(Value::as_str) {
                 None | Some(Some("classic" | "quorum")) => Ok(()),
+                Some(Some("stream")) => {
+                    check_format(ledger, crate::FORMAT_5, "the default queue type stream")
+                }
                 Some(_) => {
-                    let text = format!("'{VHOST_QUEUE_TYPE}' must be classic or quorum");
+                    let text = format!("'{VHOST_QUEUE_TYPE}' must be classic, quorum or stream");
                     Err(CommandError::Invalid(text))
                 }
             },
             _ => Ok(()),
         }
+    }
+
+    /// Makes a durable queue without a type a stream, if that is the default of its virtual host.
+    pub(crate) fn fill_in_stream_type(
+        &self,
+        ledger: &Ledger,
+        vhost: &str,
+        def: &mut QueueDef,
+    ) -> Result<(), CommandError> {
+        if def.lifetime != Lifetime::Durable
+            || def.auto_delete
+            || def.arguments.get(QUEUE_TYPE).is_some()
+            || default_queue_type(ledger, vhost) != Some("stream")
+            || !(1..=usize::from(u8::MAX)).contains(&def.name.len())
+            || Internal::of_name(&def.name).is_some()
+            || self.catalog.topology.queue(vhost, &def.name).is_ok_and(|it| !it.def.is_stream())
+        {
+            return Ok(());
+        }
+        let is_given = |name: &&str| def.arguments.get(name).is_some();
+        if let Some(argument) = stream::UNSUPPORTED_ARGUMENTS.into_iter().find(is_given) {
+            return Err(CommandError::Precondition(format!(
+                "invalid arg '{argument}' for queue '{}' in vhost '{vhost}': the default queue \
+                 type is stream; set x-queue-type",
+                def.name
+            )));
+        }
+        def.arguments.0.push((QUEUE_TYPE.to_owned(), Value::String("stream".to_owned())));
+        Ok(())
     }
 
     /// Fills in the queue type that a virtual host has for queues that are declared without one, as if
@@ -120,10 +158,7 @@ impl Declarations<'_> {
         if existing.is_some_and(|queue| !is_quorum(&queue.def)) {
             return;
         }
-        let key = SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "");
-        let properties = ledger.settings().get(&key);
-        let kind = properties.and_then(|properties| properties.get(VHOST_QUEUE_TYPE)?.as_str());
-        if kind != Some("quorum") {
+        if default_queue_type(ledger, vhost) != Some("quorum") {
             return;
         }
         def.arguments.0.push((QUEUE_TYPE.to_owned(), Value::String("quorum".to_owned())));

@@ -82,10 +82,10 @@ fn read(vhost: &str, name: &str, value: &Value) -> Result<Option<ModelValue>, Er
         },
         (VHOST_QUEUE_TYPE, Value::String(kind)) => match kind.as_str() {
             "" | "undefined" | CLASSIC => Ok(None),
-            "quorum" => Ok(Some(ModelValue::String(kind.clone()))),
-            _ => invalid("classic or quorum"),
+            "quorum" | "stream" => Ok(Some(ModelValue::String(kind.clone()))),
+            _ => invalid("classic, quorum or stream"),
         },
-        (VHOST_QUEUE_TYPE, _) => invalid("classic or quorum"),
+        (VHOST_QUEUE_TYPE, _) => invalid("classic, quorum or stream"),
         (_, Value::Bool(is_protected)) => Ok(is_protected.then_some(ModelValue::Bool(true))),
         // As `rabbitmqadmin` sends it.
         (_, Value::String(word)) if word == "true" => Ok(Some(ModelValue::Bool(true))),
@@ -181,7 +181,7 @@ mod tests {
         for given in [
             json!({ "description": 1 }),
             json!({ "tags": [1] }),
-            json!({ "default_queue_type": "stream" }),
+            json!({ "default_queue_type": "lazy" }),
             json!({ "protected_from_deletion": "maybe" }),
         ] {
             let error = merged("v", None, &object(given.clone())).expect_err("refused");

@@ -16,6 +16,7 @@ export async function editVhost(vhost) {
   const type = choice('Default queue type', [
     { name: 'classic', label: 'Classic', hint: 'For queues declared without a type.' },
     { name: 'quorum', label: 'Quorum', hint: 'For applications that expect RabbitMQ’s quorum queues.' },
+    { name: 'stream', label: 'Stream', hint: 'Messages stay after they are consumed.' },
   ], vhost?.default_queue_type ?? 'classic')
   const protection = checkbox('Deletion protection', { value: vhost?.protected_from_deletion,
     hint: 'The virtual host cannot be deleted while this is on.' })

@@ -15,7 +15,7 @@ import { permissionLists } from '../access/permissions.js'
 import { deleteVhost, editVhost } from './dialogs.js'
 
 /** @param {Api.Vhost} vhost */
-const queueType = (vhost) => vhost.default_queue_type === 'quorum' ? 'Quorum' : 'Classic'
+const queueType = (vhost) => vhost.default_queue_type.replace(/^./, (first) => first.toUpperCase())
 
 /** @param {Api.Vhost} vhost */
 const ready = (vhost) => count(vhost.messages_ready_in_queues ?? vhost.messages_ready)
