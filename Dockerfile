@@ -16,6 +16,8 @@ LABEL org.opencontainers.image.title="Isthmus" \
       org.opencontainers.image.licenses="Apache-2.0 OR MIT"
 COPY --from=build /src/target/release/isthmus /usr/bin/isthmus
 COPY --from=build /src/target/release/isthmus-sql /usr/bin/isthmus-sql
+RUN ln -s isthmus /usr/bin/rabbitmqctl
+RUN ln -s isthmus /usr/bin/rabbitmq-diagnostics
 # Also as defaults, which still apply when another configuration file is mounted.
 COPY --from=build /src/config/container.toml /usr/share/isthmus/defaults.toml
 COPY --from=build /src/config/container.toml /etc/isthmus/isthmus.toml

@@ -87,6 +87,10 @@ def debian_package(
     manual = shutil.copytree(documents, top / "usr/share/doc/isthmus")
     for program, source in programs.items():
         install(source, top / "usr/bin" / program)
+    # Not on the PATH: RabbitMQ's package may be installed too during a migration.
+    (top / "usr/lib/isthmus/bin").mkdir(parents=True)
+    for tool in ("rabbitmqctl", "rabbitmq-diagnostics"):
+        (top / "usr/lib/isthmus/bin" / tool).symlink_to("../../../bin/isthmus")
     install(ROOT / "packaging/deb/copyright", manual / "copyright")
     install(ROOT / "config/production.toml", top / "etc/isthmus/isthmus.toml")
     for unit in (f"{name}.service" for name in ("isthmus", "isthmus-sql") if name in programs):
@@ -97,7 +101,7 @@ def debian_package(
     control = Template((ROOT / "packaging/deb/control").read_text()).substitute(
         version=version,
         architecture=architecture,
-        size_kib=sum(path.stat().st_size for path in top.rglob("*")) // 1024,
+        size_kib=sum(path.lstat().st_size for path in top.rglob("*")) // 1024,
         libraries=shared_libraries(programs, documents.parent),
         maintainer=os.environ.get("DEB_MAINTAINER") or "The Isthmus developers",
         build=build,

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use isthmus_cli::cluster::{self, ClusterArgs};
+use isthmus_cli::rabbitmqctl::{self, LocalNode};
 use isthmus_cli::{Host, ManageCommand, ManageError, complain};
 use isthmus_migrate::Plan;
 use isthmus_outbound::Network;
@@ -99,6 +100,9 @@ enum Command {
 
 /// Runs the command in the arguments of the process.
 pub(crate) fn main() -> ExitCode {
+    if rabbitmqctl::is_invoked() {
+        return run_rabbitmqctl();
+    }
     let Cli { config, serve, command } = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return usage_error(&error),
@@ -154,6 +158,18 @@ pub(crate) fn main() -> ExitCode {
             clap_complete::generate(shell, &mut Cli::command(), "isthmus", &mut io::stdout());
             ExitCode::SUCCESS
         }
+    }
+}
+
+fn run_rabbitmqctl() -> ExitCode {
+    let config = std::env::var_os("ISTHMUS_CONFIG").map(PathBuf::from);
+    let sources = ConfigArgs { config, data_dir: None, set: Vec::new() }.sources();
+    match Config::load(&sources, Protocols::default()) {
+        Ok(config) => {
+            let default_login = DefaultUser::credentials(&sources.environment);
+            rabbitmqctl::main(&config, LocalNode { name: run::node_name(&config), default_login })
+        }
+        Err(problems) => exit_code(Err(summary(&problems))),
     }
 }
 

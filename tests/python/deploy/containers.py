@@ -60,6 +60,8 @@ def image(root):
             shutil.copy(ROOT / source.removeprefix("/src/"), root / target[1:])
     (root / "usr/bin").mkdir()
     (root / "usr/bin/isthmus").touch()
+    for target, link in (line.split()[2:] for line in instructions("RUN") if line[:6] == "ln -s "):
+        (root / link[1:]).symlink_to(target)
 
 
 class Network:

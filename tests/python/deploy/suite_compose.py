@@ -81,6 +81,8 @@ def test_a_mounted_certificate_opens_the_exposed_ports(network, tmp_path):
     }
     login = {"RABBITMQ_DEFAULT_USER": LOGIN[0], "RABBITMQ_DEFAULT_PASS": LOGIN[1]}
     node = network.add(["mq"], ENV | login, mounts).start().wait_until_healthy()
+    node.exec("rabbitmqctl", "status").check_returncode()
+    node.exec("rabbitmq-diagnostics", "-q", "check_port_connectivity").check_returncode()
     listeners = http((node.address, 15672), "/api/overview", LOGIN)[1]["listeners"]
     listening = {each["port"] for each in listeners if each["ip_address"] == "0.0.0.0"}
     assert listening == set(map(int, instructions("EXPOSE")[0].split()))

@@ -65,6 +65,7 @@ def test_backups_work_with_the_mounts_of_the_unit(packages, network, tmp_path):
 
     host = network.add(["host"], {}, mounts, service["ExecStart"].split(), unpack)
     host.start().wait_until_healthy()
+    host.exec("/usr/lib/isthmus/bin/rabbitmqctl", "ping").check_returncode()
     backup = host.exec("isthmus", "backup", "/var/backups/isthmus/today")
     assert backup.returncode == 0, backup.stderr
     assert host.exec("isthmus", "storage", "verify", "/var/backups/isthmus/today").returncode == 0

@@ -207,13 +207,16 @@ impl Status {
 
     /// The report of `/health/ready` and `/health/live`.
     pub(crate) fn report(&self, status: &str) -> HealthReport {
+        let blocking_nodes = self.blocking_nodes();
+        let local_alarms = self.local_alarms().into_iter().map(str::to_owned);
         HealthReport {
             status: status.to_owned(),
             role: self.role(),
             version: self.version.to_owned(),
             uptime_s: self.uptime().as_secs(),
             alarms: self.alarms().into_iter().map(str::to_owned).collect(),
-            blocking_nodes: self.blocking_nodes(),
+            local_alarms: (!blocking_nodes.is_empty()).then(|| local_alarms.collect()),
+            blocking_nodes,
             reason: self.why_not_ready(),
         }
     }

@@ -16,6 +16,9 @@ pub struct HealthReport {
     /// On the leader: the numbers of the other nodes whose disk alarms block publishers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocking_nodes: Vec<u16>,
+    /// With `blocking_nodes`: those of `alarms` that are this node's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_alarms: Option<Vec<String>>,
     /// Why the node is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

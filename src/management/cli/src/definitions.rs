@@ -47,43 +47,63 @@ enum DefinitionsCommand {
 }
 
 pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
-    let path = list_path("/api/definitions", args.vhost.as_deref());
+    let vhost = args.vhost.as_deref();
     match &args.command {
-        DefinitionsCommand::Export { file } => {
-            let text = format!("{:#}\n", broker.get::<IgnoredAny>(&path)?.json);
-            match file {
-                // It contains password hashes.
-                Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,
-                None => say(text.trim_end()),
-            }
-        }
+        DefinitionsCommand::Export { file } => export(broker, vhost, file.as_deref())?,
         DefinitionsCommand::Import { file, strict } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
-            if args.vhost.is_none() {
-                warn_about_flags(broker, &content);
-            }
-            let response = broker.api.send("import", "POST", &path, Some(content))?;
-            let response = Reply::<Option<ImportReport>>::decode(&path, response)?;
-            let listed = response.iter().flat_map(|report| &report.left_out);
-            let (paused, left_out): (Vec<_>, Vec<_>) =
-                listed.partition(|one| paused_kind(one).is_some());
-            if broker.json {
-                say(&format!("{:#}", response.json));
-            } else {
-                report(&paused, &left_out);
-                say(&match left_out.len() {
+            let left_out = import(broker, vhost, content)?;
+            if !broker.json {
+                say(&match left_out {
                     0 => "all definitions are imported".to_owned(),
                     1 => "the other definitions are imported; 1 was left out".to_owned(),
                     count => format!("the other definitions are imported; {count} were left out"),
                 });
             }
-            if *strict && !left_out.is_empty() {
+            if *strict && left_out > 0 {
                 let what = "not all definitions were imported, and --strict is set".to_owned();
                 return Err(ManageError::File { path: file.display().to_string(), what });
             }
         }
     }
     Ok(())
+}
+
+pub(super) fn export(
+    broker: &Broker,
+    vhost: Option<&str>,
+    file: Option<&Path>,
+) -> Result<(), ManageError> {
+    let path = list_path("/api/definitions", vhost);
+    let text = format!("{:#}\n", broker.get::<IgnoredAny>(&path)?.json);
+    match file {
+        // It contains password hashes.
+        Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,
+        None => say(text.trim_end()),
+    }
+    Ok(())
+}
+
+/// Prints the definitions that are left out, and returns their number.
+pub(super) fn import(
+    broker: &Broker,
+    vhost: Option<&str>,
+    content: Vec<u8>,
+) -> Result<usize, ManageError> {
+    if vhost.is_none() {
+        warn_about_flags(broker, &content);
+    }
+    let path = list_path("/api/definitions", vhost);
+    let response = broker.api.send("import", "POST", &path, Some(content))?;
+    let response = Reply::<Option<ImportReport>>::decode(&path, response)?;
+    let listed = response.iter().flat_map(|report| &report.left_out);
+    let (paused, left_out): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
+    if broker.json {
+        say(&format!("{:#}", response.json));
+    } else {
+        report(&paused, &left_out);
+    }
+    Ok(left_out.len())
 }
 
 /// Warns about each enabled behaviour flag that importing `content` disables. The import's response

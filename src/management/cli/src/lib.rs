@@ -25,6 +25,7 @@ mod mobile;
 mod objects;
 mod queries;
 mod queues;
+pub mod rabbitmqctl;
 mod routing;
 mod scheduled;
 mod search;

@@ -50,6 +50,12 @@ impl DefaultUser {
         }
     }
 
+    /// The name and password, if the environment has both.
+    pub(crate) fn credentials(environment: &Environment) -> Option<(String, String)> {
+        let (user, password) = variables::pair(environment, &LOGINS).ok()??;
+        Some((user.value, password.value))
+    }
+
     fn parse(config: &Config, environment: &Environment) -> Result<Self, String> {
         let login = variables::pair(environment, &LOGINS)?;
         let vhost = variables::one_of(environment, VHOSTS)?;

@@ -1,0 +1,159 @@
+//! Commands that change users and permissions.
+
+use std::io::{self, IsTerminal};
+
+use clap::Subcommand;
+use isthmus_api::users::{PutUser, SetUserTags, User};
+use serde_json::{Value, json};
+
+use super::failure::{Code, Failure, found};
+use super::{Context, path};
+use crate::api_client::{ApiClient, ApiError, password_from_terminal};
+
+#[derive(Subcommand)]
+#[command(rename_all = "snake_case")]
+pub(super) enum Command {
+    /// Create a user; an omitted password is read from standard input
+    AddUser {
+        user: String,
+        password: Option<String>,
+        /// The password is one of RabbitMQ's SHA-256 hashes
+        #[arg(long = "pre-hashed-password")]
+        is_hashed: bool,
+    },
+    /// Delete a user
+    DeleteUser { user: String },
+    /// Change a user's password
+    ChangePassword { user: String, password: Option<String> },
+    /// Remove a user's password
+    ClearPassword { user: String },
+    /// Check a user's password
+    AuthenticateUser { user: String, password: Option<String> },
+    /// Replace a user's tags
+    SetUserTags { user: String, tags: Vec<String> },
+    /// Set a user's permissions in a virtual host
+    SetPermissions { user: String, configure: String, write: String, read: String },
+    /// Set a user's permissions in all virtual hosts
+    SetPermissionsGlobally { user: String, configure: String, write: String, read: String },
+    /// Remove a user's permissions in a virtual host
+    ClearPermissions { user: String },
+    /// Set a user's topic permissions on an exchange
+    SetTopicPermissions { user: String, exchange: String, write: String, read: String },
+    /// Remove a user's topic permissions
+    ClearTopicPermissions { user: String, exchange: Option<String> },
+}
+
+pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
+    let Context { broker, output, vhost, .. } = cx;
+    let whose = |user: &str| format!("for user \"{user}\" in vhost \"{vhost}\"");
+    match command {
+        Command::AddUser { user, password, is_hashed } => {
+            output.banner(&format!("Adding user \"{user}\""));
+            let body = with_password(given_or_read(password)?, is_hashed, Vec::new());
+            if found(broker.get::<User>(&path("users", &[&user])))?.is_some() {
+                return Err(Code::Software.with(format!("User \"{user}\" already exists")));
+            }
+            broker.put(&path("users", &[&user]), &body)?;
+            output.info("Done. Grant permissions with 'rabbitmqctl set_permissions'.");
+        }
+        Command::DeleteUser { user } => {
+            output.banner(&format!("Deleting user \"{user}\""));
+            found(broker.delete(&path("users", &[&user])))?;
+        }
+        Command::ChangePassword { user, password } => {
+            output.banner(&format!("Changing password for user \"{user}\""));
+            let body = with_password(given_or_read(password)?, false, existing(cx, &user)?.tags);
+            broker.put(&path("users", &[&user]), &body)?;
+        }
+        Command::ClearPassword { user } => {
+            output.banner(&format!("Clearing password for user \"{user}\""));
+            let body = with_password(String::new(), false, existing(cx, &user)?.tags);
+            broker.put(&path("users", &[&user]), &body)?;
+        }
+        Command::AuthenticateUser { user, password } => {
+            output.banner(&format!("Authenticating user \"{user}\""));
+            return authenticate(cx, &user, &given_or_read(password)?);
+        }
+        Command::SetUserTags { user, tags } => {
+            output.banner(&format!("Setting tags for user \"{user}\" to [{}]", tags.join(", ")));
+            existing(cx, &user)?;
+            broker.put(&path("users", &[&user, "tags"]), &SetUserTags { tags })?;
+        }
+        Command::SetPermissions { user, configure, write, read } => {
+            output.banner(&format!("Setting permissions {}", whose(&user)));
+            existing(cx, &user)?;
+            let body = json!({ "configure": configure, "write": write, "read": read });
+            broker.put(&path("permissions", &[vhost, &user]), &body)?;
+        }
+        Command::SetPermissionsGlobally { user, configure, write, read } => {
+            output.banner(&format!("Setting permissions for user \"{user}\" in all virtual hosts"));
+            existing(cx, &user)?;
+            let body = json!({ "configure": configure, "write": write, "read": read });
+            let vhosts = broker.get::<Vec<Value>>("/api/vhosts")?;
+            for vhost in vhosts.iter().filter_map(|vhost| vhost["name"].as_str()) {
+                broker.put(&path("permissions", &[vhost, &user]), &body)?;
+            }
+        }
+        Command::ClearPermissions { user } => {
+            output.banner(&format!("Clearing permissions {}", whose(&user)));
+            found(broker.delete(&path("permissions", &[vhost, &user])))?;
+        }
+        Command::SetTopicPermissions { user, exchange, write, read } => {
+            output.banner(&format!("Setting topic permissions on \"{exchange}\" {}", whose(&user)));
+            existing(cx, &user)?;
+            let body = json!({ "exchange": exchange, "write": write, "read": read });
+            broker.put(&path("topic-permissions", &[vhost, &user]), &body)?;
+        }
+        Command::ClearTopicPermissions { user, exchange } => {
+            let on = exchange.as_ref().map(|name| format!("on \"{name}\" ")).unwrap_or_default();
+            output.banner(&format!("Clearing topic permissions {on}{}", whose(&user)));
+            let mut names = vec![vhost.as_str(), user.as_str()];
+            names.extend(exchange.as_deref());
+            found(broker.delete(&path("topic-permissions", &names)))?;
+        }
+    }
+    output.changed(&cx.node);
+    Ok(())
+}
+
+fn existing(cx: &Context, name: &str) -> Result<User, Failure> {
+    let user = found(cx.broker.get::<User>(&path("users", &[name])))?.map(|reply| reply.body);
+    user.ok_or_else(|| Code::NoUser.with(format!("User \"{name}\" does not exist")))
+}
+
+/// An empty password disables logins with a password.
+fn with_password(password: String, is_hashed: bool, tags: Vec<String>) -> PutUser {
+    let user = PutUser { tags: Some(tags), ..PutUser::default() };
+    match is_hashed || password.is_empty() {
+        true => PutUser { password_hash: Some(password), ..user },
+        false => PutUser { password: Some(password), ..user },
+    }
+}
+
+fn given_or_read(password: Option<String>) -> Result<String, Failure> {
+    let read = match password {
+        Some(password) => return Ok(password),
+        None if io::stdin().is_terminal() => password_from_terminal("Password").ok(),
+        None => io::stdin().lines().next().and_then(Result::ok),
+    };
+    read.filter(|password| !password.is_empty())
+        .ok_or_else(|| Code::Data.with("give the password as an argument or on standard input"))
+}
+
+fn authenticate(cx: &Context, user: &str, password: &str) -> Result<(), Failure> {
+    if user.contains(':') {
+        return Err(Code::Usage.with("HTTP cannot authenticate a user name with a colon"));
+    }
+    let api = ApiClient::new(&cx.url, cx.address.tls_files(), user, password)?;
+    match api.ask("login", "GET", "/api/whoami", None) {
+        Ok(_) => {}
+        // Tags are checked after the password.
+        Err(ApiError::Refused { reason, .. }) if reason.starts_with("Not a management user") => {}
+        Err(ApiError::Refused { status: 401, .. }) => {
+            return Err(Code::Data.with(format!("failed to authenticate user \"{user}\"")));
+        }
+        Err(error) => return Err(error.into()),
+    }
+    cx.output.passed("Success");
+    Ok(())
+}

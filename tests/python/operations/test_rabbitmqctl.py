@@ -1,0 +1,80 @@
+"""`rabbitmqctl` and `rabbitmq-diagnostics`, compared with a recording of RabbitMQ 4.2's."""
+
+import json
+import os
+import socket
+import time
+from pathlib import Path
+
+import pytest
+
+from broker import Broker, binary
+from helpers import PATIENCE_S, eventually
+from rabbitmqctl_recording import Case, Tools, application, cases
+
+
+def tools_of(broker: Broker, directory: Path) -> Tools:
+    for name in ("rabbitmqctl", "rabbitmq-diagnostics"):
+        (directory / name).symlink_to(binary())
+    environment = os.environ | {"ISTHMUS__LISTENERS__HTTP": f"127.0.0.1:{broker.ports['http']}"}
+    node = f"isthmus@{socket.gethostname()}"
+    return Tools(directory, environment, directory, node, broker.ports["amqp"])
+
+
+def comparable(case: Case) -> tuple[int, list[str], list[str]]:
+    """RabbitMQ lists in no particular order, and ends some empty lists with an empty line."""
+    lines = [line for line in case["output"].splitlines() if line]
+    return case["status"], [] if " -s " in case["command"] else lines[:1], sorted(lines)
+
+
+def replay(tools: Tools, state: str | None = None) -> None:
+    differences = []
+    assert cases(state)
+    for case in cases(state):
+        # Statistics are sampled, so they can lag behind a change.
+        may_lag = any(word in case["command"] for word in ("list_q", "list_c", "status"))
+        deadline = time.monotonic() + PATIENCE_S * may_lag
+        while comparable(seen := tools.observe(case)) != comparable(case):
+            if time.monotonic() >= deadline:
+                differences.append(f"RabbitMQ: {case}\nIsthmus:  {seen}")
+                break
+            time.sleep(0.2)
+    assert not differences, "\n".join(differences)
+
+
+def test_output_and_exit_codes_are_rabbitmqs(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data") as broker, application(broker.ports["amqp"]):
+        replay(tools_of(broker, tmp_path))
+
+
+def test_checks_fail_as_rabbitmqs_do(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data", {"alarms.disk_free": "100000 GiB"}) as broker:
+        tools = tools_of(broker, tmp_path)
+        eventually(lambda: broker.get_json("/health/live")["alarms"])
+        replay(tools, "alarm")
+    replay(tools, "stopped")
+
+
+def test_logins_and_refusals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RABBITMQ_DEFAULT_USER", "ops")
+    monkeypatch.setenv("RABBITMQ_DEFAULT_PASS", "secret")
+    with Broker(tmp_path / "data") as broker:
+        tools = tools_of(broker, tmp_path)
+
+        def fails(arguments: str, status: int, advice: str, stdin: str = "") -> None:
+            done = tools.run(f"rabbitmqctl {arguments}", stdin)
+            assert (done.returncode, advice in done.stderr) == (status, True), done
+
+        tools.run("rabbitmqctl -n rabbit add_user app", stdin="piped\n").check_returncode()
+        fails("-n rabbit@elsewhere delete_user app", 64, "--url")
+        tools.run("rabbitmqctl authenticate_user app piped").check_returncode()
+        fails("join_cluster rabbit@elsewhere", 64, "isthmus cluster")
+        partial = {"exchanges": [{"name": "x", "vhost": "/", "type": "unknown"}]}
+        fails("import_definitions", 65, "left out", json.dumps(partial))
+        # The container's password is not sent to a URL.
+        fails(f"--url http://127.0.0.1:{broker.ports['http']} list_users", 69, "ISTHMUS_USER")
+        tools.environment |= {"ISTHMUS_USER": "app", "ISTHMUS_PASSWORD": "piped"}
+        fails("set_user_tags app administrator", 69, "Not a management user")
+        tools.environment["ISTHMUS_PASSWORD"] = "wrong"
+        for probe in ("ping", "check_running", "check_local_alarms", "await_startup"):
+            tools.run(f"rabbitmq-diagnostics {probe}").check_returncode()
