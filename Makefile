@@ -13,12 +13,12 @@
 #                   llvm-profdata is present, else of the release build
 # make deb          the same of the release build
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
-#                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
+#                   RabbitMQ 4.2 from conda-forge; LDAP against slapd; pages in chromium; MQTT with
 #                   mosquitto_pub, mosquitto_sub and bridges of mosquitto; rabbitmqadmin and the
 #                   checks for Nagios; ActiveMQ's Java client and Spring JMS; Qpid Proton and uamqp;
 #                   AWS's SDK for Go; mbedTLS, wolfSSL, BearSSL and HAProxy
 # make peers-rabbitmq-all
-#                   all AMQP tests against rabbitmq-server, and a note that these have passed
+#                   all AMQP tests against RabbitMQ 4.2, and a note that these have passed
 # make tools        the client libraries and linters, which are also fetched when they are missing
 # make pictures     takes the pictures of the manual; needs Debian's chromium
 # make bench, soak, sim, fuzz
@@ -125,11 +125,13 @@ TEST_PEERS := $(addprefix peers-,rabbitmq ldap bridges browser go devices client
 .PHONY: test-peers peers-rabbitmq-all $(TEST_PEERS)
 test-peers: $(TEST_PEERS)
 
-# The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
+# The AMQP tests against RabbitMQ 4.2: those of the files that have changed, and all.
 peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
-	tools/python tests/python/rabbitmq_reference.py --junitxml $(RESULTS)/peers.xml
+	RABBITMQ_PREFIX=$(RABBITMQ_4) \
+	  tools/python tests/python/rabbitmq_reference.py --junitxml $(RESULTS)/peers.xml
 peers-rabbitmq-all: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
-	tools/python tests/python/rabbitmq_reference.py --all --junitxml $(RESULTS)/peers.xml
+	RABBITMQ_PREFIX=$(RABBITMQ_4) \
+	  tools/python tests/python/rabbitmq_reference.py --all --junitxml $(RESULTS)/peers.xml
 
 # The tests of streams against RabbitMQ 4. RABBITMQ_PREFIX names a conda environment that has
 # conda-forge's rabbitmq-server.

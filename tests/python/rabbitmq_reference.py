@@ -1,6 +1,6 @@
-"""Runs the AMQP tests against Debian's rabbitmq-server: that checks the tests, not Isthmus.
+"""Runs the AMQP tests against RabbitMQ 4.2: that checks the tests, not Isthmus.
 
-    rabbitmq_reference.py [--all] [PYTEST_ARGUMENT…]
+    RABBITMQ_PREFIX=… rabbitmq_reference.py [--all] [PYTEST_ARGUMENT…]
 
 Runs the tests of the files that have changed since all of them last passed. With --all it runs all
 of them, and notes in rabbitmq_reference.sha256 what they were once they have passed.
@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from with_rabbitmq import EXCHANGE_PLUGINS, RabbitMq
+from with_rabbitmq import EXCHANGE_PLUGINS, PREFIX, RabbitMq
 
 HERE = Path(__file__).resolve().parent
 # What `sha256sum --check` reads as well.
@@ -44,7 +44,8 @@ def have_amqp_tests(files):
 
 def run(files, arguments):
     """Runs the AMQP tests of these files against a server of their own; returns the exit code."""
-    subprocess.run([HERE.parents[1] / "tools/build/apt-install", "rabbitmq-server"], check=True)
+    if not PREFIX:
+        sys.exit("RABBITMQ_PREFIX is not set: run `make peers-rabbitmq`")
     with tempfile.TemporaryDirectory(prefix="isthmus-rabbitmq-") as directory:
         server = RabbitMq(directory, plugins=EXCHANGE_PLUGINS).start()
         try:
