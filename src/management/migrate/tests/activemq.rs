@@ -207,7 +207,37 @@ fn one_policy_has_the_chosen_entry_of_each_source() {
     for queue in ["a.plain", "mqtt-subscription-x"] {
         assert_eq!(policy(&plan, queue)["dead-letter-queue"], Value::Null);
     }
-    assert_eq!(section(&plan, "queues")[0]["arguments"]["x-max-priority"], 9);
+    assert_eq!(policy(&plan, "a.plain")["prioritized-messages"], true);
+}
+
+#[test]
+fn a_topic_entry_that_overrides_the_one_for_all_topics_is_reported() {
+    let plan = planned(&policy_map(
+        "<policyEntry topic='a'/><policyEntry topic='>' topicPrefetch='5'><deadLetterStrategy>
+           <sharedDeadLetterStrategy processExpired='false'/></deadLetterStrategy></policyEntry>",
+    ));
+    assert_eq!(item(&plan, "policyEntry topic >").outcome, Same);
+    assert_eq!(item(&plan, "policyEntry topic a").outcome, Manual);
+}
+
+#[test]
+fn a_selector_cache_keeps_messages_for_absent_consumers() {
+    let topic = "<destinationInterceptors><virtualDestinationInterceptor><virtualDestinations>
+        <virtualTopic selectorAware='true'/>
+        </virtualDestinations></virtualDestinationInterceptor></destinationInterceptors>";
+    let cache = "<plugins><virtualSelectorCacheBrokerPlugin/></plugins>";
+    for (plugins, expected) in [("", json!(true)), (cache, Value::Null)] {
+        let plan = planned(&format!("{topic}{plugins}"));
+        assert_eq!(policy(&plan, "Consumer.a.t")["virtual-topic-selector-aware"], expected);
+    }
+}
+
+#[test]
+fn wrong_credentials_are_accepted_only_if_the_source_accepts_them() {
+    let fallback = |plan: Plan| plan.settings["auth"].get("anonymous_fallback").is_some();
+    let plugins = "<plugins><simpleAuthenticationPlugin anonymousAccessAllowed='true'/></plugins>";
+    assert!(fallback(planned(OPENWIRE)));
+    assert!(!fallback(planned(&format!("{OPENWIRE}{plugins}"))));
 }
 
 #[test]
@@ -220,7 +250,10 @@ fn amazon_mq_always_has_tls_and_logins() {
         policy_map(entry)
     );
     let plan = checked(&[("config.xml", &text)]);
-    assert_eq!(policy(&plan, "a"), &json!({ "expires-when-empty": 5000 }));
+    assert_eq!(
+        policy(&plan, "a"),
+        &json!({ "expires-when-empty": 5000, "expiry-scan-period": 30000 })
+    );
     assert_eq!(plan.settings["listeners"]["any"].as_str(), Some("off"));
     assert_eq!(item(&plan, "users").outcome, Manual);
     let plan = checked(&[("config.xml", &text), ("users.properties", "app=s3cret")]);

@@ -110,6 +110,16 @@ fn only_disabled_security_allows_anonymous_clients() {
 }
 
 #[test]
+fn prefixes_are_set_for_the_acceptors_protocols() {
+    let plan = planned(
+        "<acceptors><acceptor name='a'>tcp://0.0.0.0:1?protocols=STOMP;anycastPrefix=q.,/queue/\
+         </acceptor></acceptors>",
+    );
+    assert_eq!(json!(plan.settings["stomp"]), json!({ "anycast_prefixes": ["q."] }));
+    assert!(!plan.settings.contains_key("amqp"));
+}
+
+#[test]
 fn address_settings_are_merged_by_key() {
     let plan = planned(
         "<address-settings>
@@ -126,12 +136,14 @@ fn address_settings_are_merged_by_key() {
            <forwarding-address>q</forwarding-address><filter string='n = 1'/></divert></diverts>",
     );
     let expected = json!({
+        "prioritized-messages": true, "expiry-scan-period": 30000,
         "dead-letter-queue": "dead", "delivery-limit": 2, "expires-when-empty": 5000,
         "delayed-retry-type": "failed", "delayed-retry-min": 100, "delayed-retry-max": 1000,
         "delayed-retry-multiplier": 1.0, "max-length-bytes": 1024, "overflow": "reject-publish",
     });
     assert_eq!(policy(&plan, "a.eu"), &expected);
     let expected = json!({
+        "prioritized-messages": true, "expiry-scan-period": 30000,
         "dead-letter-queue": "dead", "delivery-limit": 9, "last-value-key": "id",
         "forward-to": [{ "queue": "q", "selector": "n = 1" }], "forward-mode": "divert",
     });

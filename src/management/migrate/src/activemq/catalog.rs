@@ -1,6 +1,6 @@
 //! The settings of `activemq.xml` that are reported without a translation.
 
-use crate::Outcome::{Changed, Manual, Same, Unsupported};
+use crate::Outcome::{Changed, Manual, Same, Unsupported, Unverified};
 use crate::jms::unread::{Catalog, Known, known};
 
 pub(super) const NETWORK: &str = "Isthmus does not join a network of brokers. Link Isthmus brokers \
@@ -19,7 +19,6 @@ const TEMPLATE: &str = "brokerName=localhost dataDirectory start=false managemen
     class=org.apache.activemq.hooks.SpringContextHook id=logQuery \
     class=io.fabric8.insight.log.log4j.Log4jLogQuery \
     class=org.fusesource.insight.log.log4j.Log4jLogQuery lazy-init scope init-method destroy-method \
-    pendingMessageLimitStrategy constantPendingMessageLimitStrategy limit=1000 \
     maximumConnections=1000 wireFormat.maxFrameSize=104857600 wireFormat.maxFrameSize=10485760";
 
 #[rustfmt::skip]
@@ -31,8 +30,8 @@ const KNOWN: &[Known] = &[
     known("beans", Manual, "broker beans", "Only the first top-level broker was planned."),
     known("beans broker", Same, "id description", "It has no effect on clients."),
 
-    known("broker", Same, "brokerName brokerId useLocalHostBrokerName brokerObjectName",
-        "Isthmus does not need a broker name."),
+    known("broker", Changed, "brokerName brokerId useLocalHostBrokerName brokerObjectName",
+        "Clients, advisories and statistics show Isthmus's own name and id."),
     known("broker", Changed,
         "dataDirectory dataDirectoryFile tmpDataDirectory schedulerDirectory schedulerDirectoryFile \
          persistenceAdapter persistenceFactory jobSchedulerStore tempDataStore",
@@ -44,8 +43,6 @@ const KNOWN: &[Known] = &[
         "Backlogs are paged to disk. Producers are blocked at alarms.memory and alarms.disk_free."),
     known("broker", Changed, "useJmx managementContext populateUserNameInMBeans mbeanInvocationTimeout",
         "There is no JMX. Use the management API, /metrics or the read-only Jolokia agent."),
-    known("broker", Same, "schedulerSupport advisorySupport enableStatistics keepDurableSubsActive",
-        "This feature is always on."),
     known("broker", Manual, "sslContext",
         "Isthmus does not read Java key stores. Export the certificates and the key in PEM format."),
     known("broker", Manual, "networkConnectorURIs", NETWORK),
@@ -62,18 +59,25 @@ const KNOWN: &[Known] = &[
         "services rejectDurableConsumers allowTempAutoCreationOnSend maxSchedulerRepeatAllowed \
          anonymousProducerAdvisorySupport enableMessageExpirationOnActiveDurableSubs",
         "Isthmus has no such setting."),
-    known("broker", Same, "useAuthenticatedPrincipalForJMSXUserID",
+    known("broker", Changed, "useAuthenticatedPrincipalForJMSXUserID",
         "JMSXUserID is always the authenticated user."),
-    known("broker", Same,
+    known("broker", Changed, "rollbackOnlyOnAsyncException",
+        "A failed asynchronous send always fails its transaction."),
+    known("broker", Changed, "cacheTempDestinations timeBeforePurgeTempDestinations",
+        "Temporary destinations are deleted with their connection."),
+    known("broker", Changed, "vmConnectorURI", "Isthmus has no vm transport."),
+    known("broker", Changed,
+        "waitForSlave waitForSlaveTimeout passiveSlave shutdownOnMasterFailure shutdownOnSlaveFailure",
+        "For failover, use a cluster: see docs/guides/cluster.md."),
+    known("broker", Unverified,
         "start startAsync restartAllowed shutdownHooks useShutdownHook useLoggingForShutdownErrors \
          systemExitOnShutdown systemExitOnShutdownExitCode ioExceptionHandler dedicatedTaskRunner \
          taskRunnerFactory taskRunnerPriority persistenceTaskRunnerFactory persistenceThreadPriority \
-         cacheTempDestinations timeBeforePurgeTempDestinations networkConnectorStartAsync \
+         keepDurableSubsActive networkConnectorStartAsync \
          producerSystemUsagePortion consumerSystemUsagePortion splitSystemUsageForProducersConsumers \
          monitorConnectionSplits schedulePeriodForDiskUsageCheck diskUsageCheckRegrowThreshold \
-         maxPurgedDestinationsPerSweep storeOpenWireVersion useVirtualDestSubs vmConnectorURI \
-         useVirtualDestSubsOnCreation adjustUsageLimits rollbackOnlyOnAsyncException waitForSlave \
-         waitForSlaveTimeout passiveSlave shutdownOnMasterFailure shutdownOnSlaveFailure",
+         maxPurgedDestinationsPerSweep storeOpenWireVersion useVirtualDestSubs \
+         useVirtualDestSubsOnCreation adjustUsageLimits",
         TUNING),
     known("networkConnectors", Manual, "networkConnector ldapNetworkConnector multicastNetworkConnector",
         NETWORK),
@@ -87,7 +91,7 @@ const KNOWN: &[Known] = &[
     known("transportConnector", Changed,
         "maximumConsumersAllowedPerConnection maximumProducersAllowedPerConnection",
         "openwire.consumers_max limits the consumers of a connection. Producers have no limit."),
-    known("transportConnector", Same,
+    known("transportConnector", Unverified,
         "enableStatusMonitor disableAsyncDispatch auditNetworkProducers warnOnRemoteClose \
          displayStackTrace taskRunnerFactory",
         TUNING),
@@ -98,14 +102,19 @@ const KNOWN: &[Known] = &[
     known("URI", Changed, "transformer wireFormat.transformer",
         "Messages are always converted between protocols: see docs/reference/interop.md."),
     known("URI", Changed, "auto.protocols", "The listener accepts all protocols."),
-    known("URI", Same,
-        "trace tcpNoDelay keepAlive soTimeout soWriteTimeout soLinger socketBufferSize ioBufferSize \
-         daemon closeAsync threadName useKeepAlive useInactivityMonitor connectionTimeout backlog \
-         reuseAddress defaultKeepAlive defaultHeartBeat hbGracePeriodMultiplier connectAttemptTimeout \
-         subscriptionStrategy activeMQSubscriptionPrefetch wireFormat.maxInactivityDuration \
-         wireFormat.maxInactivityDurationInitalDelay wireFormat.tightEncodingEnabled \
-         wireFormat.cacheEnabled wireFormat.tcpNoDelayEnabled wireFormat.stackTraceEnabled \
-         wireFormat.idleTimeout wireFormat.allowNonSaslConnections",
+    known("URI", Changed,
+        "soTimeout soWriteTimeout useKeepAlive useInactivityMonitor defaultKeepAlive defaultHeartBeat \
+         hbGracePeriodMultiplier connectAttemptTimeout wireFormat.maxInactivityDuration \
+         wireFormat.maxInactivityDurationInitalDelay wireFormat.idleTimeout",
+        "Isthmus uses its own timeouts, and the heartbeats that each client requests."),
+    known("URI", Changed, "subscriptionStrategy activeMQSubscriptionPrefetch",
+        "An MQTT session has one queue, which JMS clients cannot consume, and the limits in [mqtt]."),
+    known("URI", Changed, "wireFormat.allowNonSaslConnections",
+        "An AMQP client without SASL needs a listener with an anonymous user."),
+    known("URI", Unverified,
+        "trace tcpNoDelay keepAlive soLinger socketBufferSize ioBufferSize daemon closeAsync \
+         threadName connectionTimeout backlog reuseAddress wireFormat.tightEncodingEnabled \
+         wireFormat.cacheEnabled wireFormat.tcpNoDelayEnabled wireFormat.stackTraceEnabled",
         TUNING),
 
     known("plugins", Same, "statisticsBrokerPlugin", "ActiveMQ.Statistics.* is always available."),
@@ -139,22 +148,31 @@ const KNOWN: &[Known] = &[
 
     known("destinationInterceptors", Manual, "mirroredQueue",
         "To copy a queue's messages to a topic, set forward-to in its policy."),
-    known(COMPOSITES, Same, "copyMessage concurrentSend transactedSend local",
+    known(COMPOSITES, Same, "concurrentSend transactedSend local",
         "All copies of a message are stored together."),
+    known(COMPOSITES, Unverified, "copyMessage", TUNING),
     known("virtualTopic", Changed, "dropOnResourceLimit setOriginalDestination",
         "A full queue follows its overflow policy, and getOriginalDestination() is not set."),
 
-    known("policyEntry", Changed, "pendingMessageLimitStrategy messageEvictionStrategy",
-        "A slow subscriber's backlog is not limited by topic. Set maximumPendingMessageLimit in \
-         the client's prefetch policy."),
+    known("policyEntry", Changed, "messageEvictionStrategy",
+        "A slow subscriber above its pending-message-limit always loses its oldest messages."),
     known("policyEntry", Changed,
         "producerFlowControl memoryLimit cursorMemoryHighWaterMark storeUsageHighWaterMark \
          sendFailIfNoSpace sendFailIfNoSpaceAfterTimeout blockedProducerWarningInterval",
         "Backlogs are paged to disk. To limit a queue, set max-length-bytes in its policy."),
-    known("policyEntry", Changed, "queuePrefetch queueBrowserPrefetch topicPrefetch durableTopicPrefetch",
-        "Set the prefetch in the clients."),
-    known("policyEntry", Changed, "expireMessagesPeriod maxExpirePageSize",
-        "A message expires when it reaches the head of its queue, not in a periodic scan."),
+    known("policyEntry", Changed, "queueBrowserPrefetch maxBrowsePageSize",
+        "A browser uses its client's prefetch, and sees the whole queue."),
+    known("policyEntry", Changed, "maxExpirePageSize",
+        "A scan for expired messages covers the first 1,000 of a queue."),
+    known("policyEntry", Changed, "maxPageSize lazyDispatch",
+        "Selectors, message groups and priorities apply to the whole queue, not to one page of it."),
+    known("policyEntry", Changed, "messageGroupMapFactory messageGroupMapFactoryType",
+        "Each message group is assigned to a consumer separately, not by a hash or a cache."),
+    known("policyEntry", Changed, "persistJMSRedelivered",
+        "After a restart, every message of a backlog has JMSRedelivered."),
+    known("policyEntry", Changed,
+        "enableAudit maxAuditDepth maxQueueAuditDepth maxProducersToAudit sendDuplicateFromStoreToDLQ",
+        "A persistent send that a client repeats within ten minutes is always dropped."),
     known("policyEntry", Manual, "slowConsumerStrategy",
         "To cancel consumers that do not acknowledge, set consumer-timeout in a policy."),
     known("policyEntry", Manual, "subscriptionRecoveryPolicy alwaysRetroactive",
@@ -169,18 +187,16 @@ const KNOWN: &[Known] = &[
         "dispatchPolicy strictOrderDispatch useConsumerPriority timeBeforeDispatchStarts \
          consumersBeforeDispatchStarts",
         "Queues deliver at once, in turn to the consumers with the highest priority."),
-    known("policyEntry", Same,
-        "pendingQueuePolicy pendingSubscriberPolicy pendingDurableSubscriberPolicy useCache \
-         maxPageSize maxBrowsePageSize optimizedDispatch lazyDispatch usePrefetchExtension \
-         enableAudit maxAuditDepth maxQueueAuditDepth maxProducersToAudit minimumMessageSize \
-         reduceMemoryFootprint doOptimzeMessageStorage optimizeMessageStoreInFlightLimit \
-         persistJMSRedelivered messageGroupMapFactory messageGroupMapFactoryType \
-         sendDuplicateFromStoreToDLQ useTopicSubscriptionInflightStats gcWithNetworkConsumers \
-         networkBridgeFilterFactory",
+    known("policyEntry", Same, "useCache optimizedDispatch reduceMemoryFootprint", TUNING),
+    known("policyEntry", Unverified,
+        "pendingQueuePolicy pendingSubscriberPolicy pendingDurableSubscriberPolicy minimumMessageSize \
+         doOptimzeMessageStorage optimizeMessageStoreInFlightLimit useTopicSubscriptionInflightStats \
+         gcWithNetworkConsumers networkBridgeFilterFactory",
         TUNING),
     known("deadLetterStrategy", Manual, "discarding discardingDeadLetterStrategy bean",
         "Dead letters go to ActiveMQ.DLQ. To discard them, set max-length or message-ttl on it."),
-    known(STRATEGIES, Same, "enableAudit maxAuditDepth maxProducersToAudit", TUNING),
+    known(STRATEGIES, Changed, "enableAudit maxAuditDepth maxProducersToAudit",
+        "Each queue and subscription dead-letters its own copy of a message."),
     known(STRATEGIES, Manual, "destinationPerDurableSubscriber",
         "For a dead-letter queue per subscription, use {queue} in the policy named subscriptions."),
 ];

@@ -64,10 +64,13 @@ pub(super) fn add(
     if transport.starts_with("ws") {
         let detail =
             "Browsers are refused unless websocket.origins lists the origin of their page.";
-        let is_default = scheme == "ws" && name == "ws" || name == "WebSocket";
-        plan.note(Outcome::Changed, origin.clone(), format!("{subject}: browsers"), detail)
-            .vendor_default = is_default;
+        plan.note(Outcome::Changed, origin.clone(), format!("{subject}: browsers"), detail);
     }
     let has_tls = transport == "wss" || scheme.split('+').any(|part| part == "ssl");
-    listeners.add(plan, &CATALOG, Connector { subject, origin, uri, listener, has_tls });
+    let is_verified = !matches!(transport, "amqp" | "mqtt" | "auto" | "ws" | "wss");
+    listeners.add(
+        plan,
+        &CATALOG,
+        Connector { subject, origin, uri, listener, has_tls, is_verified },
+    );
 }

@@ -13,6 +13,10 @@ use crate::{Outcome, Plan};
 
 pub(super) const TOPIC: &str = "Topics need no declaration.";
 
+/// The defaults of virtual topics.
+const PREFIX: &str = "Consumer.*.";
+const VIRTUAL_TOPICS: &str = "VirtualTopic.>";
+
 /// Adds virtual and composite destinations to `entries`. Returns the queues to create.
 pub(super) fn plan<'a>(
     broker: &'a Node,
@@ -40,9 +44,12 @@ pub(super) fn plan<'a>(
     }
 
     let path = ["destinationInterceptors", "virtualDestinationInterceptor", "virtualDestinations"];
+    let has_cache =
+        broker.descendants().iter().any(|it| it.name == "virtualSelectorCacheBrokerPlugin");
+    let mut has_default_names = false;
     for parent in broker.all(&path) {
         for node in parent.all(&["virtualTopic"]) {
-            virtual_topic(node, entries, plan);
+            has_default_names |= virtual_topic(node, has_cache, entries, plan);
         }
         for node in parent.all(&["compositeQueue"]) {
             queues.extend(composite(node, Source::CompositeQueue, entries, plan));
@@ -52,52 +59,61 @@ pub(super) fn plan<'a>(
         }
     }
 
-    let uses_default = broker.flag("useVirtualTopics");
-    if let Some(is_on) = uses_default {
-        let outcome = if is_on { Outcome::Same } else { Outcome::Changed };
-        let detail = "Queues named Consumer.*.VirtualTopic.> collect their topics, unless you \
-                      disable the behaviour flag virtual-topic-queues.";
+    // Any interceptor replaces ActiveMQ's default one.
+    let is_on = broker.flag("useVirtualTopics");
+    let uses_default = is_on != Some(false) && broker.peek(path[0]).is_none();
+    let outcome = if uses_default || has_default_names { Outcome::Same } else { Outcome::Changed };
+    if is_on.is_some() || outcome != Outcome::Same {
+        let detail = "Queues named Consumer.*.VirtualTopic.> collect their topics in any \
+                      configuration.";
         broker.note(plan, outcome, "broker useVirtualTopics", detail);
     }
     // Without this policy, their consumers would also need permission to read the topic.
-    if has_authorization && uses_default != Some(false) && broker.peek(path[0]).is_none() {
-        subscribe_queues("Consumer.*.", "VirtualTopic.>", entries);
+    if has_authorization && uses_default {
+        subscribe_queues(PREFIX, VIRTUAL_TOPICS, false, entries);
     }
     queues
 }
 
 /// Returns false if the queues' names cannot be expressed.
-fn subscribe_queues(prefix: &str, topics: &str, entries: &mut Entries) -> bool {
+fn subscribe_queues(prefix: &str, topics: &str, is_selective: bool, entries: &mut Entries) -> bool {
     let is_prefix =
         prefix.strip_suffix('.').and_then(Wildcard::classic).is_some_and(|it| !it.has_tail());
     let queues = Wildcard::classic(&format!("{prefix}{topics}")).filter(|_| is_prefix);
-    let definition = Definition::from_iter([("virtual-topic-prefix".into(), prefix.into())]);
+    let mut definition = Definition::from_iter([("virtual-topic-prefix".into(), prefix.into())]);
+    if is_selective {
+        definition.insert("virtual-topic-selector-aware".into(), true.into());
+    }
     queues.map(|queues| entries.add(Source::VirtualTopic, queues, definition)).is_some()
 }
 
-fn virtual_topic(node: &Node, entries: &mut Entries, plan: &mut Plan) {
+/// Returns whether it includes the default virtual topics.
+fn virtual_topic(node: &Node, has_cache: bool, entries: &mut Entries, plan: &mut Plan) -> bool {
     let name = node.value("name").unwrap_or(">");
-    let prefix = node.value("prefix").unwrap_or("Consumer.*.");
+    let prefix = node.value("prefix").unwrap_or(PREFIX);
     let has_postfix = node.value("postfix").is_some_and(|postfix| !postfix.is_empty());
     let is_selective = node.flag("selectorAware") == Some(true);
-    let (outcome, detail) = if has_postfix || !subscribe_queues(prefix, name, entries) {
+    let (outcome, detail) = if has_postfix
+        || !subscribe_queues(prefix, name, is_selective && !has_cache, entries)
+    {
         (
             Outcome::Manual,
             "Isthmus needs a prefix that ends with a dot, and no postfix. Bind each consumer's \
              queue to amq.topic instead."
                 .to_owned(),
         )
-    } else if is_selective {
+    } else if is_selective && has_cache {
         (
             Outcome::Manual,
-            "selectorAware has no counterpart: the queues also collect messages that no selector \
-             matches. Set a message-ttl, or bind the queues with a selector."
+            "Isthmus has no selector cache, so selectorAware is off: the queues also collect \
+             messages that no selector matches. Set a message-ttl, or bind them with a selector."
                 .to_owned(),
         )
     } else {
         (Outcome::Same, format!("A policy subscribes the queues {prefix}{name} to their topics."))
     };
     node.note(plan, outcome, format!("virtualTopic {name}"), detail);
+    prefix == PREFIX && !has_postfix && [">", VIRTUAL_TOPICS].contains(&name)
 }
 
 /// Returns its name if a queue of that name must exist.
@@ -110,8 +126,8 @@ fn composite<'a>(
     let name = node.value("name").unwrap_or_default();
     let subject = format!("{} {name}", node.name);
     let mode = match (node.flag("forwardOnly"), node.flag("sendWhenNotMatched")) {
-        (Some(false), _) => "copy",
         (_, Some(true)) => "divert",
+        (Some(false), _) => "copy",
         _ => "only",
     };
     let targets = targets(node).filter(|targets| (1..=TARGETS_MAX).contains(&targets.len()));

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod connectors;
+mod consumers;
 mod destinations;
 mod policies;
 mod running;
@@ -43,15 +44,35 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
 
     let security = security::plan(broker, is_amazon, files, &mut plan)?;
     let listeners = connectors::plan(broker, is_amazon, &mut plan);
+    let has_amqp = listeners.has("amqp");
     listeners.set(&mut plan, &security.users);
-    let mut entries = policies::Entries::read(broker, &mut plan);
+    let mut entries = policies::Entries::read(broker, has_amqp, &mut plan);
     let queues = destinations::plan(broker, security.has_authorization, &mut entries, &mut plan);
     entries.define(broker, &queues, &mut plan);
-    if let Some(is_on) = broker.flag("populateJMSXUserID") {
-        let key = "openwire.populate_user_id";
-        plan.set(key, is_on);
-        broker.note(&mut plan, Outcome::Same, "broker populateJMSXUserID", format!("Sets {key}."));
-    }
+    features(broker, &mut plan);
     CATALOG.report(&root, &mut plan);
     Ok(jms::finish(plan, main, found))
+}
+
+/// The attributes of `<broker>` that turn a feature on or off.
+fn features(broker: &Node, plan: &mut Plan) {
+    plan.set("stomp.split_at_commas", true);
+    if let Some(is_on) = broker.flag("populateJMSXUserID") {
+        plan.set("openwire.populate_user_id", is_on);
+        let (outcome, detail) = match is_on {
+            true => (
+                Outcome::Changed,
+                "openwire.populate_user_id sets JMSXUserID only in the messages of OpenWire \
+                 clients, and always to the authenticated or anonymous user.",
+            ),
+            false => (Outcome::Same, "The broker does not set JMSXUserID."),
+        };
+        broker.note(plan, outcome, "broker populateJMSXUserID", detail);
+    }
+    for name in ["schedulerSupport", "advisorySupport", "enableStatistics"] {
+        if let Some(is_on) = broker.flag(name) {
+            let outcome = if is_on { Outcome::Same } else { Outcome::Changed };
+            broker.note(plan, outcome, format!("broker {name}"), "This feature is always on.");
+        }
+    }
 }

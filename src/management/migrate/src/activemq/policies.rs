@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::consumers;
 use crate::jms::policies::{self, Definition, milliseconds};
-use crate::jms::wildcard::{Index, Wildcard};
+use crate::jms::wildcard::Wildcard;
 use crate::jms::xml::Node;
 use crate::jms::{self, list};
 use crate::{Outcome, Plan};
@@ -19,8 +20,11 @@ const SUBSCRIPTIONS_PRIORITY: usize = 100;
 /// Of the matching entries of each source, ActiveMQ uses one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    PolicyEntry,
+    Defaults,
+    QueueEntry,
+    TopicEntry,
     Redelivery,
+    DeadLetterQueue,
     DeadLetterExpiration,
     VirtualTopic,
     CompositeQueue,
@@ -31,8 +35,6 @@ struct Entry {
     source: Source,
     names: Wildcard,
     definition: Definition,
-    has_priorities: bool,
-    is_exclusive: bool,
 }
 
 /// Everything that becomes a policy.
@@ -73,8 +75,13 @@ fn destinations(node: &Node, is_default: bool, plan: &mut Plan) -> Vec<(&'static
 }
 
 impl Entries {
-    pub(super) fn read(broker: &Node, plan: &mut Plan) -> Entries {
+    pub(super) fn read(broker: &Node, has_amqp: bool, plan: &mut Plan) -> Entries {
         let mut entries = Entries::default();
+        if has_amqp {
+            // Without the key, the scan skips the messages of AMQP clients.
+            let scan = Definition::from_iter([policies::expiry_scan(policies::EXPIRY_SCAN_MS)]);
+            entries.add(Source::Defaults, Wildcard::ALL, scan);
+        }
         let period = "schedulePeriodForDestinationPurge";
         let purges = broker.number::<i64>(period).is_some_and(|ms| ms > 0);
         if let Some(node) = broker.peek(period) {
@@ -82,12 +89,21 @@ impl Entries {
             node.note(plan, Outcome::Same, format!("broker {period}"), detail).vendor_default =
                 true;
         }
+        let mut topics = Vec::new();
         for map in broker.all(&["destinationPolicy", "policyMap"]) {
             for (node, is_default) in map_entries(map, "policyEntries", "policyEntry") {
                 for (kind, names) in destinations(node, is_default, plan) {
-                    entries.read_policy(node, kind, names, purges, plan);
+                    match kind {
+                        "queue" => entries.read_queues(node, names, purges, plan),
+                        _ => topics.push((node, names)),
+                    }
                 }
             }
+        }
+        // The others are compared with the entry for all topics.
+        topics.sort_by_key(|(_, names)| *names != Wildcard::ALL);
+        for (node, names) in topics {
+            entries.read_topics(node, names, plan);
         }
         let path = ["plugins", "redeliveryPlugin"];
         for plugin in broker.all(&path) {
@@ -106,69 +122,49 @@ impl Entries {
     }
 
     pub(super) fn add(&mut self, source: Source, names: Wildcard, definition: Definition) {
-        let (has_priorities, is_exclusive) = (false, false);
-        self.entries.push(Entry { source, names, definition, has_priorities, is_exclusive });
+        self.entries.push(Entry { source, names, definition });
     }
 
-    fn read_policy(
-        &mut self,
-        node: &Node,
-        kind: &str,
-        names: Wildcard,
-        purges: bool,
-        plan: &mut Plan,
-    ) {
-        let subject = format!("policyEntry {kind} {names}");
-        let mut definition = self.dead_letters(node, kind, &subject, plan);
-        let timeouts =
-            ["inactiveTimeoutBeforeGC", "inactiveTimoutBeforeGC"].map(|it| node.number(it));
-        let is_collected = node.flag("gcInactiveDestinations") == Some(true) && purges;
-        let has_priorities = node.flag("prioritizedMessages") == Some(true);
-        let is_exclusive = node.flag("allConsumersExclusiveByDefault") == Some(true);
-        let is_all = names == Wildcard::ALL;
-        if has_priorities && is_all {
-            plan.set("openwire.prioritized_messages", true);
-        }
-        if has_priorities && !is_all && !(kind == "queue" && names.is_literal()) || is_exclusive {
-            let detail = "Priorities and exclusive consumers are set when a queue is created, so \
-                          only the queues in this plan get them. Declare others with \
-                          x-max-priority or x-single-active-consumer.";
-            node.note(plan, Outcome::Manual, &subject, detail);
-        }
-        if kind == "topic" {
-            let (outcome, detail) = match (definition.is_empty(), is_all) {
-                (true, _) => (Outcome::Same, "Topics need no policy."),
-                (false, true) => (Outcome::Same, "A policy for all subscriptions."),
-                (false, false) => (
-                    Outcome::Manual,
-                    "Policies match subscriptions by client id, not by topic. Set the dead-letter \
-                     queue in a policy for ^jms-subscription-CLIENT:.",
-                ),
-            };
-            node.note(plan, outcome, subject, detail).vendor_default =
-                is_all && definition.is_empty();
-            if is_all {
-                self.subscriptions[0] = definition;
-            }
-            return;
-        }
-        if is_collected {
-            let ms = timeouts.into_iter().flatten().next().unwrap_or(60_000);
+    fn read_queues(&mut self, node: &Node, names: Wildcard, purges: bool, plan: &mut Plan) {
+        let subject = format!("policyEntry queue {names}");
+        let mut definition = consumers::of_consumers(node, "queue", plan);
+        definition.extend(consumers::of_backlog(node));
+        let has_other_keys = !definition.is_empty();
+        definition.extend(self.dead_letters(node, "queue", has_other_keys, &subject, plan));
+        if let Some(ms) = idle_timeout(node).filter(|_| purges) {
             definition.insert("expires-when-empty".into(), milliseconds(ms, 1000));
         }
-        let detail = match Vec::from_iter(definition.keys().map(String::as_str)).join(", ") {
-            none if none.is_empty() => "It needs no policy keys.".to_owned(),
-            keys => format!("A policy with {keys}."),
-        };
-        node.note(plan, Outcome::Same, subject, detail);
-        let source = Source::PolicyEntry;
-        self.entries.push(Entry { source, names, definition, has_priorities, is_exclusive });
+        node.note(plan, Outcome::Same, subject, describe(definition.keys()));
+        self.add(Source::QueueEntry, names, definition);
+    }
+
+    fn read_topics(&mut self, node: &Node, names: Wildcard, plan: &mut Plan) {
+        let subject = format!("policyEntry topic {names}");
+        // Topics are not objects, so there is nothing to delete.
+        idle_timeout(node);
+        let definition = consumers::of_consumers(node, "topic", plan);
+        let mut backlog = consumers::of_backlog(node);
+        backlog.extend(self.dead_letters(node, "topic", false, &subject, plan));
+        if names == Wildcard::ALL {
+            self.subscriptions[0].clone_from(&backlog);
+        }
+        if backlog == self.subscriptions[0] {
+            let detail = describe(definition.keys().chain(backlog.keys()));
+            node.note(plan, Outcome::Same, subject, detail);
+        } else {
+            let detail = "For dead letters, priorities and expiry scans, these subscriptions get \
+                          the settings for all topics, because policies match them by client id. \
+                          Set those of this entry in a policy for ^jms-subscription-CLIENT:.";
+            node.note(plan, Outcome::Manual, subject, detail);
+        }
+        self.add(Source::TopicEntry, names, definition);
     }
 
     fn dead_letters(
         &mut self,
         entry: &Node,
         kind: &str,
+        has_other_keys: bool,
         subject: &str,
         plan: &mut Plan,
     ) -> Definition {
@@ -200,31 +196,49 @@ impl Entries {
             }
             _ => return Definition::new(),
         };
-        let mut manual = |detail: &str| {
-            node.note(plan, Outcome::Manual, format!("{} of {subject}", node.name), detail);
+        let mut note = |outcome, detail: &str| {
+            node.note(plan, outcome, format!("{} of {subject}", node.name), detail);
         };
         let use_queues = ["useQueueForQueueMessages", "useQueueForTopicMessages"];
         if use_queues.map(|key| node.flag(key)).contains(&Some(false)) {
-            manual(
+            note(
+                Outcome::Manual,
                 "Dead letters go to a queue of that name, not to a topic. Change its consumers.",
             );
         }
         let fixed = format!("{prefix}{suffix}");
         if !jms::is_valid_name(&fixed) || fixed.contains(['{', '}']) {
-            manual(jms::INVALID_NAME);
+            note(Outcome::Manual, jms::INVALID_NAME);
             node.cover();
             return Definition::new();
         }
-        if let Some(ms) = node.number("expiration").filter(|ms| *ms > 0) {
-            let queues = match variable {
-                "" => Wildcard::classic(prefix),
-                _ => Wildcard::classic(&format!("{prefix}*.>")).filter(|_| suffix.is_empty()),
-            };
-            let ttl = Definition::from_iter([("message-ttl".into(), milliseconds(ms, 1))]);
-            match queues {
-                Some(queues) => self.add(Source::DeadLetterExpiration, queues, ttl),
-                None => manual("For its expiration, set message-ttl on the dead-letter queues."),
+        let queues = match variable {
+            "" => Wildcard::classic(prefix),
+            _ => Wildcard::classic(&format!("{prefix}*.>")).filter(|_| suffix.is_empty()),
+        };
+        match queues.clone() {
+            _ if !has_other_keys => {}
+            Some(queues) => self.add(Source::DeadLetterQueue, queues, Definition::new()),
+            None => note(
+                Outcome::Changed,
+                "The entry's other settings do not apply to its dead-letter queues.",
+            ),
+        }
+        match (node.number("expiration").filter(|ms| *ms > 0), queues) {
+            (None, _) => {}
+            (Some(ms), Some(queues)) => {
+                let detail = format!(
+                    "Its expiration becomes message-ttl, which discards every message in {queues}, \
+                     also the dead letters of other entries and of topics. JMSExpiration stays 0."
+                );
+                note(Outcome::Changed, &detail);
+                let ttl = Definition::from_iter([("message-ttl".into(), milliseconds(ms, 1))]);
+                self.add(Source::DeadLetterExpiration, queues, ttl);
             }
+            (_, None) => note(
+                Outcome::Manual,
+                "For its expiration, set message-ttl on the dead-letter queues.",
+            ),
         }
         let keys: [(_, Value); 3] = [
             ("dead-letter-queue", format!("{prefix}{variable}{suffix}").into()),
@@ -269,10 +283,12 @@ impl Entries {
         }
     }
 
-    /// Defines the policies, and the queues with the arguments that their entries call for.
+    /// Defines the policies and the queues.
     pub(super) fn define(&self, broker: &Node, queues: &BTreeSet<&str>, plan: &mut Plan) {
-        let (topics, others): (Vec<_>, Vec<_>) =
-            self.entries.iter().partition(|entry| entry.source == Source::CompositeTopic);
+        let (topics, others): (Vec<_>, Vec<_>) = self
+            .entries
+            .iter()
+            .partition(|entry| matches!(entry.source, Source::CompositeTopic | Source::TopicEntry));
         let mut define = |apply_to, entries: &[&Entry]| {
             let names: Vec<_> = entries.iter().map(|entry| &entry.names).collect();
             policies::define_merged(plan, broker.origin(), apply_to, &names, |matching| {
@@ -286,17 +302,23 @@ impl Entries {
             let policy = ("subscriptions", SUBSCRIPTIONS);
             policies::define(plan, policy, "queues", SUBSCRIPTIONS_PRIORITY, &subscriptions);
         }
-
-        let index = Index::new(others.iter().map(|entry| &entry.names));
-        let prioritized = others.iter().filter(|it| it.has_priorities && it.names.is_literal());
-        let prioritized: Vec<_> = prioritized.map(|entry| entry.names.to_string()).collect();
-        let mut queues = queues.clone();
-        queues.extend(prioritized.iter().map(String::as_str).filter(|it| jms::is_valid_name(it)));
         for name in queues {
-            let chosen = chosen(&others, &index.containing(&Wildcard::literal(name)));
-            let has_priorities = chosen.iter().any(|entry| entry.has_priorities);
-            jms::define_queue(plan, name, has_priorities, chosen.iter().any(|it| it.is_exclusive));
+            jms::define_queue(plan, name, false);
         }
+    }
+}
+
+/// The milliseconds after which an entry deletes idle destinations.
+fn idle_timeout(entry: &Node) -> Option<i64> {
+    let [ms, misspelt] =
+        ["inactiveTimeoutBeforeGC", "inactiveTimoutBeforeGC"].map(|name| entry.number(name));
+    entry.flag("gcInactiveDestinations")?.then(|| ms.or(misspelt).unwrap_or(60_000))
+}
+
+fn describe<'a>(keys: impl Iterator<Item = &'a String>) -> String {
+    match Vec::from_iter(keys.map(String::as_str)).join(", ") {
+        none if none.is_empty() => "It needs no policy keys.".to_owned(),
+        keys => format!("A policy with {keys}."),
     }
 }
 
@@ -320,7 +342,10 @@ fn chosen<'a>(entries: &[&'a Entry], matching: &[usize]) -> Vec<&'a Entry> {
 fn merged(chosen: &[&Entry]) -> Definition {
     let mut definition: Definition = chosen.iter().flat_map(|it| it.definition.clone()).collect();
     // A policy does not apply to its own dead-letter queues.
-    if chosen.iter().any(|entry| entry.source == Source::DeadLetterExpiration) {
+    if chosen
+        .iter()
+        .any(|entry| matches!(entry.source, Source::DeadLetterQueue | Source::DeadLetterExpiration))
+    {
         definition.retain(|key, _| !key.starts_with("dead-letter-"));
     }
     definition

@@ -105,7 +105,7 @@ fn queues(jolokia: &Jolokia<'_>, plan: &mut Plan) -> Result<(), Error> {
         let backlog = count(&queue["QueueSize"], "message");
         let state = format!("It has {backlog} and {}.", count(&queue["ConsumerCount"], "consumer"));
         let (outcome, detail) = if jms::is_valid_name(name) {
-            jms::define_queue(plan, name, queue["PrioritizedMessages"] == true, false);
+            jms::define_queue(plan, name, queue["PrioritizedMessages"] == true);
             (Outcome::Same, "A durable queue.")
         } else {
             (Outcome::Manual, INVALID_NAME)

@@ -1,17 +1,22 @@
 //! `<acceptors>`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::CATALOG;
 use crate::jms::list;
 use crate::jms::listeners::{Connector, Listeners, NOT_STARTED, UNREADABLE_URI, Uri};
 use crate::jms::xml::Node;
 use crate::{Outcome, Plan};
 
-/// The prefixes of destinations that Isthmus understands.
-const PREFIXES: [(&str, [&str; 2]); 2] =
-    [("anycastPrefix", ["/queue/", "queue://"]), ("multicastPrefix", ["/topic/", "topic://"])];
+/// Each option, its key in `[amqp]` and `[stomp]`, and the prefixes that need no setting.
+const PREFIXES: [(&str, &str, [&str; 2]); 2] = [
+    ("anycastPrefix", "anycast_prefixes", ["/queue/", "queue://"]),
+    ("multicastPrefix", "multicast_prefixes", ["/topic/", "topic://"]),
+];
 
 pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
     let (mut listeners, mut with_core) = (Listeners::default(), None);
+    let mut prefixes = Prefixes::default();
     for node in core.all(&["acceptors", "acceptor"]) {
         let name = node.value("name").unwrap_or("without a name");
         let subject = format!("acceptor {name}");
@@ -34,7 +39,8 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
             node.note(plan, Outcome::Manual, subject, detail);
             continue;
         }
-        let protocols = uri.take("protocols").unwrap_or("CORE,OPENWIRE").to_ascii_uppercase();
+        let protocols =
+            uri.take("protocols").unwrap_or("CORE,OPENWIRE,AMQP,STOMP").to_ascii_uppercase();
         let (native, served): (Vec<_>, Vec<_>) =
             list(&protocols).partition(|protocol| matches!(*protocol, "CORE" | "HORNETQ"));
         if !native.is_empty() {
@@ -51,27 +57,69 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
             ["MQTT"] => "mqtt",
             _ => "any",
         };
-        let is_default = name == "hornetq";
-        for (option, understood) in PREFIXES {
-            let Some(prefixes) = uri.take(option) else { continue };
-            let (outcome, detail) = match list(prefixes).all(|it| understood.contains(&it)) {
-                true => (Outcome::Same, "Isthmus understands this prefix."),
-                false => (
-                    if is_default { Outcome::Changed } else { Outcome::Manual },
-                    "Isthmus keeps this prefix as part of the name. Remove it in the clients.",
-                ),
-            };
-            node.note(plan, outcome, format!("{subject}: {option}"), detail).vendor_default =
-                is_default;
-        }
+        prefixes.read(node, &subject, &mut uri, &served, plan);
         let has_tls = uri.take_switch("sslEnabled");
-        let connector = Connector { subject, origin: node.origin(), uri, listener, has_tls };
+        let connector = Connector {
+            subject,
+            origin: node.origin(),
+            uri,
+            listener,
+            has_tls,
+            is_verified: false,
+        };
         listeners.add(plan, &CATALOG, connector);
     }
+    prefixes.set(plan);
     if let Some(node) = with_core {
         let detail = "Applications that use artemis-jms-client need another library: Qpid JMS \
                       (AMQP 1.0) or activemq-client (OpenWire).";
         node.note(plan, Outcome::Unsupported, "the Core and HornetQ protocols", detail);
     }
     listeners
+}
+
+/// The prefixes of all acceptors, by configuration key.
+#[derive(Default)]
+struct Prefixes<'a>(BTreeMap<String, BTreeSet<&'a str>>);
+
+impl<'a> Prefixes<'a> {
+    fn read(
+        &mut self,
+        node: &Node,
+        subject: &str,
+        uri: &mut Uri<'a>,
+        served: &[&str],
+        plan: &mut Plan,
+    ) {
+        for (option, key, understood) in PREFIXES {
+            let Some(prefixes) = uri.take(option) else { continue };
+            let prefixes = Vec::from_iter(list(prefixes).filter(|it| !understood.contains(it)));
+            let protocols = served.iter().filter(|it| matches!(**it, "AMQP" | "STOMP"));
+            let keys = Vec::from_iter(protocols.map(|it| format!("{}.{key}", it.to_lowercase())));
+            let (outcome, detail) = if prefixes.is_empty() {
+                (Outcome::Same, "Isthmus understands this prefix.".to_owned())
+            } else if keys.is_empty() {
+                (
+                    Outcome::Manual,
+                    "These protocols keep it in the name. Remove it in the clients.".to_owned(),
+                )
+            } else {
+                let detail = format!(
+                    "It is in {}, for all listeners. Other protocols keep it in the name.",
+                    keys.join(" and ")
+                );
+                for key in keys {
+                    self.0.entry(key).or_default().extend(&prefixes);
+                }
+                (Outcome::Changed, detail)
+            };
+            node.note(plan, outcome, format!("{subject}: {option}"), detail);
+        }
+    }
+
+    fn set(self, plan: &mut Plan) {
+        for (key, prefixes) in self.0 {
+            plan.set(&key, Vec::from_iter(prefixes));
+        }
+    }
 }

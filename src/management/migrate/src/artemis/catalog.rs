@@ -1,6 +1,6 @@
 //! The settings of `broker.xml` that are reported without a translation.
 
-use crate::Outcome::{Changed, Manual, Same, Unsupported};
+use crate::Outcome::{Changed, Manual, Unsupported, Unverified};
 use crate::jms::unread::{Catalog, Known, known};
 
 const TUNING: &str = "It tunes Artemis's internals. Isthmus does not need it.";
@@ -30,7 +30,7 @@ const KNOWN: &[Known] = &[
         "This old section was not imported. Declare its queues under <addresses>, and plan again."),
     known("core", Manual, "queues",
         "This old section was not imported. Declare its queues under <addresses>, and plan again."),
-    known("core", Same, "name", "Isthmus does not need a broker name."),
+    known("core", Unverified, "name", "Isthmus does not need a broker name."),
     known("core", Changed,
         "paging-directory bindings-directory journal-directory large-messages-directory store \
          node-manager-lock-directory journal-retention-directory create-bindings-dir \
@@ -72,15 +72,15 @@ const KNOWN: &[Known] = &[
         "openwire.populate_user_id sets JMSXUserID in the messages of OpenWire clients."),
     known("core", Changed, "connection-ttl-override connection-ttl-check-interval",
         "Each protocol's heartbeats detect dead connections."),
-    known("core", Changed, "message-expiry-scan-period message-expiry-thread-priority",
-        "A message expires when it reaches the head of its queue, not in a periodic scan."),
-    known("core", Changed, "id-cache-size persist-id-cache",
+    known("core", Changed, "persist-delivery-count-before-delivery",
+        "After a restart, every message of a backlog has JMSRedelivered."),
+    known("core address-setting", Changed, "id-cache-size persist-id-cache",
         "Deduplication is set for each queue: see docs/guides/queues.md."),
     known("core", Unsupported,
         "transaction-timeout transaction-timeout-scan-period temporary-queue-namespace \
          uuid-namespace literal-match-markers amqp-use-core-subscription-naming",
         NO_COUNTERPART),
-    known("core", Same,
+    known("core", Unverified,
         "journal-type journal-min-files journal-pool-files journal-device-block-size \
          journal-file-size journal-buffer-timeout journal-buffer-size journal-max-io \
          journal-compact-min-files journal-compact-percentage journal-file-open-timeout \
@@ -91,9 +91,9 @@ const KNOWN: &[Known] = &[
          scheduled-thread-pool-max-size async-connection-execution-enabled server-dump-interval \
          graceful-shutdown-enabled graceful-shutdown-timeout configuration-file-refresh-period \
          security-invalidation-interval authentication-cache-size authorization-cache-size \
-         persist-delivery-count-before-delivery address-queue-scan-period resolve-protocols \
+         address-queue-scan-period resolve-protocols \
          internal-naming-prefix suppress-session-notifications mqtt-session-scan-interval \
-         system-property-prefix",
+         system-property-prefix message-expiry-thread-priority",
         TUNING),
     known("wildcard-addresses", Changed, "routing-enabled enabled", "Wildcard subscriptions always work."),
     known("security-settings", Manual, "role-mapping",
@@ -114,13 +114,16 @@ const KNOWN: &[Known] = &[
     known("URI", Changed, "supportAdvisory", "OpenWire clients can always subscribe to advisories."),
     known("URI", Manual, "virtualTopicConsumerWildcards",
         "For queues other than Consumer.*.VirtualTopic.>, set virtual-topic-prefix in a policy."),
-    known("URI", Same,
+    known("URI", Changed,
+        "amqpIdleTimeout connectionTtl connectionTtlMin connectionTtlMax handshake-timeout \
+         heartBeatToConnectionTtlModifier wireFormat.maxInactivityDuration",
+        "Isthmus uses its own timeouts, and the heartbeats that each client requests."),
+    known("URI", Changed, "stompEnableMessageId", "Messages get no amqMessageId property."),
+    known("URI", Unverified,
         "tcpSendBufferSize tcpReceiveBufferSize tcpNoDelay useEpoll useKQueue remotingThreads \
-         batchDelay directDeliver backlog amqpCredits amqpLowCredits amqpMinCredits amqpIdleTimeout \
+         batchDelay directDeliver backlog amqpCredits amqpLowCredits amqpMinCredits \
          amqpMinLargeMessageSize amqpDuplicateDetection suppressInternalManagementObjects \
-         stompEnableMessageId stompMinLargeMessageSize connectionTtl connectionTtlMin \
-         connectionTtlMax heartBeatToConnectionTtlModifier sslProvider sslAutoReload \
-         handshake-timeout wireFormat.maxInactivityDuration producerMaxRate",
+         stompMinLargeMessageSize sslProvider sslAutoReload producerMaxRate",
         TUNING),
 
     known("queue", Changed, "durable", "A declared queue is always durable."),
@@ -129,7 +132,7 @@ const KNOWN: &[Known] = &[
          delay-before-dispatch group-rebalance group-rebalance-pause-dispatch group-buckets \
          group-first-key enabled",
         NO_COUNTERPART),
-    known("divert", Same, "routing-name", "It has no effect on clients."),
+    known("divert", Unverified, "routing-name", "It has no effect on clients."),
 
     known("address-setting", Changed,
         "auto-create-addresses auto-delete-addresses auto-delete-addresses-delay \
@@ -161,10 +164,10 @@ const KNOWN: &[Known] = &[
          default-delay-before-dispatch default-group-rebalance default-group-buckets \
          default-group-rebalance-pause-dispatch default-group-first-key enable-ingress-timestamp",
         NO_COUNTERPART),
-    known("address-setting", Same,
+    known("address-setting", Unverified,
         "message-counter-history-day-limit page-size-bytes page-max-cache-size \
          max-read-page-messages max-read-page-bytes prefetch-page-messages prefetch-page-bytes \
-         default-consumer-window-size management-browse-page-size enable-metrics id-cache-size \
+         default-consumer-window-size management-browse-page-size enable-metrics \
          management-message-attribute-size-limit initial-queue-buffer-size",
         TUNING),
 ];

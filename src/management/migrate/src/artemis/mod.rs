@@ -37,6 +37,10 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     let users = security::plan(core, &syntax, &addresses, &settings, files, &mut plan)?;
     acceptors::plan(core, &mut plan).set(&mut plan, &users);
     CATALOG.report(&root, &mut plan);
+    // No test runs Artemis.
+    for item in &mut plan.items {
+        item.outcome = item.outcome.max(Outcome::Unverified);
+    }
     Ok(jms::finish(plan, main, found))
 }
 

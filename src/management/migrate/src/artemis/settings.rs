@@ -79,6 +79,9 @@ const SPECIAL: [(&str, [&str; 4], &str); 2] = [
     ),
 ];
 
+/// A setting of `<core>` that every policy gets.
+const SCAN_PERIOD: &str = "message-expiry-scan-period";
+
 /// Values by key, in a normal form.
 #[derive(Clone, Default)]
 struct Values(BTreeMap<&'static str, String>);
@@ -130,7 +133,10 @@ impl Values {
     }
 
     fn definition(&self, addresses: &Addresses<'_>) -> Definition {
-        let mut definition = Definition::new();
+        let mut definition = Definition::from_iter([
+            ("prioritized-messages".into(), true.into()),
+            policies::expiry_scan(self.positive(SCAN_PERIOD).unwrap_or(0)),
+        ]);
         if let Some(min) = self.positive("redelivery-delay") {
             let multiplier =
                 self.text("redelivery-delay-multiplier").and_then(|it| it.parse().ok());
@@ -148,6 +154,7 @@ impl Values {
             });
             set(key, name.map(Into::into));
         }
+        set("exclusive-consumers", self.is_on("default-exclusive-queue").then_some(true.into()));
         let attempts = self.positive("max-delivery-attempts");
         set("delivery-limit", attempts.map(|attempts| (attempts - 1).into()));
         set("message-ttl", self.positive("expiry-delay").map(|ms| milliseconds(ms, 1)));
@@ -181,7 +188,6 @@ impl Values {
             (has_limit, "A full queue refuses messages with an error."),
             (self.positive("default-ring-size").is_some(), "A full ring dead-letters messages."),
             (self.positive("expiry-delay").is_some(), "message-ttl also limits longer lifetimes."),
-            (self.is_on("default-exclusive-queue"), "Only the queues in this plan are exclusive."),
             (
                 SPECIAL.into_iter().any(has_shared_queue),
                 "A queue prefix must end with a dot, so the addresses share one queue.",
@@ -204,7 +210,9 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn read(core: &Node, syntax: &Syntax<'_>, plan: &mut Plan) -> Settings {
-        let defaults = Values(BTreeMap::from([("max-delivery-attempts", "10".to_owned())]));
+        let period = core.number(SCAN_PERIOD).unwrap_or(policies::EXPIRY_SCAN_MS);
+        let defaults = [("max-delivery-attempts", 10), (SCAN_PERIOD, period)];
+        let defaults = Values(defaults.map(|(key, value)| (key, value.to_string())).into());
         let mut matches = vec![(0, Match { names: Wildcard::ALL, values: defaults })];
         for node in core.all(&["address-settings", "address-setting"]) {
             let text = node.value("match").unwrap_or_default();
@@ -249,20 +257,19 @@ impl Settings {
 
     /// Defines the queues and the policies.
     pub(super) fn define(&self, core: &Node, addresses: &Addresses<'_>, plan: &mut Plan) {
-        plan.set("openwire.prioritized_messages", true);
-        let detail = "Messages get 10 delivery attempts. The queues in this plan, and those that \
-                      OpenWire clients create, deliver by priority.";
-        core.note(plan, Outcome::Changed, "defaults of queues", detail).vendor_default = true;
+        let detail = "Policies set 10 delivery attempts, priorities and the period of expiry scans. \
+                      A scan covers only the first 1,000 messages of a queue.";
+        core.note(plan, Outcome::Changed, "defaults of queues", detail);
         let mut of_queues = HashMap::new();
         for queue in &addresses.queues {
             let values = self.of_queue(queue);
-            jms::define_queue(plan, queue.name, true, values.is_on("default-exclusive-queue"));
+            jms::define_queue(plan, queue.name, true);
             of_queues.insert(queue.name, values.definition(addresses));
         }
         let mut queues: Vec<_> = addresses.queues.iter().map(|queue| queue.name).collect();
         for (name, forwarding) in &addresses.forwarding.of_queues {
             let definition = of_queues.entry(name.as_str()).or_insert_with(|| {
-                jms::define_queue(plan, name, true, false);
+                jms::define_queue(plan, name, true);
                 queues.push(name);
                 let mut values = self.of(&Wildcard::literal(name));
                 values.0.remove("auto-delete-queues-delay");

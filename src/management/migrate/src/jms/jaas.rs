@@ -136,11 +136,20 @@ impl Realm<'_> {
                 GUESTS if self.accepts_passwords => {
                     let name = module.option(&["guest.user"]).unwrap_or("guest");
                     let group = module.option(&["guest.group", "guest.role"]).unwrap_or("guests");
-                    users.push(User::new(name, Login::Anonymous, group, module.origin.clone()));
                     let declines = module.option(&["credentialsInvalidate"]);
+                    let user = User::new(name, Login::Anonymous, group, module.origin.clone());
+                    // Its value may be a placeholder.
+                    let accepts_any = declines.is_none_or(|it| it.eq_ignore_ascii_case("false"));
+                    users.push(User { accepts_any_credentials: accepts_any, ..user });
                     is_reached = !module.is_sufficient
                         || declines.is_some_and(|value| value.eq_ignore_ascii_case("true"));
-                    (Outcome::Changed, "Only clients without credentials are guests.")
+                    let detail = match accepts_any {
+                        true => {
+                            "With auth.anonymous_fallback, clients without valid credentials are guests."
+                        }
+                        false => "Only clients without credentials are guests.",
+                    };
+                    (Outcome::Changed, detail)
                 }
                 PASSWORDS | CERTIFICATES | GUESTS => {
                     (Outcome::Same, "The broker does not use it for this kind of login.")

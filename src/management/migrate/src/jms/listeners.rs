@@ -94,6 +94,8 @@ pub(crate) struct Connector<'a> {
     /// The listener for its protocols, such as `amqp`.
     pub(crate) listener: &'static str,
     pub(crate) has_tls: bool,
+    /// Whether tests compare its protocols with the source broker.
+    pub(crate) is_verified: bool,
 }
 
 #[derive(Default)]
@@ -107,7 +109,7 @@ pub(crate) struct Listeners {
 impl Listeners {
     /// Adds a connector, and reports the options that its URI still has.
     pub(crate) fn add(&mut self, plan: &mut Plan, catalog: &Catalog, connector: Connector<'_>) {
-        let Connector { subject, origin, mut uri, listener, has_tls } = connector;
+        let Connector { subject, origin, mut uri, listener, has_tls, is_verified } = connector;
         let client_auth =
             match (uri.take_switch("needClientAuth"), uri.take_switch("wantClientAuth")) {
                 (true, _) if has_tls => ClientAuth::Required,
@@ -116,6 +118,7 @@ impl Listeners {
             };
         let name = format!("{listener}{}", if has_tls { "s" } else { "" });
         let (outcome, detail) = self.listen(&name, &uri, client_auth);
+        let outcome = if is_verified { outcome } else { outcome.max(Outcome::Unverified) };
         plan.note(outcome, origin.clone(), &subject, detail);
         if let Some(listener) = self.by_name.get_mut(&name) {
             let lacks = |mechanism: &str| {
@@ -146,6 +149,11 @@ impl Listeners {
             let subject = format!("{subject}: {}", options.join(", "));
             plan.note(outcome, origin.clone(), subject, detail).vendor_default = is_default;
         }
+    }
+
+    /// Whether there is a listener for this protocol, with or without TLS.
+    pub(crate) fn has(&self, protocol: &str) -> bool {
+        self.by_name.keys().any(|name| name.starts_with(protocol))
     }
 
     fn listen(&mut self, name: &str, uri: &Uri<'_>, client_auth: ClientAuth) -> (Outcome, String) {
@@ -205,6 +213,9 @@ impl Listeners {
                 && (!has_subjects || listener.client_auth == ClientAuth::Off)
             {
                 plan.set(&format!("listeners.anonymous_users.{name}"), user.name.as_str());
+                if user.accepts_any_credentials {
+                    plan.set("auth.anonymous_fallback", true);
+                }
             }
             let client_auth = match listener.client_auth {
                 ClientAuth::Off => continue,

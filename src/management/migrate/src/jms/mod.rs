@@ -13,7 +13,7 @@ pub(crate) mod xml;
 
 use std::collections::HashMap;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use crate::{Outcome, Plan, SourceFile};
 
@@ -67,13 +67,10 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 }
 
 /// Defines a queue like one that a JMS client creates, which has sticky message groups.
-pub(crate) fn define_queue(plan: &mut Plan, name: &str, has_priorities: bool, is_exclusive: bool) {
+pub(crate) fn define_queue(plan: &mut Plan, name: &str, has_priorities: bool) {
     let mut arguments = Map::new();
     if has_priorities {
         arguments.insert("x-max-priority".into(), 9.into());
-    }
-    if is_exclusive {
-        arguments.insert("x-single-active-consumer".into(), Value::Bool(true));
     }
     let queue = json!({
         "name": name, "vhost": VHOST, "durable": true, "auto_delete": false,

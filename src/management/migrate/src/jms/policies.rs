@@ -24,6 +24,14 @@ pub(crate) fn milliseconds(ms: i64, min: i64) -> Value {
     ms.clamp(min, MS_MAX).into()
 }
 
+/// How often both brokers look for expired messages by default.
+pub(crate) const EXPIRY_SCAN_MS: i64 = 30_000;
+
+/// The key for the period of that scan. Below 1, there is none.
+pub(crate) fn expiry_scan(ms: i64) -> (String, Value) {
+    ("expiry-scan-period".into(), if ms > 0 { milliseconds(ms, 100) } else { 0.into() })
+}
+
 /// A target of `forward-to`; `kind` is `queue` or `topic`. `None` if the name is not allowed there.
 pub(crate) fn target(kind: &str, name: &str, selector: Option<&str>) -> Option<Value> {
     let mut target = json!({ kind: name });
@@ -53,8 +61,11 @@ pub(crate) fn define(
     definition: &Definition,
 ) {
     // A policy needs a key, and this is the default.
-    let definition =
-        if definition.is_empty() { json!({ "delivery-limit": -1 }) } else { json!(definition) };
+    let definition = match (definition.is_empty(), apply_to) {
+        (false, _) => json!(definition),
+        (true, "topics") => json!({ "prefetch-extension": true }),
+        (true, _) => json!({ "delivery-limit": -1 }),
+    };
     let policy = json!({
         "vhost": VHOST, "name": name, "pattern": pattern, "apply-to": apply_to,
         "priority": priority, "definition": definition,

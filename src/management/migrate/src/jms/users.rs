@@ -35,6 +35,8 @@ pub(crate) struct User {
     pub(crate) origin: Origin,
     /// Whether it is unknown if the old broker accepts this user.
     pub(crate) is_assumed: bool,
+    /// Whether clients with unknown or wrong credentials also become this anonymous user.
+    pub(crate) accepts_any_credentials: bool,
     /// TLS listeners with at least this requirement use another realm, which lacks this user.
     pub(crate) refused_from: Option<ClientAuth>,
 }
@@ -43,17 +45,26 @@ impl User {
     pub(crate) fn new(name: &str, login: Login, groups: &str, origin: Origin) -> User {
         let groups = super::list(groups).map(str::to_owned).collect();
         let (name, source_name) = (name.to_owned(), name.to_owned());
-        User { name, source_name, login, groups, origin, is_assumed: false, refused_from: None }
+        User {
+            name,
+            source_name,
+            login,
+            groups,
+            origin,
+            is_assumed: false,
+            accepts_any_credentials: false,
+            refused_from: None,
+        }
     }
 }
 
 /// The user for a broker that checks no credentials.
 pub(crate) fn without_authentication(plan: &mut Plan, origin: Origin) -> User {
-    let detail = "The old broker accepts any credentials, but Isthmus verifies those that a client \
-                  sends. Create these users with `isthmus users add`, or remove the credentials.";
-    plan.note(Outcome::Manual, origin.clone(), "no authentication", detail);
+    let detail = "As in the old broker, anyone can connect: with auth.anonymous_fallback, any \
+                  credentials log in as the anonymous user. Turn it off once clients have users.";
+    plan.note(Outcome::Changed, origin.clone(), "no authentication", detail);
     plan.set("auth.guest", true);
-    User::new("anonymous", Login::Anonymous, "", origin)
+    User { accepts_any_credentials: true, ..User::new("anonymous", Login::Anonymous, "", origin) }
 }
 
 /// Defines the users, and returns those that exist then. Of two with one name, the later one counts.
