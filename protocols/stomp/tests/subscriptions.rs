@@ -23,7 +23,7 @@ fn subscribing_works_for_every_kind_of_destination() {
         (
             "destination:/amq/queue/q\nack:client-individual\nactivemq.prefetchSize:1\n\
              activemq.exclusive:true\nactivemq.priority:3",
-            "attach q 1 alone x-priority=Int(3)",
+            "attach q 1 x-priority=Int(3) x-sole-consumer=Bool(true)",
         ),
         (
             "destination:/topic/a.>\nx-max-length:9",

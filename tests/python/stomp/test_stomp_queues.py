@@ -197,8 +197,13 @@ def test_options_of_activemq(client, port, name):
     assert is_silent(low)
     with Stomp(port) as alone, Stomp(port) as late:
         alone.subscribe(f"/queue/{name}.x", activemq__exclusive="true")
-        said = late.refused("SUBSCRIBE", destination=f"/queue/{name}.x", id="s")
-        assert "in exclusive use" in said
+        late.subscribe(f"/queue/{name}.x")
+        for body in (b"1", b"2"):
+            late.request("SEND", body, destination=f"/queue/{name}.x")
+            assert alone.read().body == body
+        alone.request("UNSUBSCRIBE", id="s")
+        late.request("SEND", b"3", destination=f"/queue/{name}.x")
+        assert late.read().body == b"3"
     with Stomp(port) as refused:
         said = refused.refused("SUBSCRIBE", destination=f"/queue/{name}", id="s",
                                activemq__maximumPendingMessageLimit="5")

@@ -4,13 +4,16 @@ use std::hash::BuildHasher;
 
 use isthmus_contract::Outbox;
 use isthmus_contract::jms::Destination;
-use isthmus_model::{Batch, Delivery, EncodingId, Record, Settlement, Span};
+use isthmus_model::internal::Internal;
+use isthmus_model::jms::REDELIVERY_DELAY;
+use isthmus_model::{Annotations, Batch, Delivery, EncodingId, Record, Settlement, Span, Typed};
 use rustc_hash::FxBuildHasher;
 
 use super::OpenWireSession;
 use super::advisory::data_structure;
 use super::consumer::{BROWSER_BIT, Consumer, Entry, returned};
 use super::destinations::Named;
+use crate::codec::values::edited_map;
 use crate::codec::{Fields, Message, MessageId, Put, Request, Text, WireDestination, types};
 use crate::convert::foreign::{annotated, converted, expiration};
 use crate::convert::replayed::replayed;
@@ -87,6 +90,21 @@ fn read_made(head: &[u8]) -> Head<'_> {
     Head::read(head).expect("a head that was just written can be read")
 }
 
+/// The queue that a dead letter comes from, unless that is internal, such as a subscription's. A retry
+/// to the publisher's destination would also reach the other queues of a virtual topic.
+fn failed_queue(annotations: &Annotations) -> Option<&str> {
+    let name = &*annotations.first_death()?.queue;
+    Internal::of_name(name).is_none().then_some(name)
+}
+
+/// The properties of a message that only may have been delivered, such as a backlog after a restart.
+/// Without `redeliveryDelay`, a transacted client that allows no redeliveries dead-letters it unseen.
+#[cold]
+fn exempt_from_redelivery_limit(head: &Head<'_>) -> Vec<u8> {
+    let added = [(REDELIVERY_DELAY.to_owned(), Typed::Long(0))];
+    edited_map(head.properties.unwrap_or_default(), |name| name != REDELIVERY_DELAY, &added)
+}
+
 /// Where a message of a run goes.
 struct Target<'a> {
     consumer: usize,
@@ -109,8 +127,10 @@ impl OpenWireSession {
             return self.settle(Request::default(), vec![settlement]);
         };
         let (consumer, queue, batch) = (source.consumer, source.name.clone(), &*delivery.batch);
-        // The original destination of a dead letter is its publisher's; a topic is the latest.
+        // A subscriber sees the topic that a message went to last.
         let moved = delivery.annotations.as_deref().filter(|_| queue.is_none());
+        let failed_in = delivery.annotations.as_deref().and_then(failed_queue);
+        let failed_in = failed_in.filter(|_| queue.is_some());
         let address = |record: &Record| {
             (record.exchange.of(&batch.chunk), record.routing_key.of(&batch.chunk))
         };
@@ -121,6 +141,7 @@ impl OpenWireSession {
                 moved.and_then(|m| m.exchange.as_deref()).unwrap_or(batch.exchange(&same[0]));
             let key =
                 moved.and_then(|m| m.routing_key.as_deref()).unwrap_or(batch.routing_key(&same[0]));
+            let (exchange, key) = failed_in.map_or((exchange, key), |name| ("", name));
             let other;
             let sent_to = match queue.as_deref() {
                 Some(queue) if exchange.is_empty() && queue.wire().name.0 == key.as_bytes() => {
@@ -203,6 +224,8 @@ impl OpenWireSession {
         let destination = target.queue.unwrap_or(target.sent_to);
         // JMS has no flag beside the count, so a possible duplicate counts as delivered once.
         let redeliveries = delivery.delivery_count.max(delivery.redelivered.into());
+        let exempt =
+            (redeliveries > delivery.delivery_count).then(|| exempt_from_redelivery_limit(head));
         let message = Message {
             destination: Some(destination.wire()),
             original_destination: (destination != target.sent_to).then(|| target.sent_to.wire()),
@@ -215,7 +238,7 @@ impl OpenWireSession {
             compressed: head.extras.compressed.is_some(),
             transaction_id: head.extras.transaction_id,
             broker_times: (now_ms.saturating_sub_unsigned(delivery.waited_ms), now_ms),
-            properties: head.properties,
+            properties: exempt.as_deref().or(head.properties),
             redeliveries: i32::try_from(redeliveries).unwrap_or(i32::MAX),
             user: head.user,
             advisory: advisory.as_deref(),

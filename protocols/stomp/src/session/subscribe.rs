@@ -271,7 +271,7 @@ impl StompSession {
                 return Err(Fault::new("Not implemented", detail));
             }
             let mut source = self.source(headers, &parsed, one)?;
-            source.alone |= exclusive;
+            source.alone |= exclusive && is_topic;
             source.no_local = no_local;
             source.recalls = retroactive;
             if sources.iter().any(|other| other.queue == source.queue) {
@@ -667,5 +667,13 @@ fn consumer_arguments(headers: Headers<'_>, browses: bool) -> Result<Table, Faul
     };
     let argument = priority.map(|n| ("x-priority".to_owned(), Value::Int(n)));
     let browsing = browses.then(|| (Attach::BROWSES_UNSETTLED.to_owned(), Value::Bool(true)));
-    Ok(Table(argument.into_iter().chain(browsing).chain(streams::arguments(headers)?).collect()))
+    let sole = switch(headers, "activemq.exclusive", false)?;
+    let sole = sole.then(|| (Attach::SOLE.to_owned(), Value::Bool(true)));
+    Ok(Table(
+        [argument, browsing, sole]
+            .into_iter()
+            .flatten()
+            .chain(streams::arguments(headers)?)
+            .collect(),
+    ))
 }

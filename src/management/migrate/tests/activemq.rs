@@ -221,6 +221,17 @@ fn a_topic_entry_that_overrides_the_one_for_all_topics_is_reported() {
 }
 
 #[test]
+fn overlapping_virtual_destinations_are_reported() {
+    let plan = planned(
+        "<destinationInterceptors><virtualDestinationInterceptor><virtualDestinations>
+           <compositeTopic name='*.x'><forwardTo><queue physicalName='q'/></forwardTo></compositeTopic>
+           <virtualTopic name='t.>'/>
+         </virtualDestinations></virtualDestinationInterceptor></destinationInterceptors>",
+    );
+    assert_eq!(item(&plan, "overlap of virtualTopic t.>").outcome, Manual);
+}
+
+#[test]
 fn a_selector_cache_keeps_messages_for_absent_consumers() {
     let topic = "<destinationInterceptors><virtualDestinationInterceptor><virtualDestinations>
         <virtualTopic selectorAware='true'/>

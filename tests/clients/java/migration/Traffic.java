@@ -206,6 +206,7 @@ public class Traffic {
         properties.remove("x-isthmus-path");
         // After a crash, Isthmus counts its whole backlog as delivered once.
         properties.remove("JMSXDeliveryCount");
+        properties.remove("redeliveryDelay");
         ActiveMQMessage own = (ActiveMQMessage) m;
         List<Object> content = Arrays.asList(
             m.getClass().getSimpleName(), body(m), m.getJMSMessageID(), m.getJMSDestination(),

@@ -152,7 +152,7 @@ const KNOWN: &[Known] = &[
         "All copies of a message are stored together."),
     known(COMPOSITES, Unverified, "copyMessage", TUNING),
     known("virtualTopic", Changed, "dropOnResourceLimit setOriginalDestination",
-        "A full queue follows its overflow policy, and getOriginalDestination() is not set."),
+        "A full queue follows its overflow policy, and getOriginalDestination() is always set."),
 
     known("policyEntry", Changed, "messageEvictionStrategy",
         "A slow subscriber above its pending-message-limit always loses its oldest messages."),

@@ -33,6 +33,12 @@ pub(super) fn plan(broker: &Node, is_amazon: bool, plan: &mut Plan) -> Listeners
             add(&mut listeners, name, uri, broker.origin(), plan);
         }
     }
+    if listeners.has("stomp") {
+        let detail = "NACK requeues a message instead of dead-lettering it, and unacknowledged \
+                      messages stay with the connection after UNSUBSCRIBE. Bodies can have 16 MiB. \
+                      The default priority is 0. See docs/guides/activemq-differences.md#stomp.";
+        broker.note(plan, Outcome::Changed, "STOMP clients", detail);
+    }
     listeners
 }
 

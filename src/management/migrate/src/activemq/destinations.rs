@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::policies::{Entries, Source};
 use crate::jms::policies::{self, Definition, TARGETS_MAX};
-use crate::jms::wildcard::Wildcard;
+use crate::jms::wildcard::{Index, Wildcard};
 use crate::jms::xml::Node;
 use crate::jms::{INVALID_NAME, is_valid_name, list};
 use crate::{Outcome, Plan};
@@ -47,6 +47,7 @@ pub(super) fn plan<'a>(
     let has_cache =
         broker.descendants().iter().any(|it| it.name == "virtualSelectorCacheBrokerPlugin");
     let mut has_default_names = false;
+    note_overlaps(broker.all(&path).into_iter().flat_map(Node::elements), plan);
     for parent in broker.all(&path) {
         for node in parent.all(&["virtualTopic"]) {
             has_default_names |= virtual_topic(node, has_cache, entries, plan);
@@ -73,6 +74,29 @@ pub(super) fn plan<'a>(
         subscribe_queues(PREFIX, VIRTUAL_TOPICS, false, entries);
     }
     queues
+}
+
+/// ActiveMQ applies each matching virtual destination to a message, but only one policy forwards it.
+fn note_overlaps<'a>(nodes: impl Iterator<Item = &'a Node>, plan: &mut Plan) {
+    let [mut queues, mut topics, mut virtual_topics] = <[Index; 3]>::default();
+    for node in nodes {
+        let name = node.peek("name").map_or(">", |name| &name.text);
+        let Some(names) = Wildcard::classic(name) else { continue };
+        let is_in = |index: &Index| !index.overlapping(&names).is_empty();
+        let (overlaps, index) = match node.name.as_str() {
+            "compositeQueue" => (is_in(&queues), &mut queues),
+            "compositeTopic" => (is_in(&topics) || is_in(&virtual_topics), &mut topics),
+            "virtualTopic" => (is_in(&topics), &mut virtual_topics),
+            _ => continue,
+        };
+        index.insert(&names, 0);
+        if overlaps {
+            let detail = "It overlaps an earlier virtual destination. Only one composite destination \
+                          applies to a name, and a virtual topic gets only what that keeps, so \
+                          consumers can miss messages. List all targets in one entry, and plan again.";
+            node.note(plan, Outcome::Manual, format!("overlap of {} {name}", node.name), detail);
+        }
+    }
 }
 
 /// Returns false if the queues' names cannot be expressed.

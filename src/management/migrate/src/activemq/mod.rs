@@ -54,9 +54,13 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     Ok(jms::finish(plan, main, found))
 }
 
-/// The attributes of `<broker>` that turn a feature on or off.
+/// ActiveMQ's defaults, and the attributes of `<broker>` that turn a feature on or off.
 fn features(broker: &Node, plan: &mut Plan) {
     plan.set("stomp.split_at_commas", true);
+    let detail = "A message that expires while it waits for a non-durable subscriber is discarded and \
+                  counted, not dead-lettered. After a restart, every message of a backlog has \
+                  JMSRedelivered. See docs/guides/activemq-differences.md.";
+    broker.note(plan, Outcome::Changed, "defaults of destinations", detail);
     if let Some(is_on) = broker.flag("populateJMSXUserID") {
         plan.set("openwire.populate_user_id", is_on);
         let (outcome, detail) = match is_on {
