@@ -98,6 +98,8 @@ pub struct BrokerOptions {
     /// The topic exchange of each virtual host by which the broker tells of itself
     /// ([`Broker::announce`]), if it does.
     pub own_exchange: Option<&'static str>,
+    /// The virtual host of `amq.rabbitmq.event`, if that exchange is enabled.
+    pub event_vhost: Option<&'static str>,
     /// Whether offline MQTT sessions always collect QoS 0 messages.
     pub queues_offline_qos0: bool,
     /// Called when the log has failed, on its thread, or when a checkpoint shows that the disk

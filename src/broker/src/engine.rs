@@ -100,6 +100,7 @@ pub(crate) struct EngineContext {
     pub(crate) on_settings: OnSettings,
     /// Told of committed changes of definitions.
     pub(crate) on_change: OnChange,
+    pub(crate) author_of: AuthorOf,
     pub(crate) notices: Arc<QueueNotices>,
     /// Receives the trace records of each turn.
     pub(crate) traced: Arc<Feed>,
@@ -109,6 +110,9 @@ pub(crate) struct EngineContext {
 
 /// Called with a change of definitions, before the client that has made it is answered.
 pub(crate) type OnChange = Box<dyn Fn(DefinitionChange) + Send>;
+
+/// Gives the user that a session acts for.
+pub(crate) type AuthorOf = Box<dyn Fn(isthmus_model::SessionId) -> Option<Arc<str>> + Send>;
 
 enum Role {
     Standby(Option<Elected>),
@@ -159,6 +163,7 @@ pub struct Engine {
     pressure: Arc<Pressure>,
     prefilter: Arc<Prefilter>,
     on_change: OnChange,
+    author_of: AuthorOf,
     notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     threads: Threads,
@@ -243,6 +248,7 @@ impl Engine {
             pressure: context.pressure,
             prefilter: context.prefilter,
             on_change: context.on_change,
+            author_of: context.author_of,
             notices: context.notices,
             traced: context.traced,
             threads: context.threads,
@@ -295,6 +301,7 @@ impl Engine {
         if !is_frozen && let Role::Leading(leading) = &mut self.role {
             leading.dispatcher.hold_moves(self.are_moves_held);
             leading.dispatcher.set_alarm(self.pressure.shortage().is_persistent());
+            leading.dispatcher.publish_events(&self.state_machine.ledger, &*self.author_of);
             leading.dispatcher.dispatch(&self.state_machine.ledger);
             timeout = leading.dispatcher.next_timeout();
             match leading.wait_until(now) {

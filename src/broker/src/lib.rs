@@ -72,8 +72,8 @@ pub use isthmus_core::policy::{Effective, Policies};
 pub use isthmus_core::topology::{QueueEntry, Topology};
 pub use isthmus_core::{
     Backlog, ClientStatus, ConsumerStatus, Counters, ExchangeCounters, Link, LinkCount, Links,
-    Named, ProtocolCounters, QueueChanges, QueueCounters, QueueStats, QueueStatus, QueueTotals,
-    ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Watch,
+    Named, ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
+    QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Watch,
 };
 pub use isthmus_core::{branches, clients, filtering, policy, retained, topology};
 pub use isthmus_storage as storage;

@@ -42,8 +42,8 @@ pub mod topology;
 pub use dispatcher::{
     Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
     DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link, LinkCount,
-    Links, Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueStats, QueueStatus,
-    QueueTotals, ReaderStatus, RoutingChanges, SilentSubscription, Stop, StreamStatus,
+    Links, Named, Output, ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats,
+    QueueStatus, QueueTotals, ReaderStatus, RoutingChanges, SilentSubscription, Stop, StreamStatus,
     TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};

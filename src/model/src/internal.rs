@@ -132,6 +132,15 @@ pub fn is_link_name(name: &str) -> bool {
 }
 
 impl QueueDef {
+    /// Its type as RabbitMQ's events and metrics name it.
+    pub fn rabbitmq_type(&self) -> &'static str {
+        match self.arguments.get("x-queue-type").and_then(Value::as_str) {
+            _ if self.is_stream() => "rabbit_stream_queue",
+            Some("quorum") => "rabbit_quorum_queue",
+            _ => "rabbit_classic_queue",
+        }
+    }
+
     /// False for queues that a broad pattern matches by accident: those of links, of sessions, and streams.
     pub fn is_federable(&self) -> bool {
         let is_of_application = match Internal::of(self) {

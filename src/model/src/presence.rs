@@ -7,7 +7,15 @@ use crate::CloseReason;
 /// The topic exchange of the events. Its first binding creates it, and only the broker publishes to it.
 pub const EXCHANGE: &str = "amq.presence";
 
-/// The first word of their routing keys.
+/// RabbitMQ's event exchange, which also reports consumers, queues and users.
+pub const EVENT_EXCHANGE: &str = "amq.rabbitmq.event";
+
+/// Whether the broker reports on its clients through this exchange.
+pub fn carries_events(exchange: &str) -> bool {
+    exchange == EXCHANGE || exchange == EVENT_EXCHANGE
+}
+
+/// The first word of presence events' routing keys.
 pub const ROOT: &str = "$presence";
 
 /// A network client that has entered a virtual host.

@@ -10,7 +10,7 @@ def name_of(broker):
 def test_the_name_is_set_stored_exported_and_reset(own_isthmus):
     broker = own_isthmus
     default = name_of(broker)
-    assert ask(broker, "GET", "global-parameters").json == []
+    assert ask(broker, "GET", "global-parameters/cluster_name").status == 404
     assert ask(broker, "PUT", "cluster-name", {"name": "prod"}).status == 204
     for bad in "", "a\nb", "x" * 256, 7:
         assert ask(broker, "PUT", "cluster-name", {"name": bad}).status == 400

@@ -151,7 +151,7 @@ def test_lists_have_the_types_that_version_2_insists_on(isthmus, name):
             page = ask(isthmus, "GET", f"{route}?page=1&page_size=100").json
             check(page["items"], route.split("/")[0])
         node = ask(isthmus, "GET", "overview").json["node"]
-        assert ask(isthmus, "GET", f"nodes/{node}/memory").json == {"memory": "not_available"}
+        assert ask(isthmus, "GET", f"nodes/{node}/memory").json["memory"]["total"]["rss"] > 0
         for path in "deprecated-features", "deprecated-features/used", "global-parameters":
             assert isinstance(ask(isthmus, "GET", path).json, list)
         for check_of in "alarms", "local-alarms", "node-is-quorum-critical", "port-listener/{amqp}":

@@ -486,11 +486,11 @@ impl Amqp091Session {
 
     /// The broker ends the connection.
     pub(super) fn closed_by_broker(&mut self, reason: CloseReason) {
-        let reason = match reason {
+        let cause = match reason {
             CloseReason::Shutdown => "shutdown",
             CloseReason::NotLeader => "this node is no longer the leader",
             CloseReason::TakenOver => "its session was opened by another connection",
-            CloseReason::Forced => "closed by an operator",
+            CloseReason::Forced => "Closed via management plugin",
             CloseReason::VhostDeleted => "vhost is gone",
             CloseReason::Expired => "credentials have expired",
             CloseReason::Revoked => "certificate has been revoked",
@@ -500,7 +500,10 @@ impl Amqp091Session {
             self.phase = Phase::Closed;
             return;
         }
-        let text = format!("broker forced connection closure with reason '{reason}'");
+        let text = match reason {
+            CloseReason::Forced => cause.to_owned(),
+            _ => format!("broker forced connection closure with reason '{cause}'"),
+        };
         self.close_connection(&Fault::new(ReplyCode::ConnectionForced, text));
     }
 

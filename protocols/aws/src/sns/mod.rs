@@ -33,6 +33,7 @@ mod metrics;
 pub(crate) mod mobile;
 mod notification;
 mod operations;
+mod page_token;
 mod publish;
 mod reader;
 mod reconciler;

@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::{BoxFuture, FutureExt};
 use isthmus_iam::TagChange;
 use isthmus_model::{SettingKey, SettingKind};
@@ -16,6 +14,7 @@ use super::actor::{Actor, Need, stored_subscriber};
 use super::attributes::{Attributes, among_attributes, flag};
 use super::catalog::after;
 use super::changes::{check_tags, tagged};
+use super::page_token;
 use super::replay::Progress;
 use super::subscription::{State, Subscription};
 use super::topic::{ACTIONS, Arn, Topic};
@@ -340,8 +339,7 @@ async fn page<T>(
     next: impl Fn(SettingKey) -> Option<(SettingKey, T)>,
 ) -> Result<Vec<T>, Error> {
     if let Some(token) = fields.text("NextToken")?.filter(|token| !token.is_empty()) {
-        let name =
-            URL_SAFE_NO_PAD.decode(&*token).ok().and_then(|name| String::from_utf8(name).ok());
+        let name = page_token::decode(&token).and_then(|name| String::from_utf8(name).ok());
         last.name = name.ok_or_else(|| invalid("NextToken"))?.into();
     }
     let (mut access, mut items, mut shown) = (actor.access().await?, Vec::new(), Arc::from(""));
@@ -349,7 +347,7 @@ async fn page<T>(
         let topic = key.name.split(':').next().unwrap_or_default();
         if Need::Any.check(&mut *access, topic).await.is_ok() {
             if items.len() == PAGE {
-                answer.text("NextToken", &URL_SAFE_NO_PAD.encode(&*shown));
+                answer.text("NextToken", &page_token::encode(&*shown));
                 break;
             }
             items.push(item);

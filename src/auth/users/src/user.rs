@@ -207,7 +207,7 @@ impl Permission {
 }
 
 /// Which routing keys a user may use with which exchanges. Exchanges that are not listed allow any
-/// key, except that of presence events.
+/// key, except those of the broker's events.
 #[derive(Clone, Debug)]
 pub struct TopicPermission(Vec<(String, TopicPatterns)>);
 
@@ -377,7 +377,7 @@ impl TopicPermission {
         let entries =
             self.0.iter().filter(move |(name, _)| Resource::Exchange(name).name() == exchange);
         // A user who is confined to some topics must not see all other clients by default.
-        let is_closed = exchange == presence::EXCHANGE && entries.clone().next().is_none();
+        let is_closed = presence::carries_events(exchange) && entries.clone().next().is_none();
         let listed = entries.filter_map(move |(_, patterns)| match action {
             Action::Write => Some(&patterns.write),
             Action::Read => Some(&patterns.read),

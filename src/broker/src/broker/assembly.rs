@@ -186,6 +186,7 @@ impl Assembly {
                 cron_zone: options.cron_zone,
                 name_seed: options.name_seed,
                 own_exchange: options.own_exchange,
+                event_vhost: options.event_vhost,
                 queues_offline_qos0: options.queues_offline_qos0,
             },
             vhosts: options.vhosts.clone(),
@@ -201,6 +202,10 @@ impl Assembly {
             prefilter: Arc::clone(&self.prefilter),
             commits: Arc::clone(&self.monitors.commits),
             on_settings,
+            author_of: {
+                let (changes, registry) = (Arc::clone(&changes), Arc::clone(&registry));
+                Box::new(move |id| Some(changes.author(id).or_else(|| registry.author(id))?.user))
+            },
             on_change: Box::new(move |change| changes.tell(&registry, change)),
             notices: Arc::clone(&self.notices),
             traced: Arc::clone(&self.traced),

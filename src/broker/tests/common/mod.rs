@@ -146,6 +146,7 @@ impl Setup {
             transaction_bytes_max: u64::MAX,
             cron_zone: Default::default(),
             own_exchange: None,
+            event_vhost: None,
             queues_offline_qos0: false,
             name_seed: [1; 32],
             on_log_failure: Box::new(move |error| heard.lock().push(error)),

@@ -128,6 +128,7 @@ impl Dispatcher {
             || self.sessions.suspended.is_due(is_reading_pages)
             || self.catalog.has_work()
             || self.has_deleted_queues()
+            || self.stats.events.are_pending()
         {
             return self.turn.clock.monotonic;
         }

@@ -87,8 +87,8 @@ pub use self::queues::Federated;
 pub use self::sessions::Output;
 pub use self::stats::{
     Backlog, Counters, ExchangeCounters, Link, LinkCount, Links, Named, ProtocolCounters,
-    QueueChanges, QueueCounters, QueueStats, QueueTotals, RoutingChanges, Stop, TopicCounters,
-    Warning, Watch,
+    QueueChanges, QueueContents, QueueCounters, QueueStats, QueueTotals, RoutingChanges, Stop,
+    TopicCounters, Warning, Watch,
 };
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
@@ -133,6 +133,7 @@ impl Dispatcher {
             presence: IdMap::default(),
         };
         dispatcher.topology_editor().recover(ledger);
+        dispatcher.watch_events();
         dispatcher.finish_deletions(ledger);
         dispatcher.report_reset(ledger);
         dispatcher
@@ -214,7 +215,10 @@ impl Dispatcher {
             Effect::ApplyPolicy { key } => self.catalog.policy_changed(ledger, &key),
             Effect::ForgetPolicies { vhost } => self.catalog.forget_policies(&vhost),
             Effect::ShiftDelays { change } => self.queues.shift_delays(&mut self.turn, &change),
-            Effect::Report { change } => self.catalog.report(*change),
+            Effect::Report { change } => {
+                self.stats.events.note_user(&change);
+                self.catalog.report(*change);
+            }
         }
     }
 

@@ -61,6 +61,8 @@ pub struct ConsumerStatus {
     pub mode: AttachMode,
     /// How many unsettled messages, or how many more, it may have; `None` for no limit.
     pub prefetch: Option<u32>,
+    /// How long it may hold a delivery before it is cancelled.
+    pub timeout_ms: Option<u64>,
     /// Higher ones are served first.
     pub priority: i64,
     /// Messages that it has not settled.
@@ -175,6 +177,7 @@ impl Dispatcher {
                 Credit::Explicit { credit, .. } => Some(credit),
                 Credit::UpTo { .. } | Credit::Unlimited => None,
             },
+            timeout_ms: consumer.lease_ms.filter(|_| consumer.times_out),
             priority: consumer.priority,
             unacked: consumer.unsettled,
             is_exclusive: queue.is_exclusive,

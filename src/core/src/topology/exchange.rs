@@ -86,7 +86,7 @@ impl Exchange {
                 .get("alternate-exchange")
                 .and_then(|value| value.as_str())
                 .map(Arc::from),
-            is_own: &*def.name == isthmus_model::presence::EXCHANGE,
+            is_own: isthmus_model::presence::carries_events(&def.name),
             def: Arc::new(def),
             outbound: Bindings::default(),
             inbound: Bindings::default(),

@@ -121,8 +121,8 @@ impl VirtualHost {
     }
 
     pub(super) fn set_policy_alternate(&mut self, exchange: &str, alternate: Option<&Arc<str>>) {
-        // A catch-all policy would pass presence events to users without the permission.
-        if exchange != isthmus_model::presence::EXCHANGE
+        // A catch-all policy would pass events to users without the permission.
+        if !isthmus_model::presence::carries_events(exchange)
             && let Some(exchange) = self.exchanges.get_mut(exchange)
             && !exchange.is_default()
         {

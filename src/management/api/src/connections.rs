@@ -44,6 +44,7 @@ pub struct Connection {
     pub ssl_protocol: Option<String>,
     pub ssl_cipher: Option<String>,
     pub peer_cert_subject: Option<String>,
+    pub peer_cert_issuer: Option<String>,
     #[serde(default)]
     pub client_properties: Object,
     #[serde(default)]
@@ -100,6 +101,9 @@ pub struct Channel {
     pub global_prefetch_count: u32,
     pub messages_unacknowledged: u64,
     pub messages_unconfirmed: u64,
+    /// Absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consumer_details: Option<Vec<Consumer>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -114,7 +118,7 @@ pub struct Consumer {
     pub active: bool,
     pub activity_status: ConsumerActivity,
     pub arguments: Object,
-    /// Always 0: acknowledgements do not time out.
+    /// The acknowledgement timeout in milliseconds; 0 for none.
     pub consumer_timeout: u64,
     // Absent rather than null, on which `rabbitmqadmin list consumers` fails.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -63,7 +63,7 @@ pub enum HealthCheckDetails {
     Alarms { alarms: Vec<NodeAlarm> },
     Port { port: u16 },
     MissingPort { missing: u16, ports: Vec<u16> },
-    Protocol { protocol: String },
+    Protocol { protocol: String, protocols: Vec<String> },
     MissingProtocol { missing: String, protocols: Vec<String> },
     Quorum { queues: Vec<String> },
     Connections { current: u64, limit: Option<u64> },

@@ -1,5 +1,7 @@
 //! Nodes, and what RabbitMQ's tools request about them.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +20,21 @@ pub struct NodeDetails {
     pub r#type: String,
     pub rates_mode: String,
     pub rabbitmq_version: String,
+    /// Always `0.0.0`.
+    #[serde(default)]
+    pub erlang_version: String,
+    /// Always `0.0.0`.
+    #[serde(default)]
+    pub erlang_full_version: String,
     pub applications: Vec<NodeApplication>,
     /// Always empty.
     pub partitions: Vec<String>,
     /// Always empty.
     pub cluster_links: Vec<String>,
     pub exchange_types: Vec<ExchangeTypeInfo>,
+    /// Only with `?memory=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<NodeMemory>,
 }
 
 /// What a node reports about itself, also to other nodes.
@@ -79,6 +90,12 @@ pub struct NodeUsage {
     pub cpu_seconds: Option<Option<f64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_size: Option<u64>,
+    /// Syncs of the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub io_sync_count: Option<u64>,
+    /// Their mean duration since the start, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub io_sync_avg_time: Option<f64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -125,8 +142,30 @@ pub struct ExchangeTypeInfo {
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct MemoryBreakdown {
-    /// Always `not_available`.
-    pub memory: &'static str,
+    pub memory: NodeMemory,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeMemory {
+    pub strategy: String,
+    /// `rss` is the resident memory; `erlang` and `allocated` are 0.
+    pub total: BTreeMap<String, u64>,
+    /// All resident memory.
+    pub other_system: u64,
+    /// RabbitMQ's other categories, each 0.
+    #[serde(flatten)]
+    #[schemars(skip)]
+    pub categories: BTreeMap<String, u64>,
+}
+
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct DeprecatedFeature {
+    pub name: &'static str,
+    pub desc: &'static str,
+    pub doc_url: &'static str,
+    pub state: &'static str,
+    pub deprecation_phase: &'static str,
+    pub provided_by: &'static str,
 }
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]

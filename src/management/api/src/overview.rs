@@ -11,6 +11,9 @@ use crate::stats::{MessageStats, QueueLengths, RateDetails};
 pub struct CurrentUser {
     pub name: String,
     pub tags: Vec<String>,
+    /// False for a user of another login backend.
+    #[serde(default)]
+    pub is_internal_user: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -22,6 +25,22 @@ pub struct Overview {
     pub rabbitmq_version: String,
     #[serde(default)]
     pub management_version: String,
+    /// Always `0.0.0`.
+    #[serde(default)]
+    pub erlang_version: String,
+    /// Always `0.0.0`.
+    #[serde(default)]
+    pub erlang_full_version: String,
+    /// The global parameter `cluster_tags`.
+    #[serde(default)]
+    pub cluster_tags: Object,
+    /// Always empty.
+    #[serde(default)]
+    pub node_tags: Object,
+    #[serde(default)]
+    pub default_queue_type: String,
+    #[serde(default)]
+    pub is_op_policy_updating_enabled: bool,
     #[serde(default)]
     pub cluster_name: String,
     #[serde(default)]
@@ -71,16 +90,30 @@ pub struct StoredStreamTotals {
     pub bytes: u64,
 }
 
-/// Counters, although RabbitMQ calls them rates.
+/// Counters, with their rates.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChurnRates {
     pub connection_created: u64,
+    #[serde(default)]
+    pub connection_created_details: RateDetails,
     pub connection_closed: u64,
+    #[serde(default)]
+    pub connection_closed_details: RateDetails,
     pub channel_created: u64,
+    #[serde(default)]
+    pub channel_created_details: RateDetails,
     pub channel_closed: u64,
+    #[serde(default)]
+    pub channel_closed_details: RateDetails,
     pub queue_declared: u64,
+    #[serde(default)]
+    pub queue_declared_details: RateDetails,
     pub queue_created: u64,
+    #[serde(default)]
+    pub queue_created_details: RateDetails,
     pub queue_deleted: u64,
+    #[serde(default)]
+    pub queue_deleted_details: RateDetails,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -93,7 +126,15 @@ pub struct MessageTotals {
     #[serde(default)]
     pub return_unroutable: u64,
     #[serde(default)]
+    pub return_unroutable_details: RateDetails,
+    #[serde(default)]
     pub confirm: u64,
+    #[serde(default)]
+    pub confirm_details: RateDetails,
+    #[serde(default)]
+    pub get_empty: u64,
+    #[serde(default)]
+    pub get_empty_details: RateDetails,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

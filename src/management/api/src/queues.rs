@@ -46,19 +46,24 @@ pub struct Queue {
     #[serde(flatten)]
     pub lengths: QueueLengths,
     pub message_bytes_ready: u64,
+    #[serde(flatten)]
+    pub storage: QueueStorage,
+    /// The `timestamp` property of the next message; null if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub head_message_timestamp: Option<Option<u64>>,
     /// Absent until the first message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
     /// In RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<String>,
-    /// Streams only.
+    /// Quorum queues and streams only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Streams only: the nodes that have a copy.
+    /// Quorum queues and streams only: the nodes that have a copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
-    /// Streams only: the members that are running.
+    /// Quorum queues and streams only: the members that are running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub online: Option<Vec<String>>,
     /// Streams only: the number of consumers by node.
@@ -67,6 +72,30 @@ pub struct Queue {
     /// Streams only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segments: Option<u64>,
+}
+
+/// The size of a queue's ready and unacknowledged messages, and where they are. The bytes of a part
+/// are known only while it has all of the messages or none.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct QueueStorage {
+    #[serde(default)]
+    pub message_bytes: u64,
+    #[serde(default)]
+    pub message_bytes_unacknowledged: u64,
+    #[serde(default)]
+    pub messages_persistent: u64,
+    /// Absent for streams.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub messages_ram: Option<u64>,
+    /// Absent for streams.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub messages_paged_out: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_bytes_persistent: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_bytes_ram: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_bytes_paged_out: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -105,15 +134,13 @@ pub struct QueueDetails {
     /// Absent for streams.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pollers: Option<u32>,
-    /// The `timestamp` property of the next message; null if it has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub head_message_timestamp: Option<Option<u64>>,
     /// In milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head_message_received_at: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner_pid_details: Option<QueueOwner>,
     pub exclusive_consumer_tag: Option<String>,
+    pub single_active_consumer_tag: Option<String>,
     #[serde(default)]
     pub consumer_details: Vec<Consumer>,
 }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::stats::RateDetails;
 use crate::users::{Limits, TagList};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -13,11 +14,17 @@ pub struct Vhost {
     #[serde(flatten)]
     pub definition: VhostDefinition,
     pub messages: u64,
+    #[serde(default)]
+    pub messages_details: RateDetails,
     pub messages_ready: u64,
+    #[serde(default)]
+    pub messages_ready_details: RateDetails,
     /// Without the messages of streams.
     #[serde(default)]
     pub messages_ready_in_queues: u64,
     pub messages_unacknowledged: u64,
+    #[serde(default)]
+    pub messages_unacknowledged_details: RateDetails,
     /// `running`, for each node.
     #[serde(default)]
     pub cluster_state: BTreeMap<String, String>,

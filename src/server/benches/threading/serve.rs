@@ -176,6 +176,7 @@ fn options(dir: &Path, durable: bool) -> io::Result<BrokerOptions> {
         transaction_bytes_max: u64::MAX,
         cron_zone: Default::default(),
         own_exchange: None,
+        event_vhost: None,
         queues_offline_qos0: false,
         name_seed: [0; 32],
         on_log_failure: Box::new(|error| {

@@ -160,6 +160,8 @@ pub(super) fn start(
         cron_zone: config.openwire.cron_time_zone,
         name_seed,
         own_exchange: Some(SYSTEM_EXCHANGE),
+        event_vhost: Some(&*config.amqp.event_exchange_vhost.clone().leak())
+            .filter(|name| !name.is_empty()),
         queues_offline_qos0: config.mqtt.queue_qos0_messages,
         on_log_failure: Box::new(|error| end_process(&error)),
         threads: Threads::real(),

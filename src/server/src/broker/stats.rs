@@ -21,7 +21,14 @@ impl Broker {
     pub(crate) fn stats(&self) -> Snapshot {
         let stats = self.broker.stats();
         let (counters, on_channels) = (stats.counters, self.broker.channel_counts());
+        let (received_bytes_total, sent_bytes_total) = self.broker.traffic_bytes();
+        let logins = self.broker.logins().by_protocol();
         Snapshot {
+            received_bytes_total,
+            sent_bytes_total,
+            logins_succeeded_total: logins.iter().map(|(_, count)| count.succeeded).sum(),
+            logins_failed_total: logins.iter().map(|(_, count)| count.failed).sum(),
+            messages_ready_bytes: stats.queues.ready_bytes,
             queues: stats.queues.queues,
             queues_declared_total: counters.queues_declared,
             queues_created_total: counters.queues_created,

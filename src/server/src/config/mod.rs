@@ -326,6 +326,9 @@ settings! {
         heartbeat: TimeSpan = "60s", range("0s"..="65535s");
         /// The virtual host of clients that name none. It is created if there is no other.
         default_vhost: String = "/", check(|name| vhost_name(name));
+        /// Enables the exchange amq.rabbitmq.event in this virtual host. Users who may read it see
+        /// the connections, consumers, queues and users of all virtual hosts.
+        event_exchange_vhost: String = "", check(|name| checks::empty_or(name, vhost_name));
         /// The largest frame before login. It must hold the password, which may be an access token.
         initial_frame_bytes_max: ByteSize = "8 KiB", range("4 KiB"..="128 KiB");
         /// At listeners that are not in listeners.anonymous_users, AMQP 1.0 clients without

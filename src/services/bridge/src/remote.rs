@@ -130,7 +130,9 @@ impl AmqpUri {
 
 impl fmt::Display for AmqpUri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        // Tools compare it with the upstream's definition.
+        let slash = if self.0.path.is_empty() { "" } else { "/" };
+        write!(f, "{}{slash}{}", self.0.origin(), self.0.written_path)
     }
 }
 

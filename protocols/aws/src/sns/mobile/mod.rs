@@ -28,8 +28,6 @@ mod subscriptions;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use isthmus_broker::{FORMAT_4, Settings};
 use isthmus_model::{CommandError, NOT_YET, SettingKey, Table};
 use isthmus_notify::push::{Platform, PushProviders};
@@ -51,6 +49,7 @@ pub(super) use self::subscriptions::{
     relocated, validate,
 };
 use super::invalid;
+use super::page_token;
 use crate::common::error::Error;
 use crate::common::shared::Shared;
 
@@ -164,7 +163,7 @@ fn page<T>(
     token: Option<&str>,
     read: impl Fn(&SettingKey, &Table) -> Option<T>,
 ) -> Result<Page<T>, Error> {
-    let rest = URL_SAFE_NO_PAD.decode(token.unwrap_or_default()).ok();
+    let rest = page_token::decode(token.unwrap_or_default());
     let rest = rest.and_then(|rest| String::from_utf8(rest).ok());
     let name = format!("{}{}", prefix.name, rest.ok_or_else(|| invalid("NextToken"))?);
     let mut all =
@@ -172,5 +171,5 @@ fn page<T>(
             |(key, table)| Some((key.name.strip_prefix(&*prefix.name)?, key, table.deref())),
         );
     let items = all.by_ref().take(PAGE).filter_map(|(_, key, table)| read(key, table)).collect();
-    Ok(Page { items, next_token: all.next().map(|(rest, ..)| URL_SAFE_NO_PAD.encode(rest)) })
+    Ok(Page { items, next_token: all.next().map(|(rest, ..)| page_token::encode(rest)) })
 }

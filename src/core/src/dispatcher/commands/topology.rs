@@ -58,11 +58,13 @@ impl Dispatcher {
                     let rest = Request::Command(Command::Topology { token, change });
                     return self.sessions.suspend(id, rest, ResumeOn::NextTurn);
                 }
+                self.stats.events.acting = Some(id);
                 self.subscribe_to_advisories(id, &vhost, &change)
                     .unwrap_or_else(|| self.try_topology(ledger, id, &vhost, change))
             }
             Err(error) => Err(error),
         };
+        self.stats.events.acting = None;
         if let Ok(Reply::Queue { name, is_new: true, .. }) = &result
             && let Ok((queue, _)) = self.catalog.usable_queue(&self.sessions, id, name)
         {
@@ -87,9 +89,11 @@ impl Dispatcher {
         match change {
             TopologyChange::DeclareExchange(def) => {
                 crate::dispatcher::turn::check_exchange(ledger, &def)?;
+                self.declarations().ensure_event_exchange(ledger, vhost, &def.name)?;
                 self.declarations().declare_exchange(vhost, def)
             }
             TopologyChange::LookUpExchange { name } => {
+                self.declarations().ensure_event_exchange(ledger, vhost, &name)?;
                 self.catalog.topology().exchange(vhost, &name)?;
                 Ok(Reply::Ok)
             }

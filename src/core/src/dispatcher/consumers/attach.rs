@@ -117,6 +117,7 @@ impl ConsumerManager<'_> {
         session.consumers.insert(attach.consumer, key);
         if !attach.look {
             self.stats.advisories.note(&session.vhost, || Change::Consumer(key, number));
+            self.stats.events.note_new_consumer(session, id, queue, attach);
         }
         if attach.no_local {
             session.no_local.get_or_insert_default().insert(queue_id);
@@ -210,6 +211,7 @@ impl ConsumerManager<'_> {
         if let Some(session) = self.sessions.get(consumer.session).filter(|_| !consumer.look) {
             let ended = || Change::Ended(Source::Consumer(consumer.number));
             self.stats.advisories.note(&session.vhost, ended);
+            self.stats.events.note_ended_consumer(session, self.queues, &consumer);
         }
         if consumer.waits_for_outbox
             && let Some(session) = self.sessions.get_mut(consumer.session)

@@ -25,7 +25,7 @@ pub(super) fn encode(turn: &Turn, vhost: &str, event: &Event<'_>) -> Batch {
     let mut fields = vec![
         ("event", text(name)),
         ("vhost", text(vhost)),
-        ("timestamp", number(turn.clock.log.as_millis())),
+        ("timestamp", number(turn.unix_time().as_millis())),
         ("term", number(turn.term)),
     ];
     if let Some(connection) = connection {
@@ -42,10 +42,20 @@ pub(super) fn encode(turn: &Turn, vhost: &str, event: &Event<'_>) -> Batch {
     let body = Typed::Map(fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect()).to_json();
     let content_type = Some("application/json".to_owned());
     let properties = Properties { durable: true, content_type, ..Properties::default() };
-    let head = turn.options.encodings.get(ENCODING).and_then(|it| it.head_of(&properties));
+    let key = key(name, connection.and_then(|it| it.client_id));
+    persistent(turn, (EXCHANGE, &key), &properties, &body)
+}
+
+pub(super) fn persistent(
+    turn: &Turn,
+    (exchange, key): (&str, &str),
+    properties: &Properties,
+    body: &[u8],
+) -> Batch {
+    let head = turn.options.encodings.get(ENCODING).and_then(|it| it.head_of(properties));
     let mut batch = BatchBuilder::new(ENCODING);
-    let address = batch.address(EXCHANGE, &key(name, connection.and_then(|it| it.client_id)));
-    batch.add(address, &head.unwrap_or_default(), &body, RecordOptions::from(RecordFlags::DURABLE));
+    let address = batch.address(exchange, key);
+    batch.add(address, &head.unwrap_or_default(), body, RecordOptions::from(RecordFlags::DURABLE));
     batch.finish()
 }
 

@@ -3,6 +3,7 @@
 //! They are reported here because only the dispatcher knows their order: at a takeover, the old
 //! connection ends before the new one begins.
 
+mod event_exchange;
 mod message;
 
 use std::net::SocketAddr;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use isthmus_model::SessionId;
 use isthmus_model::presence::{Arrival, Disconnect, EXCHANGE};
 
+pub(crate) use self::event_exchange::Events;
 use super::Dispatcher;
 use crate::Ledger;
 
@@ -73,7 +75,11 @@ impl Dispatcher {
         address: SocketAddr,
         end: Option<Disconnect>,
     ) {
-        let vhost = self.sessions.vhost_of(id).ok().filter(|it| self.has_presence_subscribers(it));
+        let vhost = self
+            .sessions
+            .vhost_of(id)
+            .ok()
+            .filter(|it| self.stats.events.is_watched || self.has_presence_subscribers(it));
         let (Some(vhost), Some(session)) = (vhost, self.sessions.get(id)) else { return };
         let connection = Connection {
             id,
@@ -82,6 +88,10 @@ impl Dispatcher {
             address,
             protocol: self.stats.traffic.protocol(session.protocol).protocol,
         };
+        self.stats.events.note_connection(&vhost, &connection, end);
+        if !self.has_presence_subscribers(&vhost) {
+            return;
+        }
         let event = match end {
             None => Event::Connected(connection),
             Some(reason) => Event::Disconnected(connection, reason),

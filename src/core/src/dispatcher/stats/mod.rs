@@ -4,6 +4,7 @@
 //! borrows the queues, each of which keeps its own counters. No decision depends on any of this.
 
 mod backlog;
+mod contents;
 mod discards;
 mod exchanges;
 mod named;
@@ -21,11 +22,13 @@ use self::named::NamedTable;
 use self::queues::Totals;
 use self::traffic::Traffic;
 use super::advisories::{Advisories, Fate};
+use super::presence::Events;
 use super::queues::{Queue, Queues};
 use crate::MessageRun;
 
 pub use self::backlog::Backlog;
 pub(crate) use self::backlog::is_polling;
+pub use self::contents::QueueContents;
 pub use self::exchanges::ExchangeCounters;
 pub use self::named::Named;
 pub use self::queues::{QueueChanges, QueueCounters, QueueStats, Watch};
@@ -38,6 +41,7 @@ pub use self::traffic::{Link, LinkCount, Links, ProtocolCounters, RoutingChanges
 pub(crate) struct Stats {
     pub(crate) counters: Counters,
     pub(crate) advisories: Advisories,
+    pub(crate) events: Events,
     pub(crate) traffic: Traffic,
     totals: Totals,
     exchanges: NamedTable<ExchangeCounters>,
@@ -60,6 +64,7 @@ impl Stats {
     pub(crate) fn forget_queue(&mut self, queue: &mut Queue, left: usize) {
         self.totals.forget(queue, left);
         self.advisories.forget_queue(queue);
+        self.events.note_deleted_queue(queue);
         self.note_deleted(queue);
     }
 

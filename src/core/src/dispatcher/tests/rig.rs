@@ -137,6 +137,7 @@ impl Rig {
             cron_zone: Default::default(),
             name_seed: [7; 32],
             own_exchange: Some(OWN_EXCHANGE),
+            event_vhost: None,
             queues_offline_qos0: false,
         };
         let clock = Clock { monotonic: Time::from_millis(5), log: Time::from_millis(1_000_000) };

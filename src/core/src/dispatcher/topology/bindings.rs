@@ -109,8 +109,9 @@ impl Declarations<'_> {
         check_nesting(&def.arguments)?;
         self.check_destination(id, &def)?;
         if &*def.source == presence::EXCHANGE {
-            self.declare_presence_exchange(ledger, vhost)?;
+            self.declare_exchange_of_events(ledger, vhost, presence::EXCHANGE)?;
         }
+        self.ensure_event_exchange(ledger, vhost, &def.source)?;
         self.check_rule(ledger, vhost, &def)?;
         let declared = self.catalog.topology.bind(vhost, &def)?;
         self.topology_editor().replace_binding_by_name(vhost, &def);
@@ -122,15 +123,35 @@ impl Declarations<'_> {
         Ok(Reply::Ok)
     }
 
-    /// It is in the log, so that bindings of durable queues survive a failover.
-    fn declare_presence_exchange(
+    /// Creates `amq.rabbitmq.event` when a client first names it.
+    pub(crate) fn ensure_event_exchange(
         &mut self,
         ledger: &Ledger,
         vhost: &Arc<str>,
+        name: &str,
     ) -> Result<(), CommandError> {
-        check_format(ledger, crate::FORMAT_5, "subscriptions to presence events")?;
+        if name != presence::EVENT_EXCHANGE {
+            return Ok(());
+        }
+        if self.turn.options.event_vhost != Some(&**vhost) {
+            return Err(CommandError::NotFound(format!(
+                "no exchange '{name}' in vhost '{vhost}'; amqp.event_exchange_vhost enables it"
+            )));
+        }
+        self.stats.events.is_watched = true;
+        self.declare_exchange_of_events(ledger, vhost, name)
+    }
+
+    /// It is in the log, so that bindings of durable queues survive a failover.
+    fn declare_exchange_of_events(
+        &mut self,
+        ledger: &Ledger,
+        vhost: &Arc<str>,
+        name: &str,
+    ) -> Result<(), CommandError> {
+        check_format(ledger, crate::FORMAT_5, "subscriptions to events")?;
         let def = ExchangeDef {
-            name: presence::EXCHANGE.into(),
+            name: name.into(),
             kind: ExchangeKind::Topic,
             durable: true,
             auto_delete: false,

@@ -75,6 +75,7 @@ impl TopologyEditor<'_> {
         let mut queue = Queue::new(vhost, def, id, self.turn.options.encodings);
         queue.set_policies(self.catalog.policies.of_queue(vhost, &queue.def));
         self.stats.note_defined(&queue);
+        self.stats.events.note_new_queue(&queue);
         self.queues.insert(queue);
         self.queues.mark_used(self.turn, id);
     }

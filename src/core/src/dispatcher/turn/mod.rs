@@ -194,6 +194,8 @@ pub struct DispatcherOptions {
     /// The topic exchange of each virtual host that the broker publishes its own announcements to
     /// ([`crate::Dispatcher::announce`]), if it publishes any.
     pub own_exchange: Option<&'static str>,
+    /// The virtual host of `amq.rabbitmq.event`, if that exchange is enabled.
+    pub event_vhost: Option<&'static str>,
     /// Whether offline MQTT sessions collect QoS 0 messages despite [`Behaviour::MqttOfflineQos0`].
     pub queues_offline_qos0: bool,
 }

@@ -24,7 +24,8 @@ use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
 use super::view::spawn_blocking;
 use super::{Api, ApiError, ApiState};
-use crate::metrics::{Format, Identity, Page, Type, write_identity};
+use crate::metrics::{Format, Identity, Page, Type, write_identity, write_node};
+use crate::process::ProcessUsage;
 use crate::resources::{
     bridges, federation, firehose, kinesis, queries, queues, sns, streams, vhosts,
 };
@@ -62,7 +63,11 @@ pub(crate) const fn gauge<T>(
 impl Api {
     /// What this node and its cluster are called.
     pub(crate) fn identity(&self) -> Identity {
-        Identity { node: self.node_name(), cluster: self.cluster_name() }
+        Identity {
+            node: self.node_name(),
+            cluster: self.cluster_name(),
+            cluster_id: self.cluster_id().unwrap_or_default(),
+        }
     }
 }
 
@@ -73,6 +78,8 @@ pub(crate) struct Row {
     pub(crate) name: Arc<str>,
     pub(crate) stats: QueueStats,
     pub(crate) is_stream: bool,
+    /// The label `queue_type`.
+    pub(crate) kind: &'static str,
 }
 
 /// They are not in the table of routes, which describes what is under `/api`.
@@ -82,7 +89,7 @@ pub(super) fn router() -> Router<Arc<Api>> {
         .route("/metrics/detailed", get(detailed))
 }
 
-/// All metrics of all objects, except those of single federation links.
+/// RabbitMQ's node metrics, and all metrics of all objects except those of single federation links.
 async fn per_object(
     State(api): ApiState,
     caller: Caller,
@@ -92,7 +99,7 @@ async fn per_object(
         &api,
         &caller,
         &headers,
-        "rabbitmq_",
+        Endpoint::PerObject,
         |group| group != federation::metrics::LINK_GROUP,
         |_| true,
     )
@@ -118,14 +125,20 @@ async fn detailed(
             || group == "queue_consumer_count" && groups.iter().any(|g| g == "queue_metrics")
     };
     let sees = |vhost: &str| vhosts.is_empty() || vhosts.iter().any(|wanted| wanted == vhost);
-    page(&api, &caller, &headers, "rabbitmq_detailed_", is_wanted, sees).await
+    page(&api, &caller, &headers, Endpoint::Detailed, is_wanted, sees).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Endpoint {
+    PerObject,
+    Detailed,
 }
 
 async fn page(
     api: &Arc<Api>,
     caller: &Caller,
     headers: &HeaderMap,
-    prefix: &'static str,
+    endpoint: Endpoint,
     is_wanted: impl Fn(&str) -> bool + Sync,
     sees: impl Fn(&str) -> bool + Sync,
 ) -> Result<Response, ApiError> {
@@ -133,7 +146,18 @@ async fn page(
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = Format::accepted(accept);
     let mut head = Page::new(format);
-    write_identity(&mut head, &api.identity(), api.status.version());
+    let (prefix, label) = match endpoint {
+        Endpoint::PerObject => ("rabbitmq_", "per-object"),
+        Endpoint::Detailed => ("rabbitmq_detailed_", "detailed"),
+    };
+    write_identity(&mut head, &api.identity(), api.status.version(), label);
+    if endpoint == Endpoint::PerObject
+        && let Some(metrics) = api.metrics.get().cloned()
+    {
+        let (now, usage) =
+            spawn_blocking(move || (metrics.snapshot(), ProcessUsage::read())).await?;
+        write_node(&mut head, &now, &usage, &api.status);
+    }
     if is_wanted("bridge_metrics") {
         let bridges = bridges::metrics::of_vhosts(api, &sees).await;
         bridges::metrics::write(&mut head, &bridges);
@@ -166,7 +190,7 @@ async fn page(
     if is_wanted(sns::metrics::GROUP) {
         own.push(sns::metrics::pieces(api, format, shown).await?);
     }
-    let mut pieces = queues::metrics::pieces(format, prefix, rows, is_wanted);
+    let mut pieces = queues::metrics::pieces(api, format, prefix, rows, &is_wanted).await?;
     pieces.extend(own);
     let end = std::iter::once_with(move || Page::new(format).finish());
     let text = std::iter::once(head.take()).chain(pieces.into_iter().flatten()).chain(end);
@@ -195,6 +219,7 @@ async fn rows(
                     name: Arc::clone(&queue.def.name),
                     stats: known.get(queue.id).map(|known| known.stats).unwrap_or_default(),
                     is_stream: queue.def.is_stream(),
+                    kind: queue.def.rabbitmq_type(),
                 });
             }
         }

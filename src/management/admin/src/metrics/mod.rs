@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
-pub(crate) use self::rabbitmq::identity as write_identity;
+pub(crate) use self::rabbitmq::{identity as write_identity, write as write_node};
 pub(crate) use self::text::{Format, Page, Type};
 use crate::health::Status;
 use crate::process::ProcessUsage;
@@ -35,6 +35,14 @@ pub struct Snapshot {
     pub connections_opened_total: u64,
     /// Client connections refused because too many were open.
     pub connections_refused_total: u64,
+    /// Bytes read from clients.
+    pub received_bytes_total: u64,
+    /// Bytes written to clients.
+    pub sent_bytes_total: u64,
+    /// Logins that succeeded.
+    pub logins_succeeded_total: u64,
+    /// Logins that failed.
+    pub logins_failed_total: u64,
     /// How many may be open.
     pub connections_max: u64,
     /// OpenWire connections that have outlasted the handshake timeout without a login.
@@ -98,6 +106,8 @@ pub struct Snapshot {
     pub messages_discarded_total: isthmus_model::Discards,
     /// Messages in queues that wait for a consumer, and those in streams.
     pub messages_ready: u64,
+    /// Their size in bytes.
+    pub messages_ready_bytes: u64,
     /// Messages delivered and not yet acknowledged.
     pub messages_unacked: u64,
     /// Messages that streams keep.
@@ -202,6 +212,7 @@ pub struct Expiry {
 pub(crate) struct Identity {
     pub(crate) node: String,
     pub(crate) cluster: String,
+    pub(crate) cluster_id: String,
 }
 
 /// Durations or sizes, counted in groups.
@@ -319,8 +330,9 @@ impl Scrapes {
         let Gathered { snapshot, usage } = &*gathered;
         own::write(&mut page, snapshot, usage, &self.status);
         more(&mut page);
-        write_identity(&mut page, identity, self.status.version());
+        write_identity(&mut page, identity, self.status.version(), "aggregated");
         rabbitmq::write(&mut page, snapshot, usage, &self.status);
+        rabbitmq::queue_totals(&mut page, snapshot);
         Some(page.finish())
     }
 

@@ -79,7 +79,7 @@ pub(crate) const QUEUE_SERIES: [&str; 14] = [
 ];
 
 /// The totals of the broker: those of a queue, and more.
-pub(crate) const TOTAL_SERIES: [&str; 21] = [
+pub(crate) const TOTAL_SERIES: [&str; 31] = [
     "messages",
     "messages_ready",
     "messages_unacknowledged",
@@ -101,6 +101,16 @@ pub(crate) const TOTAL_SERIES: [&str; 21] = [
     "recv_oct",
     "send_oct",
     "messages_ready_in_queues",
+    "confirm",
+    "return_unroutable",
+    "get_empty",
+    "connection_created",
+    "connection_closed",
+    "channel_created",
+    "channel_closed",
+    "queue_declared",
+    "queue_created",
+    "queue_deleted",
 ];
 
 /// Whether a series is a count, which only grows, and not an amount.
@@ -309,6 +319,8 @@ impl Mirror {
 
     async fn read_totals(&self, broker: &Broker) -> Option<()> {
         let (connections, bytes) = (broker.connection_count(), broker.traffic_bytes());
+        let opened = broker.connections_opened();
+        let (channels, on_channels) = (broker.channel_count(), broker.channel_counts());
         let seen = erased::inspect(broker, move |leader| {
             let dispatcher = leader.dispatcher();
             (dispatcher.counters(), dispatcher.queue_totals(), dispatcher.consumer_count())
@@ -337,6 +349,16 @@ impl Mirror {
             bytes.0,
             bytes.1,
             queues.ready - queues.stream_messages,
+            on_channels.confirmed,
+            counters.returned,
+            on_channels.found_empty,
+            opened,
+            opened.saturating_sub(connections as u64),
+            on_channels.opened,
+            on_channels.opened.saturating_sub(channels),
+            counters.queues_declared,
+            counters.queues_created,
+            counters.queues_deleted,
         ];
         record(&self.totals, values);
         let traffic = self.traffic(broker).await?;
@@ -400,6 +422,6 @@ mod tests {
     #[test]
     fn every_series_of_a_queue_is_one_of_the_totals() {
         assert_eq!(TOTAL_SERIES[..QUEUE_SERIES.len()], QUEUE_SERIES);
-        assert_eq!(TOTAL_SERIES.iter().filter(|name| is_count(name)).count(), 14);
+        assert_eq!(TOTAL_SERIES.iter().filter(|name| is_count(name)).count(), 24);
     }
 }

@@ -68,7 +68,8 @@ pub fn table(value: Value) -> Table {
     Table(vec![(VALUE.to_owned(), convert::value(value))])
 }
 
-pub(crate) fn value_of(table: &Table) -> Value {
+/// The value of a stored parameter.
+pub fn value_of(table: &Table) -> Value {
     table.get(VALUE).map_or(Value::Null, convert::json)
 }
 

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::definitions::{Object, SECTIONS};
 use super::permissions;
+use super::settings::EVENT_EXCHANGE;
 use super::source::{Source, is_name};
 use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
 use crate::wider::Withheld;
@@ -27,7 +28,7 @@ pub(super) fn plan(
     objects.iter_mut().filter(|object| !object.is_dropped).for_each(classify);
     check(&mut objects, source)?;
     permissions::drop_unrestricted(&mut objects);
-    drop_dangling_bindings(&mut objects);
+    drop_dangling_bindings(&mut objects, super::plugins::is_enabled(source, "event_exchange"));
     for object in objects {
         let outcome = object.notes.iter().map(|(outcome, _)| *outcome).max().unwrap_or(Same);
         let details: Vec<&str> = object.notes.iter().map(|(_, detail)| &**detail).collect();
@@ -272,7 +273,7 @@ fn adapt(object: &mut Object, left_out: &LeftOut) {
     }
 }
 
-fn drop_dangling_bindings(objects: &mut [Object]) {
+fn drop_dangling_bindings(objects: &mut [Object], has_events: bool) {
     let mut outcomes = HashMap::new();
     for object in objects.iter().filter(|object| ["queues", "exchanges"].contains(&object.section))
     {
@@ -294,6 +295,8 @@ fn drop_dangling_bindings(objects: &mut [Object]) {
                     {
                         None
                     }
+                    _ if name == EVENT_EXCHANGE && end == "source" => (!has_events)
+                        .then(|| (Manual, format!("{name} needs amqp.event_exchange_vhost"))),
                     Some(None) => None,
                     Some(Some(outcome)) => Some((*outcome, format!("neither is its {end}"))),
                     None if name.starts_with("amq.") => {

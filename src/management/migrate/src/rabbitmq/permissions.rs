@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::definitions::Object;
 use super::objects::BUILT_IN;
+use super::settings::EVENT_EXCHANGE;
 use crate::Outcome;
 use crate::conf::placeholders::Syntax;
 use crate::wider::{Exclusion, WiderAccess, excluding};
@@ -14,8 +15,11 @@ use crate::wider::{Exclusion, WiderAccess, excluding};
 /// The most exchanges that a pattern excludes by name.
 const EXCHANGES_MAX: usize = 200;
 
-pub(super) fn narrow(objects: &mut [Object]) {
-    let exchanges = exchanges(objects);
+pub(super) fn narrow(objects: &mut [Object], event_vhost: Option<&str>) {
+    let mut exchanges = exchanges(objects);
+    if let Some(vhost) = event_vhost {
+        exchanges.entry(vhost.to_owned()).or_default().insert(EVENT_EXCHANGE.to_owned());
+    }
     for object in objects {
         if object.is("topic_permissions") {
             escape_variables(object);

@@ -6,7 +6,7 @@ use crate::Plan;
 use crate::conf::nearest;
 
 /// Names without `rabbitmq_`.
-const PLUGINS: [(Outcome, &str, &str); 8] = [
+const PLUGINS: [(Outcome, &str, &str); 9] = [
     (
         Same,
         "is built in",
@@ -33,11 +33,16 @@ const PLUGINS: [(Outcome, &str, &str); 8] = [
         "x-modulus-hash is built in, but sharding policies are not: declare the queues",
         "sharding",
     ),
+    (
+        Changed,
+        "amq.rabbitmq.event reports only connections, consumers, queues and users, with fewer headers",
+        "event_exchange",
+    ),
     (Unsupported, "there is no firehose; use `isthmus trace`", "tracing"),
     (
         Unsupported,
         "Isthmus has no counterpart",
-        "event_exchange recent_history_exchange trust_store message_timestamp",
+        "recent_history_exchange trust_store message_timestamp",
     ),
 ];
 

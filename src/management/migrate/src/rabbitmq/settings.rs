@@ -38,6 +38,16 @@ const NAMES: [(&str, &str); 5] = [
     ("stream.advertised_host", "stream.advertised_host"),
 ];
 
+pub(super) const EVENT_EXCHANGE: &str = "amq.rabbitmq.event";
+const EVENT_VHOST: (&str, &str) = ("event_exchange.vhost", "amqp.event_exchange_vhost");
+
+/// The virtual host of `amq.rabbitmq.event`, if its plugin is enabled.
+pub(super) fn event_vhost(source: &Source) -> Option<&str> {
+    let named = source.get(EVENT_VHOST.0).and_then(|entry| entry.text());
+    super::plugins::is_enabled(source, "event_exchange")
+        .then(|| named.unwrap_or(source.default_vhost()))
+}
+
 pub(super) fn plan(source: &Source, plan: &mut Plan) {
     for (key, limit) in &LIMITS {
         let Some(entry) = source.get(key) else { continue };
@@ -56,7 +66,11 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) {
         plan.set("mqtt.vhost", "/");
         plan.set("stomp.vhost", "/");
     }
-    for (key, setting) in NAMES {
+    let has_events = event_vhost(source).is_some();
+    if has_events && source.get(EVENT_VHOST.0).is_none() {
+        plan.set(EVENT_VHOST.1, source.default_vhost());
+    }
+    for (key, setting) in NAMES.into_iter().chain(has_events.then_some(EVENT_VHOST)) {
         if let Some(entry) = source.get(key)
             && let Some(name) =
                 entry.parsed("a name", |text| Some(text).filter(|text| is_name(text)))

@@ -40,7 +40,7 @@ pub(super) fn plan(
             );
         }
     }
-    permissions::narrow(objects);
+    permissions::narrow(objects, super::settings::event_vhost(source));
     for protocol in ["mqtt", "stomp"] {
         anonymous(source, protocol, listeners, objects, plan);
     }

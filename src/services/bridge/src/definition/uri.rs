@@ -48,6 +48,8 @@ pub(crate) struct Uri {
     pub(crate) port: u16,
     /// Without its first slash.
     pub(crate) path: String,
+    /// The same with its percent escapes.
+    pub(crate) written_path: Box<str>,
     query: Vec<(String, String)>,
 }
 
@@ -92,6 +94,7 @@ impl Uri {
             host: host.to_ascii_lowercase(),
             port,
             path: decoded(path)?,
+            written_path: path.into(),
             query: options.collect::<Result<_, String>>()?,
         })
     }

@@ -87,14 +87,14 @@ pub(super) async fn port(State(api): ApiState, Path(port): Path<u16>) -> Outcome
     failed("No active listener", Details::MissingPort { missing: port, ports })
 }
 
-/// Whether this node has a listener of a protocol.
+/// Whether this node has a listener for each protocol of a comma-separated list.
 pub(super) async fn protocol(State(api): ApiState, Path(name): Path<String>) -> Outcome {
-    let protocol = protocol_name(&name);
+    let asked = Vec::from_iter(name.split(',').map(protocol_name));
     let protocols = Vec::from_iter(api.status.listeners().iter().map(|l| l.protocol.clone()));
-    if protocols.contains(&protocol) {
-        return ok_with(Details::Protocol { protocol });
-    }
-    failed("No active listener", Details::MissingProtocol { missing: protocol, protocols })
+    let Some(missing) = asked.iter().find(|protocol| !protocols.contains(protocol)).cloned() else {
+        return ok_with(Details::Protocol { protocol: asked.join(","), protocols });
+    };
+    failed("No active listener", Details::MissingProtocol { missing, protocols })
 }
 
 /// The listener's name that a protocol's name means. Versions do not matter, and WebSockets are

@@ -7,6 +7,7 @@ pub(crate) mod damage_findings;
 pub(crate) mod findings;
 mod health_checks;
 pub(crate) mod key_ring;
+mod memory;
 mod name;
 pub(crate) mod node_findings;
 pub(crate) mod nodes;
@@ -25,7 +26,9 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/clock" monitoring clock::get "The offsets of the nodes' clocks and of log time";
     post   "/api/clock/correct" administrator clock::correct "Set log time to the clock; TTLs, delays and leases keep their remaining time";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
-    get    "/api/nodes/{name}" monitoring nodes::get "A node";
+    get    "/api/nodes/{name}" monitoring memory::node "A node; `memory=true` adds its memory";
+    get    "/api/nodes/{name}/memory" monitoring memory::absolute "A node's memory in bytes";
+    get    "/api/nodes/{name}/memory/relative" monitoring memory::relative "A node's memory in percent";
     get    "/api/cluster-name" management name::get "The name of the cluster";
     put    "/api/cluster-name" administrator name::put "Rename the cluster";
     get    "/api/health/checks/alarms" management health_checks::alarms "No alarm blocks publishers";

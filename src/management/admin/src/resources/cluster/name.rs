@@ -6,14 +6,25 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use isthmus_api::cluster::{ClusterName, SetClusterName};
 use isthmus_definitions::objects::parameter::{
-    CLUSTER_NAME, DEFAULT_CLUSTER_NAME, check_global, cluster_name, table,
+    CLUSTER_NAME, DEFAULT_CLUSTER_NAME, VALUE, check_global, cluster_name, table,
 };
-use isthmus_model::{SettingKey, SettingKind};
+use isthmus_model::{SettingKey, SettingKind, Value};
 
 use crate::api::body::Body;
 use crate::api::{Api, ApiError, ApiState};
 
+/// The field of the default name's setting that has the cluster's ID.
+const ID: &str = "id";
+
 impl Api {
+    /// Survives a rename. A cluster that an earlier release created is identified by its default name.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        let key = SettingKey::global(SettingKind::Parameter, DEFAULT_CLUSTER_NAME);
+        let stored = self.broker().ok()?.settings().borrow().get(&key).cloned()?;
+        let id = stored.get(ID).or_else(|| stored.get(VALUE))?.as_str()?;
+        Some(format!("rabbitmq-cluster-id-{id}"))
+    }
+
     pub(crate) fn cluster_name(&self) -> String {
         let stored = || Some(cluster_name(&self.broker().ok()?.settings().borrow())?.to_owned());
         let of_mesh = self.mesh().map(|mesh| mesh.name.clone());
@@ -32,7 +43,7 @@ impl Api {
         }
     }
 
-    /// Stores the default name of the cluster, unless an earlier leader has.
+    /// Stores the ID and default name of the cluster, unless an earlier leader has.
     ///
     /// # Errors
     /// If the broker is stopping or does not lead.
@@ -41,7 +52,10 @@ impl Api {
         if self.settings().await?.get(&key).is_some() {
             return Ok(());
         }
-        self.set(key, Some(table(self.first_node_name().into()))).await
+        let mut stored = table(self.first_node_name().into());
+        let id = u128::from_le_bytes(self.broker()?.environment().random());
+        stored.0.push((ID.to_owned(), Value::String(format!("{id:032x}"))));
+        self.set(key, Some(stored)).await
     }
 }
 

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use futures_util::future::BoxFuture;
 use isthmus_api::connections::RefusedClient;
 use isthmus_api::encryption::EncryptionSummary;
@@ -24,7 +23,7 @@ use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState};
 use crate::metrics::Metrics;
 use crate::process::ProcessUsage;
-use crate::resources::compatibility::RABBITMQ_VERSION;
+use crate::resources::compatibility::{ERLANG_VERSION, RABBITMQ_VERSION};
 use crate::resources::encryption::{EncryptionOperation, EncryptionResult};
 
 /// The other nodes of a cluster, which know their own memory and disk.
@@ -200,6 +199,10 @@ fn own_stats(metrics: Option<&Arc<dyn Metrics>>) -> NodeStats {
             disk_total: Some(alarms.disk_size_bytes),
             cpu_seconds: Some(usage.cpu_seconds),
             log_size: Some(snapshot.log_bytes),
+            io_sync_count: Some(snapshot.log_syncs_total),
+            io_sync_avg_time: Some(
+                snapshot.sync_times.sum * 1000.0 / snapshot.log_syncs_total.max(1) as f64,
+            ),
         }),
         ..NodeStats::default()
     }
@@ -301,6 +304,9 @@ fn details(name: String, stats: NodeStats) -> NodeDetails {
         rates_mode: "basic".to_owned(),
         // Clients look for the version in either place.
         rabbitmq_version: RABBITMQ_VERSION.to_owned(),
+        erlang_version: ERLANG_VERSION.to_owned(),
+        erlang_full_version: ERLANG_VERSION.to_owned(),
+        memory: None,
         applications: vec![NodeApplication {
             name: "rabbit".to_owned(),
             description: "RabbitMQ".to_owned(),
@@ -365,10 +371,7 @@ pub(super) async fn list(State(api): ApiState, part: Part) -> Result<List<NodeDe
     part.of_shown(&all(&api).await?)
 }
 
-pub(super) async fn get(
-    State(api): ApiState,
-    Path(name): Path<String>,
-) -> Result<Json<NodeDetails>, ApiError> {
+pub(super) async fn find(api: &Api, name: &str) -> Result<NodeDetails, ApiError> {
     // Checks made for RabbitMQ ask for `rabbit@HOST` unless they are told another name, and cut
     // HOST at its first dot.
     let is_asked_for = |node: &NodeDetails| {
@@ -379,8 +382,7 @@ pub(super) async fn get(
                 own == asked || own.split_once('.').is_some_and(|(first, _)| first == asked)
             })
     };
-    let found = all(&api).await?.into_iter().find(is_asked_for);
-    found.map(Json).ok_or(ApiError::NotFound)
+    all(api).await?.into_iter().find(is_asked_for).ok_or(ApiError::NotFound)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_api::common::Object;
-use isthmus_api::nodes::{FeatureFlag, MemoryBreakdown};
+use isthmus_api::nodes::{DeprecatedFeature, FeatureFlag};
 
 use crate::api::routes::{Route, table};
 use crate::api::{ApiError, ApiState};
@@ -14,9 +14,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/extensions" management empty_list "Extensions of the console: none";
     get    "/api/feature-flags" management feature_flags "Feature flags that clients check for";
     put    "/api/feature-flags/{name}/enable" administrator enable_feature_flag "Enable a feature flag; all listed flags are always enabled";
-    get    "/api/deprecated-features" management empty_list "Deprecated features: none";
+    get    "/api/deprecated-features" management deprecated_features "Features that RabbitMQ has deprecated, and whether they work here";
     get    "/api/deprecated-features/used" management empty_list "Deprecated features in use: none";
-    get    "/api/nodes/{name}/memory" monitoring no_memory_breakdown "A node's memory breakdown: not available";
     post   "/api/rebalance/queues" administrator nothing_to_do "Rebalance queue leaders: no effect, since one node leads all queues";
     post   "/api/queues/{vhost}/{name}/actions" management nothing_to_do "Synchronise a queue: no effect, since queues are always in sync";
     get    "/api/queues/quorum/{vhost}/{name}/status" monitoring empty_list "The replicas of a queue: they are the nodes of the cluster";
@@ -25,6 +24,20 @@ pub(super) const ROUTES: &[Route] = table! {
 /// The release of RabbitMQ whose management API this is. Clients compare it with the oldest that
 /// they work with.
 pub(crate) const RABBITMQ_VERSION: &str = "4.1.0";
+
+/// Tools cannot decode an overview without it.
+pub(crate) const ERLANG_VERSION: &str = "0.0.0";
+
+/// What RabbitMQ has deprecated: name, description, and whether clients can use it here.
+const DEPRECATED_FEATURES: [(&str, &str, bool); 7] = [
+    ("amqp_address_v1", "AMQP 1.0 addresses such as /queue/NAME", true),
+    ("classic_queue_mirroring", "Mirroring policies; all durable queues are replicated", false),
+    ("global_qos", "A prefetch limit for a whole channel", true),
+    ("management_metrics_collection", "Statistics in the management API", true),
+    ("queue_master_locator", "Has no effect, since one node leads all queues", true),
+    ("ram_node_type", "Nodes that keep definitions only in memory", false),
+    ("transient_nonexcl_queues", "Queues that are neither durable nor exclusive", true),
+];
 
 /// What clients look for before they rely on a feature: name and description.
 const FEATURE_FLAGS: [(&str, &str); 5] = [
@@ -39,9 +52,16 @@ async fn empty_list() -> Json<Vec<Object>> {
     Json(Vec::new())
 }
 
-/// What RabbitMQ answers for a node that does not tell what its memory is used for.
-async fn no_memory_breakdown() -> Json<MemoryBreakdown> {
-    Json(MemoryBreakdown { memory: "not_available" })
+async fn deprecated_features() -> Json<Vec<DeprecatedFeature>> {
+    let feature = |(name, desc, is_permitted)| DeprecatedFeature {
+        name,
+        desc,
+        doc_url: "",
+        state: if is_permitted { "permitted" } else { "denied" },
+        deprecation_phase: if is_permitted { "permitted_by_default" } else { "removed" },
+        provided_by: "isthmus",
+    };
+    Json(DEPRECATED_FEATURES.into_iter().map(feature).collect())
 }
 
 async fn nothing_to_do() -> StatusCode {

@@ -9,7 +9,7 @@ use isthmus_broker::ConnectionStatus;
 use isthmus_contract::ChannelDescription;
 use isthmus_model::SessionId;
 
-use super::{details, find, name, visible};
+use super::{consumers, details, find, name, visible};
 use crate::api::caller::Caller;
 use crate::api::pages::{Part, Row};
 use crate::api::signature::List;
@@ -44,6 +44,7 @@ fn show(node: &str, connection: &ConnectionStatus, channel: &ChannelDescription)
         global_prefetch_count: channel.shared_prefetch,
         messages_unacknowledged: channel.unacked,
         messages_unconfirmed: channel.unconfirmed,
+        consumer_details: None,
     }
 }
 
@@ -105,6 +106,9 @@ pub(super) async fn get(
     Path(wanted): Path<String>,
 ) -> Result<Json<Channel>, ApiError> {
     let connection = wanted.rsplit_once(" (").ok_or(ApiError::NotFound)?.0;
-    let channels = channels_of(&api, &[find(&api, &caller, connection)?]).await?;
-    channels.into_iter().find(|c| c.name == wanted).map(Json).ok_or(ApiError::NotFound)
+    let connection = find(&api, &caller, connection)?;
+    let channels = channels_of(&api, std::slice::from_ref(&connection)).await?;
+    let channel = channels.into_iter().find(|c| c.name == wanted).ok_or(ApiError::NotFound)?;
+    let consumer_details = Some(consumers::of_channel(&api, connection.id, channel.number).await?);
+    Ok(Json(Channel { consumer_details, ..channel }))
 }

@@ -76,7 +76,7 @@ impl Row for Listed {
             active: consumer.is_active,
             activity_status: ConsumerActivity::new(consumer.is_single, consumer.is_active),
             arguments: priority.into_iter().collect(),
-            consumer_timeout: 0,
+            consumer_timeout: consumer.timeout_ms.unwrap_or_default(),
             selector: consumer.selector.as_deref().map(Into::into),
             next_offset: reader.map(|reader| reader.next),
             lag: reader.map(|reader| reader.lag),
@@ -147,6 +147,22 @@ pub(crate) async fn show(
     let mut rows = rows(&api.view().await?.topology, consumers);
     Listed::complete(api, &mut rows).await?;
     Ok(rows.iter().map(Row::show).collect())
+}
+
+/// The consumers of one channel.
+pub(super) async fn of_channel(
+    api: &Api,
+    session: SessionId,
+    number: u16,
+) -> Result<Vec<Consumer>, ApiError> {
+    let mut found = match api.inspect(move |leader| few(leader, Some(session), None)).await? {
+        Some(found) => found,
+        None => all(api).await?,
+    };
+    found.retain(|consumer| consumer.session == session);
+    let mut shown = show(api, found).await?;
+    shown.retain(|one| one.channel_details.channel.as_ref().is_some_and(|it| it.number == number));
+    Ok(shown)
 }
 
 fn channel_of(description: &Description, consumer: ConsumerId) -> Option<u16> {

@@ -164,6 +164,8 @@ fields! {
         ssl_cipher: row.tls().map(|tls| tls.cipher.clone()),
         peer_cert_subject:
             row.tls().and_then(|tls| Some(tls.certificate.as_ref()?.subject.clone())),
+        peer_cert_issuer:
+            row.tls().and_then(|tls| Some(tls.certificate.as_ref()?.issuer.clone())),
         client_properties:
             row.description().map(|d| to_object(&d.client_properties)).unwrap_or_default(),
         channels: row.description().map_or(0, |d| d.channels.len()),

@@ -74,7 +74,11 @@ pub(crate) async fn put(
     if component == UPSTREAM_SET_COMPONENT {
         api.definitions()?.check_upstream_set_author(&*caller.user, &key.vhost)?;
     }
-    let table = api.federation()?.parameter(&*caller.user, &key.vhost, component, value)?;
+    let table = api.federation()?.parameter(&*caller.user, &key.vhost, component, value);
+    let table = table.map_err(|error| match error {
+        CommandError::Invalid(why) => CommandError::Invalid(format!("Validation failed: {why}")),
+        other => other,
+    })?;
     let replace = |before: Option<&Table>| check_owner(api, caller, before).map(|()| Some(table));
     let was_there = api.change(key, replace).await?;
     Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
+use isthmus_api::common::Object;
 use isthmus_api::overview::{
     ChurnRates, CurrentUser, Listener, MessageTotals, ObjectTotals, Overview, StoredStreamTotals,
 };
@@ -19,7 +20,7 @@ use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError, ApiState, stats};
 use crate::mirror::{QUEUE_SERIES, Ranges, TOTAL_SERIES, is_count};
 use crate::resources::cluster::nodes::exchange_types;
-use crate::resources::compatibility::RABBITMQ_VERSION;
+use crate::resources::compatibility::{ERLANG_VERSION, RABBITMQ_VERSION};
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/whoami" management whoami "The authenticated user";
@@ -32,8 +33,15 @@ pub(super) const ROUTES: &[Route] = table! {
 /// The index of `drop_unroutable` in [`TOTAL_SERIES`]: the last of RabbitMQ's message totals.
 const DROP_UNROUTABLE: usize = QUEUE_SERIES.len();
 
+/// The index of `confirm`, which two more message counters and the churn counters follow.
+const CONFIRM: usize = 21;
+
 async fn whoami(caller: Caller) -> Json<CurrentUser> {
-    Json(CurrentUser { name: caller.user.name().to_string(), tags: caller.tags })
+    Json(CurrentUser {
+        name: caller.user.name().to_string(),
+        is_internal_user: caller.user.is_internal(),
+        tags: caller.tags,
+    })
 }
 
 /// The listeners of this node, as RabbitMQ shows them.
@@ -76,6 +84,20 @@ async fn overview(
         counters.published,
         counters.delivered,
     ];
+    let [
+        confirm_details,
+        return_unroutable_details,
+        get_empty_details,
+        connection_created_details,
+        connection_closed_details,
+        channel_created_details,
+        channel_closed_details,
+        queue_declared_details,
+        queue_created_details,
+        queue_deleted_details,
+    ] = api
+        .mirror
+        .totals(|track| std::array::from_fn(|at| track.details(CONFIRM + at, true, &ranges)));
     let (queue_totals, message_stats) = api.mirror.totals(|track| {
         let mut values = track.latest().map_or([0; TOTAL_SERIES.len()], |point| point.values);
         values[..exact.len()].copy_from_slice(&exact);
@@ -88,6 +110,10 @@ async fn overview(
             drop_unroutable_details: sampled.is_some().then(|| details(DROP_UNROUTABLE)),
             return_unroutable: counters.returned,
             confirm: on_channels.confirmed,
+            get_empty: on_channels.found_empty,
+            confirm_details,
+            return_unroutable_details,
+            get_empty_details,
             stats: MessageStats {
                 redeliver: counters.redelivered,
                 ack: counters.acknowledged,
@@ -102,6 +128,12 @@ async fn overview(
         product_version: api.status.version().into(),
         rabbitmq_version: RABBITMQ_VERSION.into(),
         management_version: RABBITMQ_VERSION.into(),
+        erlang_version: ERLANG_VERSION.into(),
+        erlang_full_version: ERLANG_VERSION.into(),
+        cluster_tags: api.cluster_tags().unwrap_or_default(),
+        node_tags: Object::new(),
+        default_queue_type: "classic".into(),
+        is_op_policy_updating_enabled: true,
         cluster_name: api.cluster_name(),
         node: api.node_name(),
         paused_after_restore: RestorePause::of(&broker.settings().borrow()).is_some(),
@@ -130,6 +162,13 @@ async fn overview(
             queue_declared: counters.queues_declared,
             queue_created: counters.queues_created,
             queue_deleted: counters.queues_deleted,
+            connection_created_details,
+            connection_closed_details,
+            channel_created_details,
+            channel_closed_details,
+            queue_declared_details,
+            queue_created_details,
+            queue_deleted_details,
         },
         message_stats,
         listeners: is_monitoring.then(|| listeners(&api)),

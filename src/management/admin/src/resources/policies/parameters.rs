@@ -8,7 +8,7 @@ use isthmus_api::common::Object;
 use isthmus_api::policies::{GlobalParameter, Parameter, SetParameter};
 use isthmus_definitions::objects::parameter::{
     BRIDGE_COMPONENT, CLUSTER_NAME, VALUE, all, all_global, check_component, check_global,
-    is_federation, table,
+    is_federation, table, value_of,
 };
 use isthmus_definitions::objects::query;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
@@ -144,12 +144,34 @@ pub(super) async fn delete(
     remove(&api, key).await
 }
 
+const CLUSTER_TAGS: &str = "cluster_tags";
+
+impl Api {
+    /// The stored ones, and defaults for those that RabbitMQ always has.
+    async fn global_parameters(&self) -> Result<Vec<GlobalParameter>, ApiError> {
+        let mut all = all_global(&self.settings().await?);
+        let id = self.cluster_id().map(|id| ("internal_cluster_id", Value::String(id)));
+        for (name, value) in [(CLUSTER_TAGS, Value::Array(Vec::new()))].into_iter().chain(id) {
+            if all.iter().all(|stored| stored.name != name) {
+                all.push(GlobalParameter { name: name.to_owned(), value });
+            }
+        }
+        Ok(all)
+    }
+
+    pub(crate) fn cluster_tags(&self) -> Option<Object> {
+        let key = SettingKey::global(SettingKind::GlobalParameter, CLUSTER_TAGS);
+        let stored = self.broker().ok()?.settings().borrow().get(&key).cloned()?;
+        value_of(&stored).as_object().cloned()
+    }
+}
+
 pub(super) async fn list_global(
     State(api): ApiState,
     caller: Caller,
 ) -> Result<Json<Vec<GlobalParameter>>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
-    Ok(Json(all_global(&api.settings().await?)))
+    Ok(Json(api.global_parameters().await?))
 }
 
 pub(super) async fn get_global(
@@ -158,8 +180,7 @@ pub(super) async fn get_global(
     Path(name): Path<String>,
 ) -> Result<Json<GlobalParameter>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
-    let found =
-        all_global(&api.settings().await?).into_iter().find(|parameter| parameter.name == name);
+    let found = api.global_parameters().await?.into_iter().find(|parameter| parameter.name == name);
     found.map(Json).ok_or(ApiError::NotFound)
 }
 

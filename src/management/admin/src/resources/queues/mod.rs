@@ -1,6 +1,7 @@
 //! Queues.
 
 pub(crate) mod backlog_metrics;
+mod contents;
 pub(crate) mod findings;
 mod history;
 pub(crate) mod index;
@@ -14,15 +15,19 @@ use axum::extract::{Path, Query, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::{Extension, Json};
+use isthmus_api::connections::ConsumerActivity;
 use isthmus_api::field;
 use isthmus_api::queues::{DeclareQueue, DeliveryLimit, Queue, QueueDetails, QueueOwner};
 use isthmus_broker::{Peer, QueueEntry, QueueStats, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_definitions::objects::to_object;
-use isthmus_model::{Lifetime, QueueId, Table, Time, TopologyChange, Value as ModelValue, now_ms};
+use isthmus_model::{
+    IdMap, Lifetime, QueueId, Table, Time, TopologyChange, Value as ModelValue, now_ms,
+};
 use serde::Deserialize;
 
+use self::contents::Contents;
 use self::index::Index;
 use crate::api::body::Body;
 use crate::api::caller::Caller;
@@ -72,6 +77,8 @@ struct Shared {
     /// The members of the cluster, and those that are running. Each has every stream.
     members: [Vec<String>; 2],
     at_ms: u64,
+    /// Of the queues that are shown, unless they are empty.
+    contents: IdMap<QueueId, Contents>,
 }
 
 /// A queue in a list.
@@ -105,10 +112,12 @@ impl Listed<'_> {
 
     /// The queue with the attributes `set`.
     fn show_with(&self, set: Option<&Table>, ranges: &Ranges, stats: &QueueStats) -> Queue {
-        let Shared { view, index, node, members: [members, online], at_ms } = self.shared;
+        let Shared { view, index, node, members: [members, online], at_ms, contents } = self.shared;
         let (vhost, def) = (self.vhost, &self.entry.def);
         let kind = def.arguments.get("x-queue-type").and_then(ModelValue::as_str);
         let is_stream = def.is_stream();
+        let is_replicated = is_stream || kind == Some("quorum");
+        let contents = contents.get(&self.entry.id).copied().unwrap_or_default();
         let policies = view.policies.of_queue(vhost, def);
         let (policy, operator_policy) = policies.names();
         let (dead_letter_exchange, dead_letter_queue) =
@@ -146,11 +155,13 @@ impl Listed<'_> {
             consumers: stats.consumers,
             lengths: stats::lengths(&values, details),
             message_bytes_ready: stats.ready_bytes,
+            storage: contents.storage(stats, is_stream),
+            head_message_timestamp: contents.head_timestamp,
             message_stats: stats::message_stats(&values, details),
             idle_since: is_idle.then(|| stats::time_text(changed_ms)),
-            leader: is_stream.then(|| node.clone()),
-            members: is_stream.then(|| members.clone()),
-            online: is_stream.then(|| online.clone()),
+            leader: is_replicated.then(|| node.clone()),
+            members: is_replicated.then(|| members.clone()),
+            online: is_replicated.then(|| online.clone()),
             readers: is_stream.then(|| [(node.clone(), stats.consumers)].into()),
             segments: None,
         }
@@ -225,7 +236,14 @@ impl Shared {
         let view = api.view().await?;
         let index = api.queue_index(&view).await?;
         let members = [api.node_names(), api.running_node_names()];
-        Ok(Shared { view, index, node: api.node_name(), members, at_ms: now_ms() })
+        Ok(Shared {
+            view,
+            index,
+            node: api.node_name(),
+            members,
+            at_ms: now_ms(),
+            contents: IdMap::default(),
+        })
     }
 }
 
@@ -240,7 +258,7 @@ async fn listed(
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     // Taken last, so that every queue that was there before the request is in it.
     let shared = Shared::new(api).await?;
-    let (part, shared, places, rows) = spawn_blocking(move || {
+    let (part, mut shared, places, rows) = spawn_blocking(move || {
         queues.sort(&shared.view.topology);
         let hidden = QueueFlags::INTERNAL.when(part.excludes(INTERNAL))
             | QueueFlags::STREAM.when(part.excludes(STREAM));
@@ -262,6 +280,11 @@ async fn listed(
     .await??;
     ranges.check_list(rows.len(), 3, QUEUE_SERIES.len() as u64 - 3).map_err(ApiError::Invalid)?;
     let exact = if rows.len() <= EXACT_MAX { exact(api, &rows).await? } else { Vec::new() };
+    let may_have_messages = |row: &&Chosen| {
+        !exact.is_empty() || row.known.as_ref().is_some_and(|known| known.messages() > 0)
+    };
+    let ids = rows.iter().filter(may_have_messages).map(|row| row.entry.id).collect();
+    shared.contents = contents::measure(api, ids).await?;
     let of_streams = rows.iter().filter(|row| row.entry.def.is_stream());
     let ids: Vec<QueueId> = of_streams.map(|row| row.entry.id).collect();
     let streams = streams::reading::read(api, &ids, 0).await?;
@@ -355,6 +378,7 @@ async fn get(
         Some((status.id, status.def, backlog, dispatcher.consumers_of(status.id), next, stream))
     });
     let (id, def, backlog, consumers, next, stream) = found.await?.ok_or(ApiError::NotFound)?;
+    shared.contents = contents::measure(&api, vec![id]).await?;
     // Whoever may see the virtual host may see this. An exclusive queue has no description.
     let client = api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?;
     let description = client.describe_queue(&name).await.ok();
@@ -371,10 +395,6 @@ async fn get(
     let sqs = api.sqs().ok().filter(|_| !def.is_stream());
     let broker = api.broker()?;
     let calendar = api.calendar().await?;
-    let head_message_timestamp = next.as_ref().map(|next| {
-        let head = next.batch.head(&next.batch.records[next.record as usize]);
-        broker.encodings().get(next.batch.encoding)?.property(head, "timestamp")?.parse().ok()
-    });
     let owner_pid_details = match def.lifetime {
         Lifetime::Exclusive(owner) => Some(QueueOwner {
             connection: broker.connection(owner).as_ref().map(connections::details),
@@ -383,6 +403,8 @@ async fn get(
     };
     let consumer_details = consumers::show(&api, consumers).await?;
     let exclusive = consumer_details.first().filter(|consumer| consumer.exclusive);
+    let single =
+        consumer_details.iter().find(|it| it.activity_status == ConsumerActivity::SingleActive);
     Ok(Json(QueueDetails {
         queue,
         dead_letter_sources,
@@ -395,10 +417,10 @@ async fn get(
         oldest_message_age_seconds: backlog.map(|b| b.oldest_age.as_millis() as f64 / 1000.0),
         backlog_per_consumer: backlog.map(|b| b.per_consumer()),
         pollers: backlog.map(|b| b.pollers),
-        head_message_timestamp,
         head_message_received_at: next.map(|next| calendar.to_unix(next.enqueued_at).as_millis()),
         owner_pid_details,
         exclusive_consumer_tag: exclusive.map(|consumer| consumer.consumer_tag.clone()),
+        single_active_consumer_tag: single.map(|consumer| consumer.consumer_tag.clone()),
         consumer_details,
     }))
 }

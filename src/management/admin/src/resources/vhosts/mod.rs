@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_api::common::Object;
+use isthmus_api::stats::RateDetails;
 use isthmus_api::vhosts::{PutVhost, Vhost};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::vhost;
@@ -70,26 +71,34 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Vhost>, ApiErro
     // The leader serves a virtual host for every node.
     let running = api.node_names().into_iter().map(|node| (node, "running".to_owned()));
     let cluster_state = BTreeMap::from_iter(running);
-    let status = move |name: &Arc<str>, [ready, unacked, in_streams]: [u64; 3]| {
-        let properties = settings.get(&vhost::key(name));
-        Vhost {
-            definition: vhost::show(name, properties.map(|table| &**table)),
-            messages: ready + unacked,
-            messages_ready: ready,
-            messages_ready_in_queues: ready - in_streams,
-            messages_unacknowledged: unacked,
-            cluster_state: cluster_state.clone(),
-            tracing: false,
-        }
-    };
+    let status =
+        move |name: &Arc<str>, ([ready, unacked, in_streams], rates): ([u64; 3], [f64; 3])| {
+            let properties = settings.get(&vhost::key(name));
+            Vhost {
+                definition: vhost::show(name, properties.map(|table| &**table)),
+                messages: ready + unacked,
+                messages_ready: ready,
+                messages_ready_in_queues: ready - in_streams,
+                messages_unacknowledged: unacked,
+                messages_details: RateDetails::new(rates[0]),
+                messages_ready_details: RateDetails::new(rates[1]),
+                messages_unacknowledged_details: RateDetails::new(rates[2]),
+                cluster_state: cluster_state.clone(),
+                tracing: false,
+            }
+        };
     spawn_blocking(move || {
         known.sort(&topology);
-        let mut sums: HashMap<&str, _> = names.iter().map(|name| (&**name, [0; 3])).collect();
-        let wanted = Wanted::with(QueueFlags::MESSAGES);
-        for (queue, known) in known.select(|_| true, wanted, now_ms()).0 {
-            if let (Some(known), Some([ready, unacked, in_streams])) =
+        let mut sums: HashMap<&str, _> =
+            names.iter().map(|name| (&**name, ([0; 3], [0.0; 3]))).collect();
+        let (wanted, at_ms) = (Wanted::with(QueueFlags::MESSAGES | QueueFlags::RATES), now_ms());
+        for (queue, known) in known.select(|_| true, wanted, at_ms).0 {
+            if let (Some(known), Some(([ready, unacked, in_streams], rates))) =
                 (known, sums.get_mut(&*queue.vhost))
             {
+                for (series, rate) in rates.iter_mut().enumerate() {
+                    *rate += known.rate(series, at_ms);
+                }
                 *ready += known.stats.ready;
                 *unacked += known.stats.unacked;
                 *in_streams += if queue.entry.def.is_stream() { known.stats.ready } else { 0 };
