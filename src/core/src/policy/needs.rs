@@ -148,6 +148,9 @@ impl Policy {
         });
         let everything = private.map(|need| Need::read_everything(need.key));
         needs.extend(everything);
+        // A subscriber of a matching topic may have other topics too.
+        let limit = definition.delivery.pending_max;
+        needs.extend(limit.map(|_| Need::read_everything("pending-message-limit")));
         needs
     }
 

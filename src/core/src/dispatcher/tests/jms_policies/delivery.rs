@@ -8,6 +8,7 @@ use isthmus_model::{
 };
 
 use super::*;
+use crate::policy::Need;
 
 const TRUE: Value = Value::Bool(true);
 const SUBSCRIPTION: &str = "jms-subscription-1";
@@ -25,11 +26,15 @@ fn subscribe(rig: &mut Rig, topic: &str, prefetch: u32) {
     rig.run();
 }
 
-fn limit_pending(rig: &mut Rig) {
-    rig.open("anna");
+fn pending_limit() -> Table {
     let mut limit = policy("^news", &[("pending-message-limit", Value::Int(2))]);
     limit.0.push(("apply-to".into(), text("topics")));
-    set(rig, "slow", limit);
+    limit
+}
+
+fn limit_pending(rig: &mut Rig) {
+    rig.open("anna");
+    set(rig, "slow", pending_limit());
 }
 
 #[test]
@@ -146,4 +151,11 @@ fn a_subscription_to_an_unsupported_advisory_is_listed_while_it_exists() {
         rig.close("ben");
         rig.run();
     }
+}
+
+#[test]
+fn a_limit_for_subscribers_needs_format_5_and_access_to_all_their_topics() {
+    let policy = Policy::parse(SettingKind::Policy, &pending_limit()).unwrap();
+    assert!(policy.needs_format_5);
+    assert!(policy.policymaker_needs().contains(&Need::read_everything("pending-message-limit")));
 }
