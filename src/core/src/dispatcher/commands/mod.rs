@@ -325,7 +325,7 @@ impl Dispatcher {
             let result = self.add_to_transaction(session, transaction, token, batch);
             return self.sessions.answer(&mut self.turn, session, token, result);
         }
-        if let Err(error) = self.turn.proposals.check_space([&batch]) {
+        if let Err(error) = self.turn.proposals.check_batch_space(&batch) {
             // A link's later messages must not overtake these.
             if let Some(halt) = batch.marks.halt() {
                 halt.set();

@@ -55,8 +55,8 @@ impl Dispatcher {
         let id = id.map_err(|_| not_found(name, &vhost))?;
         self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
         // After a named publisher's later append, the retry of a refused one would be dropped.
-        if !matches!(op, StreamOp::Append { publisher: Some(_), .. }) {
-            self.turn.proposals.check_space(op.appended())?;
+        if let StreamOp::Append { batch, publisher: None } | StreamOp::Put { batch, .. } = &op {
+            self.turn.proposals.check_batch_space(batch)?;
         }
         let assigned = self.queues.get(id).map_or(1, |queue| queue.next);
         let stream = self.queues.stream_mut(id).ok_or_else(|| not_found(name, &vhost))?;

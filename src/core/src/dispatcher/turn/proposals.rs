@@ -154,6 +154,15 @@ impl Proposals {
         self.space_bytes = bytes;
     }
 
+    /// As [`Proposals::check_space`], but a fast publisher's batch of small messages always passes.
+    pub(crate) fn check_batch_space(&self, batch: &Arc<Batch>) -> Result<(), CommandError> {
+        let is_large = |record: u32| batch.payload_bytes(record, 1) > UNCHECKED_BYTES_MAX;
+        if self.space_bytes.is_some() && (0..batch.records.len() as u32).any(is_large) {
+            return self.check_space([batch]);
+        }
+        Ok(())
+    }
+
     /// Refuses messages that could not be committed, because no later entry could pass them.
     pub(crate) fn check_space<'b>(
         &self,
