@@ -167,6 +167,11 @@ pub trait Access: Send {
         self.check_topic(Action::Read, exchange, key)
     }
 
+    /// Whether a client with a will that it may not publish is accepted without that will.
+    fn drops_forbidden_will(&self) -> bool {
+        false
+    }
+
     /// Applies a topic permission on the default exchange to a send that reaches `queue` by its
     /// name without a publish, such as SQS's.
     ///

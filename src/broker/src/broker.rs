@@ -102,6 +102,8 @@ pub struct BrokerOptions {
     pub event_vhost: Option<&'static str>,
     /// Whether offline MQTT sessions always collect QoS 0 messages.
     pub queues_offline_qos0: bool,
+    /// Whether a full MQTT queue drops its newest messages instead of its oldest.
+    pub mqtt_drops_newest: bool,
     /// Called when the log has failed, on its thread, or when a checkpoint shows that the disk
     /// cannot be relied on. Nothing is confirmed any more by a log that has failed; the process is
     /// expected to end.

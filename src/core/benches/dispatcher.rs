@@ -42,6 +42,7 @@ impl Core {
             own_exchange: None,
             event_vhost: None,
             queues_offline_qos0: false,
+            mqtt_drops_newest: false,
         };
         let clock = Clock { monotonic: Time::from_millis(5), log: Time::from_millis(1_000_000) };
         let mut ledger = Ledger::new();

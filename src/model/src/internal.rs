@@ -8,6 +8,9 @@ use crate::{JMS_SUBSCRIPTION_PREFIX, Lifetime, QueueDef, REPLY_QUEUE_PREFIX, Val
 /// The prefix of the queues of an MQTT client's subscriptions.
 pub const MQTT_SESSION_PREFIX: &str = "mqtt-subscription-";
 
+/// The suffix of the one for its QoS 1 and 2 subscriptions with No Local.
+pub const MQTT_NO_LOCAL_SUFFIX: &str = "qos1.nolocal";
+
 /// The prefix of the queues of shared MQTT subscriptions.
 pub const MQTT_SHARED_PREFIX: &str = "mqtt-shared-";
 

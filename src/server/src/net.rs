@@ -52,12 +52,14 @@ impl Reserved {
     pub(crate) async fn bind(name: &'static str, addrs: &ListenAddrs) -> Result<Self, ListenError> {
         let mut sockets = Vec::with_capacity(addrs.0.len());
         for addr in &addrs.0 {
-            let socket = bind(addr).await.map_err(|source| ListenError {
-                name,
-                addr: addr.to_string(),
-                source,
-            })?;
-            sockets.push((socket, addr.to_string()));
+            let is_twin = has_ipv4_twin(addr, addrs);
+            match bind(addr, is_twin).await {
+                Ok(socket) => sockets.push((socket, addr.to_string())),
+                Err(error) if is_twin && lacks_ipv6(&error) => {
+                    tracing::warn!(listener = name, %error, "IPv6 is unavailable; using only IPv4");
+                }
+                Err(source) => return Err(ListenError { name, addr: addr.to_string(), source }),
+            }
         }
         Ok(Self { name, sockets })
     }
@@ -78,10 +80,22 @@ impl Reserved {
     }
 }
 
-async fn bind(addr: &ListenAddr) -> io::Result<TcpSocket> {
+/// Whether `addr` is the IPv6 form of a wildcard or loopback address that `all` also has.
+fn has_ipv4_twin(addr: &ListenAddr, all: &ListenAddrs) -> bool {
+    all.0.iter().any(|other| {
+        other.port == addr.port
+            && matches!((&*addr.host, &*other.host), ("::", "0.0.0.0") | ("::1", "127.0.0.1"))
+    })
+}
+
+fn lacks_ipv6(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL))
+}
+
+async fn bind(addr: &ListenAddr, is_ipv6_only: bool) -> io::Result<TcpSocket> {
     let mut result = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     for resolved in tokio::net::lookup_host((addr.host.as_str(), addr.port)).await? {
-        result = bind_to(resolved);
+        result = bind_to(resolved, is_ipv6_only);
         if result.is_ok() {
             break;
         }
@@ -89,10 +103,13 @@ async fn bind(addr: &ListenAddr) -> io::Result<TcpSocket> {
     result
 }
 
-fn bind_to(addr: SocketAddr) -> io::Result<TcpSocket> {
+fn bind_to(addr: SocketAddr, is_ipv6_only: bool) -> io::Result<TcpSocket> {
     let socket = if addr.is_ipv6() { TcpSocket::new_v6() } else { TcpSocket::new_v4() }?;
     // Otherwise a restart has to wait until connections of the last run have timed out.
     socket.set_reuseaddr(true)?;
+    if is_ipv6_only {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
+    }
     socket.bind(addr)?;
     Ok(socket)
 }

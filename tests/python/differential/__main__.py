@@ -24,6 +24,8 @@ from differential.compare import PEERS, driver_of, first_difference
 PATIENT = 4
 # After ten examples, Hypothesis mostly mutates earlier ones, which repeats nearly the same scenario.
 BATCH = 10
+# Scenarios that are saved for one kind of difference.
+SAVED_MAX = 5
 
 
 class Stop(BaseException):
@@ -40,7 +42,9 @@ class Search:
     def compare(self, scenario, patience):
         started = time.monotonic()
         with ThreadPoolExecutor() as pool:
-            runs = [pool.submit(run, json.loads(json.dumps(scenario)), patience) for run in self.sides]
+            runs = [
+                pool.submit(run, json.loads(json.dumps(scenario)), patience) for run in self.sides
+            ]
         theirs, ours = (run.result() for run in runs)
         time.sleep((time.monotonic() - started) * self.options.idle)
         return first_difference(self.driver, scenario, theirs, ours), theirs
@@ -63,12 +67,20 @@ class Search:
             return None
         if difference.kind in self.kinds:
             self.kinds[difference.kind] += 1
+            # The same symptom can have another cause.
+            if self.kinds[difference.kind] <= SAVED_MAX:
+                self.save(
+                    f"again-{self.counts['compared']}", {**vars(difference), "scenario": scenario}
+                )
             return None
         if case := self.confirmed(scenario, difference.kind):
             self.kinds[difference.kind] = 1
             return difference.kind, case
         self.counts["not reproducible"] += 1
-        self.save(f"unstable-{self.counts['not reproducible']}", {**vars(difference), "scenario": scenario})
+        self.save(
+            f"unstable-{self.counts['not reproducible']}",
+            {**vars(difference), "scenario": scenario},
+        )
         return None
 
     def reproduce(self, scenario, kind):
@@ -95,15 +107,24 @@ class Search:
                 self.counts["not comparable"] += not kind
             except Exception:  # A broker that hangs or crashes must not end the search.
                 self.counts["errors"] += 1
-                self.save(f"error-{self.counts['errors']}", {"error": traceback.format_exc(), "scenario": scenario})
+                self.save(
+                    f"error-{self.counts['errors']}",
+                    {"error": traceback.format_exc(), "scenario": scenario},
+                )
                 time.sleep(1)
             return False
 
         settings = hypothesis.settings(
-            max_examples=BATCH, deadline=None, database=None, phases=["generate", "shrink"], derandomize=False
+            max_examples=BATCH,
+            deadline=None,
+            database=None,
+            phases=["generate", "shrink"],
+            derandomize=False,
         )
         with suppress(Stop, hypothesis.errors.NoSuchExample, hypothesis.errors.Flaky):
-            hypothesis.find(self.driver.scenarios(), differs, settings=settings, random=random.Random(seed))
+            hypothesis.find(
+                self.driver.scenarios(), differs, settings=settings, random=random.Random(seed)
+            )
         if case:
             print(f"{self.save(f'seed-{seed}', case)}: {case['difference']}", flush=True)
 
@@ -119,7 +140,9 @@ class Search:
                 self.until_first_difference(f"{self.options.seed}-{batch}", deadline)
                 batch += 1
         finally:
-            print(f"seed {self.options.seed}: {dict(self.counts)}; {len(self.kinds)} kinds of difference")
+            print(
+                f"seed {self.options.seed}: {dict(self.counts)}; {len(self.kinds)} kinds of difference"
+            )
             for kind, count in self.kinds.most_common():
                 print(f"{count:6} {kind}")
         return bool(self.kinds or self.counts["errors"] or not self.counts["compared"])
@@ -147,9 +170,18 @@ def main():
     parser.add_argument("--seconds", type=float, default=3600)
     parser.add_argument("--shrink-seconds", type=float, default=60, help="for each difference")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9))
-    parser.add_argument("--idle", type=float, default=0, help="pause after a scenario, as a multiple of its duration")
-    parser.add_argument("--out", type=Path, default=Path(tempfile.gettempdir()) / "isthmus-differences")
-    parser.add_argument("--record", type=Path, nargs="+", help="run these cases, and update the peer's observations")
+    parser.add_argument(
+        "--idle",
+        type=float,
+        default=0,
+        help="pause after a scenario, as a multiple of its duration",
+    )
+    parser.add_argument(
+        "--out", type=Path, default=Path(tempfile.gettempdir()) / "isthmus-differences"
+    )
+    parser.add_argument(
+        "--record", type=Path, nargs="+", help="run these cases, and update the peer's observations"
+    )
     options = parser.parse_args()
     driver = driver_of(options.peer)
     with ExitStack() as stack:

@@ -10,7 +10,9 @@ from differential.compare import driver_of, first_difference
 
 # One test for each peer, because its cases share the broker or the client's JVM.
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("peer", ["rabbitmq", pytest.param("activemq", marks=pytest.mark.jms), "mosquitto"])
+@pytest.mark.parametrize(
+    "peer", ["rabbitmq", pytest.param("activemq", marks=pytest.mark.jms), "mosquitto"]
+)
 def test_isthmus_behaves_as_recorded(peer, tmp_path):
     driver = driver_of(peer)
     paths = sorted((Path(__file__).parent / peer / "cases").glob("*.json"))

@@ -203,6 +203,7 @@ fn broker_options(
         own_exchange: None,
         event_vhost: None,
         queues_offline_qos0: false,
+        mqtt_drops_newest: false,
         name_seed: [1; 32],
         on_log_failure: fail,
         threads,

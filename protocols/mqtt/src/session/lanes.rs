@@ -8,7 +8,7 @@
 use std::sync::{Arc, LazyLock};
 
 use isthmus_contract::{Attach, AttachMode, Credit, Token};
-use isthmus_model::internal::MQTT_SESSION_PREFIX;
+use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
 use isthmus_model::mqtt::Reserved;
 use isthmus_model::{
     BindingDef, ConsumerId, Destination, Lifetime, Overflow, QueueDef, QueueOptions, SharedOptions,
@@ -67,7 +67,7 @@ impl Lane {
             Lane::Qos0 => "qos0",
             Lane::Qos1 => "qos1",
             Lane::Qos0NoLocal => "qos0.nolocal",
-            Lane::Qos1NoLocal => "qos1.nolocal",
+            Lane::Qos1NoLocal => MQTT_NO_LOCAL_SUFFIX,
         }
     }
 
@@ -79,7 +79,7 @@ impl Lane {
     /// The longest name of a queue is that of AMQP 0-9-1, 255 bytes; what is left of them for the
     /// client's identifier.
     pub(super) const CLIENT_ID_BYTES_MAX: usize =
-        255 - MQTT_SESSION_PREFIX.len() - "qos1.nolocal".len();
+        255 - MQTT_SESSION_PREFIX.len() - MQTT_NO_LOCAL_SUFFIX.len();
 }
 
 impl MqttSession {

@@ -79,6 +79,11 @@ impl Access for AtDelivery {
         self.access.check_delivery(exchange, key)
     }
 
+    // Mosquitto checks a will only when it is due.
+    fn drops_forbidden_will(&self) -> bool {
+        self.is_subscriber
+    }
+
     fn check_direct_send(&mut self, queue: &str) -> Result<(), Denied> {
         self.access.check_direct_send(queue)
     }

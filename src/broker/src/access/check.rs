@@ -152,12 +152,17 @@ fn look_at(
             let check = |at| check_record(access, encodings, &will?.batch, at).err();
             let denied = (0..records).find_map(check);
             // Earlier releases dropped every will on a `$` topic, so its client needed no permission.
-            if matches!(&denied, Some(Denied::Refused(error)) if !error.is_temporary())
-                && let Some(will) = will
-                && will.batch.records.iter().all(|it| will.batch.routing_key(it).starts_with('$'))
+            let is_dollar = will.is_some_and(|will| {
+                will.batch.records.iter().all(|it| will.batch.routing_key(it).starts_with('$'))
+            });
+            if let Some(Denied::Refused(error)) = &denied
+                && !error.is_temporary()
+                && (is_dollar || access.drops_forbidden_will())
             {
+                let why = CommandError::Refused(format!("the will is dropped: {error}"));
                 let open = OpenSession { will: None, ..open.clone() };
-                return Checked::allowed(Command::OpenSession(open));
+                let checked = Checked::allowed(Command::OpenSession(open));
+                return Checked { forbidden: Some((Token::SILENT, why)), ..checked };
             }
             (open.token, denied.map_or(Ok(()), Err))
         }

@@ -188,6 +188,7 @@ impl Assembly {
                 own_exchange: options.own_exchange,
                 event_vhost: options.event_vhost,
                 queues_offline_qos0: options.queues_offline_qos0,
+                mqtt_drops_newest: options.mqtt_drops_newest,
             },
             vhosts: options.vhosts.clone(),
             timer,

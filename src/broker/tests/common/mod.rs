@@ -148,6 +148,7 @@ impl Setup {
             own_exchange: None,
             event_vhost: None,
             queues_offline_qos0: false,
+            mqtt_drops_newest: false,
             name_seed: [1; 32],
             on_log_failure: Box::new(move |error| heard.lock().push(error)),
             threads: threads(),

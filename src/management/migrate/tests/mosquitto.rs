@@ -36,7 +36,7 @@ fn every_line_has_an_item_also_in_files_from_windows() {
         item(&plan, "max_inflight_mesages").detail.contains("did you mean max_inflight_messages?")
     );
     assert_eq!(item(&plan, "frobnicate").outcome, Outcome::Manual);
-    assert_eq!(setting(&plan, "listeners.mqtt"), "0.0.0.0:1883");
+    assert_eq!(setting(&plan, "listeners.mqtt"), json!(["0.0.0.0:1883", "[::]:1883"]));
     assert_eq!(setting(&plan, "listeners.aws"), "off");
     assert_eq!(setting(&plan, "auth.guest"), false);
 }
@@ -44,7 +44,7 @@ fn every_line_has_an_item_also_in_files_from_windows() {
 #[test]
 fn without_a_listener_only_local_clients_are_anonymous() {
     let local = plan("", &[]);
-    assert_eq!(setting(&local, "listeners.mqtt"), "127.0.0.1:1883");
+    assert_eq!(setting(&local, "listeners.mqtt"), json!(["127.0.0.1:1883", "[::1]:1883"]));
     assert_eq!(setting(&local, "listeners.anonymous_users.mqtt"), "anonymous-mqtt");
     assert_eq!(setting(&plan("port 1884\n", &[]), "listeners.anonymous_users"), Value::Null);
 }
@@ -91,7 +91,7 @@ fn a_listener_whose_checks_cannot_be_kept_stays_closed() {
     assert_eq!(setting(&unknown, "listeners.client_auth.mqtts"), "required");
     let both = |n| format!("listener {n}\n{tls}cafile ca{n}\nrequire_certificate true\n");
     let two = plan(&(both(1) + &both(2)), &[]);
-    assert_eq!(setting(&two, "listeners.mqtts"), "0.0.0.0:1");
+    assert_eq!(setting(&two, "listeners.mqtts"), json!(["0.0.0.0:1", "[::]:1"]));
     assert_eq!(setting(&two, "tls.client_ca"), "ca1");
 }
 
@@ -127,6 +127,22 @@ fn device_logins_dollar_topics_and_offline_qos_0_are_planned() {
     assert_eq!(setting(&plan, "mqtt.prefer_certificate"), true);
     assert_eq!(topics(&plan, "d")["write"], r"^(?:\$aws\.d$)");
     assert_eq!(topics(&plan, "d")["read"], "^(?:[^$])");
+    assert_eq!(setting(&plan, "auth.certificate_templates.devices"), "ca");
+    assert_eq!(topics(&plan, "devices")["write"], r"^(?:\$aws\.{username}$)");
+    assert_eq!(topics(&plan, "devices")["read"], "");
+    assert_eq!(defined(&plan, "users")[0]["tags"], json!(["certificate:devices"]));
+}
+
+#[test]
+fn any_origin_and_any_password_are_accepted_only_where_they_were() {
+    let websockets = format!("{OPEN}listener 9001\nprotocol websockets\n");
+    let open = plan(&websockets, &[]);
+    assert_eq!(setting(&open, "websocket.origins"), json!(["*"]));
+    assert_eq!(setting(&open, "auth.anonymous_fallback"), true);
+    let config = websockets + "websockets_origin https://a.example\npassword_file passwd\n";
+    let restricted = plan(&config, &[("passwd", &password("a"))]);
+    assert_eq!(setting(&restricted, "websocket.origins"), Value::Null);
+    assert_eq!(setting(&restricted, "auth.anonymous_fallback"), Value::Null);
 }
 
 #[test]

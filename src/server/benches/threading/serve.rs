@@ -178,6 +178,7 @@ fn options(dir: &Path, durable: bool) -> io::Result<BrokerOptions> {
         own_exchange: None,
         event_vhost: None,
         queues_offline_qos0: false,
+        mqtt_drops_newest: false,
         name_seed: [0; 32],
         on_log_failure: Box::new(|error| {
             eprintln!("the log has failed: {error}");

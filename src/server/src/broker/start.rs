@@ -163,6 +163,7 @@ pub(super) fn start(
         event_vhost: Some(&*config.amqp.event_exchange_vhost.clone().leak())
             .filter(|name| !name.is_empty()),
         queues_offline_qos0: config.mqtt.queue_qos0_messages,
+        mqtt_drops_newest: config.mqtt.queue_overflow.drops_newest(),
         on_log_failure: Box::new(|error| end_process(&error)),
         threads: Threads::real(),
     };

@@ -20,8 +20,8 @@ settings! {
         /// a.b.
         exchange: String = "amq.topic", check(|name| vhost_name(name));
         /// Check topic permissions for each delivered message instead of each subscription, as
-        /// Mosquitto does: a subscription to # then gets what its user may read. See
-        /// docs/reference/mqtt.md.
+        /// Mosquitto does: a subscription to # then gets what its user may read, and a client
+        /// with a forbidden will is accepted without it. See docs/reference/mqtt.md.
         authorize_deliveries: bool = false;
         /// Ignore the password of a client that has a certificate, as Mosquitto's
         /// use_identity_as_username does. A user name without a password is always ignored.
@@ -52,7 +52,8 @@ settings! {
         queue_messages_max: u32 = 100000, range(1..=1_000_000_000);
         /// The maximum total size of their bodies.
         queue_bytes_max: ByteSize = "1 GiB", range("1 KiB"..="1 TiB");
-        /// If the queue is full, "drop-head" drops the oldest messages. "reject-publish" refuses
+        /// If the queue is full, "drop-head" drops the oldest messages, and "drop-newest" the
+        /// newest, as Mosquitto does; both drop QoS 0 messages first. "reject-publish" refuses
         /// new ones with the reason code 0x97 (Quota exceeded); with 3.1.1 it closes the
         /// publisher's connection.
         queue_overflow: QueueOverflow = "drop-head";
@@ -60,7 +61,7 @@ settings! {
         /// They always do while the behaviour flag mqtt-offline-qos0 is disabled.
         queue_qos0_messages: bool = false;
         /// The maximum number of messages in a connected client's queue for QoS 0. Beyond its
-        /// limits, the oldest messages are dropped.
+        /// limits, messages are dropped, never refused.
         qos0_messages_max: u32 = 10000, range(1..=10_000_000);
         /// The maximum total size of their bodies.
         qos0_bytes_max: ByteSize = "64 MiB", range("1 KiB"..="16 GiB");
@@ -81,15 +82,34 @@ settings! {
 
 /// How messages beyond the limits of a session's queue are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct QueueOverflow(pub(crate) Overflow);
+pub(crate) enum QueueOverflow {
+    DropHead,
+    DropNewest,
+    RejectPublish,
+}
+
+impl QueueOverflow {
+    /// What queues are declared with. Which end they drop from is not stored.
+    pub(crate) fn declared(self) -> Overflow {
+        match self {
+            Self::DropHead | Self::DropNewest => Overflow::DropHead,
+            Self::RejectPublish => Overflow::RejectPublish,
+        }
+    }
+
+    pub(crate) fn drops_newest(self) -> bool {
+        self == Self::DropNewest
+    }
+}
 
 impl std::str::FromStr for QueueOverflow {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
         match text {
-            "drop-head" => Ok(Self(Overflow::DropHead)),
-            "reject-publish" => Ok(Self(Overflow::RejectPublish)),
+            "drop-head" => Ok(Self::DropHead),
+            "drop-newest" => Ok(Self::DropNewest),
+            "reject-publish" => Ok(Self::RejectPublish),
             _ => Err(()),
         }
     }
@@ -97,7 +117,7 @@ impl std::str::FromStr for QueueOverflow {
 
 impl Setting for QueueOverflow {
     fn read(value: &Value) -> Result<Self, String> {
-        read_word(value, "\"drop-head\" or \"reject-publish\"")
+        read_word(value, "\"drop-newest\", \"drop-head\" or \"reject-publish\"")
     }
 }
 

@@ -1,8 +1,6 @@
 use std::io::Write;
 use std::time::Duration;
 
-use isthmus_contract::model::Overflow;
-
 use super::mqtt::{QueueOverflow, SessionExpiry, SysInterval};
 use super::*;
 
@@ -161,7 +159,7 @@ fn mqtt_session_limits_are_read() {
         session_expiry_max: SessionExpiry(Some(Duration::from_secs(7 * 86_400))),
         queue_messages_max: 50,
         queue_bytes_max: ByteSize::mib(1),
-        queue_overflow: QueueOverflow(Overflow::RejectPublish),
+        queue_overflow: QueueOverflow::RejectPublish,
         qos0_messages_max: 20,
         qos0_bytes_max: ByteSize::kib(64),
         shared_expires: TimeSpan::secs(30),
@@ -182,7 +180,7 @@ fn mqtt_session_limits_are_read() {
         ("receive_max = 0", Some("must be from 1 to 65535, not 0")),
         (
             "queue_overflow = \"drop-tail\"",
-            Some("must be \"drop-head\" or \"reject-publish\", not `drop-tail`"),
+            Some("must be \"drop-newest\", \"drop-head\" or \"reject-publish\", not `drop-tail`"),
         ),
         ("sys_interval = \"1ms\"", Some("must be from 100ms to 1h, or \"off\", not 1ms")),
         (

@@ -124,7 +124,7 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         response_information: settings.response_information.as_str().into(),
         queue_length_max: settings.queue_messages_max.into(),
         queue_bytes_max: settings.queue_bytes_max.0,
-        queue_overflow: settings.queue_overflow.0,
+        queue_overflow: settings.queue_overflow.declared(),
         qos0_length_max: settings.qos0_messages_max.into(),
         qos0_bytes_max: settings.qos0_bytes_max.0,
         shared_expires_ms: millis(settings.shared_expires.0),

@@ -46,6 +46,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         own_exchange: None,
         event_vhost: None,
         queues_offline_qos0: false,
+        mqtt_drops_newest: false,
         name_seed: [1; 32],
         on_log_failure: Box::new(|error| panic!("{error}")),
         threads: Threads::real(),

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
 use isthmus_model::{Batch, CommandError, IfOpen, OpenSession, Reply, SessionId, Will};
 
 use super::{ClientManager, ClientSessions, OpenClient};
@@ -93,7 +94,7 @@ impl ClientManager<'_> {
         if client.presence == Presence::Connected
             && let Some(will) = client.will.as_ref().filter(|will| will.delay_ms == 0)
         {
-            self.publish_will(&key.vhost, &will.batch);
+            self.publish_will(key, &will.batch);
         }
     }
 
@@ -116,7 +117,7 @@ impl ClientManager<'_> {
         }
         let will = client.will.as_ref().filter(|_| publish_will);
         if let Some(will) = will.filter(|will| will.delay_ms == 0) {
-            self.publish_will(&key.vhost, &will.batch);
+            self.publish_will(key, &will.batch);
         }
         let keeps_will = will.is_some_and(|will| will.delay_ms > 0);
         let (at, lost) = (self.turn.clock.log, false);
@@ -133,7 +134,7 @@ impl ClientManager<'_> {
     pub(crate) fn end_client(&mut self, key: &ClientKey, publish_will: bool) {
         let Some(client) = self.clients.persistent.get(key).cloned() else { return };
         if let Some(will) = client.will.as_ref().filter(|_| publish_will) {
-            self.publish_will(&key.vhost, &will.batch);
+            self.publish_will(key, &will.batch);
         }
         self.clients.clear_timer(key);
         self.clients.change_client(self.turn, key, ClientChange::Ended);
@@ -148,8 +149,11 @@ impl ClientManager<'_> {
     }
 
     /// Publishes a will. The caller adds a fact to the same entry by which it is not published again.
-    fn publish_will(&mut self, vhost: &Arc<str>, batch: &Arc<Batch>) {
-        for effect in self.ingress().publish_internal(vhost, batch) {
+    fn publish_will(&mut self, key: &ClientKey, batch: &Arc<Batch>) {
+        // A will is its client's own message [MQTT-3.8.3-3]. No QoS 0 queue outlives a connection.
+        let no_local = format!("{MQTT_SESSION_PREFIX}{}{MQTT_NO_LOCAL_SUFFIX}", key.client);
+        let no_local = self.catalog.topology().queue(&key.vhost, &no_local).ok().map(|it| it.id);
+        for effect in self.ingress().publish_internal(&key.vhost, batch, no_local) {
             self.turn.proposals.after_next(effect);
         }
     }
@@ -181,7 +185,7 @@ impl ClientManager<'_> {
         if client.will_at() <= self.turn.clock.log
             && let Some(will) = &client.will
         {
-            self.publish_will(&key.vhost, &will.batch);
+            self.publish_will(key, &will.batch);
             let (expiry_ms, keeps_will) = (client.expiry_ms, false);
             self.clients.change_client(
                 self.turn,

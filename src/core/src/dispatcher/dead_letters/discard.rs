@@ -102,7 +102,8 @@ impl DeadLetters<'_> {
             if excess == 0 || !self.queues.may_discard(self.turn, id) {
                 return;
             }
-            if self.evict_qos0(id, if moves { 1 } else { excess }) {
+            let step = if moves { 1 } else { excess };
+            if self.evict_qos0(id, step) || self.evict_newest(ledger, id, step) {
                 continue;
             }
             let reason = DeathReason::MaxLength;

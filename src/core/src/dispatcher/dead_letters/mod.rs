@@ -12,8 +12,8 @@ mod forward;
 mod held;
 mod jms;
 mod linked;
+mod mqtt;
 mod named;
-mod qos0;
 mod slow_subscribers;
 
 use isthmus_model::DeathReason;

@@ -149,9 +149,11 @@ impl Ingress<'_> {
         &mut self,
         vhost: &Arc<str>,
         batch: &Arc<Batch>,
+        skipped: Option<QueueId>,
     ) -> Vec<QueueEffect> {
         let mut routed = RoutedBatch::default();
-        self.route_batch(None, vhost, batch, None, &mut routed);
+        let skipped = skipped.map(|queue| BTreeSet::from([queue]));
+        self.route_batch(None, vhost, batch, skipped.as_ref(), &mut routed);
         self.log_batch(batch, &mut routed);
         routed.effects
     }

@@ -176,6 +176,13 @@ impl Ready {
         Some(Range { len: range.len.min(end - range.first), ..range })
     }
 
+    /// Up to `max` of the last new messages without a priority, as far as they are consecutive.
+    pub(crate) fn newest(&self, max: u64) -> Option<Range> {
+        let &(first, all) = self.lowest.fresh.back()?;
+        let len = all.min(max);
+        Some(Range { first: first + all - len, len, priority: 0, location: Location::Fresh })
+    }
+
     /// Takes the first `len` messages of `priority`, not more than are consecutive.
     pub(crate) fn take(&mut self, priority: u8, len: u64) {
         let first = self.level(priority).take(len);

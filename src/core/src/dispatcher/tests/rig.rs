@@ -139,6 +139,7 @@ impl Rig {
             own_exchange: Some(OWN_EXCHANGE),
             event_vhost: None,
             queues_offline_qos0: false,
+            mqtt_drops_newest: false,
         };
         let clock = Clock { monotonic: Time::from_millis(5), log: Time::from_millis(1_000_000) };
         let ledger = Ledger::new();

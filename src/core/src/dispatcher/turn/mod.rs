@@ -198,6 +198,8 @@ pub struct DispatcherOptions {
     pub event_vhost: Option<&'static str>,
     /// Whether offline MQTT sessions collect QoS 0 messages despite [`Behaviour::MqttOfflineQos0`].
     pub queues_offline_qos0: bool,
+    /// Whether a full MQTT queue drops its newest messages instead of its oldest.
+    pub mqtt_drops_newest: bool,
 }
 
 impl DispatcherOptions {

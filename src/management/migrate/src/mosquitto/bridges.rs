@@ -18,6 +18,8 @@ const URI_KEYS: &str = "address addresses remote_username username remote_passwo
 struct Remote {
     uris: Vec<String>,
     version: &'static str,
+    /// `try_private`: the other broker keeps retain flags, and sends no message back.
+    is_private: bool,
 }
 
 pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
@@ -94,6 +96,9 @@ fn remote(name: &str, options: &[Entry], plan: &mut Plan) -> Result<Remote, &'st
             "bridge_protocol_version" if entry.text() == Some("mqttv31") => {
                 entry.say(Outcome::Changed, "the bridge uses MQTT 3.1.1");
             }
+            key if key.starts_with("bridge_") => {
+                entry.say(Outcome::Unverified, "becomes part of the bridges");
+            }
             _ => entry.say(Outcome::Same, "becomes part of the bridges"),
         }
     }
@@ -103,6 +108,7 @@ fn remote(name: &str, options: &[Entry], plan: &mut Plan) -> Result<Remote, &'st
             .map(|address| format!("{scheme}://{login}{address}{query}"))
             .collect(),
         version: if text("bridge_protocol_version") == Some("mqttv50") { "5.0" } else { "3.1.1" },
+        is_private: text("try_private") != Some("false"),
     })
 }
 
@@ -121,6 +127,8 @@ fn plan_topic(entry: &Entry, name: &str, remote: &Remote, plan: &mut Plan) {
     if matches!(local.split('/').next(), Some("$SYS" | "$share" | "$replay" | "$presence")) {
         return entry.say(Outcome::Unsupported, "the broker's reserved $ topics cannot be bridged");
     }
+    // MQTT 5.0 has the standard form of what `try_private` adds to 3.1.1.
+    let version = if remote.is_private && direction != "out" { "5.0" } else { remote.version };
     let mut names = Vec::new();
     let mut define = |suffix: &str, mut value: Value, prefix: String| {
         if !prefix.is_empty() {
@@ -135,7 +143,7 @@ fn plan_topic(entry: &Entry, name: &str, remote: &Remote, plan: &mut Plan) {
     };
     if direction != "out" {
         let value = json!({
-            "src-protocol": "mqtt", "src-uri": remote.uris, "src-version": remote.version, "src-topics": [far],
+            "src-protocol": "mqtt", "src-uri": remote.uris, "src-version": version, "src-topics": [far],
             "dest-exchange": "amq.topic", "dest-exchange-key": routing_key(local_prefix) + "${routing_key}",
         });
         define("in", value, remote_prefix.to_owned());
@@ -143,18 +151,22 @@ fn plan_topic(entry: &Entry, name: &str, remote: &Remote, plan: &mut Plan) {
     if direction != "in" {
         let value = json!({
             "src-exchange": "amq.topic", "src-exchange-key": routing_key(&local),
-            "dest-protocol": "mqtt", "dest-uri": remote.uris, "dest-version": remote.version,
+            "dest-protocol": "mqtt", "dest-uri": remote.uris, "dest-version": version,
             "dest-topic": format!("{remote_prefix}${{topic}}"),
         });
         define("out", value, routing_key(local_prefix));
     }
-    let becomes = format!("becomes {}", names.join(" and "));
-    match qos {
-        _ if direction == "both" && remote.version != "5.0" => entry.say(
-            Outcome::Manual,
-            format!("{becomes}. With MQTT 3.1.1 each local message comes back once; set their versions to 5.0"),
-        ),
-        "1" => entry.say(Outcome::Same, becomes),
-        _ => entry.say(Outcome::Changed, format!("{becomes}, at QoS 1")),
+    let mut detail = format!("becomes {}", names.join(" and "));
+    if qos != "1" {
+        detail += ", at QoS 1";
     }
+    detail += ". Retained messages are not copied again at each connect";
+    if version != remote.version {
+        detail += ". To keep retain flags it uses MQTT 5.0, which the other broker must support";
+    }
+    let echoes = direction == "both" && version != "5.0";
+    if echoes {
+        detail += ". With MQTT 3.1.1 each local message comes back once; set their versions to 5.0";
+    }
+    entry.say(if echoes { Outcome::Manual } else { Outcome::Changed }, detail);
 }

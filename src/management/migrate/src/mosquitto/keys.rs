@@ -22,7 +22,6 @@ const DEFAULTS: &[&str] = &[
     "log_type=warning",
     "max_inflight_messages=20",
     "max_qos=2",
-    "max_queued_messages=1000",
     "per_listener_settings=false",
     "persistence=true",
     "persistence_file=mosquitto.db",
@@ -39,7 +38,7 @@ const GROUPS: &[Group] = &[
     Group(
         Changed,
         "is not used, because its listener is not opened or does not need it",
-        "listener port bind_{address,interface} protocol {ca,cert,key,crl}file capath \
+        "listener port bind_{address,interface} protocol {ca,cert,key,crl}file capath socket_domain \
          require_certificate use_{identity,subject}_as_username use_username_as_clientid \
          tls_version allow_anonymous listener_allow_anonymous {password,acl}_file \
          per_listener_settings plugin{,_load,_use} {auth,global}_plugin clientid_prefixes",
@@ -72,10 +71,20 @@ const GROUPS: &[Group] = &[
     Group(
         Changed,
         "Isthmus does not need it",
-        "set_tcp_nodelay socket_domain websockets_headers_size packet_buffer_size retry_interval \
-         store_clean_interval max_inflight_bytes auth_plugin_deny_special_chars \
-         allow_duplicate_messages max_topic_alias_broker",
+        "set_tcp_nodelay websockets_headers_size packet_buffer_size retry_interval \
+         store_clean_interval auth_plugin_deny_special_chars",
     ),
+    Group(
+        Changed,
+        "a client gets one copy for its overlapping subscriptions, at their highest QoS",
+        "allow_duplicate_messages",
+    ),
+    Group(
+        Changed,
+        "only the number of messages is limited: mqtt.inflight_max",
+        "max_inflight_bytes",
+    ),
+    Group(Changed, "mqtt.topic_alias_max applies in both directions", "max_topic_alias_broker"),
     Group(
         Changed,
         "Isthmus accepts empty client ids, and assigns its own",

@@ -4,24 +4,63 @@ use crate::conf::{Entry, Limit, last};
 use crate::{Outcome, Plan};
 
 /// Mosquitto's 0 is no limit.
-const LIMITS: [(&str, Limit); 6] = [
+const LIMITS: [(&str, Limit); 3] = [
     ("max_inflight_messages", Limit("mqtt.inflight_max", 1..=65_535, "")),
-    ("max_queued_messages", Limit("mqtt.queue_messages_max", 1..=1_000_000_000, "")),
-    ("max_queued_bytes", Limit("mqtt.queue_bytes_max", 1024..=1 << 40, "")),
     ("max_packet_size", Limit("mqtt.packet_bytes_max", 1024..=16 << 20, "")),
-    ("message_size_limit", Limit("limits.message_bytes_max", 1024..=512 << 20, "")),
     ("global_max_connections", Limit("limits.connections_max", 1..=1_000_000, "")),
 ];
 
+/// The default of `max_inflight_messages`.
+const INFLIGHT: i64 = 20;
+
+/// Room for a message's topic and properties.
+const HEADER_BYTES: i64 = 1024;
+
+fn or_unlimited(number: i64) -> i64 {
+    if number > 0 { number } else { i64::MAX }
+}
+
+/// A queue must keep every message that Mosquitto would keep, although it counts more of them.
+fn plan_queues(entries: &[Entry], plan: &mut Plan) {
+    let number = |key| last(entries, key).and_then(|entry| Some((entry, entry.number()?)));
+    plan.set("mqtt.queue_overflow", "drop-newest");
+    let has_acl = entries.iter().any(|entry| entry.key == "acl_file");
+    let inflight = number("max_inflight_messages").map_or(INFLIGHT, |(_, n)| or_unlimited(n));
+    let messages = Limit("mqtt.queue_messages_max", 1..=1_000_000_000, "");
+    let bytes = Limit("mqtt.queue_bytes_max", 1024..=1 << 40, "");
+    for (key, limit, unacknowledged, default) in [
+        ("max_queued_messages", messages, inflight.min(65_535), 100_000),
+        ("max_queued_bytes", bytes, 0, 1 << 30),
+    ] {
+        let Some((entry, number)) = number(key) else { continue };
+        let number = or_unlimited(number).saturating_add(unacknowledged);
+        entry.set_limit(plan, &limit, if has_acl { number.max(default) } else { number });
+        let detail = if has_acl {
+            "but not below its default, because messages that the ACL forbids count too"
+        } else {
+            "which also counts the unacknowledged messages of a disconnected client"
+        };
+        entry.say(Outcome::Changed, format!("becomes {}, {detail}", limit.0));
+    }
+}
+
 pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
     let number = |key| last(entries, key).and_then(|entry| Some((entry, entry.number()?)));
+    plan.set("mqtt.inflight_max", INFLIGHT);
     for (key, limit) in &LIMITS {
         let Some((entry, number)) = number(key) else { continue };
-        entry.set_limit(plan, limit, if number > 0 { number } else { i64::MAX });
-        if key.starts_with("max_queued") {
-            let detail = "a full queue drops its oldest message, where Mosquitto drops the newest";
-            entry.say(Outcome::Changed, format!("becomes {}; {detail}", limit.0));
+        entry.set_limit(plan, limit, or_unlimited(number));
+        if *key == "global_max_connections" {
+            entry.say(Outcome::Unverified, format!("becomes {}", limit.0));
         }
+    }
+    plan_queues(entries, plan);
+    if let Some((entry, bytes)) = number("message_size_limit") {
+        let limit = Limit("limits.message_bytes_max", 1024..=512 << 20, "");
+        entry.set_limit(plan, &limit, or_unlimited(bytes).saturating_add(HEADER_BYTES));
+        let detail = "becomes limits.message_bytes_max, plus 1 KiB for the topic and properties. A \
+                      larger message, or one above 16 MiB, disconnects its publisher";
+        entry.say(Outcome::Changed, detail);
     }
     if let Some((entry, seconds)) = number("max_keepalive") {
         entry.set_limit(plan, &Limit("mqtt.keep_alive_max", 0..=65_535, "s"), seconds);
@@ -41,15 +80,22 @@ pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
         }
     }
     match number("sys_interval") {
-        Some((entry, 0)) => entry.set(plan, "mqtt.sys_interval", "off"),
-        Some((entry, n)) => entry.set_limit(plan, &Limit("mqtt.sys_interval", 1..=3600, "s"), n),
+        Some((entry, 0)) => {
+            entry.set(plan, "mqtt.sys_interval", "off");
+            entry.say(Outcome::Unverified, "becomes mqtt.sys_interval");
+        }
+        Some((entry, n)) => {
+            entry.set_limit(plan, &Limit("mqtt.sys_interval", 1..=3600, "s"), n);
+            entry.say(Outcome::Changed, "becomes mqtt.sys_interval; a few $SYS topics are missing");
+        }
         None => {}
     }
     if let Some(entry) = last(entries, "persistent_client_expiration")
         && let Some(seconds) = entry.parsed("a number with h, d, w, m or y", seconds)
     {
         let limit = Limit("mqtt.session_expiry_max", 1..=36_500 * 86_400, "s");
-        entry.set_limit(plan, &limit, if seconds > 0 { seconds } else { i64::MAX });
+        entry.set_limit(plan, &limit, or_unlimited(seconds));
+        entry.say(Outcome::Changed, "becomes mqtt.session_expiry_max, which 5.0 clients are told");
     }
 }
 

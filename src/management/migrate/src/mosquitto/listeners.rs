@@ -14,6 +14,9 @@ pub(super) struct Listener<'a> {
     /// Its name in Isthmus.
     pub(super) name: &'static str,
     pub(super) is_loopback: bool,
+    is_websocket: bool,
+    /// The CA whose certificates all log in by their names.
+    pub(super) template_ca: Option<&'a str>,
     pub(super) security: Security<'a>,
     pub(super) allows_anonymous: bool,
     /// Whether the user name comes from the client's certificate.
@@ -56,16 +59,17 @@ impl<'a> Section<'a> {
         ["listener", "port", "bind_address"].into_iter().find_map(|key| self.get(key))
     }
 
-    fn address(&self) -> Result<String, (Outcome, &'static str)> {
+    /// The IPv4 address comes first if it serves both families.
+    fn addresses(&self) -> Result<Vec<String>, (Outcome, &'static str)> {
         let unknown = (Outcome::Manual, "its port or address is invalid");
         let text = |key, default| self.get(key).map_or(Some(default), Entry::text).ok_or(unknown);
         let (port, mut host) = match self.get("listener") {
             Some(entry) => {
                 let value = entry.text().ok_or(unknown)?;
-                value.split_once(char::is_whitespace).unwrap_or((value, "0.0.0.0"))
+                value.split_once(char::is_whitespace).unwrap_or((value, ""))
             }
-            None if self.head().is_none() => ("1883", "127.0.0.1"),
-            None => (text("port", "1883")?, text("bind_address", "0.0.0.0")?),
+            None if self.head().is_none() => ("1883", "localhost"),
+            None => (text("port", "1883")?, text("bind_address", "")?),
         };
         if port == "0" {
             return Err((
@@ -79,9 +83,18 @@ impl<'a> Section<'a> {
             self.say("bind_interface", Outcome::Manual, detail);
             host = "127.0.0.1";
         }
-        // WebSocket listeners take the name of an interface.
-        let host = if host.trim() == "lo" { "127.0.0.1" } else { host.trim() };
-        conf::address(host, port).ok_or(unknown)
+        let mut hosts = match host.trim() {
+            "" => vec!["0.0.0.0", "::"],
+            "localhost" => vec!["127.0.0.1", "::1"],
+            // WebSocket listeners take the name of an interface.
+            "lo" => vec!["127.0.0.1"],
+            host => vec![host],
+        };
+        if let Some(entry) = self.get("socket_domain").filter(|_| hosts.len() > 1) {
+            hosts.retain(|host| host.contains(':') == (entry.text() == Some("ipv6")));
+            entry.say(Outcome::Same, "becomes part of [listeners]");
+        }
+        hosts.into_iter().map(|host| conf::address(host, port).ok_or(unknown)).collect()
     }
 
     fn tls(&self) -> Result<Option<Tls<'a>>, (Outcome, &'static str)> {
@@ -171,6 +184,7 @@ pub(super) fn plan<'a>(config: &'a Config, plan: &mut Plan) -> Vec<Listener<'a>>
     }
     planner.all.write(plan);
     planner.certificate_logins(&sections, plan);
+    planner.websocket_origins(entries, plan);
     planner.open
 }
 
@@ -187,7 +201,7 @@ impl<'a> Planner<'a> {
                 "without mount_point its clients would see all topics",
             ));
         }
-        let (address, tls) = (section.address()?, section.tls()?);
+        let (addresses, tls) = (section.addresses()?, section.tls()?);
         let is_websocket = match section.get("protocol").map_or(Some("mqtt"), Entry::text) {
             Some("mqtt") => false,
             Some("websockets") => true,
@@ -201,7 +215,9 @@ impl<'a> Planner<'a> {
         let names = if tls.is_some() { ["mqtts", "anys"] } else { ["mqtt", "any"] };
         let mut listener = Listener {
             name: names[1],
-            is_loopback: conf::is_loopback(&address),
+            is_loopback: addresses.iter().all(|address| conf::is_loopback(address)),
+            is_websocket,
+            template_ca: certificate_user.and(tls.as_ref().and_then(|tls| tls.client_ca)),
             security,
             allows_anonymous: allows_anonymous
                 && !NEED_NAME.iter().any(|key| section.restricts(key)),
@@ -219,13 +235,22 @@ impl<'a> Planner<'a> {
             listener.name = names[0];
         }
         let (name, is_alike) = (listener.name, fits(listener.name, &listener));
-        self.all.open(name, &address, tls.as_ref()).map_err(|why| (Outcome::Manual, why))?;
+        for (at, address) in addresses.iter().enumerate() {
+            // Another listener may have the IPv6 address.
+            if let (0, Err(why)) = (at, self.all.open(name, address, tls.as_ref())) {
+                return Err((Outcome::Manual, why));
+            }
+        }
         if listener.needs_certificate {
             self.certificate_users.push(certificate_user);
         }
         describe_options(section, &listener, tls.is_some(), plan);
         self.open.push(listener);
-        let becomes = format!("{address} becomes listeners.{name}");
+        let becomes = format!("{} becomes listeners.{name}", addresses.join(" with "));
+        if is_alike && addresses[0].starts_with("[::]") {
+            let detail = "which also accepts IPv4 unless it lists 0.0.0.0 too; check your firewall";
+            return Ok((Outcome::Manual, format!("{becomes}, {detail}")));
+        }
         Ok(match (is_alike, name == names[0]) {
             (false, _) => (
                 Outcome::Manual,
@@ -243,6 +268,28 @@ impl<'a> Planner<'a> {
         })
     }
 
+    /// Mosquitto accepts every origin by default. Isthmus has one list, for all listeners.
+    fn websocket_origins(&self, entries: &[Entry], plan: &mut Plan) {
+        if !self.open.iter().any(|it| it.is_websocket) {
+            return;
+        }
+        let would_widen = entries.iter().any(|entry| entry.key == "websockets_origin")
+            || self.open.iter().any(|it| !it.is_websocket && it.name.starts_with("any"));
+        let (outcome, detail) = if would_widen {
+            (Outcome::Manual, "browsers are refused until websocket.origins lists their origins")
+        } else {
+            plan.set("websocket.origins", vec!["*"]);
+            let detail = "pages of every origin can connect, as before, and also to the console's \
+                          listener; to restrict them, edit websocket.origins";
+            (Outcome::Changed, detail)
+        };
+        for entry in entries {
+            if entry.key == "protocol" && entry.text() == Some("websockets") {
+                entry.say(outcome, detail);
+            }
+        }
+    }
+
     /// Isthmus takes the user name from certificates in one way, at all listeners.
     fn certificate_logins(&mut self, sections: &[Section<'_>], plan: &mut Plan) {
         let Some(&first) = self.certificate_users.first() else { return };
@@ -252,18 +299,19 @@ impl<'a> Planner<'a> {
         let detail = match field {
             Some(_) => {
                 plan.set("mqtt.prefer_certificate", true);
-                "becomes auth.certificate_user and mqtt.prefer_certificate. Certificates that no ACL \
-                 or password file names are refused until their CA has a permission template: see \
-                 auth.certificate_templates"
+                "becomes auth.certificate_user, mqtt.prefer_certificate and a permission template. A \
+                 name with /, +, # or *, or a leading $, is refused unless an ACL names it"
             }
             None => {
+                self.open.iter_mut().for_each(|listener| listener.template_ca = None);
                 "certificate logins are off, because another listener needs a password besides the \
                  certificate, or another field of it; set auth.certificate_user if all may use one"
             }
         };
+        let outcome = if field.is_some() { Outcome::Changed } else { Outcome::Manual };
         for section in sections.iter().filter(|section| section.certificate_user().is_some()) {
-            section.say("use_identity_as_username", Outcome::Manual, detail);
-            section.say("use_subject_as_username", Outcome::Manual, detail);
+            section.say("use_identity_as_username", outcome, detail);
+            section.say("use_subject_as_username", outcome, detail);
         }
     }
 }
@@ -276,15 +324,6 @@ fn describe_options(
     plan: &mut Plan,
 ) {
     let same = |key, setting| section.say(key, Outcome::Same, &format!("becomes {setting}"));
-    if section.get("protocol").and_then(Entry::text) == Some("websockets") {
-        let detail = if has_tls {
-            "browsers are refused until websocket.origins lists the origins of their pages"
-        } else {
-            "browsers, and libraries such as Paho that send the broker's host name as origin, are \
-             refused until websocket.origins lists their origins"
-        };
-        section.say("protocol", Outcome::Manual, detail);
-    }
     same("protocol", "part of [listeners]");
     if section.get("port").is_some() {
         same("bind_address", "part of [listeners]");
@@ -296,7 +335,8 @@ fn describe_options(
     if !has_tls {
         return;
     }
-    same("certfile", "tls.certificate; clients without AES-GCM or ChaCha20 need a TLS proxy");
+    let detail = "becomes tls.certificate; clients without AES-GCM or ChaCha20 need a TLS proxy";
+    section.say("certfile", Outcome::Changed, detail);
     same("keyfile", "tls.key");
     same("require_certificate", "listeners.client_auth");
     if listener.needs_certificate {
@@ -304,13 +344,18 @@ fn describe_options(
              with critical policies need tls.legacy_client_certificates; move self-signed ones to \
              tls.pinned_client_certificates";
         section.say("cafile", Outcome::Changed, detail);
-        same("crlfile", "tls.crls");
+        let detail =
+            "becomes tls.crls; a CA's certificates are accepted if its CRL is missing or expired";
+        section.say("crlfile", Outcome::Changed, detail);
         section.say("capath", Outcome::Manual, "add these CAs to tls.client_ca");
     }
     match section.get("tls_version").map(|entry| (entry, entry.text())) {
-        Some((entry, Some("tlsv1.3"))) => entry.set(plan, "tls.min_version", "1.3"),
+        Some((entry, Some("tlsv1.3"))) => {
+            plan.set("tls.min_version", "1.3");
+            entry.say(Outcome::Changed, "becomes tls.min_version, which applies to all listeners");
+        }
         Some((entry, Some("tlsv1.2"))) => {
-            entry.say(Outcome::Same, "is the default of tls.min_version")
+            entry.say(Outcome::Unverified, "is the default of tls.min_version")
         }
         Some((entry, _)) => entry.say(Outcome::Changed, "Isthmus needs TLS 1.2 or later"),
         None => {}

@@ -21,11 +21,19 @@ pub(super) fn routing_key(topic: &str) -> String {
     topic.chars().map(swap).collect()
 }
 
+/// Whose rules apply.
+#[derive(Clone, Copy)]
+pub(super) enum Identity<'a> {
+    Anonymous,
+    User(&'a str),
+    /// Any certificate that the ACL does not name.
+    Device,
+}
+
 /// A client at a listener that has an ACL file.
 pub(super) struct Client<'a> {
     pub(super) acl: &'a Acl,
-    /// `None` for an anonymous client.
-    pub(super) name: Option<&'a str>,
+    pub(super) identity: Identity<'a>,
     /// Whether the client id is the user name.
     pub(super) has_name_as_id: bool,
 }
@@ -48,12 +56,14 @@ pub(super) fn allowed(clients: &[Client<'_>], access: Access, is_system: bool) -
 impl Client<'_> {
     /// A pattern that matches at the start of the allowed keys; `None` if there are none.
     fn allowed(&self, access: Access, is_system: bool) -> Option<String> {
-        let own = match self.name {
-            Some(name) => self.acl.users.get(name).map_or(&[][..], |(_, rules)| rules),
-            None => &self.acl.anonymous,
+        let own = match self.identity {
+            Identity::User(name) => self.acl.users.get(name).map_or(&[][..], |(_, rules)| rules),
+            Identity::Anonymous => &self.acl.anonymous,
+            Identity::Device => &[],
         };
         // Mosquitto applies no pattern to such a name.
-        let is_dangerous = self.name.is_some_and(|name| name.contains(['+', '#']));
+        let is_dangerous =
+            matches!(self.identity, Identity::User(name) if name.contains(['+', '#']));
         let patterns = if is_dangerous { &[][..] } else { &self.acl.patterns };
         let any = |rules: &[Rule], is_pattern, wanted: &[Access]| {
             let rules = rules.iter().filter(|rule| wanted.contains(&rule.access));
@@ -87,8 +97,12 @@ impl Client<'_> {
             let variable = chars.next_if(|c| is_pattern && next == '%' && matches!(c, 'u' | 'c'));
             match (next, variable) {
                 (_, Some('c')) if !self.has_name_as_id => pattern.push_str("%c"),
-                // The broker's own `%u` would also match `a/b` for the user `a.b`.
-                (_, Some(_)) => pattern.push_str(&literal(self.name?)),
+                (_, Some(_)) => match self.identity {
+                    Identity::Anonymous => return None,
+                    // The broker's own `%u` would also match `a/b` for the user `a.b`.
+                    Identity::User(name) => pattern.push_str(&literal(name)),
+                    Identity::Device => pattern.push_str("{username}"),
+                },
                 ('+', None) if pattern.is_empty() => pattern.push_str("(?:[^.#$][^.#]*)?"),
                 // Not `#`: in another protocol's filter it stands for any number of levels.
                 ('+', None) => pattern.push_str("[^.#]*"),

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use isthmus_auth::PasswordHash;
 use isthmus_definitions::{Document, preview};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::VHOST;
 use super::acl::{self, Access, Acl};
 use super::file::Config;
 use super::listeners::Listener;
 use super::passwords::{self, Passwords};
-use super::patterns::{Client, allowed};
+use super::patterns::{Client, Identity, allowed};
 use crate::conf::{self, Entry};
 use crate::{Error, Files, Origin, Outcome, Plan, SourceFile};
 
@@ -105,6 +105,7 @@ pub(super) fn plan(
             }
         }
     }
+    plan_devices(&gates, &users, config.main.origin(), plan);
     plan_anonymous(&gates, &users, plan);
     if gates.is_empty() || !gates.iter().all(Gate::is_open) {
         conf::turn_guest_off(plan, config.main.origin(), false);
@@ -181,7 +182,7 @@ fn plan_user(
     let is_refused = refusing.iter().any(|gate| !gate.listener.is_loopback)
         || is_local && admitting.iter().any(|gate| gate.listener.has_certificate_logins);
     define_user(name, hash, is_refused, plan);
-    let granted = grant(name, Some(name), &admitting, plan);
+    let granted = grant(name, Identity::User(name), &admitting, plan);
     let has_certificate = gates.iter().any(|gate| gate.listener.has_certificate_logins);
     let (outcome, detail) = match granted {
         Err(why) => (Outcome::Manual, why),
@@ -205,7 +206,33 @@ fn plan_user(
     plan.note(outcome, origin.clone(), subject, detail);
 }
 
+/// Gives certificates that no file names the `pattern` rules, through a template.
+fn plan_devices(gates: &[Gate<'_>], users: &Passwords, origin: Origin, plan: &mut Plan) {
+    let gates: Vec<_> = gates.iter().filter(|gate| gate.listener.template_ca.is_some()).collect();
+    let Some(ca) = gates.first().and_then(|gate| gate.listener.template_ca) else { return };
+    let name = conf::unused_name("devices", |name| users.contains_key(name));
+    // Without the tag, a named user's certificate would get the template instead of its own rules.
+    let named = plan.definitions.get_mut("users").and_then(Value::as_array_mut);
+    for user in named.into_iter().flatten() {
+        user["tags"] = json!([format!("certificate:{name}")]);
+    }
+    define_user(&name, &PasswordHash::None, false, plan);
+    plan.set(&format!("auth.certificate_templates.{name}"), ca);
+    plan.set("auth.any_device_client_id", true);
+    let (outcome, detail) = match grant(&name, Identity::Device, &gates, plan) {
+        Ok(_) => (Outcome::Changed, "has the permissions of certificates that no file names"),
+        Err(why) => (Outcome::Manual, why),
+    };
+    plan.note(outcome, origin, format!("template {name}"), detail);
+}
+
 fn plan_anonymous(gates: &[Gate<'_>], users: &Passwords, plan: &mut Plan) {
+    // The setting applies to all listeners, and drops the name that an ACL would need.
+    let mut anonymous = gates.iter().filter(|gate| gate.listener.allows_anonymous).peekable();
+    let accepts_any = anonymous.peek().is_some() && anonymous.all(Gate::is_open);
+    if accepts_any {
+        plan.set("auth.anonymous_fallback", true);
+    }
     let mut by_name: BTreeMap<&str, Vec<&Gate<'_>>> = BTreeMap::new();
     gates.iter().for_each(|gate| by_name.entry(gate.listener.name).or_default().push(gate));
     for (listener, gates) in by_name {
@@ -214,7 +241,7 @@ fn plan_anonymous(gates: &[Gate<'_>], users: &Passwords, plan: &mut Plan) {
         let granted = gates.iter().all(|gate| gate.listener.allows_anonymous).then(|| {
             define_user(&name, &PasswordHash::None, false, plan);
             plan.set(&format!("listeners.anonymous_users.{listener}"), name.as_str());
-            grant(&name, None, &gates, plan)
+            grant(&name, Identity::Anonymous, &gates, plan)
         });
         for Gate { listener, .. } in gates {
             let Some(entry) = listener.security.allow_anonymous else { continue };
@@ -228,6 +255,10 @@ fn plan_anonymous(gates: &[Gate<'_>], users: &Passwords, plan: &mut Plan) {
                 Some(Ok(_)) if listener.security.password_file.is_some() => {
                     entry.say(Outcome::Same, "becomes listeners.anonymous_users");
                 }
+                Some(Ok(_)) if accepts_any => entry.say(
+                    Outcome::Same,
+                    "becomes listeners.anonymous_users and auth.anonymous_fallback",
+                ),
                 Some(Ok(_)) => entry.say(
                     Outcome::Changed,
                     "becomes listeners.anonymous_users. Mosquitto also accepted any user name and \
@@ -252,10 +283,10 @@ enum Granted {
     Narrower,
 }
 
-/// Gives `user` the topics that `name` has at all `gates`, and no queue or other exchange.
+/// Gives `user` the topics that `identity` has at all `gates`, and no queue or other exchange.
 fn grant(
     user: &str,
-    name: Option<&str>,
+    identity: Identity<'_>,
     gates: &[&Gate<'_>],
     plan: &mut Plan,
 ) -> Result<Granted, &'static str> {
@@ -265,7 +296,7 @@ fn grant(
     let clients: Vec<Client<'_>> = gates
         .iter()
         .filter_map(|gate| {
-            Some(Client { acl: gate.acl?, name, has_name_as_id: gate.listener.has_name_as_id })
+            Some(Client { acl: gate.acl?, identity, has_name_as_id: gate.listener.has_name_as_id })
         })
         .collect();
     let mut topics = Vec::new();

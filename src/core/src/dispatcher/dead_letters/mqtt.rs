@@ -1,11 +1,29 @@
-//! A full MQTT queue drops QoS 0 and other transient messages before persistent ones.
+//! A full MQTT queue drops QoS 0 and other transient messages before persistent ones, and can be
+//! configured to keep its oldest messages.
 
 use isthmus_model::internal::Internal;
 use isthmus_model::{DeathReason, QueueId, Record, RecordFlags};
 
 use super::DeadLetters;
+use crate::Ledger;
 
 impl DeadLetters<'_> {
+    /// Takes one step towards discarding the newest `excess` messages of a queue. Returns false if
+    /// the queue drops from its head, or has only requeued messages.
+    pub(super) fn evict_newest(&mut self, ledger: &Ledger, id: QueueId, excess: u64) -> bool {
+        let Some(queue) = self.queues.get_mut(id) else { return false };
+        let applies = self.turn.options.mqtt_drops_newest
+            && Internal::of_name(&queue.def.name).is_some_and(Internal::is_mqtt);
+        let Some(newest) = queue.ready.newest(excess).filter(|_| applies) else { return false };
+        let Some(part) = queue.find(ledger, newest.first, newest.len) else { return false };
+        let (len, bytes) = (part.len(), part.body_bytes());
+        self.turn.budget.add_steps(1);
+        queue.ready.remove(newest.part(0, len));
+        queue.ready_bytes -= bytes;
+        self.discard_range(ledger, id, newest.first, len, DeathReason::MaxLength);
+        true
+    }
+
     /// Takes one step towards discarding the oldest `excess` QoS 0 messages of a queue. Returns false
     /// if it has none.
     pub(super) fn evict_qos0(&mut self, id: QueueId, excess: u64) -> bool {
