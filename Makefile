@@ -283,7 +283,8 @@ soak-deploy: build sql $(VENV)/requirements.txt
 # as `--seconds 300`.
 PEERS := rabbitmq activemq mosquitto
 soak-differential: build $(VENV)/requirements.txt
-	tools/build/apt-install activemq default-jdk-headless mosquitto
+	tools/build/apt-install activemq default-jdk-headless
+	PATH=$$(tools/build/conda-install mosquitto=2.0.20)/sbin:$$PATH || exit; \
 	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; status=0; \
 	for peer in $(PEERS); do \
 	  $(NAMESPACE) tools/python -m differential $$peer --out $(TARGET)/differences $(DIFFERENTIAL) || status=$$?; \

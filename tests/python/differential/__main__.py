@@ -105,7 +105,7 @@ class Search:
                     return True
             except NotComparable:
                 self.counts["not comparable"] += not kind
-            except Exception:  # A broker that hangs or crashes must not end the search.
+            except Exception:  # noqa: BLE001 - a broker that crashes must not end the search
                 self.counts["errors"] += 1
                 self.save(
                     f"error-{self.counts['errors']}",
