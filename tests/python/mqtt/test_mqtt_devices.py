@@ -343,5 +343,7 @@ def test_templates_and_blocks_during_an_upgrade(tmp_path: Path, pki: Pki) -> Non
             code, printed = run("devices", "block", "lost", "--url", new.url)
             assert (code, reason in printed) == (1, True), printed
         assert cli(new, "devices", "blocked") == ""
-        assert pki.user(new, "guest") == "devices/guest"
-        assert pki.user(old, "guest") == BAD_LOGIN
+        with pki.connect(new, "guest") as device, pki.connect(old, "guest") as refused:
+            assert device.subscribe("devices/guest/#") == 1
+            assert device.subscribe("#") == NOT_AUTHORIZED
+            assert refused.reason == BAD_LOGIN
