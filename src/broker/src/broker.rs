@@ -89,6 +89,10 @@ pub struct BrokerOptions {
     pub page_bytes_max: u64,
     /// Bytes of retained messages that the exchanges of a virtual host may keep, about.
     pub retained_bytes_max: u64,
+    /// Whether a quorum queue can be redeclared as a classic one.
+    pub relaxes_redeclaration: bool,
+    /// Whether subscribers need permissions on the queues that the broker creates for them.
+    pub checks_subscriptions: bool,
     /// Bytes of memory for all open and prepared transactions.
     pub transaction_bytes_max: u64,
     /// The time zone of cron schedules.

@@ -83,6 +83,7 @@ pub(crate) struct Common {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) authenticate: Arc<dyn Authenticate>,
     pub(crate) delivery_checks: Option<Arc<DeliveryChecks>>,
+    pub(crate) checks_subscriptions: bool,
     pub(crate) registry: Arc<Registry>,
     /// Bytes published and not confirmed at which a connection is read no further.
     pub(crate) publish_bytes_max: u64,
@@ -555,8 +556,9 @@ impl Connection {
                 publishing.bytes += bytes;
             }
         }
-        let encodings = self.common.encodings;
-        let checked = check(&mut **access, &mut self.owned, encodings, command);
+        let Common { encodings, checks_subscriptions, .. } = *self.common;
+        let checked =
+            check(&mut **access, &mut self.owned, encodings, checks_subscriptions, command);
         self.held = checked.waiting.map(Box::new);
         match checked.command {
             Some(Command::Request(request)) => self.begin_request(request),

@@ -81,6 +81,11 @@ impl Owned {
         self.index_of(queue).is_ok()
     }
 
+    /// Whether a queue belongs to the connection, or will if a pending request succeeds.
+    pub(crate) fn has_or_awaits(&self, queue: &str) -> bool {
+        self.has(queue) || self.asked.iter().any(|all| all.iter().any(|it| *it.queue == *queue))
+    }
+
     /// The index of a queue in `queues`, or where it would be inserted.
     fn index_of(&self, queue: &str) -> Result<usize, usize> {
         self.queues.binary_search_by(|own| (**own).cmp(queue))

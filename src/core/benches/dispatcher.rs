@@ -37,6 +37,7 @@ impl Core {
             page_bytes_max: u64::MAX,
             retained_bytes_max: 0,
             transaction_bytes_max: u64::MAX,
+            relaxes_redeclaration: false,
             cron_zone: Default::default(),
             name_seed: [7; 32],
             own_exchange: None,

@@ -17,6 +17,7 @@ mod internal;
 mod jms_keys;
 mod names;
 mod needs;
+mod queue_types;
 mod retry;
 mod stream_keys;
 
@@ -35,6 +36,7 @@ pub use self::forwarding::{Destinations, ForwardMode, ForwardTarget, Forwarded, 
 pub use self::names::{NameTemplate, VirtualTopicPrefix};
 pub(crate) use self::names::{durable_queue, is_valid_target};
 pub use self::needs::{Need, Subject};
+use self::queue_types::SkippedTypes;
 pub use self::retry::{Retry, RetryType};
 pub use isthmus_pattern::{NameSet, Names};
 
@@ -275,6 +277,7 @@ pub struct Policy {
     pub(crate) needs_format_5: bool,
     /// Whether streams support all of its keys.
     fits_streams: bool,
+    skipped_types: SkippedTypes,
     is_of_operator: bool,
 }
 
@@ -319,6 +322,7 @@ impl Policy {
             needs_format_4: false,
             needs_format_5: false,
             is_of_operator: kind == SettingKind::OperatorPolicy,
+            skipped_types: SkippedTypes::of(definition, apply_to),
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
         // Every publish to a topic is matched with it.
@@ -383,6 +387,10 @@ impl Policy {
             }
             let federates = d.read_federation_key(key, value)?;
             self.needs_format_4 |= is_jms || federates;
+            // RabbitMQ 4.2 does not have these keys, so the policy was not written for its rules.
+            if is_jms || is_of_delivery || key.starts_with("delayed-retry-") {
+                self.skipped_types = SkippedTypes::default();
+            }
             // Earlier releases stored any value of these keys; see `check_stream_keys`.
             if d.read_stream_key(key, value).is_some() {
                 continue;

@@ -193,18 +193,18 @@ impl Part {
         }
     }
 
-    /// How many messages from `offset` on have the same priority, where those above `max` count as it.
-    pub(crate) fn alike_in_priority(&self, offset: u32, max: u8) -> u32 {
-        let priority = self.priority(offset).min(max);
+    /// How many messages from `offset` on have priorities of the same `level`.
+    pub(crate) fn alike_in_priority(&self, offset: u32, level: impl Fn(u8) -> u8) -> u32 {
+        let priority = level(self.priority(offset));
         match self {
             Part::Here(run) => {
                 let (from, end) = (run.record + offset, run.record + run.len);
                 let records = &run.batch.records[from as usize..end as usize];
-                records.iter().take_while(|r| r.priority.min(max) == priority).count() as u32
+                records.iter().take_while(|r| level(r.priority) == priority).count() as u32
             }
             Part::Paged(run) if run.page.priorities.is_uniform() => run.len - offset,
             Part::Paged(run) => {
-                let alike = |at: &u32| run.priority(*at).min(max) == priority;
+                let alike = |at: &u32| level(run.priority(*at)) == priority;
                 (offset..run.len).take_while(alike).count() as u32
             }
         }

@@ -24,10 +24,16 @@ pub enum Behaviour {
     MqttOfflineQos0,
     /// The author of a policy that redirects messages needs permissions on both ends.
     PolicyPermissions,
+    /// A policy skips the queues whose type does not support one of its keys, as in RabbitMQ.
+    PolicyQueueTypes,
+    /// A policy that shortens a queue's TTL applies it only to new messages, as in RabbitMQ.
+    PolicyTtlBacklog,
     /// Only its owner may use the queue of a JMS subscription with a client id.
     PrivateSubscriptions,
     /// Requests to AWS follow the environment's proxy and endpoint variables.
     ProxyVariables,
+    /// Quorum queues treat the priorities 0 to 4 alike, as in RabbitMQ.
+    QuorumPriorities,
     /// A deleted user's name cannot be reused while it owns something that holds messages.
     ReservedUserNames,
     /// SNS signs the envelopes that queues get.
@@ -59,8 +65,11 @@ impl Behaviour {
         Behaviour::LinkDiversion,
         Behaviour::MqttOfflineQos0,
         Behaviour::PolicyPermissions,
+        Behaviour::PolicyQueueTypes,
+        Behaviour::PolicyTtlBacklog,
         Behaviour::PrivateSubscriptions,
         Behaviour::ProxyVariables,
+        Behaviour::QuorumPriorities,
         Behaviour::ReservedUserNames,
         Behaviour::SignedEnvelopes,
         Behaviour::SqsQueueSettings,
@@ -83,8 +92,11 @@ impl Behaviour {
             Behaviour::LinkDiversion => "link-diversion",
             Behaviour::MqttOfflineQos0 => "mqtt-offline-qos0",
             Behaviour::PolicyPermissions => "policy-permissions",
+            Behaviour::PolicyQueueTypes => "policy-queue-types",
+            Behaviour::PolicyTtlBacklog => "policy-ttl-backlog",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::ProxyVariables => "proxy-variables",
+            Behaviour::QuorumPriorities => "quorum-priorities",
             Behaviour::ReservedUserNames => "reserved-user-names",
             Behaviour::SignedEnvelopes => "signed-envelopes",
             Behaviour::SqsQueueSettings => "sqs-queue-settings",
@@ -124,11 +136,20 @@ impl Behaviour {
             Behaviour::PolicyPermissions => {
                 "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"
             }
+            Behaviour::PolicyQueueTypes => {
+                "A policy skips the queues whose type does not support one of its keys, as in RabbitMQ"
+            }
+            Behaviour::PolicyTtlBacklog => {
+                "A policy that shortens a queue's TTL applies it only to new messages, as in RabbitMQ"
+            }
             Behaviour::PrivateSubscriptions => {
                 "Other users cannot consume from, purge or delete a JMS subscription with a client id"
             }
             Behaviour::ProxyVariables => {
                 "Requests to AWS follow HTTPS_PROXY, HTTP_PROXY and NO_PROXY, and bridges follow AWS's endpoint variables"
+            }
+            Behaviour::QuorumPriorities => {
+                "Quorum queues treat the priorities 0 to 4 alike, as in RabbitMQ"
             }
             Behaviour::ReservedUserNames => {
                 "A deleted user's name is reserved while it has persistent sessions, JMS subscriptions or XA transactions"
@@ -168,6 +189,9 @@ impl Behaviour {
             | Behaviour::LinkDiversion
             | Behaviour::MqttOfflineQos0
             | Behaviour::PolicyPermissions
+            | Behaviour::PolicyQueueTypes
+            | Behaviour::PolicyTtlBacklog
+            | Behaviour::QuorumPriorities
             | Behaviour::ReservedUserNames
             | Behaviour::StreamPolicyRetention
             | Behaviour::VirtualTopicWildcards => 5,

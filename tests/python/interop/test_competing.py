@@ -72,7 +72,7 @@ class Queue:
         definition |= {"dead-letter-exchange": "", "dead-letter-routing-key": self.dead}
         pattern = "^" + self.queue.replace(".", "\\.") + "$"
         api(self.broker, "PUT", f"policies/%2F/{self.name}",
-            {"pattern": pattern, "definition": definition, "apply-to": "queues"})
+            {"pattern": pattern, "definition": definition, "apply-to": "classic_queues"})
 
     def count(self):
         """Messages ready."""

@@ -51,7 +51,8 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     header.push(&sections.header.durable);
     header.push(&sections.header.priority);
     header.push(&sections.header.ttl.filter(|_| !never_expires));
-    header.push(&!delivery.redelivered);
+    let is_dead_letter = to.is_rabbitmq && added.is_some_and(|added| !added.deaths.is_empty());
+    header.push(&!(delivery.redelivered || is_dead_letter));
     // JMS derives JMSRedelivered from the count, which a restart or failover does not raise.
     header.push(&delivery.delivery_count.max(u32::from(to.is_jms && delivery.redelivered)));
     header.end();
@@ -246,14 +247,25 @@ fn annotate(
 /// The count and the entries of the map that RabbitMQ has for a death.
 fn death_entries(death: &Death) -> Vec<u8> {
     let keys: Vec<&str> = death.routing_keys.iter().map(|key| &**key).collect();
-    let entries: [(&str, &dyn Encode); 6] = [
-        ("queue", &&*death.queue),
-        ("reason", &Symbol(death.reason.name())),
+    let (queue, exchange, keys) = (&*death.queue, &*death.exchange, Strings(&keys));
+    let reason = Symbol(death.reason.name());
+    let time = Timestamp(death.first_at.as_millis().cast_signed());
+    let ttl = death.original_ttl_ms.and_then(|ms| u32::try_from(ms).ok());
+    let mut entries: Vec<(&str, &dyn Encode)> = vec![
+        ("queue", &queue),
+        ("reason", &reason),
         ("count", &death.count),
-        ("first-time", &Timestamp(death.first_at.as_millis().cast_signed())),
-        ("exchange", &&*death.exchange),
-        ("routing-keys", &Strings(&keys)),
+        ("first-time", &time),
+        ("exchange", &exchange),
+        ("routing-keys", &keys),
     ];
+    // Only the time of the first death is stored.
+    if death.count == 1 {
+        entries.push(("last-time", &time));
+    }
+    if let Some(ttl) = &ttl {
+        entries.push(("ttl", ttl));
+    }
     let mut out = (2 * entries.len() as u32).to_be_bytes().to_vec();
     for (name, value) in entries {
         Symbol(name).encode(&mut out);

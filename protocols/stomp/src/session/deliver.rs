@@ -318,12 +318,16 @@ fn address<'a>(
     )
 }
 
-/// Why a message was dead-lettered first, as AMQP 0-9-1's consumers are told.
+/// Why a message was dead-lettered first and last, as AMQP 0-9-1's consumers are told.
 fn write_deaths(out: &mut Vec<u8>, rules: Rules, moved: &Annotations) {
     let Some(death) = moved.first_death() else { return };
     header::write(out, rules, "x-first-death-queue", &death.queue);
     header::write(out, rules, "x-first-death-reason", death.reason.name());
     header::write(out, rules, "x-first-death-exchange", &death.exchange);
+    let last = moved.deaths.first().unwrap_or(death);
+    header::write(out, rules, "x-last-death-queue", &last.queue);
+    header::write(out, rules, "x-last-death-reason", last.reason.name());
+    header::write(out, rules, "x-last-death-exchange", &last.exchange);
 }
 
 /// Writes the headers of a message that was published with STOMP; returns whether it had a

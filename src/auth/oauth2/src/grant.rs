@@ -29,6 +29,7 @@ pub struct Grant {
     /// The scopes for this broker, without their prefix, sorted.
     pub scopes: Vec<String>,
     permissions: Vec<ScopePermission>,
+    topic_exchanges: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -111,6 +112,7 @@ impl Grant {
         expires_at: SystemTime,
         mut scopes: Vec<String>,
         claims: &Map<String, Value>,
+        topic_exchanges: Vec<String>,
     ) -> Self {
         scopes.sort_unstable();
         scopes.dedup();
@@ -125,7 +127,7 @@ impl Grant {
             .iter()
             .filter_map(|scope| ScopePermission::parse(&fill_in(scope, claims)))
             .collect();
-        Self { user, tags, expires_at, scopes, permissions }
+        Self { user, tags, expires_at, scopes, permissions, topic_exchanges }
     }
 
     /// Whether any permission concerns the virtual host.
@@ -141,7 +143,7 @@ impl Grant {
     }
 
     /// Whether the permission for the exchange and routing key was granted. A scope without a
-    /// pattern for routing keys grants all of them.
+    /// pattern for routing keys grants all of them, except at the configured topic exchanges.
     #[must_use]
     pub fn allows_topic(
         &self,
@@ -152,10 +154,10 @@ impl Grant {
     ) -> bool {
         self.permissions.iter().any(|each| {
             each.concerns(permission, vhost, exchange)
-                && each
-                    .routing_key
-                    .as_ref()
-                    .is_none_or(|pattern| pattern.matches(routing_key, vhost))
+                && each.routing_key.as_ref().map_or_else(
+                    || self.topic_exchanges.iter().all(|name| name != exchange),
+                    |pattern| pattern.matches(routing_key, vhost),
+                )
         })
     }
 
@@ -167,7 +169,10 @@ impl Grant {
             each.permission == Permission::Write
                 && each.vhost.matches(vhost, vhost)
                 && each.name.matches_all()
-                && each.routing_key.as_ref().is_none_or(VhostPattern::matches_all)
+                && each
+                    .routing_key
+                    .as_ref()
+                    .map_or(self.topic_exchanges.is_empty(), VhostPattern::matches_all)
         })
     }
 

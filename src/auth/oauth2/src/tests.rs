@@ -115,6 +115,15 @@ async fn a_token_names_the_user_and_grants_what_its_scopes_say() {
 }
 
 #[tokio::test]
+async fn topic_exchanges_need_a_scope_with_a_routing_key() {
+    let claims = json!({ "scope": "isthmus.write:*/* isthmus.write:*/events/own.*" });
+    let grant = verify("topic_exchanges = ['events']", &claims).await.expect("accepted");
+    let allows = |exchange, key| grant.allows_topic(Permission::Write, "/", exchange, key);
+    assert!(allows("events", "own.a") && allows("jobs", "other"));
+    assert!(!allows("events", "other") && !grant.writes_everything("/"));
+}
+
+#[tokio::test]
 async fn patterns_match_vhosts_names_and_routing_keys() {
     let scope = "isthmus.configure:%2F/own-* isthmus.write:prod*/orders/new.* \
         isthmus.read:a/{sub}-* isthmus.write:{vhost}/{vhost} isthmus.read:a/b/c/d isthmus.read:x";

@@ -11,7 +11,7 @@ use isthmus_model::{
 
 use super::needs::{
     check_attach, check_change, check_later, check_read, check_recall, check_record, check_stream,
-    check_transfer, check_write,
+    check_subscription, check_transfer, check_write,
 };
 use super::virtual_topics::note_refused_topic;
 use super::{Access, Denied, PendingCheck};
@@ -72,9 +72,18 @@ pub(crate) fn check(
     access: &mut dyn Access,
     owned: &mut Owned,
     encodings: Encodings,
+    checks_subscriptions: bool,
     command: Command,
 ) -> Checked {
-    let checked = look_at(access, owned, encodings, command);
+    let denied = checks_subscriptions.then(|| check_subscription(access, owned, &command));
+    let checked = match denied.flatten() {
+        // The refusal of its binding is reported.
+        Some((Token::SILENT, Denied::Refused(_))) if matches!(command, Command::Recall(_)) => {
+            Checked { command: None, ..Checked::allowed(command) }
+        }
+        Some((token, denied)) => Checked::denied(None, command, token, denied),
+        None => look_at(access, owned, encodings, command),
+    };
     if let Some(command) = &checked.command {
         note_owned(owned, command);
     }

@@ -8,14 +8,14 @@
 //! needs no permission, nor does what a session does with a queue of its own. A client's will is
 //! published in its name, and so is checked when it is left.
 
-use isthmus_contract::Recall;
+use isthmus_contract::{Command, Recall};
 use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
 use isthmus_model::binding::MARK;
 use isthmus_model::internal::GENERATED_PREFIX;
 use isthmus_model::stream::{CONSUMER_NAME, StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef,
-    REPLY_QUEUE_PREFIX, RecordFlags, Resource, Table, TopologyChange, Transfer, Use, Value,
+    REPLY_QUEUE_PREFIX, RecordFlags, Resource, Table, Token, TopologyChange, Transfer, Use, Value,
     attributes,
 };
 
@@ -296,6 +296,28 @@ fn check_binding(
     }
     access.check(Action::Read, Resource::Exchange(&binding.source))?;
     access.check_topic(Action::Read, &binding.source, &binding.routing_key)
+}
+
+/// RabbitMQ's rule: a subscriber needs all permissions on its own queue. Returns the denial, if any.
+pub(super) fn check_subscription(
+    access: &mut dyn Access,
+    owned: &Owned,
+    command: &Command,
+) -> Option<(Token, Denied)> {
+    let (token, queue) = match command {
+        Command::Topology {
+            token,
+            change: TopologyChange::Bind(BindingDef { destination: Destination::Queue(queue), .. }),
+        } => (*token, queue),
+        Command::Recall(recall) => (recall.token, &recall.queue),
+        _ => return None,
+    };
+    if !owned.has_or_awaits(queue) {
+        return None;
+    }
+    [Action::Configure, Action::Write, Action::Read]
+        .into_iter()
+        .find_map(|action| Some((token, check_named(access, action, queue).err()?)))
 }
 
 /// What an exchange keeps is read as what it will route is by a binding.

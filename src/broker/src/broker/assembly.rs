@@ -181,6 +181,7 @@ impl Assembly {
                 outbox_bytes_max: options.outbox_bytes_max,
                 slow_outbox_bytes_max: options.slow_outbox_bytes_max(),
                 page_bytes_max: options.page_bytes_max,
+                relaxes_redeclaration: options.relaxes_redeclaration,
                 retained_bytes_max: options.retained_bytes_max,
                 transaction_bytes_max: options.transaction_bytes_max,
                 cron_zone: options.cron_zone,
@@ -294,6 +295,7 @@ impl Assembly {
         let connections = Arc::new(Common {
             driver: Arc::clone(&driver),
             authenticate: options.authenticate,
+            checks_subscriptions: options.checks_subscriptions,
             delivery_checks: options.delivery_checks.map(Arc::new),
             registry,
             publish_bytes_max: options.publish_bytes_max,

@@ -325,7 +325,8 @@ impl ClientSession {
         loop {
             let Some(access) = access else { return Checked::allowed(command) };
             let encodings = self.common.encodings;
-            let checked = check(&mut **access, &mut self.inbox.lock().owned, encodings, command);
+            let checked =
+                check(&mut **access, &mut self.inbox.lock().owned, encodings, false, command);
             match checked.waiting {
                 Some((again, asking)) => {
                     asking.await;

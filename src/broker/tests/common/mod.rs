@@ -142,6 +142,8 @@ impl Setup {
             },
             scrub: self.scrub,
             page_bytes_max: 4 << 10,
+            relaxes_redeclaration: false,
+            checks_subscriptions: false,
             retained_bytes_max: 1 << 20,
             transaction_bytes_max: u64::MAX,
             cron_zone: Default::default(),

@@ -23,7 +23,7 @@ impl Dispatcher {
         self.client_manager().expire_clients();
         self.clean_up_deleted_queues();
         self.router().expire_retained();
-        self.catalog.apply_changed_policies(&self.turn, &mut self.queues);
+        self.catalog.apply_changed_policies(&mut self.turn, &mut self.queues);
         self.topology_editor().rebind_virtual_topics();
         self.turn.begin_slice();
         self.turn.budget.begin_serving();

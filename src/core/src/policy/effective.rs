@@ -271,6 +271,7 @@ struct Flags {
     overrides_streams: bool,
     binds_wildcards: bool,
     limits_buffers: bool,
+    checks_types: bool,
 }
 
 /// What one policy lets a wildcard queue collect.
@@ -313,6 +314,7 @@ impl Policies {
         let flags = Flags {
             overrides_streams: settings.is_enabled(Behaviour::StreamPolicyRetention),
             binds_wildcards: settings.is_enabled(Behaviour::VirtualTopicWildcards),
+            checks_types: settings.is_enabled(Behaviour::PolicyQueueTypes),
             limits_buffers: !settings.is_enabled(Behaviour::LinkBufferPolicies),
         };
         if std::mem::replace(&mut self.flags, flags) == flags {
@@ -453,6 +455,7 @@ impl Policies {
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
         let mut effective = self.first(vhost, |policy| {
             policy.matches_queue(def)
+                && !(self.flags.checks_types && policy.skipped_types.include(def))
                 && !policy.skips_queue(
                     def,
                     self.mesh.has_buffer(vhost, &def.name),

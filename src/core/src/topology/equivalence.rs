@@ -6,6 +6,7 @@ use isthmus_model::{ExchangeDef, Lifetime, QueueDef, Table};
 
 use super::values::{describe, same};
 use super::{ResourceKind, TopologyError};
+use crate::policy::is_quorum;
 
 /// Arguments of deduplication, of queues as of exchanges.
 const OF_BOTH: [&str; 4] =
@@ -111,6 +112,24 @@ pub(super) fn check_exchange(
         compare_arguments(&existing.arguments, &given.arguments, &OF_EXCHANGES)
     };
     compared().map_err(|d| d.error(ResourceKind::Exchange, &existing.name, vhost))
+}
+
+/// Whether `given` declares the quorum queue `existing` as a classic one, and passes RabbitMQ's relaxed
+/// checks.
+pub(crate) fn is_relaxed_match(existing: &QueueDef, given: &QueueDef) -> bool {
+    let compared = [
+        "x-dead-letter-exchange",
+        "x-dead-letter-routing-key",
+        "x-expires",
+        "x-max-length",
+        "x-max-length-bytes",
+        "x-message-ttl",
+        "x-single-active-consumer",
+    ];
+    is_quorum(existing)
+        && !is_quorum(given)
+        && !given.is_stream()
+        && compare_arguments(&existing.arguments, &given.arguments, &compared).is_ok()
 }
 
 /// Refuses to take `given` for the queue `existing`, unless it is.

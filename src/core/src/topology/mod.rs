@@ -48,6 +48,7 @@ use isthmus_model::shards::ShardRoutes;
 use isthmus_model::{BindingDef, Destination, ExchangeDef, QueueDef, QueueId, SessionId, Table};
 use rpds::HashTrieMapSync;
 
+pub(crate) use self::equivalence::is_relaxed_match;
 pub use error::{ResourceKind, TopologyError};
 pub use explain::Step;
 pub(crate) use hash::spread;

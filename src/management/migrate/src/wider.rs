@@ -38,10 +38,13 @@ impl WiderAccess {
                 "The console's listener serves WebSocket clients without a client certificate"
             }
             Self::CertificateDepth => "Certificate chains longer than depth allows are accepted",
-            Self::OauthRoutingKeys => "A scope without a routing key grants all routing keys",
+            Self::OauthRoutingKeys => {
+                "A scope without a routing key grants all routing keys of topic exchanges that \
+                 auth.oauth2.topic_exchanges does not list"
+            }
             Self::ExchangeSubscriptions => {
                 "Read permission on an exchange allows MQTT and STOMP subscriptions without \
-                 permissions on a queue"
+                 permissions on a queue, on a broker that lacks auth.subscription_permissions"
             }
             Self::ClientIdNotation => {
                 "{client_id} matches in both notations, so the client a/b gets the keys of a.b"

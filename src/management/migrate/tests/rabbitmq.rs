@@ -47,7 +47,7 @@ fn later_files_override_earlier_ones() {
     assert_eq!(setting(&plan, "limits.channels_max"), 1);
     assert_eq!(setting(&plan, "alarms.memory"), "2000000000 B");
     assert_eq!(setting(&plan, "listeners.amqp"), json!(["10.0.0.1:2", "[::1]:3"]));
-    assert_eq!(setting(&plan, "listeners.stomp"), "0.0.0.0:61613");
+    assert_eq!(setting(&plan, "listeners.stomp"), json!(["0.0.0.0:61613", "[::]:61613"]));
     assert_eq!(setting(&plan, "listeners.mqtt"), "off");
     assert!(item(&plan, "frame_mx").detail.contains("did you mean frame_max?"));
     assert_eq!(item(&plan, "plugin rabbitmq_mqt").origin.line, Some(2));
@@ -185,7 +185,7 @@ fn each_object_has_its_line_and_the_rest_imports() {
         ("user a", 2, Outcome::Same, "is imported"),
         ("user b", 3, Outcome::Manual, "without a password"),
         ("virtual host v", 4, Outcome::Unsupported, "without tracing"),
-        ("vhost-limits limits in v", 4, Outcome::Same, "is imported"),
+        ("vhost-limits limits in v", 4, Outcome::Unverified, "is imported"),
         ("permissions of b in v", 6, Outcome::Manual, "a topic permission"),
         ("topic permission of a on e in v", 7, Outcome::Manual, "allows no routing key"),
         ("policy p in v", 9, Outcome::Unsupported, "without shards-per-node"),
@@ -201,6 +201,21 @@ fn each_object_has_its_line_and_the_rest_imports() {
     }
     assert_eq!(names(&plan, "queues"), ["q"]);
     assert_eq!(defined(&plan, "permissions").len(), 1);
+}
+
+#[test]
+fn only_rabbitmq_3_gets_a_policy_against_the_delivery_limit() {
+    for (version, added) in [("3.13.7", &["no-default-delivery-limit"][..]), ("4.2.5", &[])] {
+        let definitions = json!({
+            "rabbit_version": version,
+            "queues": [{ "vhost": "/", "name": "q", "durable": true, "type": "quorum" }],
+            "policies": [{ "vhost": "/", "name": "inactive", "pattern": "",
+                "apply-to": "classic_queues", "definition": { "delivery-limit": 1 } }],
+        });
+        let plan = plan(&[("definitions.json", &definitions.to_string())]);
+        assert_eq!(names(&plan, "parameters"), added);
+        assert!(defined(&plan, "policies").is_empty());
+    }
 }
 
 #[test]

@@ -172,6 +172,8 @@ fn options(dir: &Path, durable: bool) -> io::Result<BrokerOptions> {
         },
         scrub: ScrubOptions::default(),
         page_bytes_max: 64 << 20,
+        relaxes_redeclaration: false,
+        checks_subscriptions: false,
         retained_bytes_max: 64 << 20,
         transaction_bytes_max: u64::MAX,
         cron_zone: Default::default(),

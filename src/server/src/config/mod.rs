@@ -218,6 +218,9 @@ settings! {
         /// Accepts any credentials at the listeners in listeners.anonymous_users: a client with an
         /// unknown user or a wrong password becomes the anonymous user. Never for the management API.
         anonymous_fallback: bool = false;
+        /// Whether a topic subscriber also needs configure, write and read permission on the queue
+        /// of its subscription, such as mqtt-subscription-…, as in RabbitMQ.
+        subscription_permissions: bool = false;
         /// The part of a client's certificate that is the user name in certificate logins (SASL
         /// EXTERNAL): "common_name", "distinguished_name" (in RFC 4514 format), "dns_name", "email"
         /// or "uri" (the first of the certificate's alternative names).
@@ -329,6 +332,9 @@ settings! {
         /// Enables the exchange amq.rabbitmq.event in this virtual host. Users who may read it see
         /// the connections, consumers, queues and users of all virtual hosts.
         event_exchange_vhost: String = "", check(|name| checks::empty_or(name, vhost_name));
+        /// Whether clients may redeclare an existing quorum queue as a classic queue, as with
+        /// RabbitMQ's relaxed_checks_on_redeclaration.
+        relaxed_quorum_redeclaration: bool = false;
         /// The largest frame before login. It must hold the password, which may be an access token.
         initial_frame_bytes_max: ByteSize = "8 KiB", range("4 KiB"..="128 KiB");
         /// At listeners that are not in listeners.anonymous_users, AMQP 1.0 clients without

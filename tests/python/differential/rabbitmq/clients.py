@@ -50,7 +50,9 @@ class Amqp091(Client):
     def connect(self, ports: dict[str, int], vhost: str, user: str) -> None:
         self.wire = rawamqp.Connection(("127.0.0.1", ports["amqp"]))
         self.wire.start()
-        self.wire.start_ok(user, user, rawamqp.table({"capabilities": {"consumer_cancel_notify": True}}))
+        self.wire.start_ok(
+            user, user, rawamqp.table({"capabilities": {"consumer_cancel_notify": True}})
+        )
         self.wire.expect(rawamqp.TUNE)
         self.wire.tune_ok()
         self.call(spec.Connection.Open(vhost), 0)
@@ -79,7 +81,10 @@ class Amqp091(Client):
                 case spec.Basic.Return():
                     self.received.append(f"returned {self.content()['body']}")
                 case spec.Basic.Deliver() | spec.Basic.GetOk():
-                    envelope = {name: getattr(method, name) for name in ("exchange", "routing_key", "redelivered")}
+                    envelope = {
+                        name: getattr(method, name)
+                        for name in ("exchange", "routing_key", "redelivered")
+                    }
                     self.deliver(method.delivery_tag, self.content() | envelope)
                     if isinstance(method, spec.Basic.GetOk):
                         return method
@@ -88,14 +93,20 @@ class Amqp091(Client):
 
     def content(self) -> dict[str, Any]:
         fields = vars(self.frame().properties)
-        return {"body": self.frame().fragment.decode("latin-1")} | present(fields) | {"headers": fields["headers"] or {}}
+        return (
+            {"body": self.frame().fragment.decode("latin-1")}
+            | present(fields)
+            | {"headers": fields["headers"] or {}}
+        )
 
     def call(self, method: Any, channel: int = 1) -> Any:
         self.send(method, channel)
         return self.reply()
 
     def publish(self, step: Step, body: bytes) -> str:
-        fields = dict(step.properties, headers=step.headers or None, delivery_mode=2 if step.durable else None)
+        fields = dict(
+            step.properties, headers=step.headers or None, delivery_mode=2 if step.durable else None
+        )
         if "ttl" in fields:
             fields["expiration"] = str(fields.pop("ttl"))
         transaction = getattr(step, "transaction", None)
@@ -111,7 +122,11 @@ class Amqp091(Client):
 
     def subscribe(self, step: Step, options: dict[str, Any]) -> None:
         self.call(spec.Basic.Qos(prefetch_count=step.prefetch))
-        self.call(spec.Basic.Consume(queue=step.queue, consumer_tag="c", no_ack=step.auto_ack, arguments=options))
+        self.call(
+            spec.Basic.Consume(
+                queue=step.queue, consumer_tag="c", no_ack=step.auto_ack, arguments=options
+            )
+        )
 
     def settle(self, tags: list[int], outcome: str) -> None:
         if outcome == "ack":
@@ -160,14 +175,22 @@ class Amqp10(Client):
                 fields[new] = convert(fields[old])
         sections = {
             0x70: [fields.get(name) for name in self.HEADER],
-            0x72: {symbol(name): value for name, value in step.headers.items() if name.startswith("x-")},
+            0x72: {
+                symbol(name): value for name, value in step.headers.items() if name.startswith("x-")
+            },
             0x73: [fields.get(name) for name in self.PROPERTIES],
-            0x74: {name: value for name, value in step.headers.items() if not name.startswith("x-")},
+            0x74: {
+                name: value for name, value in step.headers.items() if not name.startswith("x-")
+            },
             0x75: body,
         }
-        link = self.wire.sender(f"/exchanges/{step.exchange}/{step.key}" if step.exchange else f"/queues/{step.key}")
+        link = self.wire.sender(
+            f"/exchanges/{step.exchange}/{step.key}" if step.exchange else f"/queues/{step.key}"
+        )
         self.wire.read("flow", handle=link)
-        number = self.wire.transfer(link, b"".join(rawamqp10.section(*each) for each in present(sections).items()))
+        number = self.wire.transfer(
+            link, b"".join(rawamqp10.section(*each) for each in present(sections).items())
+        )
         outcome = self.wire.read("disposition", first=number).state.kind
         self.wire.detach(link)
         return outcome
@@ -177,14 +200,22 @@ class Amqp10(Client):
         if "x-priority" in options:
             link["properties"] = {"rabbitmq:priority": int32(options["x-priority"])}
         start = "rabbitmq:stream-offset-spec"
-        filters = {start: rawamqp10.Described(symbol(start), "first")} if "x-stream-offset" in options else None
+        filters = (
+            {start: rawamqp10.Described(symbol(start), "first")}
+            if "x-stream-offset" in options
+            else None
+        )
         self.prefetch = step.prefetch
         self.link = self.wire.receiver(f"/queues/{step.queue}", step.prefetch, link, filter=filters)
 
     def settle(self, tags: list[Any], outcome: str) -> None:
-        kind = {"ack": "accepted", "reject": "rejected", "requeue": "released", "fail": "modified"}[outcome]
+        kind = {"ack": "accepted", "reject": "rejected", "requeue": "released", "fail": "modified"}[
+            outcome
+        ]
         state = rawamqp10.make(kind, **{"failed": True} if outcome == "fail" else {})
-        self.wire.write("disposition", role=True, first=tags[0], last=tags[-1], settled=True, state=state)
+        self.wire.write(
+            "disposition", role=True, first=tags[0], last=tags[-1], settled=True, state=state
+        )
 
     def grant_credit(self) -> None:
         self.wire.flow(self.link, self.prefetch - len(self.unsettled))
@@ -196,7 +227,9 @@ class Amqp10(Client):
 
     def round_trip(self) -> None:
         target = rawamqp10.make("target")
-        self.wire.detach(self.wire.attach(handle=0, role=False, initial_delivery_count=0, target=target))
+        self.wire.detach(
+            self.wire.attach(handle=0, role=False, initial_delivery_count=0, target=target)
+        )
         for delivery in self.wire.arrived(self.link):
             self.deliver(delivery.id, self.decode(delivery.payload))
 
@@ -226,12 +259,17 @@ class Stomp(Client):
         self.is_subscribed = False
 
     def call(self, command: str, body: bytes = b"", /, **headers: Any) -> None:
-        headers = {name: str(value).lower() if isinstance(value, bool) else value for name, value in headers.items()}
+        headers = {
+            name: str(value).lower() if isinstance(value, bool) else value
+            for name, value in headers.items()
+        }
         try:
             self.wire.send(command, body, receipt="done", **headers)
             while (frame := self.wire.read()).command == "MESSAGE":
                 del frame.headers["message-id"]
-                self.deliver(frame.headers.pop("ack", None), {"body": frame.body, "headers": frame.headers})
+                self.deliver(
+                    frame.headers.pop("ack", None), {"body": frame.body, "headers": frame.headers}
+                )
         except (AssertionError, ConnectionError) as closed:
             raise Refused("error") from closed
         if frame.command != "RECEIPT":
@@ -239,8 +277,12 @@ class Stomp(Client):
 
     def publish(self, step: Step, body: bytes) -> None:
         names = {"ttl": "expiration", "message_id": "amqp-message-id"}
-        headers = {names.get(name, name): value for name, value in step.properties.items()} | step.headers
-        prefix = {"": "/amq/queue", "amq.topic": "/topic"}.get(step.exchange, f"/exchange/{step.exchange}")
+        headers = {
+            names.get(name, name): value for name, value in step.properties.items()
+        } | step.headers
+        prefix = {"": "/amq/queue", "amq.topic": "/topic"}.get(
+            step.exchange, f"/exchange/{step.exchange}"
+        )
         headers |= {"persistent": step.durable or None, "content-length": len(body)}
         self.call("SEND", body, destination=f"{prefix}/{step.key}", **headers)
 
@@ -248,7 +290,11 @@ class Stomp(Client):
         if hasattr(step, "queue"):
             headers = {"destination": f"/amq/queue/{step.queue}"} | options
         else:
-            headers = {"destination": f"/topic/{step.topic}", "durable": step.durable, "auto-delete": not step.durable}
+            headers = {
+                "destination": f"/topic/{step.topic}",
+                "durable": step.durable,
+                "auto-delete": not step.durable,
+            }
         self.id, self.is_subscribed = step.consumer, True
         ack = "auto" if step.auto_ack else "client-individual"
         self.call("SUBSCRIBE", id=self.id, ack=ack, prefetch_count=step.prefetch, **headers)
@@ -285,13 +331,17 @@ class Mqtt(Client):
         while (found := self.wire.read()) and found.kind == rawmqtt.PUBLISH:
             end = 2 + struct.unpack_from(">H", found.body)[0]
             qos = found.flags >> 1 & 3
-            properties, length = Properties(rawmqtt.PUBLISH).unpack(rest := found.body[end + 2 * qos :])
+            properties, length = Properties(rawmqtt.PUBLISH).unpack(
+                rest := found.body[end + 2 * qos :]
+            )
             fields = properties.json()
             if "MessageExpiryInterval" in fields:
                 # It counts down.
                 fields["MessageExpiryInterval"] = round(fields["MessageExpiryInterval"], -2)
             fields["headers"] = dict(fields.pop("UserProperty", []))
-            self.received.append({"body": rest[length:], "topic": found.body[2:end], "qos": qos} | fields)
+            self.received.append(
+                {"body": rest[length:], "topic": found.body[2:end], "qos": qos} | fields
+            )
             if qos:
                 self.wire.write(rawmqtt.packet(rawmqtt.PUBACK, 0, found.body[end : end + 2]))
         if not found or found.kind == rawmqtt.DISCONNECT:
@@ -311,8 +361,12 @@ class Mqtt(Client):
         ):
             if old in step.properties:
                 setattr(properties, new, convert(step.properties[old]))
-        head = rawmqtt.text(step.key.replace(".", "/")) + (self.wire.next_id() if step.durable else b"")
-        self.wire.write(rawmqtt.packet(rawmqtt.PUBLISH, step.durable << 1, head + properties.pack() + body))
+        head = rawmqtt.text(step.key.replace(".", "/")) + (
+            self.wire.next_id() if step.durable else b""
+        )
+        self.wire.write(
+            rawmqtt.packet(rawmqtt.PUBLISH, step.durable << 1, head + properties.pack() + body)
+        )
         return f"reason {sum(self.reply()[2:3]):03}" if step.durable else self.round_trip()
 
     def subscribe(self, step: Step, _options: dict[str, Any]) -> None:

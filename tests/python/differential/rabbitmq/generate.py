@@ -12,16 +12,22 @@ SHORT_MS, LONG_MS = 120, 3_600_000
 
 def pick(*choices: Any) -> SearchStrategy:
     """One of the values or strategies. Repeat a choice to make it more likely."""
-    return st.sampled_from(choices).flatmap(lambda each: each if isinstance(each, SearchStrategy) else st.just(each))
+    return st.sampled_from(choices).flatmap(
+        lambda each: each if isinstance(each, SearchStrategy) else st.just(each)
+    )
 
 
 def record(**fields: Any) -> SearchStrategy:
-    return st.fixed_dictionaries({k: v if isinstance(v, SearchStrategy) else st.just(v) for k, v in fields.items()})
+    return st.fixed_dictionaries(
+        {k: v if isinstance(v, SearchStrategy) else st.just(v) for k, v in fields.items()}
+    )
 
 
 def some(parts: list[dict], least: int = 0, most: int = 3, prefix: str = "") -> SearchStrategy:
     chosen = st.lists(st.sampled_from(parts), min_size=least, max_size=most)
-    return chosen.map(lambda found: {prefix + key: value for part in found for key, value in part.items()})
+    return chosen.map(
+        lambda found: {prefix + key: value for part in found for key, value in part.items()}
+    )
 
 
 def values(key: str, *choices: Any) -> list[dict]:
@@ -51,30 +57,56 @@ COMMON = [
     *values("expires", LONG_MS),
 ]
 AT_LEAST_ONCE = {"dead-letter-strategy": "at-least-once"}
-QUORUM = [*values("delivery-limit", 1, 1, 0, 2, -1), AT_LEAST_ONCE, AT_LEAST_ONCE | {"overflow": "reject-publish"}]
+QUORUM = [
+    *values("delivery-limit", 1, 1, 0, 2, -1),
+    AT_LEAST_ONCE,
+    AT_LEAST_ONCE | {"overflow": "reject-publish"},
+]
 CLASSIC = [{"queue-mode": "lazy"}, {"queue-version": 2}]
 STREAM = [{"max-age": "1h"}, {"max-length-bytes": 10**9}]
 SINGLE = values("single-active-consumer", True, True)
 PRIORITIES = values("max-priority", 5, 5, 10)
-ODD = [{"max-length": -1}, {"message-ttl": "1"}, {"expires": 0}, {"overflow": "x"}, {"dead-letter-routing-key": "a"}]
-OPERATOR = [*values("max-length", 1, 3), *values("message-ttl", 0, LONG_MS), *values("delivery-limit", 1, -1)]
+ODD = [
+    {"max-length": -1},
+    {"message-ttl": "1"},
+    {"expires": 0},
+    {"overflow": "x"},
+    {"dead-letter-routing-key": "a"},
+]
+OPERATOR = [
+    *values("max-length", 1, 3),
+    *values("message-ttl", 0, LONG_MS),
+    *values("delivery-limit", 1, -1),
+]
 
 
 def arguments(kind: str | None, parts: list[dict]) -> SearchStrategy:
-    return some(parts, prefix="x-").map(lambda found: found | ({"x-queue-type": kind} if kind else {}))
+    return some(parts, prefix="x-").map(
+        lambda found: found | ({"x-queue-type": kind} if kind else {})
+    )
 
 
 def queue(name: Any) -> SearchStrategy:
-    def declare(kind: str | None, parts: list[dict], durable: Any = True, **flags: Any) -> SearchStrategy:
-        return record(do="queue", queue=name, durable=durable, arguments=arguments(kind, parts), **flags)
+    def declare(
+        kind: str | None, parts: list[dict], durable: Any = True, **flags: Any
+    ) -> SearchStrategy:
+        return record(
+            do="queue", queue=name, durable=durable, arguments=arguments(kind, parts), **flags
+        )
 
     anything = COMMON + QUORUM + CLASSIC + STREAM + SINGLE + PRIORITIES + ODD
     return pick(
         *[declare(None, COMMON + SINGLE)] * 8,
         *[declare("quorum", COMMON + QUORUM + SINGLE)] * 12,
-        *[declare("classic", COMMON + CLASSIC + SINGLE + PRIORITIES, USUALLY, auto_delete=RARELY)] * 10,
+        *[declare("classic", COMMON + CLASSIC + SINGLE + PRIORITIES, USUALLY, auto_delete=RARELY)]
+        * 10,
         *[declare("stream", STREAM)] * 2,
-        pick(*(declare(kind, anything, USUALLY, exclusive=RARELY) for kind in (None, "quorum", "stream"))),
+        pick(
+            *(
+                declare(kind, anything, USUALLY, exclusive=RARELY)
+                for kind in (None, "quorum", "stream")
+            )
+        ),
     )
 
 
@@ -92,7 +124,12 @@ def exchange(name: Any) -> SearchStrategy:
 
 HEADERS = [*values("h", "v", 1, True, ""), {"g": "w"}, {"x-h": "v"}]
 MATCH = pick({}, {}, some(HEADERS + values("x-match", "any", "all", "any-with-x", "all-with-x")))
-BINDING = {"source": EXCHANGE, "destination": pick(*[QUEUE] * 5, EXCHANGE), "key": PATTERN, "arguments": MATCH}
+BINDING = {
+    "source": EXCHANGE,
+    "destination": pick(*[QUEUE] * 5, EXCHANGE),
+    "key": PATTERN,
+    "arguments": MATCH,
+}
 BIND = record(do="bind", **BINDING)
 
 QUEUE_POLICY = {
@@ -102,7 +139,14 @@ QUEUE_POLICY = {
     "number": pick(1, 2),
 }
 POLICY = pick(
-    *[record(do="policy", definition=some(COMMON + QUORUM + CLASSIC + STREAM + ODD[-1:], 1), **QUEUE_POLICY)] * 5,
+    *[
+        record(
+            do="policy",
+            definition=some(COMMON + QUORUM + CLASSIC + STREAM + ODD[-1:], 1),
+            **QUEUE_POLICY,
+        )
+    ]
+    * 5,
     record(do="policy", operator=True, definition=some(OPERATOR, 1), **QUEUE_POLICY),
     record(
         do="policy",
@@ -140,13 +184,24 @@ PUBLISH = pick(
         exchange=pick("", EXCHANGE),
         key=pick("q1", KEY),
         transaction=pick(None, "commit", "commit", "rollback"),
-        **MESSAGE | {"headers": some([{"CC": ["q2", "a"]}, {"BCC": ["q1", "a.b"]}, {"h": {"n": [1, "v"]}}])},
+        **MESSAGE
+        | {"headers": some([{"CC": ["q2", "a"]}, {"BCC": ["q1", "a.b"]}, {"h": {"n": [1, "v"]}}])},
     ),
 )
-SUBSCRIPTION = {"do": "subscribe", "consumer": CONSUMER, "prefetch": pick(10, 1, 2), "auto_ack": RARELY}
+SUBSCRIPTION = {
+    "do": "subscribe",
+    "consumer": CONSUMER,
+    "prefetch": pick(10, 1, 2),
+    "auto_ack": RARELY,
+}
 SUBSCRIBE = pick(
     *[record(protocol=PROTOCOL, queue=QUEUE, **SUBSCRIPTION)] * 3,
-    record(protocol=pick("mqtt", "stomp"), topic=pick("#", "a", "a.*"), durable=st.booleans(), **SUBSCRIPTION),
+    record(
+        protocol=pick("mqtt", "stomp"),
+        topic=pick("#", "a", "a.*"),
+        durable=st.booleans(),
+        **SUBSCRIPTION,
+    ),
 )
 ALLOWED = pick(".*", ".*", ".*", "^(q1|e1)$", "^(q|amq)", "^(e|amq|mqtt|stomp)", "^$")
 CHANGE = pick(
@@ -161,7 +216,12 @@ CHANGE = pick(
     record(do="delete_exchange", exchange=EXCHANGE, if_unused=st.booleans()),
     record(do="delete_policy", number=pick(1, 2)),
     record(do="permissions", configure=ALLOWED, write=ALLOWED, read=ALLOWED),
-    record(do="topic_permissions", exchange=EXCHANGE, write=pick(".*", "^a$", "^$"), read=pick(".*", "^a", "^$")),
+    record(
+        do="topic_permissions",
+        exchange=EXCHANGE,
+        write=pick(".*", "^a$", "^$"),
+        read=pick(".*", "^a", "^$"),
+    ),
 )
 STEP = pick(
     *[PUBLISH] * 4,

@@ -11,13 +11,18 @@ Observations = dict[str, dict[str, Any]]
 
 def bodies(seen: dict[str, Any]) -> dict[str, list[str]]:
     received = seen["received"].items()
-    return {name: [each["body"] if isinstance(each, dict) else each for each in got] for name, got in received}
+    return {
+        name: [each["body"] if isinstance(each, dict) else each for each in got]
+        for name, got in received
+    }
 
 
 class Moment:
     """One step, with the steps before it and what each side observed."""
 
-    def __init__(self, scenario: dict[str, Any], number: int, theirs: list[dict], ours: list[dict]) -> None:
+    def __init__(
+        self, scenario: dict[str, Any], number: int, theirs: list[dict], ours: list[dict]
+    ) -> None:
         self.scenario, self.number = scenario, number
         self.steps = (scenario["steps"] + LAST_STEPS)[: number + 1]
         self.step, self.theirs, self.ours = self.steps[-1], theirs[number], ours[number]
@@ -31,11 +36,16 @@ class Moment:
 
     def results(self) -> tuple[Any, Any] | None:
         """The first two results that differ: RabbitMQ's and Isthmus's."""
-        both = [side["result"] if self.does(do="publish") else [side["result"]] for side in (self.theirs, self.ours)]
+        both = [
+            side["result"] if self.does(do="publish") else [side["result"]]
+            for side in (self.theirs, self.ours)
+        ]
         return next((pair for pair in zip(*both, strict=True) if pair[0] != pair[1]), None)
 
     def has_same_messages(self) -> bool:
-        return self.theirs["queues"] == self.ours["queues"] and bodies(self.theirs) == bodies(self.ours)
+        return self.theirs["queues"] == self.ours["queues"] and bodies(self.theirs) == bodies(
+            self.ours
+        )
 
     def settings(self, queue: str) -> set[tuple[str, Any]]:
         """The queue's arguments without `x-`, and the keys of each policy that has matched its name."""
@@ -51,14 +61,20 @@ class Moment:
     def queues(self, *wanted: str | tuple[str, Any]) -> list[str]:
         """The queues with all these settings, each a key or a key and its value."""
         found = {name: self.settings(name) for name in self.theirs["queues"]}
-        return [name for name, settings in found.items() if set(wanted) <= settings | dict(settings).keys()]
+        return [
+            name
+            for name, settings in found.items()
+            if set(wanted) <= settings | dict(settings).keys()
+        ]
 
     def surplus(self, queue: str) -> int:
         """How many more messages Isthmus has ready in the queue, or has just delivered from it."""
 
         def count(seen: dict[str, Any]) -> int:
             counts = seen["queues"].get(queue)
-            delivered = sum(len(got) for name, got in seen["received"].items() if self.source(name) == queue)
+            delivered = sum(
+                len(got) for name, got in seen["received"].items() if self.source(name) == queue
+            )
             return delivered + (counts["ready"] if isinstance(counts, dict) else 0)
 
         return count(self.ours) - count(self.theirs)
@@ -83,7 +99,14 @@ class Moment:
         """The first two messages that differ, if the sides agree on all counts."""
         if any(map(self.surplus, self.queues())):
             return []
-        return next(([theirs, ours] for _, theirs, ours in self.deliveries() if theirs["body"] != ours["body"]), [])
+        return next(
+            (
+                [theirs, ours]
+                for _, theirs, ours in self.deliveries()
+                if theirs["body"] != ours["body"]
+            ),
+            [],
+        )
 
 
 def moments(scenario: dict[str, Any], theirs: Observations, ours: Observations) -> Iterator[Moment]:

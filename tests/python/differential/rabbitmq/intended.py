@@ -22,10 +22,17 @@ def fields(rule: Callable[[Moment, str, Message, Message], list[str]]) -> None:
     def remove(scenario: dict[str, Any], theirs: Observations, ours: Observations) -> None:
         for moment in moments(scenario, theirs, ours):
             for client, *both in moment.deliveries():
-                for name in rule(moment, client, *both) if both[0]["body"] == both[1]["body"] else []:
+                for name in (
+                    rule(moment, client, *both) if both[0]["body"] == both[1]["body"] else []
+                ):
                     for message in both:
                         annotations = message.get("annotations", {})
-                        for part in (message, message["headers"], annotations, *annotations.get("x-opt-deaths", [])):
+                        for part in (
+                            message,
+                            message["headers"],
+                            annotations,
+                            *annotations.get("x-opt-deaths", []),
+                        ):
                             part.pop(name, None)
 
     register(rule, remove)
@@ -46,7 +53,11 @@ def divergence(rule: Callable[[Moment], Any]) -> None:
     """The rule explains the first step that leaves the brokers in different states. The comparison ends there."""
 
     def remove(scenario: dict[str, Any], theirs: Observations, ours: Observations) -> None:
-        differing = (each for each in moments(scenario, theirs, ours) if each.results() or not each.has_same_messages())
+        differing = (
+            each
+            for each in moments(scenario, theirs, ours)
+            if each.results() or not each.has_same_messages()
+        )
         if (first := next(differing, None)) and rule(first):
             for label in list(theirs)[first.number :]:
                 del theirs[label], ours[label]
@@ -63,20 +74,44 @@ def converted_properties(at: Moment, client: str, theirs: Message, ours: Message
     if "amqp10" in (sent["protocol"], receiver):
         names += ["type", "subject", "x-basic-type", "app_id", "app-id", "group_id", "JMSXGroupID"]
     if "mqtt" in (sent["protocol"], receiver):
-        names += ["reply_to", "reply-to", "ResponseTopic", "x-reply-to-topic", "x-opt-reply-to-topic"]
+        names += [
+            "reply_to",
+            "reply-to",
+            "ResponseTopic",
+            "x-reply-to-topic",
+            "x-opt-reply-to-topic",
+        ]
+        names += [
+            name
+            for name in ("MessageExpiryInterval", "PayloadFormatIndicator")
+            if name not in theirs
+        ]
+    if sent["properties"].get("ttl") in {"amqp10": [0], "mqtt": [0, SHORT_MS]}.get(
+        sent["protocol"], []
+    ):
+        names += ["expiration"]
     names += ["user_id"] * ("isthmus-user-id" in names) + ["ttl"] * ("isthmus-expiry" in names)
     return names + ["timestamp"] * (receiver == "stomp")
 
 
 @fields
 def dropped_headers(at: Moment, _client: str, theirs: Message, ours: Message) -> list[str]:
-    typed = [name for name, value in at.publisher(ours)["headers"].items() if isinstance(value, bool | list | dict)]
-    return [name for name in typed if name not in theirs["headers"] and name != "BCC"] + ["x-isthmus-headers"]
+    typed = [
+        name
+        for name, value in at.publisher(ours)["headers"].items()
+        if isinstance(value, bool | list | dict)
+    ]
+    return [name for name in typed if name not in theirs["headers"] and name != "BCC"] + [
+        "x-isthmus-headers"
+    ]
 
 
 @fields
 def transient_marker(_at: Moment, _client: str, theirs: Message, ours: Message) -> list[str]:
-    modes = {str(each.get("delivery_mode") or each["headers"].get("persistent", 1)) for each in (theirs, ours)}
+    modes = {
+        str(each.get("delivery_mode") or each["headers"].get("persistent", 1))
+        for each in (theirs, ours)
+    }
     return ["delivery_mode", "persistent"] * (modes == {"1"})
 
 
@@ -108,7 +143,26 @@ def dead_letter_count(at: Moment, client: str, theirs: Message, _ours: Message) 
 
 
 @fields
-def redelivered_after_restart(at: Moment, _client: str, _theirs: Message, ours: Message) -> list[str]:
+def dead_letter_ttl(_at: Moment, _client: str, theirs: Message, _ours: Message) -> list[str]:
+    # The field of this name in `x-opt-deaths` is still compared.
+    if deaths(theirs):
+        theirs.pop("ttl", None)
+    return []
+
+
+@fields
+def repeated_death(_at: Moment, client: str, _theirs: Message, ours: Message) -> list[str]:
+    history = ours["headers"].get("x-death") or ours.get("annotations", {}).get("x-opt-deaths", [])
+    # STOMP does not show the count.
+    is_repeated = any(death["count"] > 1 for death in history)
+    is_repeated |= client.endswith("stomp") and "x-last-death-exchange" in ours["headers"]
+    return ["x-last-death-exchange", "last-time"] * is_repeated
+
+
+@fields
+def redelivered_after_restart(
+    at: Moment, _client: str, _theirs: Message, ours: Message
+) -> list[str]:
     was_stored = {"do": "restart"} in at.steps[int(ours["body"].split()[1]) :]
     return ["redelivered", "first_acquirer"] * was_stored
 
@@ -126,14 +180,28 @@ register(cancelled_consumers, cancelled_consumers)
 
 @result
 def mqtt_reason_codes(at: Moment, theirs: Any, ours: Any) -> bool:
-    pairs = [("reason 016", "reason 000"), ("reason 131", "reason 151"), ("closed", "reason 135"), ("closed", "ok")]
+    pairs = [
+        ("reason 016", "reason 000"),
+        ("reason 131", "reason 151"),
+        ("closed", "reason 135"),
+        ("closed", "ok"),
+    ]
     return at.does(do="publish", protocol="mqtt") and (theirs, ours) in pairs
 
 
 @result
 def error_precedence(at: Moment, theirs: Any, ours: Any) -> bool:
-    errors = ("channel 403", "channel 404", "channel 405", "channel 406", "amqp:not-found", "amqp:unauthorized-access")
-    is_forbidden = {str(theirs), str(ours)} & {errors[0], errors[-1]} or at.step.get("properties", {}).get("user_id")
+    errors = (
+        "channel 403",
+        "channel 404",
+        "channel 405",
+        "channel 406",
+        "amqp:not-found",
+        "amqp:unauthorized-access",
+    )
+    is_forbidden = {str(theirs), str(ours)} & {errors[0], errors[-1]} or at.step.get(
+        "properties", {}
+    ).get("user_id")
     return theirs in errors and ours in errors and bool(is_forbidden)
 
 
@@ -150,32 +218,103 @@ def send_to_missing_queue(at: Moment, _theirs: Any, ours: Any) -> bool:
 
 @divergence
 def stomp_user_id(at: Moment) -> bool:
-    return at.does(do="publish", protocol="stomp") and at.step["properties"].get("user_id") == "guest"
+    return (
+        at.does(do="publish", protocol="stomp") and at.step["properties"].get("user_id") == "guest"
+    )
 
 
 @divergence
 def arguments_of_other_types(at: Moment) -> bool:
-    names = {"x-max-priority", "x-queue-mode", "x-queue-version", "x-delivery-limit", "x-dead-letter-strategy"}
-    return at.does(do="queue") and at.results() == ("channel 406", "ok") and bool(names & at.step["arguments"].keys())
+    names = {
+        "x-max-priority",
+        "x-queue-mode",
+        "x-queue-version",
+        "x-delivery-limit",
+        "x-dead-letter-strategy",
+    }
+    return (
+        at.does(do="queue")
+        and at.results() == ("channel 406", "ok")
+        and bool(names & at.step["arguments"].keys())
+    )
 
 
 @divergence
 def quorum_restrictions(at: Moment) -> bool:
     if at.does(do="delete_queue"):
         return at.theirs["result"] == "connection 540"
-    return at.step["do"] in ("get", "drain") and at.step["queue"] in at.queues(QUORUM, "single-active-consumer")
+    return at.step["do"] in ("get", "drain") and at.step["queue"] in at.queues(
+        QUORUM, "single-active-consumer"
+    )
 
 
 @divergence
 def forwarding_permissions(at: Moment) -> bool:
-    forwards = at.step["do"] in ("queue", "exchange") or not at.step.get("destination", "q").startswith("q")
-    return forwards and at.results() == ("ok", "channel 403") and bool(at.did(do="topic_permissions"))
+    forwards = at.step["do"] in ("queue", "exchange") or not at.step.get(
+        "destination", "q"
+    ).startswith("q")
+    return (
+        forwards and at.results() == ("ok", "channel 403") and bool(at.did(do="topic_permissions"))
+    )
+
+
+@divergence
+def topic_permissions(at: Moment) -> bool:
+    name = at.step.get("source") or at.step.get("exchange")
+    types = {step["type"] for step in at.did(do="exchange", exchange=name)}
+    is_refused = at.results() and at.results()[1] in (
+        "channel 403",
+        "amqp:unauthorized-access",
+        "rejected",
+        "error",
+    )
+    return (
+        name != "amq.topic"
+        and types != {"topic"}
+        and is_refused
+        and at.did(do="topic_permissions", exchange=name)
+    )
+
+
+@divergence
+def stream_auto_ack(at: Moment) -> bool:
+    return at.does(protocol="stomp", auto_ack=True) and at.step.get("queue") in at.queues(STREAM)
+
+
+def rejecting(at: Moment) -> set[str]:
+    names = at.queues(("overflow", "reject-publish")) + at.queues(
+        ("overflow", "reject-publish-dlx")
+    )
+    return set(names) & {*at.queues("max-length"), *at.queues("max-length-bytes")}
+
+
+@divergence
+def atomic_commit(at: Moment) -> bool:
+    return at.does(transaction="commit") and not at.results() and "channel 406" in at.ours["result"]
+
+
+@divergence
+def dead_letters_beyond_limit(at: Moment) -> bool:
+    return (
+        not at.results()
+        and at.queues("dead-letter-exchange")
+        and any(at.surplus(q) > 0 for q in rejecting(at))
+    )
+
+
+@divergence
+def raised_ttl(at: Moment) -> bool:
+    has_changed = len(at.did(do="policy") + at.did(do="delete_policy")) > 1
+    return (
+        has_changed
+        and not at.does(do="publish")
+        and any(at.surplus(q) > 0 for q in at.queues("message-ttl"))
+    )
 
 
 @divergence
 def quorum_overflow(at: Moment) -> bool:
-    rejecting = at.queues(QUORUM, ("overflow", "reject-publish")) + at.queues(QUORUM, ("overflow", "reject-publish-dlx"))
-    limited = set(rejecting) & {*at.queues("max-length"), *at.queues("max-length-bytes")}
+    limited = rejecting(at) & set(at.queues(QUORUM))
     if pair := at.results():
         return bool(limited) and at.does(do="publish") and pair[0] in ACCEPTED
     return at.does(protocol="mqtt", durable=False) and any(map(at.surplus, limited))
@@ -183,37 +322,52 @@ def quorum_overflow(at: Moment) -> bool:
 
 @divergence
 def message_size(at: Moment) -> bool:
-    is_converted = at.did(do="publish", protocol="amqp10") or at.did(do="publish", protocol="mqtt")
-    return bool(is_converted) and any(at.surplus(name) > 0 for name in at.queues("max-length-bytes"))
+    is_converted = at.did(do="publish", protocol="amqp10")
+    return bool(is_converted) and any(
+        at.surplus(name) > 0 for name in at.queues("max-length-bytes")
+    )
 
 
 @divergence
 def amqp10_zero_ttl(at: Moment) -> bool:
-    has_zero = any(step["properties"].get("ttl") == 0 for step in at.did(do="publish", protocol="amqp10"))
+    has_zero = any(
+        step["properties"].get("ttl") == 0 for step in at.did(do="publish", protocol="amqp10")
+    )
     return has_zero and any(at.surplus(name) > 0 for name in at.queues())
 
 
 @divergence
 def released_limit(at: Moment) -> bool:
     limited = at.queues(QUORUM, "delivery-limit")
-    return any(at.surplus(name) > 0 and at.did(do="subscribe", protocol="amqp10", queue=name) for name in limited)
+    return any(
+        at.surplus(name) > 0 and at.did(do="subscribe", protocol="amqp10", queue=name)
+        for name in limited
+    )
 
 
 @divergence
 def requeue_into_full_queue(at: Moment) -> bool:
     limited = at.queues("max-length") + at.queues("max-length-bytes")
-    return not at.does(do="publish") and bool(at.ours["received"]) and any(at.surplus(name) > 0 for name in limited)
+    return (
+        not at.does(do="publish")
+        and bool(at.ours["received"])
+        and any(at.surplus(name) > 0 for name in limited)
+    )
 
 
 @divergence
 def quorum_priorities(at: Moment) -> bool:
-    return bool(at.queues(QUORUM)) and any(at.publisher(m)["properties"].get("priority", 0) > 4 for m in at.swapped())
+    return bool(at.queues(QUORUM)) and any(
+        at.publisher(m)["properties"].get("priority", 0) > 4 for m in at.swapped()
+    )
 
 
 @divergence
 def default_priority(at: Moment) -> bool:
     sent = map(at.publisher, at.swapped() if at.queues("max-priority") else [])
-    return any(step["protocol"] == "amqp10" and "priority" not in step["properties"] for step in sent)
+    return any(
+        step["protocol"] == "amqp10" and "priority" not in step["properties"] for step in sent
+    )
 
 
 @divergence
@@ -225,4 +379,6 @@ def quorum_requeue_order(at: Moment) -> bool:
 @divergence
 def classic_delivery_limit(at: Moment) -> bool:
     policies = at.did(do="policy", apply_to="classic_queues") if at.queues(CLASSIC) else []
-    return any(step["definition"].keys() & {"delivery-limit", "dead-letter-strategy"} for step in policies)
+    return any(
+        step["definition"].keys() & {"delivery-limit", "dead-letter-strategy"} for step in policies
+    )

@@ -23,7 +23,10 @@ from differential.rabbitmq.generate import QUEUES, SHORT_MS
 EVERYTHING = dict.fromkeys(("configure", "write", "read"), ".*")
 TIMES = ("time", "first-time", "last-time", "x-opt-rabbitmq-received-time")
 # What is left in the queues is compared too.
-LAST_STEPS = [{"do": "permissions", **EVERYTHING}, *({"do": "drain", "queue": name} for name in QUEUES)]
+LAST_STEPS = [
+    {"do": "permissions", **EVERYTHING},
+    *({"do": "drain", "queue": name} for name in QUEUES),
+]
 
 
 class Side(Protocol):
@@ -36,8 +39,13 @@ class Side(Protocol):
 
 
 def api(side: Side, method: str, path: str, body: Any = None) -> str:
-    headers = {"authorization": f"Basic {b64encode(b'guest:guest').decode()}", "content-type": "application/json"}
-    with closing(http.client.HTTPConnection("127.0.0.1", side.ports["http"], timeout=60)) as connection:
+    headers = {
+        "authorization": f"Basic {b64encode(b'guest:guest').decode()}",
+        "content-type": "application/json",
+    }
+    with closing(
+        http.client.HTTPConnection("127.0.0.1", side.ports["http"], timeout=60)
+    ) as connection:
         connection.request(method, f"/api/{path}", body and json.dumps(body), headers)
         status = connection.getresponse().status
     return "ok" if status < 300 else f"status {status}"
@@ -46,7 +54,9 @@ def api(side: Side, method: str, path: str, body: Any = None) -> str:
 def plain(value: Any) -> Any:
     match value:
         case dict():
-            return {str(key): "a time" if key in TIMES else plain(each) for key, each in value.items()}
+            return {
+                str(key): "a time" if key in TIMES else plain(each) for key, each in value.items()
+            }
         case list():
             return [plain(each) for each in value]
         case bytes():
@@ -76,10 +86,16 @@ class Run:
                 self.number, self.received = number, {}
                 self.allow_for_timers(step)
                 operation = step["do"]
-                result = getattr(self, operation)(Step(**{k: v for k, v in step.items() if k != "do"}))
+                result = getattr(self, operation)(
+                    Step(**{k: v for k, v in step.items() if k != "do"})
+                )
                 if operation != "publish":
                     self.wait_until_idle()
-                seen[f"{number} {operation}"] = {"result": result, "received": self.received, "queues": {**self.queues}}
+                seen[f"{number} {operation}"] = {
+                    "result": result,
+                    "received": self.received,
+                    "queues": {**self.queues},
+                }
         finally:
             self.close(*self.clients)
             api(self.side, "DELETE", f"vhosts/{self.vhost}")
@@ -94,7 +110,9 @@ class Run:
     def use(self, name: str, action: Callable[[Any], Any], protocol: str = "amqp091") -> Any:
         """The action's result or the broker's error. Connects the client if necessary."""
         if name not in self.clients:
-            self.clients[name] = CLIENTS[protocol](self.side.ports, self.vhost, "guest" if name == "monitor" else "app")
+            self.clients[name] = CLIENTS[protocol](
+                self.side.ports, self.vhost, "guest" if name == "monitor" else "app"
+            )
         client = self.clients[name]
         try:
             return action(client) or "ok"
@@ -106,7 +124,9 @@ class Run:
             error = "closed"
         finally:
             if client.received:
-                self.received.setdefault(f"{name} {type(client).__name__.lower()}", []).extend(client.received)
+                self.received.setdefault(f"{name} {type(client).__name__.lower()}", []).extend(
+                    client.received
+                )
                 client.received.clear()
         if name in self.consumers() or not error.startswith("channel"):
             self.close(name)
@@ -136,7 +156,9 @@ class Run:
                 if (result := self.use(name, lambda client: client.round_trip())) != "ok":
                     self.received[name] = [result]
         for name in self.queues:
-            found = self.use("monitor", lambda client, name=name: client.call(spec.Queue.Declare(0, name, True)))
+            found = self.use(
+                "monitor", lambda client, name=name: client.call(spec.Queue.Declare(0, name, True))
+            )
             if not isinstance(found, str):
                 counts = {"ready": found.message_count, "consumers": found.consumer_count}
                 # RabbitMQ's counts for streams lag by seconds.
@@ -160,11 +182,15 @@ class Run:
 
     def bind(self, step: Step) -> str:
         kind = spec.Queue if step.destination in QUEUES else spec.Exchange
-        return self.call(kind.Bind(0, step.destination, step.source, step.key, arguments=step.arguments))
+        return self.call(
+            kind.Bind(0, step.destination, step.source, step.key, arguments=step.arguments)
+        )
 
     def unbind(self, step: Step) -> str:
         kind = spec.Queue if step.destination in QUEUES else spec.Exchange
-        return self.call(kind.Unbind(0, step.destination, step.source, step.key, arguments=step.arguments))
+        return self.call(
+            kind.Unbind(0, step.destination, step.source, step.key, arguments=step.arguments)
+        )
 
     def purge(self, step: Step) -> str:
         return self.use("app", lambda client: vars(client.call(spec.Queue.Purge(**vars(step)))))
@@ -178,7 +204,12 @@ class Run:
     def policy(self, step: Step) -> str:
         kind = "operator-policies" if hasattr(step, "operator") else "policies"
         body = {"pattern": step.pattern, "apply-to": step.apply_to, "priority": step.number}
-        return api(self.side, "PUT", f"{kind}/{self.vhost}/p{step.number}", body | {"definition": step.definition})
+        return api(
+            self.side,
+            "PUT",
+            f"{kind}/{self.vhost}/p{step.number}",
+            body | {"definition": step.definition},
+        )
 
     def delete_policy(self, step: Step) -> str:
         return api(self.side, "DELETE", f"policies/{self.vhost}/p{step.number}")
@@ -197,7 +228,9 @@ class Run:
         results = []
         for copy in range(step.count):
             body = f"{step.protocol} {self.number} {copy}".ljust(12).encode()
-            results.append(self.use(name, lambda client, body=body: client.publish(step, body), step.protocol))
+            results.append(
+                self.use(name, lambda client, body=body: client.publish(step, body), step.protocol)
+            )
             self.wait_until_idle()
         return results
 
@@ -244,13 +277,25 @@ class Run:
 
     def drain(self, step: Step) -> None:
         if step.queue in self.streams:
-            self.subscribe(Step(consumer="c1", protocol="amqp091", queue=step.queue, prefetch=100, auto_ack=False))
+            self.subscribe(
+                Step(
+                    consumer="c1",
+                    protocol="amqp091",
+                    queue=step.queue,
+                    prefetch=100,
+                    auto_ack=False,
+                )
+            )
         elif step.queue in self.queues:
             while self.get(Step(queue=step.queue, outcome="ack")) == "Basic.GetOk":
                 pass
 
     def cancel(self, step: Step) -> str | None:
-        return self.use(step.consumer, lambda client: client.cancel()) if step.consumer in self.clients else None
+        return (
+            self.use(step.consumer, lambda client: client.cancel())
+            if step.consumer in self.clients
+            else None
+        )
 
     def disconnect(self, step: Step) -> None:
         self.close(step.consumer)

@@ -21,6 +21,8 @@ stomp.listeners.tcp.default = 127.0.0.1:{2}
 management_agent.disable_metrics_collector = true
 log.file.level = critical
 """
+# What every plan from RabbitMQ sets.
+PLANNED = {"auth.subscription_permissions": "true", "mqtt.queue_qos0_messages": "true"}
 # No request waits for dead-lettering or for a quorum queue's log. This server in the node
 # echoes a byte once no other Erlang process has work to do.
 BARRIER = """
@@ -40,17 +42,31 @@ class Peer(RabbitMq):
     def __init__(self, directory: Path) -> None:
         plugins = ("rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_stomp")
         super().__init__(directory, config=CONFIG, plugins=plugins, more_ports=4)
-        self.ports = dict(zip(("http", "mqtt", "stomp", "barrier"), self.more_ports, strict=True), amqp=self.amqp_port)
+        self.ports = dict(
+            zip(("http", "mqtt", "stomp", "barrier"), self.more_ports, strict=True),
+            amqp=self.amqp_port,
+        )
 
     def environment(self) -> dict[str, str]:
         environment = super().environment()
-        environment["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"] += " +S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
+        environment["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"] += (
+            " +S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
+        )
         return environment
 
     def evaluate(self, code: str) -> None:
         cookie = (self.home / ".erlang.cookie").read_text()
-        command = [f"{PREFIX}/lib/erlang/bin/erl_call", "-address", f"127.0.0.1:{self.node_port}", "-c", cookie, "-e"]
-        result = subprocess.run(command, input=f"{code}\n", capture_output=True, text=True, timeout=300, check=False)
+        command = [
+            f"{PREFIX}/lib/erlang/bin/erl_call",
+            "-address",
+            f"127.0.0.1:{self.node_port}",
+            "-c",
+            cookie,
+            "-e",
+        ]
+        result = subprocess.run(
+            command, input=f"{code}\n", capture_output=True, text=True, timeout=300, check=False
+        )
         assert result.stdout.strip() == "{ok, ok}", result
 
     def barrier(self) -> None:
@@ -70,12 +86,16 @@ class Isthmus:
     def connect(self) -> None:
         self.ports = self.broker.ports
         self.client = Amqp091(self.ports, "/", "guest")
-        self.client.call(spec.Queue.Declare(queue="barrier", durable=True, arguments={"x-max-length": 1}))
+        self.client.call(
+            spec.Queue.Declare(queue="barrier", durable=True, arguments={"x-max-length": 1})
+        )
 
     def barrier(self) -> None:
         # All queues share one log. The second confirm covers what the first entry caused.
         for _ in range(2):
-            self.client.publish(Step(exchange="", key="barrier", durable=True, properties={}, headers={}), b".")
+            self.client.publish(
+                Step(exchange="", key="barrier", durable=True, properties={}, headers={}), b"."
+            )
 
     def restart(self) -> None:
         self.client.close()
@@ -101,7 +121,7 @@ def peer(directory: Path) -> Iterator[Callable]:
 
 @contextmanager
 def isthmus(directory: Path) -> Iterator[Callable]:
-    with Broker(directory / "data", {"storage.segment_bytes": "4 MiB"}) as broker:
+    with Broker(directory / "data", {"storage.segment_bytes": "4 MiB"} | PLANNED) as broker:
         side = Isthmus(broker)
         try:
             yield runner(side)

@@ -110,6 +110,8 @@ impl DeadLetters<'_> {
             if self.drop_from_front(ledger, id, u8::MAX, excess, reason, moves).is_none() {
                 return;
             }
+            // The new head may have expired, or need a timer.
+            self.expire_front(ledger, id);
         }
     }
 

@@ -82,6 +82,7 @@ impl DeadLetters<'_> {
             }
         }
         let run = self.queues.fetch(id, part)?;
+        let ttl_ms = self.queues.get(id)?.ttl_ms_at(run.enqueued_at);
         let expired = (0..run.len).take_while(|i| run.expires_at(*i, ttl_ms) <= now).count();
         Some((
             run.expires_at(0, ttl_ms),

@@ -40,7 +40,7 @@ impl DeadLetters<'_> {
         else {
             return false;
         };
-        let (batch, ttl_ms) = (&*run.batch, queue.options().message_ttl_ms);
+        let (batch, ttl_ms) = (&*run.batch, queue.ttl_ms_at(run.enqueued_at));
         let encoding = self.turn.options.encodings.get(batch.encoding);
         // Plain AMQP 1.0 clients show ActiveMQ's conventions only by creating queues on first use.
         let are_all_jms = batch.encoding == EncodingId::AMQP_1_0 && queue.is_sticky();

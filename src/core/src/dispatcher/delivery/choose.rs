@@ -225,7 +225,7 @@ impl Deliverer<'_> {
             groups: owners.map(|owners| (owners, consumer.number, self.turn.options.encodings)),
             redelivered,
             expires_below: if queue.can_expire && !is_held { queue.new_from } else { 0 },
-            ttl_ms: queue.options().message_ttl_ms,
+            ttl_ms: queue.ttl_ms_at(run.enqueued_at),
             now: self.turn.clock.log,
             calendar: &self.turn.calendar,
         };

@@ -151,7 +151,7 @@ impl Deliverer<'_> {
         let is_paged = matches!(part, Part::Paged(_));
         let run = self.queues.fetch(id, part)?;
         let queue = self.queues.get_mut(id)?;
-        let ttl_ms = queue.options().message_ttl_ms;
+        let ttl_ms = queue.ttl_ms_at(run.enqueued_at);
         let may_expire = queue.can_expire && !(is_held && range.returned());
         let live = if may_expire && run.first < queue.new_from {
             // The first has not expired. Expired ones behind it are dropped in the next round.

@@ -197,7 +197,7 @@ impl Deliverer<'_> {
         let Some(run) = self.queues.fetch(id, part) else { return Taking::Later };
         let Some(queue) = self.queues.get(id) else { return Taking::Unwanted };
         let now = self.turn.clock.log;
-        let ttl_ms = queue.options().message_ttl_ms;
+        let ttl_ms = queue.ttl_ms_at(run.enqueued_at);
         let may_expire = queue.can_expire && first < queue.new_from;
         let is_over = |at: u32| may_expire && run.expires_at(at, ttl_ms) <= now;
         let filter = consumer.and_then(|key| self.consumers[key].filter.as_ref());

@@ -7,6 +7,7 @@ use isthmus_model::{CommandError, QueueId, Table, Value, attributes};
 use super::Queues;
 use super::delivery_delay::{DelayChange, delay_ms_of};
 use super::queue::Queue;
+use super::ttl::{EARLIER_TTLS, EarlierTtls};
 use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::turn::{Effect, Turn, check_leases, check_nesting};
 use crate::groups::Groups;
@@ -55,7 +56,7 @@ fn check(set: &Table) -> Result<(), CommandError> {
             attributes::DELIVERY_LIMIT if value.as_i64().is_none_or(|limit| limit < 0) => {
                 return wrong(name, "an integer of 0 or more");
             }
-            DYING => return wrong(name, "left to the broker"),
+            DYING | EARLIER_TTLS => return wrong(name, "left to the broker"),
             _ => {}
         }
     }
@@ -90,6 +91,7 @@ impl Queue {
             set.get(attributes::CREATED).or(set.get(attributes::MODIFIED)).is_some();
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
+        rare.earlier_ttls = EarlierTtls::of(set);
         rare.delay_ms = delay_ms_of(set);
         let size = set.get(MESSAGE_SIZE).and_then(Value::as_str).and_then(|text| text.parse().ok());
         rare.body_bytes_max = size.filter(|bytes| *bytes < MESSAGE_SIZE_DEFAULT);

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use isthmus_model::Sequence;
 
-use super::queue::{Queue, by_priority};
+use super::priorities::by_priority;
+use super::queue::Queue;
 use super::ranges::Ranges;
 use super::ready::{Location, Range};
 use crate::Ledger;
@@ -128,7 +129,7 @@ impl Queue {
     /// Finds the held messages that a browser has not seen; returns how many looks that took.
     fn find_held(&self, ledger: &Ledger, browser: &mut Browser, looks_max: u64) -> u64 {
         // With strict groups, ready messages have no priorities.
-        let priority_max = self.priority_max.filter(|_| self.ready.groups().is_none());
+        let priorities = self.priorities.filter(|_| self.ready.groups().is_none());
         let mut looks = 0;
         while looks < looks_max
             && let Some((from, len)) = browser.unsearched.first()
@@ -143,8 +144,8 @@ impl Queue {
             let searched = part.as_ref().map_or(first + 1, |part| part.end());
             browser.unsearched.cut(from, searched - from);
             let Some(part) = part else { continue };
-            let whole = priority_max.is_none().then(|| (0, first, part.len()));
-            for (priority, first, len) in by_priority(&part, priority_max).chain(whole) {
+            let whole = priorities.is_none().then(|| (0, first, part.len()));
+            for (priority, first, len) in by_priority(&part, priorities).chain(whole) {
                 for (first, len) in browser.seen.gaps(first, len) {
                     browser.held.entry(Reverse(priority)).or_default().add(first, len);
                 }

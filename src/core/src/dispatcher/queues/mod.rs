@@ -26,11 +26,13 @@ mod messages;
 mod moves;
 mod pages;
 mod pollers;
+mod priorities;
 mod queue;
 mod ranges;
 mod ready;
 mod skipped;
 mod timers;
+mod ttl;
 mod turns;
 
 use std::collections::BTreeSet;

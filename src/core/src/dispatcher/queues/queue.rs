@@ -1,7 +1,6 @@
 //! One queue as the dispatcher knows it.
 
 mod consumers;
-mod priorities;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,8 +8,8 @@ use std::sync::Arc;
 use isthmus_model::internal::Internal;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence,
-    SessionId, SharedFilter, Table, Time,
+    Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence, SessionId,
+    SharedFilter, Table, Time,
 };
 
 use super::checkouts::Checkouts;
@@ -18,7 +17,9 @@ use super::federated::FederationState;
 use super::idle::Idle;
 use super::keys::Keys;
 use super::leased::{Attempt, Leased};
+use super::priorities::{Priorities, by_priority};
 use super::ready::Ready;
+use super::ttl::EarlierTtls;
 use super::turns::Turns;
 use crate::dedup::DedupOptions;
 use crate::dispatcher::consumers::{Owners, Seniority};
@@ -27,13 +28,11 @@ use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::ingress::{Delays, RecallProgress};
 use crate::dispatcher::stats::StatsTracker;
 use crate::dispatcher::streams::Stream;
+use crate::dispatcher::turn::Turn;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
 use crate::policy::{Effective, Retry, is_quorum};
 use crate::{Ledger, MessageRun, Part, RunMap};
-
-/// The highest priority in a quorum queue that was declared without `x-max-priority`, as in RabbitMQ.
-const QUORUM_PRIORITY_MAX: u8 = 31;
 
 /// One queue: the order of its messages, its consumers, and the messages that are not in the log.
 #[derive(Debug)]
@@ -43,8 +42,8 @@ pub(crate) struct Queue {
     pub(crate) def: Arc<QueueDef>,
     /// If policies apply to it.
     policy_effects: Option<Box<PolicyEffects>>,
-    /// The highest priority that messages have in it, if it looks at priorities.
-    pub(super) priority_max: Option<u8>,
+    /// If it looks at priorities.
+    pub(super) priorities: Option<Priorities>,
     /// Whether transient messages are logged too, provided that it is durable.
     pub(super) stores_transient: bool,
     /// If it drops duplicates.
@@ -176,6 +175,7 @@ pub(crate) struct RareState {
     pub(crate) retry: Option<Retry>,
     /// If its messages are deleted after some time.
     pub(crate) retention: Option<Retention>,
+    pub(super) earlier_ttls: EarlierTtls,
     /// If a delivery delay was set, in milliseconds.
     pub(super) delay_ms: Option<u32>,
     /// If the size of its messages' bodies is limited.
@@ -187,15 +187,10 @@ pub(crate) struct RareState {
 }
 
 impl Queue {
-    pub(crate) fn new(
-        vhost: &Arc<str>,
-        def: Arc<QueueDef>,
-        id: QueueId,
-        encodings: Encodings,
-    ) -> Queue {
+    pub(crate) fn new(vhost: &Arc<str>, def: Arc<QueueDef>, id: QueueId, turn: &Turn) -> Queue {
         let stream = def.is_stream().then(|| Stream::new(StreamOptions::of(&def.arguments)));
         let rare = |stream| RareState { stream: Some(Box::new(stream)), ..RareState::default() };
-        let delays = Delays::of(&def, encodings).map(Box::new);
+        let delays = Delays::of(&def, turn.options.encodings).map(Box::new);
         // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
         let is_on_the_way = delays.is_some()
             || matches!(
@@ -207,10 +202,7 @@ impl Queue {
             vhost: Arc::clone(vhost),
             can_expire: def.options.message_ttl_ms.is_some(),
             policy_effects: None,
-            priority_max: def
-                .options
-                .priority_max
-                .or_else(|| is_quorum(&def).then_some(QUORUM_PRIORITY_MAX)),
+            priorities: Priorities::of(&def, turn.quorum_priorities),
             stores_transient: def.is_stream() || is_quorum(&def) || is_on_the_way,
             delays,
             // Arguments that make no sense are refused before; an older log may hold some.
@@ -524,7 +516,7 @@ impl Queue {
         }
         self.new_from = self.new_from.min(first);
         self.pending -= len;
-        let as_one = self.priority_max.is_none() && self.delays.is_none();
+        let as_one = self.priorities.is_none() && self.delays.is_none();
         if as_one {
             self.ready.push(0, first, len);
         }
@@ -580,13 +572,13 @@ impl Queue {
 
     /// Delivered messages are ready again, at their old positions.
     pub(crate) fn requeue(&mut self, ledger: &Ledger, first: Sequence, len: u64) {
-        let priority_max = self.priority_max;
-        if priority_max.is_none() {
+        let priorities = self.priorities;
+        if priorities.is_none() {
             self.ready.requeue(0, first, len);
         }
         self.each_part(ledger, first, len, |queue, part| {
             queue.ready_bytes += part.body_bytes();
-            for (priority, first, len) in by_priority(&part, priority_max) {
+            for (priority, first, len) in by_priority(&part, priorities) {
                 queue.ready.requeue(priority, first, len);
             }
         });
@@ -598,10 +590,10 @@ impl Queue {
         if let Some(delays) = &mut self.delays {
             return delays.add(part);
         }
-        if self.priority_max.is_none() {
+        if self.priorities.is_none() {
             return self.ready.push(0, part.first(), part.len());
         }
-        for (priority, first, len) in by_priority(part, self.priority_max) {
+        for (priority, first, len) in by_priority(part, self.priorities) {
             self.ready.push(priority, first, len);
         }
     }
@@ -665,24 +657,4 @@ impl Queue {
         }
         parts
     }
-}
-
-/// A part without gaps, cut where the priority changes: (priority, first sequence, how many). Nothing if
-/// the queue has no priorities.
-pub(super) fn by_priority(
-    part: &Part,
-    priority_max: Option<u8>,
-) -> impl Iterator<Item = (u8, Sequence, u64)> + '_ {
-    let len = if priority_max.is_some() { part.len() as u32 } else { 0 };
-    let max = priority_max.unwrap_or_default();
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        let first = at;
-        if first == len {
-            return None;
-        }
-        let priority = part.priority(first).min(max);
-        at += part.alike_in_priority(first, max);
-        Some((priority, part.first() + u64::from(first), u64::from(at - first)))
-    })
 }

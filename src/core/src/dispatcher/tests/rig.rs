@@ -134,6 +134,7 @@ impl Rig {
             page_bytes_max: u64::MAX,
             retained_bytes_max: 100_000,
             transaction_bytes_max: u64::MAX,
+            relaxes_redeclaration: false,
             cron_zone: Default::default(),
             name_seed: [7; 32],
             own_exchange: Some(OWN_EXCHANGE),

@@ -17,7 +17,7 @@ use crate::dispatcher::queues::{after_changes, check_attributes};
 use crate::dispatcher::turn::{check_format, check_nesting};
 use crate::topology::{
     Declared, DeclaredQueue, QueueEntry, SERVICE_STREAM_PREFIX, check_client_queue_name,
-    is_service_queue,
+    is_relaxed_match, is_service_queue,
 };
 use crate::{FORMAT_4, Fact, Ledger};
 
@@ -193,6 +193,13 @@ impl Declarations<'_> {
             return Err(CommandError::Precondition(text));
         }
         def.arguments.0.retain(|(name, _)| name != TOPIC_REFUSED);
+        if self.turn.options.relaxes_redeclaration
+            && let Ok(existing) = self.catalog.topology.queue(vhost, &def.name)
+            && !self.catalog.is_dying(existing.id)
+            && is_relaxed_match(&existing.def, &def)
+        {
+            def = (*existing.def).clone();
+        }
         self.fill_in_queue_type(ledger, vhost, &mut def);
         let reply = if def.name.is_empty() {
             self.declare_generated_queue(ledger, vhost, GENERATED_PREFIX, def)?

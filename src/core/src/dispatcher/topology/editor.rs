@@ -29,7 +29,7 @@ impl TopologyEditor<'_> {
         for vhost in ledger.topology().vhosts() {
             for entry in ledger.topology().all_queues(vhost).unwrap_or_default() {
                 let (id, def) = (entry.id, Arc::clone(&entry.def));
-                let queue = Queue::new(vhost, def, id, self.turn.options.encodings);
+                let queue = Queue::new(vhost, def, id, self.turn);
                 if self.queues.recover(ledger, queue) {
                     self.catalog.dying.insert(id);
                 }
@@ -72,7 +72,7 @@ impl TopologyEditor<'_> {
             let (vhost, def) = (Arc::clone(vhost), Arc::clone(&def));
             self.turn.proposals.add(Fact::DeclareQueue { vhost, id, def }, DECLARATION_BYTES);
         }
-        let mut queue = Queue::new(vhost, def, id, self.turn.options.encodings);
+        let mut queue = Queue::new(vhost, def, id, self.turn);
         queue.set_policies(self.catalog.policies.of_queue(vhost, &queue.def));
         self.stats.note_defined(&queue);
         self.stats.events.note_new_queue(&queue);

@@ -106,7 +106,12 @@ impl PolicyRound {
 
 impl Catalog {
     /// Applies the policies of every virtual host, at the beginning of a term.
-    pub(super) fn apply_all_policies(&mut self, turn: &Turn, queues: &mut Queues, ledger: &Ledger) {
+    pub(super) fn apply_all_policies(
+        &mut self,
+        turn: &mut Turn,
+        queues: &mut Queues,
+        ledger: &Ledger,
+    ) {
         for vhost in ledger.topology().vhosts() {
             if self.policies.is_empty(vhost) {
                 continue;
@@ -191,7 +196,7 @@ impl Catalog {
     }
 
     /// Applies what has changed to as many queues and exchanges as one turn may.
-    pub(crate) fn apply_changed_policies(&mut self, turn: &Turn, queues: &mut Queues) {
+    pub(crate) fn apply_changed_policies(&mut self, turn: &mut Turn, queues: &mut Queues) {
         let mut comparisons = 0;
         while comparisons < COMPARISONS_MAX && self.policy_round.is_under_way() {
             if let Some(id) = self.policy_round.unmatched.pop_first() {
@@ -219,7 +224,11 @@ impl Catalog {
             comparisons += changes.iter().map(|change| change.costs(queue)).sum::<usize>();
             if changes.iter().any(|change| change.may_concern(queue)) {
                 comparisons += self.applying_costs(&queue.vhost);
+                let ttl_ms = queue.options().message_ttl_ms;
                 self.apply_queue_policies(turn, queues, id);
+                if turn.policy_ttl_backlog {
+                    queues.keep_ttl(turn, id, ttl_ms);
+                }
             }
         }
     }

@@ -43,6 +43,10 @@ pub(crate) struct Turn {
     pub(crate) jms_dead_letters: bool,
     /// Whether [`Behaviour::SqsQueueSettings`] is enabled.
     pub(crate) sqs_queue_settings: bool,
+    /// Whether [`Behaviour::PolicyTtlBacklog`] is enabled.
+    pub(crate) policy_ttl_backlog: bool,
+    /// Whether [`Behaviour::QuorumPriorities`] is enabled.
+    pub(crate) quorum_priorities: bool,
     /// Whether [`Behaviour::TypedSelectors`] is enabled.
     pub(crate) typed_selectors: bool,
     /// Whether [`Behaviour::VirtualTopicQueues`] is enabled.
@@ -73,6 +77,8 @@ impl Turn {
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
             sqs_queue_settings: ledger.settings().is_enabled(Behaviour::SqsQueueSettings),
+            policy_ttl_backlog: ledger.settings().is_enabled(Behaviour::PolicyTtlBacklog),
+            quorum_priorities: ledger.settings().is_enabled(Behaviour::QuorumPriorities),
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
             link_diversion: ledger.settings().is_enabled(Behaviour::LinkDiversion),
             virtual_topic_queues: ledger.settings().is_enabled(Behaviour::VirtualTopicQueues),
@@ -187,6 +193,8 @@ pub struct DispatcherOptions {
     pub retained_bytes_max: u64,
     /// Bytes of memory for all open and prepared transactions.
     pub transaction_bytes_max: u64,
+    /// Whether a quorum queue can be redeclared as a classic one.
+    pub relaxes_redeclaration: bool,
     /// The time zone of cron schedules.
     pub cron_zone: CronZone,
     /// The key that names are made with: random, so that clients cannot guess each other's.

@@ -66,6 +66,10 @@ pub(crate) fn define(
         (true, "topics") => json!({ "prefetch-extension": true }),
         (true, _) => json!({ "delivery-limit": -1 }),
     };
+    // With only RabbitMQ's keys, a policy that has a delivery limit skips classic queues by default.
+    let has = |key: &str| !definition[key].is_null();
+    let may_skip = has("delivery-limit") && !has("dead-letter-queue") && !has("delayed-retry-min");
+    let apply_to = if may_skip && apply_to == "queues" { "classic_queues" } else { apply_to };
     let policy = json!({
         "vhost": VHOST, "name": name, "pattern": pattern, "apply-to": apply_to,
         "priority": priority, "definition": definition,

@@ -2,16 +2,32 @@
 
 use std::sync::LazyLock;
 
-use crate::Outcome::{Changed, Manual, Same, Unsupported};
+use super::source::Source;
+use crate::Outcome::{Changed, Manual, Same, Unsupported, Unverified};
+use crate::Plan;
 use crate::conf::{Group, Keys};
 
 pub(super) static KEYS: LazyLock<Keys> = LazyLock::new(|| Keys::new(GROUPS, DEFAULTS));
+
+/// The beginnings of the keys whose effect tests compare with RabbitMQ's, or that only name files.
+const VERIFIED: &str = "listeners.tcp mqtt.listeners.tcp stomp.listeners.tcp management.tcp quorum_queue \
+                        load_definitions management.load_definitions definitions include empty";
+
+/// Gives each entry its item.
+pub(super) fn report(source: &Source, plan: &mut Plan) {
+    let first = plan.items.len();
+    KEYS.report(&source.entries, plan);
+    for (item, entry) in plan.items[first..].iter_mut().zip(&source.entries) {
+        if item.outcome == Same && !VERIFIED.split(' ').any(|key| entry.key.starts_with(key)) {
+            item.outcome = Unverified;
+        }
+    }
+}
 
 const DEFAULTS: &[&str] = &[
     "auth_backends.1=internal",
     "auth_backends.1=rabbit_auth_backend_internal",
     "channel_max=2047",
-    "cluster_partition_handling=ignore",
     "collect_statistics_interval=5000",
     "default_permissions.configure=.*",
     "default_permissions.read=.*",
@@ -111,7 +127,7 @@ const GROUPS: &[Group] = &[
          msg_store_{credit_disc_bound,file_size_limit,io_batch_size,index_module} \
          credit_flow_default_credit fhc_{read,write}_buffering vhost_restart_strategy \
          lazy_queue_explicit_gc_run_operation_threshold channel_operation_timeout \
-         mqtt.{durable_queue_type,mailbox_soft_limit,retained_message_store} \
+         mqtt.{durable_queue_type,mailbox_soft_limit} \
          mqtt.retained_message_store_dets_sync_interval deprecated_features.* \
          stream.{initial_credits,credits_required_for_unblocking} config_entry_decoder.*",
     ),
@@ -121,7 +137,7 @@ const GROUPS: &[Group] = &[
         "{,mqtt.,stomp.,stream.}tcp_listen_options{,.*} reverse_dns_lookups \
          {,mqtt.,stomp.,stream.,web_mqtt.,web_stomp.}num_acceptors.{tcp,ssl} \
          {web_mqtt,web_stomp}.{cowboy_opts.*,ws_opts.*,cowboy_ws_opts.*,ws_path,tcp.backlog,ssl.backlog} \
-         web_stomp.ws_frame management.{tcp,ssl}.{compress,max_keepalive,backlog,cowboy_opts.*} \
+         management.{tcp,ssl}.{compress,max_keepalive,backlog,cowboy_opts.*} \
          management.{tcp,ssl}.{idle,inactivity,request,shutdown}_timeout \
          management.listener.{server,cowboy_opts}.* management.http.max_body_size \
          {mqtt,stomp}.login_timeout auth_ldap.{connection_pool_size,idle_timeout}",
@@ -156,6 +172,13 @@ const GROUPS: &[Group] = &[
         "cluster_partition_handling{,.*} cluster_keepalive_interval queue_{master,leader}_locator \
          mirroring_{sync_batch_size,sync_max_throughput,flow_control} quorum_cluster_size",
     ),
+    Group(Changed, "frames are text, or binary if they are not UTF-8", "web_stomp.ws_frame"),
+    Group(
+        Manual,
+        "NACK requeues unless the client sends requeue:false",
+        "stomp.default_nack_requeue",
+    ),
+    Group(Changed, "retained messages are always stored on disk", "mqtt.retained_message_store"),
     Group(Changed, "new passwords are hashed with argon2id", "password_hashing_module"),
     Group(Changed, "Isthmus caches permissions for the backend's `cache`", "auth_cache.*"),
     Group(
@@ -168,7 +191,7 @@ const GROUPS: &[Group] = &[
         "Isthmus has no such option; see the guide to its differences from RabbitMQ",
         "product.{name,version} motd_file server_properties{,.*} cluster_tags.* node_tags.* \
          management.{login_session_timeout,csp.policy,hsts.policy,headers.*} \
-         stomp.{hide_server_info,default_nack_requeue,trailing_lf} amqp1_0.{protocol_strict_mode,default_vhost} \
+         stomp.{hide_server_info,trailing_lf} amqp1_0.{protocol_strict_mode,default_vhost} \
          mqtt.max_packet_size_unauthenticated stream.advertised_tls_host \
          session_max_per_connection link_max_per_session rabbitmq_shovel.defaults.*",
     ),

@@ -34,6 +34,8 @@ struct Wanted<'a> {
     name: &'static str,
     /// `None` if it is unknown.
     address: Option<String>,
+    /// Whether it listens on all IPv6 addresses too.
+    has_ipv6: bool,
     /// The parent of its TLS options.
     tls: Option<String>,
     /// The entries that set its address; none for a default.
@@ -87,6 +89,7 @@ fn of_protocol<'a>(
             all.push(Wanted {
                 name,
                 address: conf::address("0.0.0.0", port),
+                has_ipv6: true,
                 tls: None,
                 entries: Vec::new(),
             });
@@ -94,7 +97,8 @@ fn of_protocol<'a>(
         for (_, entry) in listed {
             let parts = entry.text().map(|text| text.rsplit_once(':').unwrap_or(("0.0.0.0", text)));
             let address = parts.and_then(|(host, port)| conf::address(host, port));
-            all.push(Wanted { name, address, tls: tls.clone(), entries: vec![entry] });
+            let has_ipv6 = entry.text().is_some_and(|text| !text.contains(':'));
+            all.push(Wanted { name, address, has_ipv6, tls: tls.clone(), entries: vec![entry] });
         }
     }
     all
@@ -118,6 +122,7 @@ fn of_web<'a>(
         Wanted {
             name: names[usize::from(tls.is_some())],
             address: host.zip(number).and_then(|(host, port)| conf::address(host, port)),
+            has_ipv6: false,
             tls: tls.map(|tls| format!("{plugin}.{tls}")),
             entries: ip.into_iter().chain(port).collect(),
         }
@@ -157,6 +162,10 @@ fn open<'a>(
         }
         let tls = wanted.tls.as_ref().map(|parent| tls(source, parent)).transpose()?;
         listeners.open(name, &address, tls.as_ref())?;
+        if let Some(port) = address.strip_prefix("0.0.0.0:").filter(|_| wanted.has_ipv6) {
+            // Another listener may have this address.
+            listeners.open(name, &format!("[::]:{port}"), tls.as_ref()).ok();
+        }
         Ok::<_, &str>((address, is_confined))
     };
     let opened = open();
@@ -168,13 +177,14 @@ fn open<'a>(
         (Ok((address, true)), Some(why)) => {
             (Outcome::Manual, format!("listeners.{name} is bound to {address}, because {why}"))
         }
-        (Ok((address, _)), _) if name.starts_with("any") => (
-            Outcome::Manual,
-            format!(
-                "{address} becomes listeners.{name}, which serves all protocols. Browsers are refused \
-                 until websocket.origins lists the origins of their pages"
-            ),
-        ),
+        (Ok((address, _)), _) if name.starts_with("any") => {
+            plan.set("websocket.origins", vec!["*"]);
+            let detail = format!(
+                "{address} becomes listeners.{name}, which serves all protocols. Pages of every origin can \
+                 connect, as before, and also to the console's listener; see websocket.origins"
+            );
+            (Outcome::Changed, detail)
+        }
         (Ok((address, true)), _) => {
             (Outcome::Changed, format!("listeners.{name} is bound to {address}"))
         }
@@ -188,7 +198,7 @@ fn open<'a>(
     wanted.entries.iter().for_each(|entry| entry.say(outcome, &detail));
     if wanted.entries.is_empty() {
         plan.note(outcome, source.origin.clone(), "default listener", detail).vendor_default =
-            outcome < Outcome::Manual;
+            outcome < Outcome::Changed;
     }
 }
 

@@ -11,6 +11,7 @@ mod listeners;
 mod objects;
 mod permissions;
 mod plugins;
+mod queues;
 mod running;
 mod settings;
 mod shovels;
@@ -42,7 +43,8 @@ fn translate(mut source: Source, plan: &mut Plan) -> Result<(), Error> {
     let has_internal_logins = backends::plan(&source, plan);
     users::plan(&source, &listeners, has_internal_logins, &mut objects, plan);
     objects::add_implied(&mut objects, &source);
-    keys::KEYS.report(&source.entries, plan);
+    backends::list_topic_exchanges(&objects, plan);
+    keys::report(&source, plan);
     objects::plan(objects, &source, plan)?;
     if !listeners::accepts_passwords(&source) {
         for part in plan.password_access() {

@@ -6,10 +6,10 @@ use isthmus_definitions::{Document, LeftOut, LeftOutCode, preview};
 use serde_json::{Map, Value, json};
 
 use super::definitions::{Object, SECTIONS};
-use super::permissions;
 use super::settings::EVENT_EXCHANGE;
 use super::source::{Source, is_name};
-use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
+use super::{permissions, queues};
+use crate::Outcome::{self, Changed, Manual, Same, Unsupported, Unverified};
 use crate::wider::Withheld;
 use crate::{Error, Plan};
 
@@ -20,12 +20,16 @@ pub(super) const BUILT_IN: [&str; 5] =
 const OF_AMAZON: [&str; 3] =
     ["monitoring-AWS-OWNED", "AWS-DEFAULT-POLICY", "default_operator_policy_AWS_managed"];
 
+const INACTIVE: &str =
+    "RabbitMQ applies it to no queue, because classic queues lack one of its keys";
+
 pub(super) fn plan(
     mut objects: Vec<Object>,
     source: &Source,
     plan: &mut Plan,
 ) -> Result<(), Error> {
     objects.iter_mut().filter(|object| !object.is_dropped).for_each(classify);
+    queues::keep_delivery_limits(&mut objects, &plan.product);
     check(&mut objects, source)?;
     permissions::drop_unrestricted(&mut objects);
     drop_dangling_bindings(&mut objects, super::plugins::is_enabled(source, "event_exchange"));
@@ -130,23 +134,19 @@ fn classify(object: &mut Object) {
         {
             object.leave_out(Manual, "it belongs to a subscription; let its client empty it, and subscribe again on Isthmus");
         }
-        "queues" => {
-            // Exports of 3.8 to 3.13 repeat the type, or have it only here.
-            if let Some(kind) =
-                object.remove("type").filter(|kind| kind == "quorum" || kind == "stream")
-                && (object.value["arguments"].is_object() || object.value["arguments"].is_null())
-            {
-                object.value["arguments"]["x-queue-type"] = kind;
-            }
-            if object.value["arguments"]["x-queue-type"] == "quorum"
-                && object.value["arguments"]["x-delivery-limit"].is_null()
-            {
-                object.note(Same, "is imported; its delivery limit is 20 unless a policy sets one, as in RabbitMQ 4");
-            }
-        }
+        "queues" => queues::classify(object),
         "exchanges" if object.text("type") == "x-consistent-hash" => {
             object.note(Changed, "a key may go to a different queue")
         }
+        "exchanges" if object.text("type").starts_with("x-") => {
+            object.note(Unverified, "is imported")
+        }
+        "topic_permissions" => {
+            let detail =
+                "also applies to dead-lettering and bindings into the exchange, whatever its type";
+            object.note(Changed, detail);
+        }
+        "policies" if queues::is_inactive(&object.value) => object.leave_out(Changed, INACTIVE),
         "policies" => note_without_effect(object),
         "parameters" => classify_parameter(object),
         _ => {}
@@ -162,7 +162,7 @@ fn note_without_effect(policy: &mut Object) {
         .collect();
     if !keys.is_empty() {
         let detail = format!(
-            "{} has no effect: all queues are stored and replicated alike",
+            "{} has no effect on storage: all queues are stored and replicated alike",
             keys.join(", ")
         );
         policy.note(Changed, detail);
@@ -175,6 +175,11 @@ fn classify_parameter(parameter: &mut Object) {
             let mut value = pairs_as_object(parameter.value["value"].take());
             if let Some(definition) = value.get_mut("definition") {
                 *definition = pairs_as_object(definition.take());
+            }
+            if queues::is_inactive(&value) {
+                parameter.leave_out(Changed, INACTIVE);
+            } else if parameter.text("component") == "vhost-limits" {
+                parameter.note(Unverified, "is imported");
             }
             parameter.value["value"] = value;
         }

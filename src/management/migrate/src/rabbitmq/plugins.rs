@@ -1,20 +1,30 @@
 //! Plugins.
 
 use super::source::Source;
-use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
+use crate::Outcome::{self, Changed, Manual, Unsupported, Unverified};
 use crate::Plan;
 use crate::conf::nearest;
 
 /// Names without `rabbitmq_`.
-const PLUGINS: [(Outcome, &str, &str); 9] = [
+const PLUGINS: [(Outcome, &str, &str); 11] = [
     (
-        Same,
+        Changed,
+        "is built in, but some reason codes and converted properties differ",
+        "mqtt web_mqtt amqp1_0",
+    ),
+    (
+        Changed,
+        "is built in, but user-id is not verified, and a SEND to a missing /amq/queue/ is an error",
+        "stomp web_stomp",
+    ),
+    (
+        Unverified,
         "is built in",
-        "management management_agent web_dispatch mqtt stomp stream stream_management amqp1_0 shovel \
+        "management management_agent web_dispatch stream stream_management shovel \
          shovel_management federation federation_management federation_common exchange_federation \
          queue_federation auth_backend_ldap auth_backend_http auth_backend_oauth2 auth_backend_cache \
          auth_mechanism_ssl random_exchange jms_topic_exchange delayed_message_exchange \
-         message_deduplication web_mqtt web_stomp",
+         message_deduplication",
     ),
     (Changed, "is built in, but a key may go to a different queue", "consistent_hash_exchange"),
     (

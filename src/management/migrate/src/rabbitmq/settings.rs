@@ -1,5 +1,6 @@
 //! Limits, alarms and protocol options.
 
+use super::plugins::is_enabled;
 use super::source::{Source, is_name};
 use crate::conf::{Entry, Limit};
 use crate::{Outcome, Plan};
@@ -49,6 +50,11 @@ pub(super) fn event_vhost(source: &Source) -> Option<&str> {
 }
 
 pub(super) fn plan(source: &Source, plan: &mut Plan) {
+    defaults(source, plan);
+    let relaxed = source.get("quorum_queue.property_equivalence.relaxed_checks_on_redeclaration");
+    if let Some(entry) = relaxed {
+        entry.set(plan, "amqp.relaxed_quorum_redeclaration", entry.flag() == Some(true));
+    }
     for (key, limit) in &LIMITS {
         let Some(entry) = source.get(key) else { continue };
         let number = match entry.text() {
@@ -91,6 +97,27 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) {
     }
     alarms(source, plan);
     log_level(source, plan);
+}
+
+/// What differs although no key is set.
+fn defaults(source: &Source, plan: &mut Plan) {
+    plan.set("auth.subscription_permissions", true);
+    let detail = "there is no default consumer timeout, redeliveries have x-delivery-count, and a restart \
+                  marks all queued messages as redelivered; see the guide to the differences from RabbitMQ";
+    plan.note(Outcome::Changed, source.origin.clone(), "all queues", detail);
+    if is_enabled(source, "mqtt") {
+        // RabbitMQ does not limit the queue of a session.
+        plan.set("mqtt.queue_messages_max", 1_000_000_000);
+        plan.set("mqtt.queue_bytes_max", "1 TiB");
+        plan.set("mqtt.queue_qos0_messages", true);
+        plan.set("mqtt.inflight_max", 10);
+        let keys = ["mqtt.subscription_ttl", "mqtt.max_session_expiry_interval_seconds"];
+        if keys.iter().all(|key| source.get(key).is_none()) {
+            let detail =
+                "can last longer than RabbitMQ's default of one day; see mqtt.session_expiry_max";
+            plan.note(Outcome::Changed, source.origin.clone(), "MQTT sessions", detail);
+        }
+    }
 }
 
 fn alarms(source: &Source, plan: &mut Plan) {

@@ -167,7 +167,7 @@ fn anonymous(
     if entries.is_empty() {
         let detail = "clients without credentials are refused, where RabbitMQ logs them in as guest; see listeners.anonymous_users";
         let subject = format!("anonymous {protocol} clients");
-        plan.note(Outcome::Changed, source.origin.clone(), subject, detail).vendor_default = true;
+        plan.note(Outcome::Changed, source.origin.clone(), subject, detail);
         return;
     }
     let [name, password] = [user, password].map(|entry| entry.map_or(Some(GUEST), Entry::text));

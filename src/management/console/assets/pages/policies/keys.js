@@ -51,7 +51,7 @@ export const GROUPS = [
   ] },
   { title: 'Redelivery', scopes: ['queues'], keys: [
     { name: 'delivery-limit', label: 'Delivery limit', type: 'count', min: -1, isForOperators: true,
-      hint: 'Retries of a failed delivery; -1 for no limit.' },
+      hint: 'Retries of a failed delivery; -1 for no limit. For classic queues, apply the policy to that type.' },
     { name: 'consumer-timeout', label: 'Consumer timeout', type: 'time', isForOperators: true },
     { name: 'delayed-retry-type', label: 'Delayed retry', isForOperators: true,
       type: { failed: 'Failed messages', returned: 'Returned messages', all: 'All messages', disabled: 'Disabled' } },

@@ -1,0 +1,103 @@
+//! The priority levels of a queue.
+
+use std::num::NonZeroU8;
+
+use isthmus_model::{QueueDef, Sequence};
+
+use super::Queue;
+use crate::policy::is_quorum;
+use crate::{Ledger, Part};
+
+/// The highest priority of JMS.
+const JMS_MAX: u8 = 9;
+
+/// The highest priority in a quorum queue without `x-max-priority`.
+const QUORUM_MAX: u8 = 31;
+
+/// RabbitMQ's quorum queues treat priorities up to this one as normal. It is the default of AMQP 1.0
+/// and JMS, whose messages would otherwise overtake those of other protocols.
+const QUORUM_NORMAL: u8 = 4;
+
+/// The priorities that a queue distinguishes. Others count as the nearest of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Priorities {
+    min: u8,
+    max: NonZeroU8,
+}
+
+impl Priorities {
+    pub(super) fn of(def: &QueueDef, has_normal_level: bool) -> Option<Priorities> {
+        let (min, max) = match def.options.priority_max {
+            Some(max) => (0, max),
+            None if !is_quorum(def) => return None,
+            None => (if has_normal_level { QUORUM_NORMAL } else { 0 }, QUORUM_MAX),
+        };
+        Some(Priorities { min, max: NonZeroU8::new(max)? })
+    }
+
+    #[inline]
+    fn level(self, priority: u8) -> u8 {
+        priority.min(self.max.get()).saturating_sub(self.min)
+    }
+}
+
+/// A part without gaps, cut where the level changes: (level, first sequence, how many). Nothing if the
+/// queue has no priorities.
+pub(super) fn by_priority(
+    part: &Part,
+    priorities: Option<Priorities>,
+) -> impl Iterator<Item = (u8, Sequence, u64)> + '_ {
+    let (mut at, len) = (0, priorities.map_or(0, |_| part.len() as u32));
+    std::iter::from_fn(move || {
+        let (first, priorities) = (at, priorities.filter(|_| at < len)?);
+        at += part.alike_in_priority(first, |priority| priorities.level(priority));
+        let level = priorities.level(part.priority(first));
+        Some((level, part.first() + u64::from(first), u64::from(at - first)))
+    })
+}
+
+impl Queue {
+    /// `prioritized-messages` gives priorities to a queue that was declared without them.
+    fn wanted_priorities(&self) -> Option<Priorities> {
+        if self.def.options.priority_max.is_some() || is_quorum(&self.def) {
+            return self.priorities;
+        }
+        let max = NonZeroU8::new(JMS_MAX)?;
+        self.policies().delivery().is_prioritized.then_some(Priorities { min: 0, max })
+    }
+
+    /// Its policies have changed. A backlog is reordered before the next delivery.
+    pub(super) fn follow_priority_policy(&mut self) {
+        let wanted = self.wanted_priorities();
+        // Strict groups ignore priorities.
+        if self.ready.is_empty() || self.ready.groups().is_some() {
+            self.priorities = wanted;
+        } else if wanted != self.priorities {
+            self.rare_mut().must_reorder = true;
+        }
+    }
+
+    /// Sorts the ready messages again. Like a new leader's recovery, it reads no page.
+    #[cold]
+    pub(crate) fn reorder(&mut self, ledger: &Ledger) {
+        self.rare_mut().must_reorder = false;
+        self.priorities = self.wanted_priorities();
+        if self.ready.groups().is_some() {
+            return;
+        }
+        let mut ranges = Vec::new();
+        while let Some(range) = self.ready.peek() {
+            self.ready.take(range.priority, range.len);
+            ranges.push(range);
+        }
+        self.ready_bytes = 0;
+        ranges.sort_unstable_by_key(|range| range.first);
+        for range in ranges {
+            if range.returned() {
+                self.requeue(ledger, range.first, range.len);
+            } else {
+                self.show(ledger, range.first, range.len);
+            }
+        }
+    }
+}
