@@ -148,14 +148,21 @@ pub struct MemoryBreakdown {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeMemory {
     pub strategy: String,
-    /// `rss` is the resident memory; `erlang` and `allocated` are 0.
-    pub total: BTreeMap<String, u64>,
+    pub total: MemoryTotal,
     /// All resident memory.
     pub other_system: u64,
     /// RabbitMQ's other categories, each 0.
     #[serde(flatten)]
     #[schemars(skip)]
     pub categories: BTreeMap<String, u64>,
+}
+
+/// `rss` is the resident memory; `erlang` and `allocated` are 0.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum MemoryTotal {
+    Bytes { rss: u64, erlang: u64, allocated: u64 },
+    Percent(u64),
 }
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]

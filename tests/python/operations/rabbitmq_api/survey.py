@@ -24,7 +24,8 @@ POSTED = {
     "message": {"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"},
 }
 # The keys of these objects are data.
-MAPS = {"arguments", "client_properties", "cluster_state", "readers", "value", "ets_tables_memory"}
+MAPS = {"arguments", "client_properties", "cluster_state", "readers", "writers", "value"}
+MAPS |= {"ets_tables_memory"}
 TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "integer"}
 
 

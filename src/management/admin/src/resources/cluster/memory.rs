@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use isthmus_api::nodes::{MemoryBreakdown, NodeDetails, NodeMemory};
+use isthmus_api::nodes::{MemoryBreakdown, MemoryTotal, NodeDetails, NodeMemory};
 use serde::Deserialize;
 
 use super::nodes::find;
@@ -16,10 +16,9 @@ const CATEGORIES: &str = "allocated_unused atom binary code connection_channels 
     stream_queue_replica_reader_procs";
 
 fn breakdown(rss: u64) -> NodeMemory {
-    let total = [("rss", rss), ("erlang", 0), ("allocated", 0)];
     NodeMemory {
         strategy: "rss".to_owned(),
-        total: total.map(|(name, amount)| (name.to_owned(), amount)).into(),
+        total: MemoryTotal::Bytes { rss, erlang: 0, allocated: 0 },
         other_system: rss,
         categories: CATEGORIES.split(' ').map(|name| (name.to_owned(), 0)).collect(),
     }
@@ -58,5 +57,6 @@ pub(super) async fn relative(
     Path(name): Path<String>,
 ) -> Result<Json<MemoryBreakdown>, ApiError> {
     let percent = if resident_bytes(&find(&api, &name).await?) > 0 { 100 } else { 0 };
-    Ok(Json(MemoryBreakdown { memory: breakdown(percent) }))
+    let memory = NodeMemory { total: MemoryTotal::Percent(percent), ..breakdown(percent) };
+    Ok(Json(MemoryBreakdown { memory }))
 }
