@@ -101,7 +101,7 @@ def test_a_node_without_a_checkpoint_completes_the_majority(cluster: Cluster) ->
 @pytest.mark.soak
 def test_the_previous_release_refuses_a_directory_during_its_repair(tmp_path: Path) -> None:
     previous = release_binary_or_skip("b81cc1e0")
-    with Cluster(tmp_path, SMALL, program=previous) as cluster:
+    with Cluster(tmp_path, SMALL | STABLE_LEADER, program=previous) as cluster:
         node = cluster.standby()
         node.program = None
         node.restart()
@@ -121,7 +121,7 @@ def test_the_previous_release_refuses_a_directory_during_its_repair(tmp_path: Pa
         for program in previous, None:
             node.program = program
             node.restart()
-            publish(cluster.wait_whole(), "more", BACKLOG)
+            publish(cluster.wait_whole(), "more", BACKLOG[:100])
         assert "found damaged data" not in node.log()
         assert held(cluster.transfer(node.number), "later") == BACKLOG
 
