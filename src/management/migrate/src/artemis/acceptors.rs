@@ -105,7 +105,8 @@ impl<'a> Prefixes<'a> {
                 )
             } else {
                 let detail = format!(
-                    "It is in {}, for all listeners. Other protocols keep it in the name.",
+                    "It is in {}, for all listeners. Other protocols keep it in the name, and \
+                     STOMP's MESSAGE frames have /queue/ or /topic/ instead.",
                     keys.join(" and ")
                 );
                 for key in keys {
