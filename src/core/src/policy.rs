@@ -245,6 +245,8 @@ pub struct Definition {
     pub discards_expired: bool,
     /// Whether `dead-letter-non-persistent` is false.
     pub discards_non_persistent: bool,
+    /// `dead-letter-non-persistent` is explicitly true.
+    pub stores_non_persistent: bool,
     /// `expires-when-empty`, in milliseconds.
     pub expires_when_empty_ms: Option<u64>,
     /// `forward-to`.

@@ -26,7 +26,10 @@ impl Definition {
             "dead-letter-queue" => self.dead_letter_queue = Some(template()?),
             "expiry-queue" => self.expiry_queue = Some(template()?),
             "dead-letter-expired" => self.discards_expired = !flag()?,
-            "dead-letter-non-persistent" => self.discards_non_persistent = !flag()?,
+            "dead-letter-non-persistent" => {
+                self.stores_non_persistent = flag()?;
+                self.discards_non_persistent = !self.stores_non_persistent;
+            }
             "delayed-retry-poison" => self.retries_poison = flag()?,
             "delayed-retry-multiplier" => {
                 let multiplier = match value {

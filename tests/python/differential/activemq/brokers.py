@@ -51,7 +51,9 @@ class Side:
         )
         attributes["xmlns"] = "http://activemq.apache.org/schema/core"
         broker = element("broker", *scenario["xml"], connectors, *more, **attributes)
-        self.file.write_text(element("beans", broker, xmlns="http://www.springframework.org/schema/beans"))
+        self.file.write_text(
+            element("beans", broker, xmlns="http://www.springframework.org/schema/beans")
+        )
 
     def pids(self) -> list[int]:
         return [self.jvm.process.pid] if self.jvm.process else []
@@ -68,12 +70,20 @@ class Side:
 class ActiveMq(Side):
     jars = (
         *Side.jars,
-        *(it for it in glob("/usr/share/activemq/lib/**/*.jar", recursive=True) if "slf4j-" not in it),
+        *(
+            it
+            for it in glob("/usr/share/activemq/lib/**/*.jar", recursive=True)
+            if "slf4j-" not in it
+        ),
     )
 
     def configure(self, scenario: Json) -> None:
-        store = element("persistenceAdapter/kahaDB", directory=self.folder, journalMaxFileLength=1 << 20)
-        self.write(scenario, store, dataDirectory=self.folder, useJmx="false", useShutdownHook="false")
+        store = element(
+            "persistenceAdapter/kahaDB", directory=self.folder, journalMaxFileLength=1 << 20
+        )
+        self.write(
+            scenario, store, dataDirectory=self.folder, useJmx="false", useShutdownHook="false"
+        )
 
     def start(self) -> None:
         self.jvm.call("start", file=str(self.file))

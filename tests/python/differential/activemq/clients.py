@@ -63,7 +63,9 @@ def comparable(message: Json) -> Json:
 class JmsClient:
     def __init__(self, jvm: Jvm, port: int, name: str, settings: Json) -> None:
         self.jvm, self.name = jvm, name
-        url = f"tcp://127.0.0.1:{port}?useInactivityMonitor=false&wireFormat.maxInactivityDuration=0"
+        url = (
+            f"tcp://127.0.0.1:{port}?useInactivityMonitor=false&wireFormat.maxInactivityDuration=0"
+        )
         self.do("connect", url=url, id=name, password=settings.get("user"), **settings)
 
     def do(self, call: str, **arguments: Any) -> Any:
@@ -117,9 +119,13 @@ class StompClient:
         self.last = None
 
     def send(self, destination: str, body: str, ttl: int, properties: Json, **fields: Any) -> None:
-        headers = {HEADERS.get(key, key): str(it).lower() for key, it in (properties | fields).items()}
+        headers = {
+            HEADERS.get(key, key): str(it).lower() for key, it in (properties | fields).items()
+        }
         expires = int(time.time() * 1000) + ttl if ttl else None
-        self.request("SEND", body.encode(), destination=stomp_name(destination), expires=expires, **headers)
+        self.request(
+            "SEND", body.encode(), destination=stomp_name(destination), expires=expires, **headers
+        )
 
     def subscribe(self, destination: str, **options: Any) -> None:
         # STOMP cannot pull, so it has no prefetch of 0.
@@ -127,7 +133,9 @@ class StompClient:
         headers["activemq.subscriptionName"] = options.get("durable") and "durable"
         headers["activemq.noLocal"] = options.get("no_local") and "true"
         headers["selector"] = options.get("selector")
-        self.request("SUBSCRIBE", id="s", destination=stomp_name(destination), ack=self.mode, **headers)
+        self.request(
+            "SUBSCRIBE", id="s", destination=stomp_name(destination), ack=self.mode, **headers
+        )
 
     def receive(self) -> Json | None:
         if self.stomp.reads_nothing(0.001):

@@ -131,9 +131,13 @@ def configuration(draw: st.DrawFn, families: list[str], is_secured: bool) -> lis
     # A scan can be observed only if every destination has a short period.
     scans = some(draw, 6, {"expireMessagesPeriod": [200]})
     entries = [element("policyEntry", **{it: ">"}, **scans) for it in ("queue", "topic") if scans]
-    if entries := entries + draw(st.lists(policy_entries(kinds, scans), max_size=2)):
+    entries += draw(st.lists(policy_entries(kinds, scans), max_size=3))
+    # Of several entries with one name, ActiveMQ uses an arbitrary one.
+    if entries := {tuple(entry.split('"')[:2]): entry for entry in entries}.values():
         parts.append(element("destinationPolicy/policyMap/policyEntries", *entries))
-    if virtual := "".join(virtual_destination(draw, family, len(families) > 1) for family in families):
+    if virtual := "".join(
+        virtual_destination(draw, family, len(families) > 1) for family in families
+    ):
         path = "destinationInterceptors/virtualDestinationInterceptor/virtualDestinations"
         parts.append(element(path, virtual))
     if one_in(draw, 3):

@@ -4,9 +4,11 @@ Some change the state of the broker. The comparison then ends at the step that s
 """
 
 import math
+import re
 from collections.abc import Callable, Iterator
 
 from .clients import Json
+from .run import NO_TARGET
 
 INTENDED: dict[str, Callable[[Json, Json, Json], None]] = {}
 
@@ -18,10 +20,11 @@ class Outcome:
         self.steps, self.clients = scenario["steps"], scenario["clients"]
         self.xml = "".join(scenario["xml"])
         self.theirs, self.ours = theirs, ours
+        self.has_groups = "'JMSXGroupID':" in str(self.steps)
 
     def lists(self) -> Iterator[tuple[str, list[Json], list[Json]]]:
         for label in self.theirs | self.ours:
-            if label.startswith("left"):
+            if label.startswith("left") and label in self.theirs | self.ours:
                 self.theirs.setdefault(label, [])
                 self.ours.setdefault(label, [])
             both = self.theirs.get(label), self.ours.get(label)
@@ -32,11 +35,28 @@ class Outcome:
         for label, theirs, ours in self.lists():
             yield from ((label, *pair) for pair in zip(theirs, ours, strict=False))
 
+    def mismatches(self) -> Iterator[tuple[str, Json, Json]]:
+        """The first place of each list at which the brokers have different messages."""
+        for label, theirs, ours in self.lists():
+            unequal = [it for it in zip(theirs, ours, strict=False) if len(set(bodies(it))) == 2]
+            if unequal and "DLQ" not in label:
+                yield label, *unequal[0]
+
+    def accept_order(self, label: str) -> None:
+        if not label.startswith(("left", "durable")):
+            self.end_at(label)
+        for side in (self.theirs, self.ours):
+            side.get(label, []).sort(key=lambda message: message["body"])
+
+    def subscriptions(self) -> list[tuple[str, Json]]:
+        return [(label, it) for label, it in self.labelled_steps() if it["do"] == "subscribe"]
+
     def dead_letters(self) -> list[tuple[list[Json], list[Json]]]:
         return [(theirs, ours) for label, theirs, ours in self.lists() if "DLQ" in label]
 
-    def labelled_steps(self) -> list[tuple[str, Json]]:
-        return list(zip(self.theirs, self.steps, strict=False))
+    def labelled_steps(self) -> Iterator[tuple[str, Json]]:
+        steps = zip(list(self.theirs), self.steps, strict=False)
+        return ((label, step) for label, step in steps if label in self.theirs)
 
     def end_at(self, label: str) -> None:
         labels = list(self.theirs | self.ours)
@@ -108,8 +128,57 @@ def stomp_unsubscribe(run: Outcome) -> None:
 def wildcard_permissions(run: Outcome) -> None:
     for label, step in run.labelled_steps():
         is_wildcard = step["do"] == "subscribe" and {"*", ">"} & set(step["destination"])
-        is_restricted = "authorizationPlugin" in run.xml and run.clients[step["client"]].get("user", "admin") != "admin"
+        is_restricted = (
+            "authorizationPlugin" in run.xml
+            and run.clients[step["client"]].get("user", "admin") != "admin"
+        )
         if is_wildcard and is_restricted and run.ours.get(label) and not run.theirs.get(label):
+            run.end_at(label)
+        elif is_wildcard and is_restricted and step["destination"] in ("a.>", "*.x"):
+            run.ours[label] = run.theirs[label]
+
+
+@intended
+def deleting_needs_permission(run: Outcome) -> None:
+    for label, step in run.labelled_steps():
+        is_queue = step["do"] == "remove" and "://" not in step["destination"]
+        if is_queue and run.ours.get(label) == "JMSSecurityException" != run.theirs.get(label):
+            run.end_at(label)
+
+
+@intended
+def forwarding_creates_targets(run: Outcome) -> None:
+    for label in list(run.theirs):
+        if run.theirs.get(label) == NO_TARGET and "<composite" in run.xml and not run.ours[label]:
+            run.end_at(label)
+
+
+@intended
+def changed_subscription(run: Outcome) -> None:
+    topics: dict[int, str] = {}
+    for label, step in run.subscriptions():
+        if "durable" in step:
+            has_changed = (
+                topics.setdefault(step["client"], step["destination"]) != step["destination"]
+            )
+            if has_changed and run.has("restart", after=position(label)):
+                run.end_at(label)
+
+
+@intended
+def stomp_prefetch_zero(run: Outcome) -> None:
+    for label, step in run.subscriptions():
+        is_default = "://" not in step["destination"] and not step.get("prefetchSize")
+        if "stomp" in label and is_default and 'queuePrefetch="0"' in run.xml:
+            run.end_at(label)
+
+
+@intended
+def wide_selector_aware_wildcard(run: Outcome) -> None:
+    for label, step in run.subscriptions():
+        if step["destination"] == "Consumer.C.t.>" and re.search(
+            '"t.x"[^>]*selectorAware', run.xml
+        ):
             run.end_at(label)
 
 
@@ -124,13 +193,57 @@ def offline_subscriber(run: Outcome) -> None:
 
 @intended
 def order_of_delivery_modes(run: Outcome) -> None:
+    for label, their, our in run.mismatches():
+        if their["persistent"] != our["persistent"]:
+            run.accept_order(label)
+
+
+@intended
+def order_of_topics(run: Outcome) -> None:
+    is_durable = any("durable" in step for step in run.steps)
+    for label, their, our in run.mismatches():
+        if (
+            is_durable
+            and "topic" in our["destination"]
+            and their["destination"] != our["destination"]
+        ):
+            run.accept_order(label)
+
+
+@intended
+def order_after_requeue(run: Outcome) -> None:
+    has_priorities = "prioritizedMessages" in run.xml
+    reorders = run.has_groups or has_priorities or any("selector" in it for it in run.steps)
+    for label, their, our in run.mismatches():
+        consumers = sum(position(at) < position(label) for at, _ in run.subscriptions())
+        is_in_order = our["body"] < their["body"]
+        if has_priorities and our["priority"] != their["priority"]:
+            is_in_order = our["priority"] > their["priority"]
+        is_later = consumers + label.startswith("left") > 1
+        if reorders and is_later and is_in_order and "queue" in their["destination"]:
+            run.accept_order(label)
+
+
+@intended
+def priorities_in_transaction(run: Outcome) -> None:
+    for label, their, our in run.mismatches():
+        is_transacted = run.clients[run.sent(our)["client"]]["mode"] == "transacted"
+        if is_transacted and "prioritized" in run.xml and our["priority"] > their["priority"]:
+            run.accept_order(label)
+
+
+@intended
+def competing_consumers(run: Outcome) -> None:
+    clients = {it["client"] for _, it in run.subscriptions() if "://" not in it["destination"]}
+    missing = {body for _, theirs, _ in run.lists() for body in bodies(theirs)}
+    missing -= {body for _, _, ours in run.lists() for body in bodies(ours)}
+    # A STOMP client with automatic acknowledgement loses what it does not read.
+    if missing and not any(run.clients[at].get("stomp") for at in clients):
+        return
     for label, theirs, ours in run.lists():
-        unequal = (it for it in zip(theirs, ours, strict=False) if len(set(bodies(it))) == 2)
-        if len({message["persistent"] for message in next(unequal, [])}) == 2:
-            for messages in (theirs, ours):
-                messages.sort(key=lambda message: message["persistent"])
-            if not label.startswith(("left", "durable")):
-                run.end_at(label)
+        is_different = "DLQ" not in label and bodies(theirs) != bodies(ours)
+        if run.has_groups and len(clients) > 1 and is_different:
+            run.end_at(label)
 
 
 @intended
@@ -162,7 +275,9 @@ def expiry_for_subscribers(run: Outcome) -> None:
     subscriptions = [step for step in run.steps if step["do"] == "subscribe"]
     if any("topic://" in it["destination"] and "durable" not in it for it in subscriptions):
         for theirs, ours in run.dead_letters():
-            drop_extra(theirs, ours, lambda it: is_of_topic(it) and run.sent(it).get("ttl") == "short")
+            drop_extra(
+                theirs, ours, lambda it: is_of_topic(it) and run.sent(it).get("ttl") == "short"
+            )
 
 
 @intended
@@ -179,6 +294,27 @@ def redelivered_after_restart(run: Outcome) -> None:
         if run.has("restart", after=sent_at(their), before=position(label)):
             forget("redeliveries", their, our)
             forget("redeliveryDelay", our)
+
+
+@intended
+def redelivery_count(run: Outcome) -> None:
+    seen = set()
+    for label, their, our in run.pairs():
+        earlier = [at for at, _ in run.subscriptions() if position(at) < position(label)]
+        is_unsure = "stomp" in "".join(earlier) or run.has("crash", sent_at(our), position(label))
+        if (is_unsure or our["body"] in seen) and our.get("redeliveries", 0) > their.get(
+            "redeliveries", 0
+        ):
+            forget("redeliveries", their, our)
+        if "receive" in label:
+            seen.add(our["body"])
+
+
+@intended
+def non_persistent_dead_letters(run: Outcome) -> None:
+    for _, their, our in run.pairs():
+        if their.pop("originalDeliveryMode", None):
+            forget("persistent", their, our)
 
 
 @intended

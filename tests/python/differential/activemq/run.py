@@ -13,6 +13,7 @@ ALL = 100
 SHORT_TTL_S = 0.7
 # The client that collects what is left.
 ADMIN = 4
+NO_TARGET = "may not create the target of a composite destination"
 
 
 def reads_several_queues(destination: str) -> bool:
@@ -20,7 +21,9 @@ def reads_several_queues(destination: str) -> bool:
 
 
 def unordered(messages: list[Json]) -> list[Json]:
-    return sorted(messages, key=lambda it: (it["body"], it.get("destination"), it.get("original", "")))
+    return sorted(
+        messages, key=lambda it: (it["body"], it.get("destination"), it.get("original", ""))
+    )
 
 
 class Run:
@@ -32,6 +35,7 @@ class Run:
         self.consuming: dict[int, str] = {}
         self.durable: dict[int, Json] = {}
         self.scans = "expireMessagesPeriod" in "".join(scenario["xml"])
+        self.virtual: set[str] = set()
         self.seen: Json = {}
         self.position = 0
 
@@ -50,6 +54,9 @@ class Run:
             result = getattr(self, do)(client, **arguments)
         except Refused as error:
             result = error.args[0]
+            created = re.search(r"not authorized to create: queue://([\w.]+)", error.args[1])
+            if do == "send" and created and created[1] not in arguments["destination"].split(","):
+                result = NO_TARGET
             if protocol == "stomp":
                 self.close(client)
         self.seen[f"{label} {protocol}{client} {do}"] = result
@@ -71,7 +78,9 @@ class Run:
             )
         return self.clients[at]
 
-    def send(self, at: int, destination: str, messages: list[Json], uncommitted: bool = False) -> None:
+    def send(
+        self, at: int, destination: str, messages: list[Json], uncommitted: bool = False
+    ) -> None:
         lifetimes = {None: 0, "short": SHORT_TTL_S * self.patience, "long": 3600}
         is_transacted = self.settings[at]["mode"] == "transacted"
         for number, message in enumerate(messages):
@@ -100,10 +109,14 @@ class Run:
             options["prefetchSize"] = ALL
         self.client(at).subscribe(destination, **options)
         self.consuming[at] = destination
+        if destination.startswith("Consumer."):
+            self.virtual.add(destination)
         if options.get("durable"):
             self.durable[at] = {"destination": destination, **options}
 
-    def receive(self, at: int, count: int, then: str = "", acknowledges: bool = False) -> list[Json]:
+    def receive(
+        self, at: int, count: int, then: str = "", acknowledges: bool = False
+    ) -> list[Json]:
         if at not in self.consuming:
             return []
         is_merged = reads_several_queues(self.consuming[at])
@@ -180,6 +193,8 @@ class Run:
 
     def queues(self) -> list[str]:
         names = {it["body"] for it in self.drain("topic://ActiveMQ.Advisory.Queue")}
+        # ActiveMQ has no advisory for the wildcard queue of a virtual topic.
+        names |= self.virtual
         # A wildcard also reads the queues that it matches, so those come first.
         return sorted(names, key=lambda name: (reads_several_queues(name), name))
 

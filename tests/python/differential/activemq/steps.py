@@ -65,11 +65,16 @@ def subscription(draw: st.DrawFn, destination: str) -> dict[str, Any]:
 
 
 @st.composite
-def steps(draw: st.DrawFn, families: list[str], modes: list[bool], actions: dict[str, int]) -> dict[str, Any]:
+def steps(
+    draw: st.DrawFn, families: list[str], modes: list[bool], actions: dict[str, int]
+) -> dict[str, Any]:
     action = pick(draw, *(action for action, weight in actions.items() for _ in range(weight)))
     targets, sources = (names.split() for names in FAMILIES[pick(draw, *families)])
     # The last client only sends.
-    step = {"do": action, "client": pick(draw, 3, 3, 3, 0) if action == "send" else pick(draw, 0, 1, 0, 1, 2)}
+    step = {
+        "do": action,
+        "client": pick(draw, 3, 3, 3, 0) if action == "send" else pick(draw, 0, 1, 0, 1, 2),
+    }
     if action == "send":
         batch = draw(st.lists(messages(modes), min_size=1, max_size=3))
         step |= {"destination": pick(draw, *targets), "messages": batch}
@@ -77,7 +82,9 @@ def steps(draw: st.DrawFn, families: list[str], modes: list[bool], actions: dict
     elif action == "subscribe":
         step |= subscription(draw, pick(draw, *sources))
     elif action == "receive":
-        step |= {"count": pick(draw, 1, 2, 9)} | some(draw, 2, {"then": ["rollback", "acknowledge"]})
+        step |= {"count": pick(draw, 1, 2, 9)} | some(
+            draw, 2, {"then": ["rollback", "acknowledge"]}
+        )
     elif action in ("browse", "remove"):
         step |= {"destination": sources[0]} | some(draw, 3, {"selector": SELECTORS})
     return step
@@ -95,6 +102,8 @@ def scenarios(draw: st.DrawFn) -> dict[str, Any]:
         "steps": [
             step
             for actions in ({"subscribe": 3, "send": 1}, {"send": 1}, ACTIONS, ACTIONS, ACTIONS)
-            for step in draw(st.lists(steps(families, modes, actions), min_size=1, max_size=len(actions) + 2))
+            for step in draw(
+                st.lists(steps(families, modes, actions), min_size=1, max_size=len(actions) + 2)
+            )
         ],
     }

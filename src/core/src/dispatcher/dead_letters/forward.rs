@@ -56,11 +56,16 @@ impl DeadLetters<'_> {
             Some(_) => self.dead_letter_targets(&vhost, run, &annotations, keeps_keys, may_return),
             None => Err(reason.into()),
         };
+        let mut stored = None;
         if routed.is_err()
             && let Some(named) = self.route_to_named_queue(id, run, cause, &mut annotations)
         {
             routed = Ok(Targets { queues: vec![named], ..Targets::default() });
+            if from != Origin::Log {
+                stored = self.stored_copy(id, run);
+            }
         }
+        let run = stored.as_ref().unwrap_or(run);
         if may_hold && matches!(routed, Err(DiscardReason::DeadLetterUnroutable)) {
             return self.hold_dead_letter(id, run, cause);
         }

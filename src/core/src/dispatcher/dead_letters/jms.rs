@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::{DEAD_LETTER_QUEUE, ORIGINAL_EXPIRATION};
+use isthmus_model::jms::{DEAD_LETTER_QUEUE, FAILURE_CAUSE, ORIGINAL_EXPIRATION};
 use isthmus_model::{
     Annotations, DeathReason, EncodingId, QueueId, RecordFlags, Table, Time, Value,
 };
@@ -80,8 +80,13 @@ impl DeadLetters<'_> {
         annotations.exchange = Some("".into());
         annotations.routing_key = Some(name.into());
         let expires_at = self.turn.calendar.to_unix(run.expires_at(0, None));
-        if expires_at != Time::NEVER && self.turn.logs_attributes {
-            let ms = Value::Int(expires_at.as_millis().cast_signed());
+        // JMS applications expect it in every poison message. OpenWire adds it to its own.
+        let needs_zero = run.batch.encoding == EncodingId::STOMP
+            && annotations.headers.get(FAILURE_CAUSE).is_some()
+            && annotations.headers.get(ORIGINAL_EXPIRATION).is_none();
+        let ms = (expires_at != Time::NEVER).then(|| expires_at.as_millis());
+        if let Some(ms) = ms.or(needs_zero.then_some(0)).filter(|_| self.turn.logs_attributes) {
+            let ms = Value::Int(ms.cast_signed());
             annotations.headers.merge(&Table(vec![(ORIGINAL_EXPIRATION.to_owned(), ms)]));
         }
         Some(id)

@@ -69,6 +69,14 @@ impl Queue {
 }
 
 impl DeadLetters<'_> {
+    /// A copy of a non-persistent dead letter that survives a restart, if the policy asks for that.
+    pub(super) fn stored_copy(&self, id: QueueId, run: &MessageRun) -> Option<MessageRun> {
+        self.queues.get(id)?.dead_letter_policy().filter(|policy| policy.stores_non_persistent)?;
+        let mut batch = run.batch.compacted(run.record, 1);
+        batch.records[0].flags = batch.records[0].flags.with(RecordFlags::DURABLE);
+        Some(MessageRun { batch: Arc::new(batch), record: 0, ..run.clone() })
+    }
+
     /// Addresses a dead letter to the queue that its policy names, and returns that queue. If that
     /// cannot keep it, `ActiveMQ.DLQ` does.
     pub(super) fn route_to_named_queue(

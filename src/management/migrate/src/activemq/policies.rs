@@ -1,6 +1,6 @@
 //! `<destinationPolicy>` and the redelivery plugin.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use serde_json::Value;
 
@@ -89,10 +89,16 @@ impl Entries {
             node.note(plan, Outcome::Same, format!("broker {period}"), detail).vendor_default =
                 true;
         }
-        let mut topics = Vec::new();
+        let (mut topics, mut named) = (Vec::new(), HashSet::new());
         for map in broker.all(&["destinationPolicy", "policyMap"]) {
             for (node, is_default) in map_entries(map, "policyEntries", "policyEntry") {
                 for (kind, names) in destinations(node, is_default, plan) {
+                    if !is_default && !named.insert((kind, names.clone())) {
+                        let detail = "Of several entries with one name, ActiveMQ uses an arbitrary \
+                                      one. The plan uses the last.";
+                        let subject = format!("repeated policyEntry {kind} {names}");
+                        node.note(plan, Outcome::Changed, subject, detail);
+                    }
                     match kind {
                         "queue" => entries.read_queues(node, names, purges, plan),
                         _ => topics.push((node, names)),
