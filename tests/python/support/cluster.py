@@ -333,7 +333,11 @@ class Cluster:
         self.ports.release()
 
     def __enter__(self):
-        return self.start()
+        try:
+            return self.start()
+        except BaseException:
+            self.close()
+            raise
 
     def __exit__(self, kind, *_):
         if kind is not None:

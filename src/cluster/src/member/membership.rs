@@ -104,8 +104,11 @@ pub enum ChangeError {
     /// The change is invalid.
     #[error("{0}")]
     Refused(String),
-    /// openraft has ended.
-    #[error("this node is shutting down")]
+    /// openraft has ended. A leader that removes itself may stop before it learns of the commit.
+    #[error(
+        "this node is shutting down, and the change may have taken effect: see `isthmus cluster \
+         status` on another node"
+    )]
     Ended,
 }
 
