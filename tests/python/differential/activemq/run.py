@@ -41,8 +41,9 @@ class Run:
 
     def observe(self) -> Json:
         try:
-            for self.position, step in enumerate(self.steps):
-                self.step(str(self.position), **step)
+            for position, step in enumerate(self.steps):
+                self.position = position
+                self.step(str(position), **step)
             self.collect()
         finally:
             self.close_all()
