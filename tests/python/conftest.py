@@ -64,6 +64,11 @@ class Endpoint(NamedTuple):
         server.load_cert_chain(self.certificates / "server.pem", self.certificates / "server.key")
         return server, self.ssl_context()
 
+    @property
+    def frame_min(self):
+        """The smallest frame-max that the broker accepts."""
+        return 4096 if self.is_isthmus else 8192
+
     def connect(self, **parameters):
         """A pika connection as guest."""
         parameters.setdefault("heartbeat", 0)

@@ -16,7 +16,7 @@ EXPECTED = [
     ("heavy.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "waits for 30 s"),
-    # The run against RabbitMQ leaves out what Debian's release of it does differently.
+    # The run against RabbitMQ leaves out what it does differently.
     ("peers.xml", "RabbitMQ *"),
     ("peers.xml", "no exchanges of this type"),
     ("peers.xml", "the name is Isthmus's own"),

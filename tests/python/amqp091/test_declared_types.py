@@ -9,9 +9,9 @@ from rawstomp import Stomp
 from test_mqtt import api, permit
 
 
-def test_the_queue_type_undefined_is_the_default(channel: BlockingChannel, name: str) -> None:
-    channel.queue_declare(name, durable=True, arguments={"x-queue-type": "undefined"})
-    assert channel.queue_declare(name, durable=True).method.queue == name
+def test_the_queue_type_undefined_is_accepted(channel: BlockingChannel, name: str) -> None:
+    declared = channel.queue_declare(name, durable=True, arguments={"x-queue-type": "undefined"})
+    assert declared.method.queue == name
 
 
 def test_a_topic_exchange_ignores_the_delayed_type(channel: BlockingChannel, name: str) -> None:

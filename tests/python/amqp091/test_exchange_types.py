@@ -7,7 +7,7 @@ import pytest
 from pika.adapters.blocking_connection import BlockingChannel
 
 from broker import Broker
-from helpers import channel_closes, connection_closes, get_all
+from helpers import channel_closes, get_all
 from test_mqtt import api
 
 SELECTOR = "rjms_erlang_selector"
@@ -99,11 +99,6 @@ def test_modulus_hash_picks_the_same_queue_as_rabbitmq(channel: BlockingChannel,
 def test_random_exchanges_spread_equal_messages(amqp: Any, name: str, kind: str) -> None:
     with amqp.connect() as connection:
         channel = connection.channel()
-        is_rabbitmq_3 = connection._impl.server_properties["version"].startswith("3.")
-        if kind == "x-local-random" and is_rabbitmq_3 and not amqp.is_isthmus:
-            with connection_closes(503):
-                channel.exchange_declare(name, kind)
-            return
         queues = declare(channel, name, kind, 3)
         transacted = connection.channel()
         transacted.tx_select()

@@ -190,9 +190,7 @@ def test_a_message_beyond_its_delivery_limit_is_dead_lettered(connection, channe
     assert (death["reason"], death["queue"]) == ("delivery_limit", queue)
 
 
-def test_a_quorum_queue_gives_up_after_20_failures_by_itself(amqp, connection, channel, declare):
-    if not amqp.is_isthmus:
-        pytest.skip("RabbitMQ has this default since 4.0")
+def test_a_quorum_queue_gives_up_after_20_failures_by_itself(connection, channel, declare):
     queue = declare(x_queue_type="quorum")
     publish(channel, queue, b"poison", delivery_mode=2)
     eventually(lambda: message_count(channel, queue) == 1)
@@ -441,7 +439,7 @@ def test_the_client_may_lower_limits_and_not_raise_them(
         amqp, channel_max, frame_max, refused_with):
     with rawamqp.Connection(amqp.address) as raw:
         tuned(raw)
-        raw.tune_ok(channel_max, frame_max)
+        raw.tune_ok(channel_max, amqp.frame_min if frame_max == 4096 else frame_max)
         raw.send(rawamqp.method(0, rawamqp.OPEN, rawamqp.short_string("/") + b"\0\0"))
         if refused_with:
             # RabbitMQ closes the socket without a word.
@@ -478,14 +476,15 @@ def test_deliveries_come_in_frames_of_the_negotiated_size(amqp, channel, name):
     channel.basic_publish("", name, bytes(20_000))
     eventually(lambda: message_count(channel, name) == 1)
     with rawamqp.Connection(amqp.address) as raw:
-        raw.login(frame_max=4096).open_channel()
+        raw.login(frame_max=amqp.frame_min).open_channel()
         raw.call(1, rawamqp.BASIC_GET, rawamqp.BASIC_GET_OK,
                  b"\0\0" + rawamqp.short_string(name) + b"\1")
         raw.receive()
         sizes = []
         while sum(sizes) < 20_000:
             sizes.append(len(raw.receive().payload))
-        assert sizes == [4088] * 4 + [20_000 - 4 * 4088]
+        full, rest = divmod(20_000, amqp.frame_min - 8)
+        assert sizes == [amqp.frame_min - 8] * full + [rest]
     channel.queue_delete(name)
 
 

@@ -68,13 +68,16 @@ def nested_table(depth, inner=b"", opening=rawamqp.short_string("k") + b"F"):
 @pytest.mark.parametrize("header", [
     b"AMQP\x00\x00\x09\x00", b"AMQP\x00\x00\x08\x00", b"HTTP/1.1", b"\x00" * 8, b"\xff" * 8, b"GET / HT",
 ], ids=repr)
-def test_another_protocol_is_answered_with_ours(raw, header):
+def test_another_protocol_is_answered_with_ours(amqp, raw, header):
     raw.send(header)
-    assert raw.receive_rest() == rawamqp.PROTOCOL_HEADER
+    is_091 = amqp.is_isthmus or header.startswith(b"AMQP\x00\x00\x09")
+    assert raw.receive_rest() == (rawamqp.PROTOCOL_HEADER if is_091 else b"AMQP\x03\x01\x00\x00")
 
 
 @pytest.mark.parametrize("header", [b"AMQP\x01\x01\x00\x09", b"AMQP\x01\x01\x08\x00"], ids=repr)
-def test_clients_of_0_9_and_0_8_may_log_in(raw, header):
+def test_clients_of_0_9_and_0_8_may_log_in(amqp, raw, header):
+    if not amqp.is_isthmus and header.endswith(b"\x08\x00"):
+        pytest.skip("RabbitMQ 4.2 refuses AMQP 0-8")
     raw.send(header)
     raw.expect(rawamqp.START)
 
@@ -118,9 +121,9 @@ def test_a_frame_above_frame_max_is_501(session, size):
     assert session.expect_close().code == FRAME_ERROR
 
 
-def test_a_negotiated_smaller_frame_max_binds_the_client(raw):
-    raw.login(frame_max=4096).open_channel()
-    raw.send(struct.pack(">BHI", rawamqp.METHOD, 1, 4097) + bytes(4096))
+def test_a_negotiated_smaller_frame_max_binds_the_client(amqp, raw):
+    raw.login(frame_max=amqp.frame_min).open_channel()
+    raw.send(struct.pack(">BHI", rawamqp.METHOD, 1, amqp.frame_min + 1) + bytes(amqp.frame_min))
     assert raw.expect_close().code == FRAME_ERROR
 
 

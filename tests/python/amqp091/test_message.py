@@ -107,13 +107,15 @@ def test_an_empty_header_table_is_not_the_same_as_none(amqp, shared_queue):
 @pytest.mark.parametrize("kind", EVERY_FIELD_TYPE)
 def test_every_type_of_header_returns_byte_for_byte(amqp, shared_queue, kind):
     if not amqp.is_isthmus and kind in RABBITMQ_REWRITES:
-        pytest.skip("RabbitMQ 3.10 decodes and rewrites this type")
+        pytest.skip("RabbitMQ may rewrite or refuse this type")
     headers = rawamqp.long_string(rawamqp.short_string("k") + EVERY_FIELD_TYPE[kind])
     properties = properties_bytes(headers=headers)
     assert round_trip(amqp, shared_queue, properties)[0] == properties
 
 
 def test_headers_keep_their_order_and_their_duplicates(amqp, shared_queue):
+    if not amqp.is_isthmus:
+        pytest.skip("RabbitMQ sorts headers and drops duplicates")
     entries = b"".join(rawamqp.short_string(key) + b"V" for key in ("z", "a", "m", "a"))
     properties = struct.pack(">H", 0x2000) + rawamqp.long_string(entries)
     assert round_trip(amqp, shared_queue, properties)[0] == properties
@@ -143,7 +145,7 @@ MIB = 1 << 20
 @pytest.mark.parametrize("frame_max", [4096, 131072])
 def test_bodies_of_any_size_return_unchanged(amqp, name, size, frame_max):
     body = random.Random(size).randbytes(size)
-    connection = amqp.connect(frame_max=frame_max)
+    connection = amqp.connect(frame_max=max(frame_max, amqp.frame_min))
     channel = connection.channel()
     channel.queue_declare(name, exclusive=True)
     channel.confirm_delivery()
@@ -156,7 +158,7 @@ def test_bodies_of_any_size_return_unchanged(amqp, name, size, frame_max):
 def test_a_large_body_reaches_a_consumer_with_smaller_frames(amqp, channel, shared_queue):
     body = random.Random(7).randbytes(MIB)
     channel.basic_publish("", shared_queue, body)
-    narrow = amqp.connect(frame_max=4096)
+    narrow = amqp.connect(frame_max=amqp.frame_min)
     eventually(lambda: message_count(channel, shared_queue) == 1)
     assert narrow.channel().basic_get(shared_queue, auto_ack=True)[2] == body
     narrow.close()

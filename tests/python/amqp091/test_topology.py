@@ -120,9 +120,9 @@ def test_redeclaring_an_exchange_otherwise_is_406(connection, channel, name, fir
     connection.channel().exchange_delete(name)
 
 
-def test_an_unknown_exchange_type_closes_the_connection(channel, name):
+def test_an_unknown_exchange_type_closes_the_connection(amqp, channel, name):
     # RabbitMQ 3.10 calls it COMMAND_INVALID, later releases PRECONDITION_FAILED on the channel.
-    with connection_closes(503):
+    with connection_closes(503) if amqp.is_isthmus else channel_closes(406):
         channel.exchange_declare(name, "no-such-type")
 
 
@@ -182,6 +182,8 @@ def test_an_exclusive_queue_goes_with_its_connection(amqp, connection, name):
 
 def test_an_exclusive_queue_can_be_declared_again_right_after_the_close(amqp, channel, name):
     """So many bindings take the broker several turns to remove."""
+    if not amqp.is_isthmus:
+        pytest.skip("RabbitMQ may still be deleting the queue")
     owner = amqp.connect()
     owners = owner.channel()
     owners.queue_declare(name, exclusive=True)

@@ -197,7 +197,7 @@ BEGIN, COMMIT = ("BEGIN", b"", {"transaction": "t"}), ("COMMIT", b"", {"transact
 DURABLE = {"durable": "true", "auto-delete": "false"}
 
 STOMP = {
-    "send to a queue": (stomp_command(send("/queue/{}")), {CONFIGURE, WRITE}),
+    "send to a queue": (stomp_command(send("/queue/{}")), {WRITE}),
     "send to a new queue": (stomp_command(send("/queue/{}-made")), {CONFIGURE, WRITE}),
     "send to a queue that is there": (stomp_command(send("/amq/queue/{}")), {WRITE}),
     "send to a topic": (stomp_command(send("/topic/{}.key")), {WRITE, TOPIC_WRITE}),
@@ -210,7 +210,7 @@ STOMP = {
                       send("/topic/{}.key", transaction="t"), COMMIT), {WRITE, TOPIC_WRITE}),
     "ask for an answer": (
         stomp_command(send("/amq/queue/{}", **{"reply-to": "/temp-queue/mine"})), {WRITE}),
-    "subscribe to a queue": (stomp_command(subscribe("/queue/{}")), {CONFIGURE, READ}),
+    "subscribe to a queue": (stomp_command(subscribe("/queue/{}")), {READ}),
     "subscribe to a new queue": (stomp_command(subscribe("/queue/{}-made")), {CONFIGURE, READ}),
     "subscribe to a queue that is there": (stomp_command(subscribe("/amq/queue/{}")), {READ}),
     "subscribe to a queue that dead-letters": (

@@ -301,7 +301,7 @@ def test_a_queue_that_is_declared_otherwise_is_refused(amqp, isthmus, port, name
     channel = connection.channel()
     channel.queue_declare(name, durable=False, exclusive=False, auto_delete=True)
     with Stomp(port) as client:
-        refusal = client.refused("SEND", destination=f"/queue/{name}")
+        refusal = client.refused("SEND", destination=f"/queue/{name}", x_max_length=77)
         assert refusal.startswith("Precondition failed"), refusal
     with Stomp(port) as client:
         client.request("SEND", b"as it is", destination=f"/amq/queue/{name}")

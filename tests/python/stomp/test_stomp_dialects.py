@@ -38,7 +38,7 @@ def test_prefixes_select_the_kind_and_are_removed(broker: Broker) -> None:
         amqp.put("to:all:news", "x")
         assert destination(stomp) == "/topic/news"
         stomp.request("SEND", b"y", destination="jms.queue.orders", content_length=1)
-        assert amqp.receive(amqp.receiver("to:orders")).body == b"y"
+        assert amqp.bodies(amqp.receiver("to:orders")) == [b"y"]
         assert api(broker, "GET", "queues/%2F/orders")[0] == 200
 
 

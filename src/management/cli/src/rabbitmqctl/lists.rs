@@ -163,6 +163,10 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
         let objects = found(cx.broker.get::<Vec<Value>>(path))?;
         objects.map(|reply| reply.body).ok_or_else(|| no_vhost(vhost))
     };
+    let of_user = |user: &str, collection: &str| -> Result<Vec<Value>, Failure> {
+        cx.broker.get::<Value>(&path("users", &[user]))?;
+        get(&path("users", &[user, collection]))
+    };
     let global = |noun: &str, collection: &str, columns: Columns, chosen: &Chosen| {
         list(output, &format!("Listing {noun} ..."), columns, chosen, || {
             get(&path(collection, &[]))
@@ -200,12 +204,12 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
         }
         Command::UserPermissions { user } => {
             let banner = format!("Listing permissions for user \"{user}\" ...");
-            let fetch = || get(&path("users", &[&user, "permissions"]));
+            let fetch = || of_user(&user, "permissions");
             list(output, &banner, Columns("vhost configure write read", ""), all, fetch)
         }
         Command::UserTopicPermissions { user } => {
             let banner = format!("Listing topic permissions for user \"{user}\" ...");
-            let fetch = || get(&path("users", &[&user, "topic-permissions"]));
+            let fetch = || of_user(&user, "topic-permissions");
             let columns = Columns("vhost exchange write read", "");
             list(output.without_headers(), &banner, columns, all, fetch)
         }
