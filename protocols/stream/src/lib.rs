@@ -4,6 +4,7 @@
 //! specified in `deps/rabbitmq_stream/docs/PROTOCOL.adoc` of rabbitmq-server. Its entries are AMQP
 //! 1.0 messages by convention, so [`isthmus_amqp10::convert::entry`] defines how they are stored.
 
+pub mod client;
 mod codec;
 mod groups;
 mod session;

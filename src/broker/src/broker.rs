@@ -466,6 +466,11 @@ impl Broker {
         &self.0.connections.logins
     }
 
+    /// The first half of this node's AWS request ids, by which a move recognises its own broker.
+    pub fn request_id_prefix(&self) -> &std::sync::OnceLock<u64> {
+        &self.0.connections.request_id_prefix
+    }
+
     /// Every connection, oldest first.
     pub fn connections(&self) -> Vec<ConnectionStatus> {
         self.each_connection().collect()

@@ -107,6 +107,8 @@ pub(crate) struct Common {
     pub(crate) changes: Arc<Changes>,
     /// How many logins succeed and fail.
     pub(crate) logins: LoginCounts,
+    /// See [`Broker::request_id_prefix`](crate::Broker::request_id_prefix).
+    pub(crate) request_id_prefix: std::sync::OnceLock<u64>,
     /// Whether this node is the leader.
     pub(crate) leads: watch::Receiver<bool>,
 }

@@ -539,6 +539,14 @@ impl Ledger {
         let timeline = self.timeline();
         // Nothing happens if the queue was deleted before its messages were committed.
         self.change(placement.queue, |queue| {
+            let mut run = run;
+            while let Some(part) = queue.take_backdated(&mut run) {
+                queue.note_appended(&part, timeline);
+                queue.insert(Part::Here(part));
+                if run.len == 0 {
+                    return;
+                }
+            }
             queue.note_appended(&run, timeline);
             queue.insert(Part::Here(run));
         });

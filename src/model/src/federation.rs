@@ -121,6 +121,8 @@ pub enum Relay {
     MeshExchange,
     /// A mesh link of this queue. The messages keep their exchange and routing key.
     MeshQueue(Arc<str>),
+    /// The move of a topic. The old broker has already applied what `forward-to` does here.
+    MovedTopic,
 }
 
 /// Copies that a link has dead-lettered or discarded, because their queue stayed full.

@@ -21,12 +21,14 @@ pub struct Stamp {
 #[derive(Clone, Debug, Default)]
 pub struct BatchAnnotations(Option<Arc<Carried>>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 struct Carried {
     /// One item for each record; empty if none is marked.
     marked: Vec<Option<Arc<Annotations>>>,
     relay: Option<Relay>,
     halt: Option<Halt>,
+    /// See [`BatchAnnotations::times_ms`].
+    times_ms: Vec<u64>,
 }
 
 /// Shared by batches that must stay in order: once one of their messages is refused, all later ones are.
@@ -73,7 +75,7 @@ impl BatchAnnotations {
         let has_any = each.clone().any(|marked| marked.is_some());
         let marked = || each.map(Option::<&_>::cloned).collect();
         BatchAnnotations(
-            has_any.then(|| Arc::new(Carried { marked: marked(), relay: None, halt: None })),
+            has_any.then(|| Arc::new(Carried { marked: marked(), ..Carried::default() })),
         )
     }
 
@@ -86,7 +88,27 @@ impl BatchAnnotations {
         if marked.iter().all(Option::is_none) {
             marked = Vec::new();
         }
-        BatchAnnotations(Some(Arc::new(Carried { marked, relay: Some(relay), halt })))
+        BatchAnnotations(Some(Arc::new(Carried {
+            marked,
+            relay: Some(relay),
+            halt,
+            times_ms: Vec::new(),
+        })))
+    }
+
+    /// Sets [`BatchAnnotations::times_ms`] of a relayed batch. Needs format 5.
+    #[must_use]
+    pub fn with_times(mut self, times_ms: Vec<u64>) -> BatchAnnotations {
+        if let Some(carried) = &mut self.0 {
+            Arc::make_mut(carried).times_ms = times_ms;
+        }
+        self
+    }
+
+    /// The Unix time at which each of these records was appended to the stream that it is moved from.
+    #[inline]
+    pub fn times_ms(&self, records: Range<u32>) -> Option<&[u64]> {
+        self.0.as_ref()?.times_ms.get(records.start as usize..records.end as usize)
     }
 
     /// The federation link that the batch has crossed, if any.
@@ -120,8 +142,9 @@ impl BatchAnnotations {
             Some(relay) => BatchAnnotations::relayed(
                 relay.clone(),
                 self.halt().cloned(),
-                records.map(|at| self.of(at).cloned()).collect(),
-            ),
+                records.clone().map(|at| self.of(at).cloned()).collect(),
+            )
+            .with_times(self.times_ms(records).unwrap_or_default().to_vec()),
             None => BatchAnnotations::new(records.map(|record| self.of(record))),
         }
     }

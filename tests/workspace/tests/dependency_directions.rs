@@ -114,6 +114,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-amqp10",
             "isthmus-mqtt",
             "isthmus-openwire",
+            "isthmus-stream",
         ],
     ),
     // Links connect under the rules of bridges.

@@ -81,7 +81,7 @@ impl Shared {
         states: ServiceStates,
     ) -> Shared {
         let accounts = Accounts::new(Arc::clone(&options.default_vhost), options.accounts.clone());
-        let first = u64::from_le_bytes(env.random());
+        let first = *broker.request_id_prefix().get_or_init(|| u64::from_le_bytes(env.random()));
         Shared {
             broker,
             env,

@@ -236,11 +236,13 @@ impl Commands {
         &mut self,
         out: &mut Vec<u8>,
         (kind, name): (Kind, &str),
+        original: Option<(Kind, &str)>,
         head: &[u8],
         body: &[u8],
     ) -> Result<i32, Malformed> {
         let head = Head::read(head)?;
         let (name, content) = (Text::encode(name), content(&head, body));
+        let original = original.map(|(kind, name)| (kind, Text::encode(name)));
         let has_id = head.id != MessageId::default();
         let id = has_id.then(|| Text::encode(&head.id.to_text()).into_owned());
         self.last_sequence += 1;
@@ -248,6 +250,9 @@ impl Commands {
             let (producer, sequence) = (this.endpoint(PRODUCER), this.last_sequence);
             let message = Message {
                 destination: Some(WireDestination { kind, name: Text(&name) }),
+                original_destination: original
+                    .as_ref()
+                    .map(|(kind, name)| WireDestination { kind: *kind, name: Text(name) }),
                 id: MessageId { text: id.as_deref().map(Text), producer, sequence, tag: 0 },
                 fields: head.fields,
                 content: content.as_deref(),

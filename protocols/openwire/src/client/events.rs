@@ -122,7 +122,7 @@ impl<'a> Dispatch<'a> {
         self.message.destination.or(self.from).map(destination)
     }
 
-    /// Where a browsed job will be sent to.
+    /// Where a browsed job will be sent to, or where a dead letter or a forwarded copy was.
     pub fn original_destination(&self) -> Option<Destination> {
         self.message.original_destination.map(destination)
     }

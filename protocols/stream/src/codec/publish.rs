@@ -36,6 +36,21 @@ pub(crate) struct SubEntry {
     pub(crate) decompressed_len: usize,
 }
 
+impl SubEntry {
+    /// Reads the start of an entry, if that is a sub-entry batch.
+    #[inline]
+    pub(crate) fn read(r: &mut Reader<'_>) -> Result<Option<SubEntry>, Fault> {
+        Ok(match r.0.first() {
+            Some(IS_SUB_ENTRY..) => Some(SubEntry {
+                compression: r.u8()? >> 4 & 7,
+                messages: r.u16()?,
+                decompressed_len: r.u32()? as usize,
+            }),
+            _ => None,
+        })
+    }
+}
+
 impl PublishFrame {
     /// The bytes before the entries.
     pub(crate) const HEAD_BYTES: usize = Frame::HEAD_BYTES + 5;
@@ -58,14 +73,7 @@ impl PublishFrame {
         let mut r = Reader(&bytes[..self.left]);
         let id = r.u64()?;
         let filter_value = if self.has_filter_values { r.short_bytes()? } else { &[] };
-        let sub_entry = match r.0.first() {
-            Some(IS_SUB_ENTRY..) => Some(SubEntry {
-                compression: r.u8()? >> 4 & 7,
-                messages: r.u16()?,
-                decompressed_len: r.u32()? as usize,
-            }),
-            _ => None,
-        };
+        let sub_entry = SubEntry::read(&mut r)?;
         let data = r.bytes()?;
         let len = self.left - r.0.len();
         self.left = r.0.len();

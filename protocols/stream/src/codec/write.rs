@@ -27,7 +27,7 @@ impl<'o> Writer<'o> {
     }
 
     #[inline]
-    fn put(&mut self, bytes: &[u8]) -> &mut Self {
+    pub(crate) fn put(&mut self, bytes: &[u8]) -> &mut Self {
         self.out.extend_from_slice(bytes);
         self
     }

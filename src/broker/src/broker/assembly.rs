@@ -309,6 +309,7 @@ impl Assembly {
             refusals: Arc::default(),
             changes: self.changes,
             logins: LoginCounts::default(),
+            request_id_prefix: std::sync::OnceLock::new(),
             leads: leads.clone(),
         });
         Ok(Broker(Arc::new(Inner {

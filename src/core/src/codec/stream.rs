@@ -63,6 +63,13 @@ pub(super) fn put(out: &mut Vec<u8>, queue: QueueId, change: &StreamChange) {
                 }
             }
         }
+        StreamChange::Times(first, runs) => {
+            put_all(out, 9, &[*first, runs.len() as u64]);
+            for (len, ms) in runs {
+                put_uint(out, (*len).into());
+                put_uint(out, *ms);
+            }
+        }
         StreamChange::End { bytes, last_batch, last_ms } => {
             put_all(out, 5, &[*bytes, *last_batch, *last_ms]);
         }
@@ -98,6 +105,7 @@ pub(super) fn read(r: &mut Reader<'_>) -> Result<Fact, DecodeError> {
         8 => StreamChange::Timelines(Timelines(
             r.list(|r| Ok((r.uint()?, Timeline { term: r.u32()?, salt: r.u32()? })))?,
         )),
+        9 => StreamChange::Times(r.uint()?, r.list(|r| Ok((r.u32()?, r.uint()?)))?),
         _ => return Err(r.error("an unknown change of a stream: a newer Isthmus wrote it")),
     };
     Ok(Fact::Stream { queue, change: Box::new(change) })

@@ -289,4 +289,10 @@ impl Dispatcher {
     pub fn policies(&self) -> &Policies {
         self.catalog.policies()
     }
+
+    /// Whether the policy of a queue has `forward-to`.
+    pub fn forwards(&self, id: QueueId) -> bool {
+        let policy = self.queues.get(id).and_then(|queue| queue.policies().definition());
+        policy.is_some_and(|policy| policy.forward_to.is_some())
+    }
 }

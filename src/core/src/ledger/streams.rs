@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::stream::offset_of;
 use isthmus_model::timeline::Timeline;
-use isthmus_model::{IdSalt, QueueId, Sequence};
+use isthmus_model::{IdSalt, QueueId, Sequence, Time};
 
 use super::{FORMAT_5, Ledger, QueueLedger};
 use crate::stream::{Segment, StreamChange, StreamLedger, set_name};
@@ -28,6 +28,19 @@ impl QueueLedger {
         }
     }
 
+    /// Splits off the first messages of `run` if they have a [`StreamChange::Times`].
+    #[inline]
+    pub(super) fn take_backdated(&mut self, run: &mut MessageRun) -> Option<MessageRun> {
+        let stream = self.stream.as_mut()?;
+        let (len, ms) = stream.times.remove(&run.first)?;
+        // Seeks need timestamps in order.
+        let enqueued_at = Time::from_millis(ms.max(stream.last_ms)).min(run.enqueued_at);
+        let part = MessageRun { len: len.min(run.len), enqueued_at, ..run.clone() };
+        run.first += u64::from(part.len);
+        (run.record, run.len) = (run.record + part.len, run.len - part.len);
+        Some(part)
+    }
+
     pub(super) fn change_stream(&mut self, change: &StreamChange) {
         let Some(stream) = &mut self.stream else { return };
         match change {
@@ -41,6 +54,13 @@ impl QueueLedger {
             }
             StreamChange::Offset(name, next) => set_name(&mut stream.offsets, name, *next),
             StreamChange::Publisher(name, id) => set_name(&mut stream.publishers, name, *id),
+            StreamChange::Times(first, runs) => {
+                let mut sequence = *first;
+                for run in runs {
+                    stream.times.insert(sequence, *run);
+                    sequence = sequence.saturating_add(run.0.into());
+                }
+            }
             StreamChange::Layout(layout) => stream.layout = *layout,
             StreamChange::Control(control) => stream.control = *control,
             StreamChange::Timelines(timelines) => stream.timelines.clone_from(timelines),

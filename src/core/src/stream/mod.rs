@@ -9,7 +9,7 @@ mod read;
 mod selection;
 mod write;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isthmus_model::Sequence;
@@ -119,6 +119,9 @@ pub enum StreamChange {
     Segment(Segment),
     /// All timelines, in a checkpoint of format 5.
     Timelines(Timelines),
+    /// The timestamps of moved messages that the same entry appends from this sequence on, as counts
+    /// and milliseconds of log time. From format 5 on.
+    Times(Sequence, Vec<(u32, u64)>),
 }
 
 /// What the ledger has of a stream beside its tail.
@@ -146,6 +149,8 @@ pub struct StreamLedger {
     pub publishers: Names,
     /// The terms in which it was created and appended to.
     pub timelines: Timelines,
+    /// [`StreamChange::Times`] by sequence, until the messages follow. Empty between entries.
+    pub(crate) times: BTreeMap<Sequence, (u32, u64)>,
 }
 
 impl StreamLedger {
@@ -162,6 +167,7 @@ impl StreamLedger {
             offsets: Names::default(),
             publishers: Names::default(),
             timelines: Timelines::new(timeline),
+            times: BTreeMap::new(),
         }
     }
 

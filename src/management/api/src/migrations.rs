@@ -27,6 +27,12 @@ pub struct StartMoves {
     pub subscriptions: Vec<OldSubscription>,
     /// The user that durable subscribers log in as.
     pub owner: Option<String>,
+    /// The port of RabbitMQ's stream protocol; by default the one that its management API reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream_port: Option<u16>,
+    /// The consumer names whose stored offsets in the named streams are copied.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stream_consumers: Vec<String>,
     /// More keys for the bridges.
     pub options: Object,
 }
@@ -50,11 +56,15 @@ pub struct OldSubscription {
     pub messages: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StartMoveResult {
     pub name: String,
     /// Why the move was refused.
     pub error: Option<String>,
+    /// Why `all` has left it at the old broker.
+    pub skipped: Option<String>,
+    /// What the move does not keep.
+    pub warning: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]

@@ -14,6 +14,7 @@ use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
 use crate::definition::Definition;
+use crate::rabbitmq::forms;
 
 /// Feeds `bytes` to every parser of this crate: as frames, as responses of AWS, and as a definition
 /// with one `key=value` in each line.
@@ -23,6 +24,8 @@ use crate::definition::Definition;
 pub fn parse(bytes: &[u8]) {
     assert_eq!(events(bytes, usize::MAX), events(bytes, 3));
     openwire_frame(bytes);
+    isthmus_stream::client::Event::read(bytes).ok();
+    rabbitmq_message(bytes);
     Error::of_response(StatusCode::BAD_REQUEST, bytes);
     BatchResult::of_sns(bytes).ok();
     response::function_error(bytes);
@@ -39,6 +42,15 @@ pub fn parse(bytes: &[u8]) {
     definition(&String::from_utf8_lossy(bytes)).ok();
 }
 
+/// A moved message is converted in each direction.
+fn rabbitmq_message(bytes: &[u8]) {
+    let mut message = crate::amqp10::source::message(bytes.to_vec(), "q", true, 0);
+    forms::origin(&message);
+    forms::wrapped(&message);
+    forms::convert_to_amqp091(&mut message);
+    forms::unwrapped(bytes, bytes);
+}
+
 /// A delivery is stored, and sent again.
 fn openwire_frame(bytes: &[u8]) {
     let Ok(client::Event::Dispatch(dispatch)) = client::Event::read(bytes, 12) else { return };
@@ -48,8 +60,13 @@ fn openwire_frame(bytes: &[u8]) {
         let properties = &OpenWireEncoding.properties(head);
         let original = Some((EncodingId::OPENWIRE, &OpenWireEncoding as &dyn Encoding, head));
         let head = client::Outgoing { properties, body, original, expiration: Some(0) }.head();
-        let sent =
-            client::Commands::new(12, "c").send(&mut Vec::new(), (Kind::Queue, "q"), &head, body);
+        let sent = client::Commands::new(12, "c").send(
+            &mut Vec::new(),
+            (Kind::Queue, "q"),
+            None,
+            &head,
+            body,
+        );
         assert!(sent.is_ok());
     }
 }

@@ -36,6 +36,7 @@ mod open;
 mod openwire;
 mod outline;
 mod pump;
+mod rabbitmq;
 mod recent;
 pub mod remote;
 mod sharded;

@@ -255,6 +255,17 @@ impl Bridges {
             Ok(BridgeTestResult { ok: source.ok && destination.ok, source, destination, message })
         })
     }
+
+    /// The context of a bridge that `user` is about to define, for a look at its source.
+    pub(crate) async fn trial(
+        &self,
+        user: &dyn User,
+        key: &Key,
+        value: Value,
+    ) -> Result<Context, CommandError> {
+        let plan = plan_of(&self.shared.env, user, value)?;
+        self.checked(key, &plan, &self.shared.origin().await?).await
+    }
 }
 
 async fn outcome(test: impl Future<Output = Result<(), Failure>>) -> BridgeEndTest {

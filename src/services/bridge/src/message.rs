@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use isthmus_aws_mapping::head::Head;
-use isthmus_contract::typed;
+use isthmus_contract::{jms, typed};
 pub(crate) use isthmus_model::federation::POSSIBLE_DUPLICATE;
 use isthmus_model::{Annotations, EncodingId, Properties, RecordFlags, Value};
 
@@ -16,7 +16,7 @@ use crate::expiry::Expiry;
 pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
 
 /// Headers that brokers change at each redelivery.
-const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
+pub(crate) const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
 
 /// A source stops reading while it holds this many bytes for which the bridge has no room.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
@@ -62,6 +62,10 @@ pub struct Message {
     /// What this broker stores beside it: the envelope of an SNS notification, which only SQS
     /// receivers get, or the address that consumers see.
     pub(crate) annotations: Option<Arc<Annotations>>,
+    /// Only in a move: the `originalDestination` of a JMS dead letter or forwarded copy.
+    pub(crate) origin: Option<Box<jms::Destination>>,
+    /// Only in a move: when it was appended to the old stream, in Unix time.
+    pub(crate) appended_ms: Option<u64>,
     /// Set if it is a job for this broker's scheduler.
     pub(crate) scheduling: Option<RecordFlags>,
     /// Whether it is a retained message, as in MQTT.
@@ -159,7 +163,9 @@ impl Message {
 
     /// Tells receivers that they may have got it before.
     pub(crate) fn mark_possible_duplicate(&mut self) {
-        self.set_header(POSSIBLE_DUPLICATE, Value::Bool(true));
+        if self.properties.headers.get(POSSIBLE_DUPLICATE) != Some(&Value::Bool(true)) {
+            self.set_header(POSSIBLE_DUPLICATE, Value::Bool(true));
+        }
     }
 
     /// The destination may have seen it, and will get it again.

@@ -213,6 +213,9 @@ public class Traffic {
             m.getJMSTimestamp(), m.getJMSExpiration(), m.getJMSPriority(), m.getJMSDeliveryMode(),
             m.getJMSType(), m.getJMSCorrelationID(), m.getJMSReplyTo(), own.getGroupID(),
             own.getGroupSequence(), properties);
+        if (m.propertyExists("dlqDeliveryFailureCause")) {
+            content += " from " + own.getOriginalDestination();
+        }
         System.out.println(m.getStringProperty("label") + "\t" + m.getIntProperty("n") + "\t" + isMarked
             + "\t" + System.currentTimeMillis() + "\t" + content);
     }

@@ -455,6 +455,8 @@ fn stream_change() -> BoxedStrategy<StreamChange> {
         (number(), any::<u8>()).prop_map(|(segment_bytes_max, filter_bytes)| {
             StreamChange::Layout(Layout { segment_bytes_max, filter_bytes })
         }),
+        (number(), any::<u32>(), number())
+            .prop_map(|(first, len, ms)| StreamChange::Times(first, vec![(len, ms)])),
         (number(), number(), number()).prop_map(|(bytes, last_batch, last_ms)| StreamChange::End {
             bytes,
             last_batch,

@@ -193,6 +193,9 @@ impl Ingress<'_> {
             routed.annotations = routed.marked.pop().map(|(annotations, _)| annotations);
         }
         let retained = std::mem::take(&mut routed.retained);
+        if batch.marks.relay().is_some() {
+            crate::dispatcher::streams::log_times(self.turn, batch, &placements);
+        }
         self.turn.log_routed(batch, placements, routed.annotations.take(), retained);
         for (annotations, runs) in routed.marked.drain(..) {
             self.turn.log_marked(annotations, runs);

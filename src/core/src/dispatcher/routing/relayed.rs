@@ -26,6 +26,7 @@ impl Router<'_> {
     ) -> Route {
         let mut route = match relay {
             Relay::Upstream => self.route(vhost, batch, record, queues),
+            Relay::MovedTopic => return self.route(vhost, batch, record, queues),
             Relay::MeshExchange => self.route_again(vhost, batch, record, queues),
             Relay::MeshQueue(name) => return self.route_to(vhost, name, batch, record, queues),
         };

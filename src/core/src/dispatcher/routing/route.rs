@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::federation::Relay;
 use isthmus_model::internal::Internal;
 use isthmus_model::{
     Batch, Destination, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table,
@@ -197,7 +198,10 @@ impl Router<'_> {
         if self.catalog.has_dying() {
             queues.retain(|queue| !self.catalog.is_dying(*queue));
         }
-        if !is_delayed && let Some(copies) = self.forward(vhost, (exchange, key), message, queues) {
+        if !is_delayed
+            && !matches!(batch.marks.relay(), Some(Relay::MovedTopic))
+            && let Some(copies) = self.forward(vhost, (exchange, key), message, queues)
+        {
             // An empty message still removes what was retained before the policy applied.
             route.retain_at.take_if(|_| !copies.reaches_own_topic && record.body.len > 0);
             route.copies = Some(copies);

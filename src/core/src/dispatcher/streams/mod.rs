@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isthmus_model::stream::{NAME_BYTES_MAX, NAMES_MAX, StreamOptions};
-use isthmus_model::{CommandError, IdMap, LeaseEpoch, QueueDef, QueueId, Sequence};
+use isthmus_model::{Batch, CommandError, IdMap, LeaseEpoch, QueueDef, QueueId, Sequence, Time};
 
 use self::retention::Trimming;
 use super::consumers::Consumers;
@@ -26,7 +26,7 @@ use super::stats::Stats;
 use super::turn::Turn;
 use crate::policy::Effective;
 use crate::stream::{Control, Layout, Names, StreamChange, StreamLedger, set_name};
-use crate::{Fact, QueueLedger};
+use crate::{Fact, Placement, QueueLedger};
 
 pub(crate) use self::buffers::Reads;
 pub(crate) use self::reader::Reader;
@@ -184,9 +184,21 @@ impl Queues {
 fn log_change(turn: &mut Turn, queue: QueueId, change: StreamChange) {
     let name_bytes = match &change {
         StreamChange::Offset(name, _) | StreamChange::Publisher(name, _) => name.len() as u64,
+        StreamChange::Times(_, runs) => 8 * runs.len() as u64,
         _ => 0,
     };
     turn.proposals.add(Fact::Stream { queue, change: Box::new(change) }, CHANGE_BYTES + name_bytes);
+}
+
+/// Logs the timestamps that moved messages keep. Their own fact must follow.
+pub(crate) fn log_times(turn: &mut Turn, batch: &Batch, placements: &[Placement]) {
+    for &Placement { queue, first, record, len } in placements {
+        let Some(times) = batch.marks.times_ms(record..record + len) else { return };
+        let to_log = |ms| turn.calendar.to_log(Time::from_millis(ms)).as_millis();
+        let runs = times.chunk_by(u64::eq).map(|same| (same.len() as u32, to_log(same[0])));
+        let change = StreamChange::Times(first, runs.collect());
+        log_change(turn, queue, change);
+    }
 }
 
 /// Refuses a name that is invalid, or one too many. `kind` is `consumer` or `publisher`.

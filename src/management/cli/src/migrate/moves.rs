@@ -6,7 +6,6 @@ use clap::Args;
 use isthmus_api::migrations::{
     MoveActionOptions, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
 };
-use isthmus_api::overview::Overview;
 use serde_json::{Value, json};
 
 use super::running::source_password;
@@ -16,15 +15,6 @@ use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
 
 const MANAGEMENT_PASSWORD_VARIABLE: &str = "ISTHMUS_MANAGEMENT_PASSWORD";
-
-const USUAL_PORTS: [(&str, u16); 6] = [
-    ("amqp", 5672),
-    ("amqps", 5671),
-    ("mqtt", 1883),
-    ("mqtts", 8883),
-    ("tcp", 61616),
-    ("ssl", 61617),
-];
 
 /// Which moves a command is for.
 #[derive(Debug, Args)]
@@ -36,9 +26,9 @@ pub(super) struct Chosen {
     /// All of them
     #[arg(long, conflicts_with = "names")]
     all: bool,
-    /// The virtual host of this broker
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// The virtual host of this broker [default: /]
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -66,6 +56,13 @@ pub(super) struct MoveArgs {
     /// The user that durable subscribers log in as on this broker
     #[arg(long, value_name = "USER", requires = "from")]
     owner: Option<String>,
+    /// The port of RabbitMQ's stream protocol, by which streams keep their timestamps; by default the
+    /// one that --management reports
+    #[arg(long, value_name = "PORT", requires = "from")]
+    stream_port: Option<u16>,
+    /// Copy the stored offset of this consumer name in the named streams; can be repeated
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "all")]
+    stream_consumer: Vec<String>,
     /// Another key for the bridges, such as aws-credentials=instance
     #[arg(long, value_name = "KEY=VALUE", requires = "from")]
     option: Vec<String>,
@@ -134,6 +131,8 @@ impl MoveArgs {
             all: self.chosen.all,
             subscriptions: subscriptions.collect(),
             owner: self.owner.clone(),
+            stream_port: self.stream_port,
+            stream_consumers: self.stream_consumer.clone(),
             options: self.option.iter().map(|text| option(text)).collect::<Result<_, _>>()?,
         })
     }
@@ -143,8 +142,12 @@ impl MoveArgs {
 type Results = Vec<(String, Option<String>)>;
 
 impl Chosen {
+    fn vhost(&self) -> &str {
+        self.vhost.as_deref().unwrap_or("/")
+    }
+
     fn path(&self) -> String {
-        format!("/api/migrations/{}", segment(&self.vhost))
+        format!("/api/migrations/{}", segment(self.vhost()))
     }
 
     /// Does `action` to existing moves.
@@ -165,7 +168,7 @@ impl Chosen {
             match broker.post(&path, &MoveActionOptions { force }) {
                 Ok(()) => Ok((name, None)),
                 Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
-                    Ok((name, Some(format!("vhost '{}' has no such move", self.vhost))))
+                    Ok((name, Some(format!("vhost '{}' has no such move", self.vhost()))))
                 }
                 Err(ManageError::Api(ApiError::Refused { status: 400, reason, .. })) => {
                     Ok((name, Some(reason)))
@@ -209,38 +212,43 @@ fn report(results: &Results) -> Result<(), ManageError> {
     }
 }
 
-/// With both brokers on one machine, a forgotten port would make the queue feed itself.
-fn refuse_own_listeners(broker: &Broker, uris: &[String]) -> Result<(), ManageError> {
-    let overview = broker.get::<Overview>("/api/overview")?;
-    let listeners = overview.listeners.iter().flatten();
-    let own =
-        listeners.filter(|it| matches!(&*it.ip_address, "127.0.0.1" | "::1" | "0.0.0.0" | "::"));
-    let ports: Vec<u16> = own.map(|listener| listener.port).collect();
-    match uris.iter().filter_map(|uri| loopback_port(uri)).find(|port| ports.contains(port)) {
-        Some(port) => Err(ManageError::Usage(format!(
-            "port {port} on the broker's machine is Isthmus itself; give the old broker's port"
-        ))),
-        None => Ok(()),
+/// Without `--vhost`, the messages of another virtual host would end up in `/`.
+fn refuse_forgotten_vhost(broker: &Broker, uri: &str) -> Result<(), ManageError> {
+    let rest = uri.strip_prefix("amqp://").or_else(|| uri.strip_prefix("amqps://"));
+    let path = rest.and_then(|rest| Some(rest.split('?').next()?.split_once('/')?.1));
+    let name = percent_encoding::percent_decode_str(path.unwrap_or_default()).decode_utf8_lossy();
+    if matches!(&*name, "" | "/") {
+        return Ok(());
     }
-}
-
-/// The port of a URI that names a loopback address.
-fn loopback_port(uri: &str) -> Option<u16> {
-    let (scheme, rest) = uri.split_once("://")?;
-    let server = rest.split(['/', '?']).next()?.rsplit('@').next()?;
-    let port = ["localhost", "127.0.0.1", "[::1]"].iter().find_map(|it| server.strip_prefix(it))?;
-    let usual = USUAL_PORTS.iter().find(|(name, _)| *name == scheme).filter(|_| port.is_empty());
-    usual.map(|(_, port)| *port).or_else(|| port.strip_prefix(':')?.parse().ok())
+    let vhosts = broker.get::<Vec<Value>>("/api/vhosts")?.body;
+    if vhosts.iter().all(|vhost| vhost["name"] != *name) {
+        return Ok(());
+    }
+    Err(ManageError::Usage(printable(&format!(
+        "--from names the virtual host '{name}', which exists here too; add --vhost '{name}', or \
+         --vhost / if its messages belong there"
+    ))))
 }
 
 pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
     let results = if args.from.is_empty() {
         args.chosen.act(broker, "resume", args.force)?
     } else {
-        refuse_own_listeners(broker, &args.from)?;
+        if args.chosen.vhost.is_none() {
+            refuse_forgotten_vhost(broker, &args.from[0])?;
+        }
         let results: Vec<StartMoveResult> =
             broker.post_for(&args.chosen.path(), &args.request()?)?.body;
-        results.into_iter().map(|result| (result.name, result.error)).collect()
+        for StartMoveResult { name, skipped, warning, .. } in &results {
+            if let Some(warning) = skipped.as_ref().or(warning.as_ref()) {
+                crate::complain(&printable(&format!("{name}: {warning}")));
+            }
+        }
+        results
+            .into_iter()
+            .filter(|result| result.skipped.is_none())
+            .map(|result| (result.name, result.error))
+            .collect()
     };
     args.chosen.follow(broker, &results, args.detach)
 }

@@ -16,6 +16,7 @@ use crate::context::Context;
 use crate::definition::{Queue, Uri, declares_stream};
 use crate::end::Failure;
 use crate::message::OVERSIZED_BYTES_MAX;
+use crate::migration::itself;
 use crate::wire::Wire;
 
 /// Brokers close a silent connection after two or three heartbeat intervals.
@@ -36,27 +37,27 @@ const CAPABILITIES: [&str; 5] = [
 
 /// What a source queue is, as far as its consumer must know.
 #[derive(Clone, Copy, Default)]
-pub(super) struct QueueKind {
+pub(crate) struct QueueKind {
     /// Cancelling the last consumer would then delete it with its messages.
-    pub(super) may_auto_delete: bool,
-    pub(super) may_be_stream: bool,
-    pub(super) is_stream: bool,
+    pub(crate) may_auto_delete: bool,
+    pub(crate) may_be_stream: bool,
+    pub(crate) is_stream: bool,
 }
 
-pub(super) struct Connection {
-    pub(super) wire: Wire,
+pub(crate) struct Connection {
+    pub(crate) wire: Wire,
     decoder: Decoder,
     heartbeat: Duration,
     /// The largest payload of a frame that may be sent.
-    pub(super) payload_max: usize,
+    pub(crate) payload_max: usize,
     /// Why the server blocks publishers.
-    pub(super) blocked: Option<String>,
+    pub(crate) blocked: Option<String>,
     /// The code with which the server has closed the channel.
     closed_with: Option<u16>,
 }
 
 impl Connection {
-    pub(super) async fn open(cx: &Context, uris: &[Uri]) -> Result<Connection, Failure> {
+    pub(crate) async fn open(cx: &Context, uris: &[Uri]) -> Result<Connection, Failure> {
         cx.connect(uris, |wire, uri| Box::pin(Connection::log_in(cx, wire, uri))).await
     }
 
@@ -74,9 +75,10 @@ impl Connection {
         this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
         this.expect(method::START).await?;
         let (mechanism, response) = cx.shared.config.sasl(&cx.vhost, uri)?;
+        let name = itself::connection_name(cx);
         let login = Login {
             product: "Isthmus",
-            connection_name: &format!("Bridge {}", cx.name),
+            connection_name: &name,
             capabilities: &CAPABILITIES,
             mechanism,
             response: &response,
@@ -88,30 +90,36 @@ impl Connection {
         client::write_open(&mut this.wire.output, limits, uri.heartbeat_s(), uri.vhost());
         this.wire.keep_alive(&HEARTBEAT, heartbeat);
         this.expect(method::OPEN_OK).await?;
+        itself::refuse(cx, &name).await?;
         this.open_channel().await?;
         Ok(this)
     }
 
-    pub(super) fn cluster_name(&self) -> Option<String> {
+    /// The major version, if the server is RabbitMQ.
+    pub(crate) fn rabbitmq(&self) -> Option<u32> {
+        self.decoder.rabbitmq
+    }
+
+    pub(crate) fn cluster_name(&self) -> Option<String> {
         self.decoder.cluster_name.clone()
     }
 
-    pub(super) async fn open_channel(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn open_channel(&mut self) -> Result<(), Failure> {
         self.closed_with = None;
         self.call(method::CHANNEL_OPEN, &[Name("")]).await.map(drop)
     }
 
     /// Whether the server has closed the channel, and not the connection, with `code`.
-    pub(super) fn is_closed_with(&self, code: ReplyCode) -> bool {
+    pub(crate) fn is_closed_with(&self, code: ReplyCode) -> bool {
         self.closed_with == Some(code.number())
     }
 
-    pub(super) fn send(&mut self, method: MethodId, arguments: &[Argument<'_>]) {
+    pub(crate) fn send(&mut self, method: MethodId, arguments: &[Argument<'_>]) {
         method::write(&mut self.wire.output, method, arguments);
     }
 
     /// Sends a method and waits for its reply.
-    pub(super) async fn call(
+    pub(crate) async fn call(
         &mut self,
         method: MethodId,
         arguments: &[Argument<'_>],
@@ -121,7 +129,7 @@ impl Connection {
     }
 
     /// Waits for `wanted`, and discards what comes before it.
-    pub(super) async fn expect(&mut self, wanted: MethodId) -> Result<u32, Failure> {
+    pub(crate) async fn expect(&mut self, wanted: MethodId) -> Result<u32, Failure> {
         self.wire.note_progress();
         loop {
             match self.poll()? {
@@ -134,7 +142,7 @@ impl Connection {
     }
 
     /// The next event that has arrived. A closed channel or connection is a failure.
-    pub(super) fn poll(&mut self) -> Result<Option<Event>, Failure> {
+    pub(crate) fn poll(&mut self) -> Result<Option<Event>, Failure> {
         let event = self.decoder.next(&mut self.wire.input)?;
         match &event {
             Some(Event::Closed { method, code, text }) => {
@@ -155,7 +163,7 @@ impl Connection {
     }
 
     /// Asks how many messages `queue` has.
-    pub(super) fn look_up(&mut self, queue: &str) {
+    pub(crate) fn look_up(&mut self, queue: &str) {
         self.send(
             method::DECLARE,
             &[TICKET, Name(queue), Bits(PASSIVE), Fields(&Table::default())],
@@ -163,7 +171,7 @@ impl Connection {
     }
 
     /// Fails if there is no such exchange.
-    pub(super) async fn look_up_exchange(&mut self, name: &str) -> Result<u32, Failure> {
+    pub(crate) async fn look_up_exchange(&mut self, name: &str) -> Result<u32, Failure> {
         let none = Table::default();
         self.call(
             method::EXCHANGE_DECLARE,
@@ -173,7 +181,7 @@ impl Connection {
     }
 
     /// Declares `queue` if it is missing, and returns how many messages it has.
-    pub(super) async fn ensure_queue(
+    pub(crate) async fn ensure_queue(
         &mut self,
         queue: &Queue,
         is_test: bool,
@@ -196,7 +204,7 @@ impl Connection {
 
     /// Waits until `queue` has no consumer, at most until the server must have noticed a lost
     /// connection. Returns how many messages it has then.
-    pub(super) async fn wait_for_lost_consumers(&mut self, queue: &str) -> Result<u32, Failure> {
+    pub(crate) async fn wait_for_lost_consumers(&mut self, queue: &str) -> Result<u32, Failure> {
         let timeout = self.heartbeat * LOST_AFTER_HEARTBEATS;
         let (deadline, mut is_logged) = (Instant::now() + timeout, false);
         loop {
@@ -217,7 +225,7 @@ impl Connection {
     }
 
     /// Finds out what an existing queue is. AMQP tells that only by refusing a declaration that differs.
-    pub(super) async fn kind_of(&mut self, queue: &Queue) -> Result<QueueKind, Failure> {
+    pub(crate) async fn kind_of(&mut self, queue: &Queue) -> Result<QueueKind, Failure> {
         let declare = [TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)];
         let refusal = match self.call(method::DECLARE, &declare).await {
             Ok(_) => {
@@ -248,7 +256,7 @@ impl Connection {
     }
 
     /// Closes the channel first: its reply says that the server has processed all acknowledgements.
-    pub(super) async fn close(mut self) -> Result<(), Failure> {
+    pub(crate) async fn close(mut self) -> Result<(), Failure> {
         let goodbye = [Short(200), Name("bridge stopped"), Short(0), Short(0)];
         if self.closed_with.is_none() {
             self.call(method::CHANNEL_CLOSE, &goodbye).await?;

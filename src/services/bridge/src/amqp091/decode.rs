@@ -15,12 +15,12 @@ const PAYLOAD_BYTES_MAX: u32 = 16 << 20;
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Content {
     /// The delivery's tag; `None` for a return.
-    pub(super) tag: Option<u64>,
-    pub(super) redelivered: bool,
-    pub(super) exchange: String,
-    pub(super) routing_key: String,
-    pub(super) head: Vec<u8>,
-    pub(super) body: Vec<u8>,
+    pub(crate) tag: Option<u64>,
+    pub(crate) redelivered: bool,
+    pub(crate) exchange: String,
+    pub(crate) routing_key: String,
+    pub(crate) head: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 /// What a server says.
@@ -47,9 +47,11 @@ pub(crate) enum Event {
 pub(crate) struct Decoder {
     channel: ChannelDecoder,
     /// From `connection.start`.
-    pub(super) cluster_name: Option<String>,
+    pub(crate) cluster_name: Option<String>,
+    /// The major version, if the server is RabbitMQ.
+    pub(crate) rabbitmq: Option<u32>,
     /// From the last `queue.declare-ok`.
-    pub(super) consumers: u32,
+    pub(crate) consumers: u32,
 }
 
 impl From<Malformed> for Failure {
@@ -76,9 +78,21 @@ fn cluster_name(arguments: &[u8]) -> Option<String> {
     (name != b"isthmus").then(|| text(name))
 }
 
+/// Compatible brokers, this one included, give RabbitMQ's name and version, but not its platform.
+fn rabbitmq_version(arguments: &[u8]) -> Option<u32> {
+    let properties = client::server_properties(arguments).ok()?;
+    table::find(properties, "platform").filter(|entry| entry.value.starts_with(b"Erlang"))?;
+    text(table::find(properties, "version")?.value).split('.').next()?.parse().ok()
+}
+
 impl Decoder {
     pub(crate) fn new(body_bytes_max: u64) -> Decoder {
-        Decoder { channel: ChannelDecoder::new(body_bytes_max), cluster_name: None, consumers: 0 }
+        Decoder {
+            channel: ChannelDecoder::new(body_bytes_max),
+            cluster_name: None,
+            rabbitmq: None,
+            consumers: 0,
+        }
     }
 
     /// Takes the next event from `input`, if it is complete.
@@ -130,6 +144,7 @@ impl Decoder {
             method::UNBLOCKED => Event::Blocked(None),
             method::START => {
                 self.cluster_name = cluster_name(arguments);
+                self.rabbitmq = rabbitmq_version(arguments);
                 Event::Method(method, 0)
             }
             method::TUNE => Event::Method(method, Limits::read(arguments)?.frame_max),

@@ -86,7 +86,13 @@ impl AmqpDestination {
     /// Appends the frames of `message`. Returns its head, or why it cannot be sent.
     fn write(&mut self, message: &Message) -> Result<Vec<u8>, &'static str> {
         let Message { exchange, routing_key, body, .. } = message;
-        let head = head::encode(message, self.cx.definition.trusts_user_id);
+        let goes_back =
+            self.cx.definition.migration.is_some() && self.connection.rabbitmq().is_some();
+        let (head, body) =
+            match goes_back.then(|| crate::rabbitmq::forms::wrapped(message)).flatten() {
+                Some(wrapped) => wrapped,
+                None => (head::encode(message, self.cx.definition.trusts_user_id), body.clone()),
+            };
         if exchange.len().max(routing_key.len()) > 255 {
             return Err("its exchange or routing key is longer than 255 bytes");
         }

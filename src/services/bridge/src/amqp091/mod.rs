@@ -1,6 +1,6 @@
 //! Ends at other brokers that speak AMQP 0-9-1. Frames, tables and properties use the server's codec.
 
-mod connection;
+pub(crate) mod connection;
 mod consumer;
 pub(crate) mod decode;
 pub(crate) mod destination;

@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::definition::{Consuming, Order, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Message, Receipt, Unread};
+use crate::rabbitmq;
 use crate::stream::{self, OFFSET, Position};
 
 /// The bridge's own binding is made again after this many seconds, in case somebody removed it.
@@ -69,6 +70,9 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Source>, Failure> {
     let (mut connection, from) = (Connection::open(cx, uris).await?, marked(cx, from));
     let mut backlog = connection.ensure_queue(&from.queue, cx.is_test).await?;
+    if let Some(reading) = rabbitmq::reading(cx).filter(|it| it.needs_more_than(&connection)) {
+        return Box::pin(rabbitmq::open(cx, reading, (uris, &from), connection, backlog)).await;
+    }
     if let Some((exchange, key)) = from.binding.as_ref().filter(|_| !cx.is_test) {
         let none = Table::default();
         connection
@@ -141,27 +145,36 @@ pub(crate) async fn retire(
     connection.close().await
 }
 
+/// The message of a delivery.
+pub(crate) fn message(cx: &Context, content: Content) -> Message {
+    let Content { tag, redelivered, exchange, routing_key, head, body } = content;
+    let mut message = Message {
+        exchange,
+        routing_key,
+        properties: to_neutral(&head),
+        rejection: Head::read(&head).err().map(|error| format!("it has a {error}")),
+        head: Some((EncodingId::AMQP_0_9_1, head.into())),
+        keeps_head: cx.definition.migration.is_some(),
+        body: body.into(),
+        redelivered,
+        ..Message::default()
+    };
+    message.keeps_head &= message.rejection.is_none();
+    message.receipt = Receipt { tag: tag.unwrap_or(0), id: message.publishers_id() };
+    if cx.definition.migration.is_some() {
+        rabbitmq::forms::unwrap(&mut message, cx.env().now_ms());
+    }
+    message.check_size(cx.shared.message_bytes_max);
+    message.start_expiry();
+    message
+}
+
 impl AmqpSource {
     fn deliver(&mut self, content: Content) -> Result<(), Failure> {
-        let Content { tag, redelivered, exchange, routing_key, head, body } = content;
-        let tag = tag.filter(|tag| *tag > self.last_tag);
+        let tag = content.tag.filter(|tag| *tag > self.last_tag);
         self.last_tag =
             tag.ok_or_else(|| Failure::temporary("the server reused a delivery tag"))?;
-        let mut message = Message {
-            exchange,
-            routing_key,
-            properties: to_neutral(&head),
-            rejection: Head::read(&head).err().map(|error| format!("it has a {error}")),
-            head: Some((EncodingId::AMQP_0_9_1, head.into())),
-            keeps_head: self.cx.definition.migration.is_some(),
-            body: body.into(),
-            redelivered,
-            ..Message::default()
-        };
-        message.keeps_head &= message.rejection.is_none();
-        message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
-        message.check_size(self.cx.shared.message_bytes_max);
-        message.start_expiry();
+        let mut message = message(&self.cx, content);
         if let Some(position) = &mut self.position {
             position.deliver(&mut message);
         }

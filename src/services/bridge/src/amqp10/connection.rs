@@ -38,7 +38,7 @@ impl From<Malformed> for Failure {
 }
 
 /// The failure that an error of the server stands for.
-pub(super) fn failure(what: &str, error: Option<Error<'_>>) -> Failure {
+pub(crate) fn failure(what: &str, error: Option<Error<'_>>) -> Failure {
     let Some(error) = error else { return Failure::temporary(format!("the server {what}")) };
     let text = format!("the server {what}: {error}");
     match error.condition.0 {
@@ -49,48 +49,52 @@ pub(super) fn failure(what: &str, error: Option<Error<'_>>) -> Failure {
     }
 }
 
+fn reads_rabbitmq(cx: &Context) -> bool {
+    crate::rabbitmq::reading(cx).is_some()
+}
+
 /// A frame that has arrived.
-pub(super) struct Arrived {
-    pub(super) channel: u16,
+pub(crate) struct Arrived {
+    pub(crate) channel: u16,
     body: Bytes,
 }
 
 impl Arrived {
-    pub(super) fn performative(&self) -> Result<Performative<'_>, Malformed> {
+    pub(crate) fn performative(&self) -> Result<Performative<'_>, Malformed> {
         Performative::read(&self.body)
     }
 }
 
 /// The servers that need special treatment.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Product {
+pub(crate) enum Product {
     RabbitMq,
     ActiveMq,
     Other,
 }
 
-pub(super) struct Connection {
-    pub(super) wire: Wire,
+pub(crate) struct Connection {
+    pub(crate) wire: Wire,
     /// The largest frame that may be sent.
-    pub(super) frame_bytes_max: usize,
+    pub(crate) frame_bytes_max: usize,
     /// The highest channel that the server accepts.
-    pub(super) channel_max: u16,
-    pub(super) product: Product,
+    pub(crate) channel_max: u16,
+    pub(crate) product: Product,
     /// The filters that the server applies to the link.
-    pub(super) filters: Encoded,
+    pub(crate) filters: Encoded,
     /// How often the server needs to hear from the bridge, and when it does next.
     heartbeat: (Duration, Instant),
     /// The server's channel for the session with the link.
     channel: u16,
     next_incoming_id: u32,
-    pub(super) next_outgoing_id: u32,
+    pub(crate) next_outgoing_id: u32,
     /// Transfer frames that the server still accepts.
-    pub(super) window: u32,
+    pub(crate) window: u32,
 }
 
 impl Connection {
     /// Connects for a link with this `role`.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         cx: &Context,
         uris: &[Uri],
         role: bool,
@@ -133,6 +137,8 @@ impl Connection {
     async fn log_in(&mut self, cx: &Context, uri: &Uri) -> Result<(), Failure> {
         let password = cx.reveal(uri.password.as_ref(), uri)?.unwrap_or_default();
         let (mechanism, response) = match (uri.option("sasl"), &uri.user) {
+            // Its URI is one for AMQP 0-9-1.
+            _ if reads_rabbitmq(cx) => cx.shared.config.sasl(&cx.vhost, uri)?,
             (Some("none"), _) => return Ok(()),
             (Some("external"), _) => ("EXTERNAL", String::new()),
             (Some("anon"), _) | (_, None) => ("ANONYMOUS", String::new()),
@@ -160,7 +166,8 @@ impl Connection {
         let end = if role == RECEIVER { "src" } else { "dest" };
         let container =
             format!("isthmus-{}-{end}{}", cx.mark, if cx.is_test { "-test" } else { "" });
-        let vhost = (uri.vhost() != "/").then(|| format!("vhost:{}", uri.vhost()));
+        let vhost =
+            (uri.vhost() != "/" || reads_rabbitmq(cx)).then(|| format!("vhost:{}", uri.vhost()));
         let properties = Encoded::of(&Map(&[(Symbol("product"), &"Isthmus")]));
         self.send(&Open {
             container_id: Some(&container),
@@ -185,20 +192,21 @@ impl Connection {
             self.heartbeat = (Duration::from_millis(ms.max(100).into()) / 2, Instant::now());
         }
         self.send_begin(0);
-        self.expect(descriptor::BEGIN).await.map(drop)
+        self.expect(descriptor::BEGIN).await?;
+        crate::migration::itself::refuse(cx, &container).await
     }
 
-    pub(super) fn send_begin(&mut self, channel: u16) {
+    pub(crate) fn send_begin(&mut self, channel: u16) {
         let begin = Begin { incoming_window: WINDOW, outgoing_window: WINDOW, ..Begin::default() };
         frame::write(&mut self.wire.output, channel, &begin, &[]);
     }
 
-    pub(super) fn send_end(&mut self, channel: u16) {
+    pub(crate) fn send_end(&mut self, channel: u16) {
         frame::write(&mut self.wire.output, channel, &End::default(), &[]);
     }
 
     /// Attaches the link. Returns the server's initial delivery count and its largest message.
-    pub(super) async fn attach(
+    pub(crate) async fn attach(
         &mut self,
         cx: &Context,
         address: &str,
@@ -247,11 +255,11 @@ impl Connection {
         Ok((answer.initial_delivery_count.unwrap_or(0), message_bytes_max))
     }
 
-    pub(super) fn send(&mut self, performative: &dyn Encode) {
+    pub(crate) fn send(&mut self, performative: &dyn Encode) {
         frame::write(&mut self.wire.output, 0, performative, &[]);
     }
 
-    pub(super) fn send_flow(&mut self, delivery_count: u32, credit: u32, drain: bool) {
+    pub(crate) fn send_flow(&mut self, delivery_count: u32, credit: u32, drain: bool) {
         self.send(&Flow {
             next_incoming_id: Some(self.next_incoming_id),
             incoming_window: WINDOW,
@@ -266,7 +274,7 @@ impl Connection {
     }
 
     /// As [`Wire::exchange`]. In AMQP 1.0 the server has an idle time-out of its own.
-    pub(super) async fn exchange(&mut self, reads: bool) -> Result<(), Failure> {
+    pub(crate) async fn exchange(&mut self, reads: bool) -> Result<(), Failure> {
         let (interval, due) = &mut self.heartbeat;
         if Instant::now() >= *due {
             *due = Instant::now() + *interval;
@@ -276,7 +284,7 @@ impl Connection {
     }
 
     /// Waits for the performative `wanted`, and discards what comes before it.
-    pub(super) async fn expect(&mut self, wanted: u64) -> Result<Arrived, Failure> {
+    pub(crate) async fn expect(&mut self, wanted: u64) -> Result<Arrived, Failure> {
         self.wire.note_progress();
         loop {
             match self.poll_for(Some(wanted))? {
@@ -289,7 +297,7 @@ impl Connection {
     }
 
     /// The next frame that has arrived. The end of the link, its session or the connection is a failure.
-    pub(super) fn poll(&mut self) -> Result<Option<Arrived>, Failure> {
+    pub(crate) fn poll(&mut self) -> Result<Option<Arrived>, Failure> {
         self.poll_for(None)
     }
 
@@ -331,7 +339,7 @@ impl Connection {
     }
 
     /// The link is not closed, because that would end a durable subscription.
-    pub(super) async fn close(mut self) -> Result<(), Failure> {
+    pub(crate) async fn close(mut self) -> Result<(), Failure> {
         // RabbitMQ may drop the frames of a session that are still queued when its connection closes.
         self.send_end(0);
         let ending = async {

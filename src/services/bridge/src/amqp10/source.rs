@@ -17,9 +17,10 @@ use isthmus_model::{Encoding, EncodingId, Table, Value};
 use super::connection::{Connection, Product};
 use super::probe::Probe;
 use crate::context::Context;
-use crate::definition::Uri;
+use crate::definition::{Consuming, Uri};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Message, OVERSIZED_BYTES_MAX, Receipt, Unread};
+use crate::rabbitmq;
 use crate::stream::{self, OFFSET, Position};
 
 const OFFSET_FILTER: &str = "rabbitmq:stream-offset-spec";
@@ -117,8 +118,31 @@ pub(crate) async fn open(
     // Attaching may create a queue or a subscription.
     let (delivery_count, position) =
         if cx.is_test { (0, None) } else { attach(cx, &mut connection, uris, address).await? };
+    Ok(receiver(cx, connection, address, delivery_count, position))
+}
+
+/// Opens a stream of RabbitMQ for a move, whose position is the same in every protocol.
+pub(crate) async fn open_moved_stream(
+    cx: &Arc<Context>,
+    uris: &[Uri],
+    from: &Consuming,
+) -> Result<Box<dyn Source>, Failure> {
+    let (mut connection, name) = (Connection::open(cx, uris, RECEIVER).await?, &from.queue.name);
+    let mut position = Position::load(cx, name, &from.arguments).await?;
+    let filter = stream_filters(&position.start(), &from.arguments);
+    let (count, _) = connection.attach(cx, &rabbitmq::address(name), RECEIVER, &filter).await?;
+    Ok(receiver(cx, connection, name, count, Some(position)))
+}
+
+fn receiver(
+    cx: &Arc<Context>,
+    connection: Connection,
+    address: &str,
+    delivery_count: u32,
+    position: Option<Position>,
+) -> Box<dyn Source> {
     cx.meter.recent.lock().reconnect();
-    Ok(Box::new(Receiver {
+    Box::new(Receiver {
         connection,
         address: address.to_owned(),
         cx: Arc::clone(cx),
@@ -132,7 +156,7 @@ pub(crate) async fn open(
         partial: None,
         unread: Unread::default(),
         probe: Probe::default(),
-    }))
+    })
 }
 
 /// Ends the bridge's durable subscription.
@@ -145,7 +169,12 @@ pub(crate) async fn retire(cx: &Context, uris: &[Uri], address: &str) -> Result<
 }
 
 /// A delivery from `address`. One that cannot be read is dead-lettered with all its bytes as body.
-fn message(bytes: Vec<u8>, address: &str, sets_first_acquirer: bool, now_ms: u64) -> Message {
+pub(crate) fn message(
+    bytes: Vec<u8>,
+    address: &str,
+    sets_first_acquirer: bool,
+    now_ms: u64,
+) -> Message {
     let bytes = bytes::Bytes::from(bytes);
     let sections = Sections::read(&bytes).unwrap_or_default();
     let annotation = |name| sections.annotations.get(name).as_str();
@@ -225,6 +254,9 @@ impl Receiver {
             message.start_expiry();
             if let Some(position) = &mut self.position {
                 position.deliver(&mut message);
+            }
+            if let Some(reading) = rabbitmq::reading(&self.cx) {
+                reading.restore_entry(&mut message);
             }
             self.unsettled.insert(self.last_tag);
             self.unread.push(message);

@@ -204,6 +204,8 @@ impl Client {
                 response.as_ref().is_ok_and(|each| each.status().is_success()),
             );
             let response = response?;
+            crate::migration::itself::refuse_response(&self.cx, response.headers())
+                .map_err(|failure| Error { code: String::new(), failure, is_in_doubt: true })?;
             if response.status().is_success() {
                 return Ok(response);
             }

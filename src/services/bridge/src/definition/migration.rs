@@ -6,6 +6,58 @@ use super::uri::{HTTP, Uri};
 pub(crate) const NAME: &str = "migration";
 pub(crate) const IS_ROLLBACK: &str = "migration-rollback";
 pub(crate) const MANAGEMENT: &str = "migration-management-uri";
+pub(crate) const PROTOCOL: &str = "migration-protocol";
+pub(crate) const DELIVERY_LIMIT: &str = "migration-delivery-limit";
+pub(crate) const STREAM_PORT: &str = "migration-stream-port";
+pub(crate) const STREAM_CONSUMERS: &str = "migration-stream-consumers";
+pub(crate) const FILTER_PROPERTY: &str = "migration-stream-filter-property";
+
+/// The protocol in which the messages of a RabbitMQ queue were published.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Published {
+    /// It is determined for each message.
+    Auto,
+    Amqp091,
+    Amqp10,
+}
+
+/// How a move reads from RabbitMQ.
+pub(crate) struct Reading {
+    pub(crate) published: Published,
+    /// That of the old queue, if its management API has reported one.
+    pub(crate) delivery_limit: Option<u64>,
+    pub(crate) stream_port: Option<u16>,
+    /// The names whose stored offsets are copied.
+    pub(crate) consumers: Vec<String>,
+    /// The application property that has a stream entry's filter value.
+    pub(crate) filter_property: Option<String>,
+}
+
+impl Reading {
+    fn read(keys: &Keys<'_>) -> Result<Option<Reading>, String> {
+        use Published::{Amqp10, Amqp091, Auto};
+        let words = [("auto", Auto), ("amqp091", Amqp091), ("amqp10", Amqp10)];
+        let Some(published) = keys.word(PROTOCOL, &words)? else { return Ok(None) };
+        if keys.text("src-protocol")? != Some("amqp091") {
+            return Err(keys.error(PROTOCOL, "is only for moves from RabbitMQ"));
+        }
+        let stream_port = keys.number(STREAM_PORT, 1..=u16::MAX.into())?.map(|port| port as u16);
+        for key in [STREAM_CONSUMERS, FILTER_PROPERTY] {
+            if stream_port.is_none() && keys.get(key).is_some() {
+                return Err(
+                    keys.error(key, "needs the port of the stream protocol (--stream-port)")
+                );
+            }
+        }
+        Ok(Some(Reading {
+            published,
+            delivery_limit: keys.number(DELIVERY_LIMIT, 0..=u64::MAX)?,
+            stream_port,
+            consumers: keys.texts(STREAM_CONSUMERS)?,
+            filter_property: keys.text(FILTER_PROPERTY)?.map(str::to_owned),
+        }))
+    }
+}
 
 /// The bridge leaves messages as they are, and keeps a tally of them.
 pub(crate) struct Migration {
@@ -14,6 +66,8 @@ pub(crate) struct Migration {
     pub(crate) is_rollback: bool,
     /// The old broker's management API.
     pub(crate) management: Option<Uri>,
+    /// Moves that were started before format 5 have none, and read over AMQP 0-9-1.
+    pub(crate) reading: Option<Reading>,
 }
 
 impl Migration {
@@ -23,6 +77,7 @@ impl Migration {
             name: name.to_owned(),
             is_rollback: keys.flag(IS_ROLLBACK)?,
             management: keys.parsed(MANAGEMENT, |text| Uri::parse_remote(text, HTTP))?,
+            reading: Reading::read(keys)?,
         }))
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use isthmus_amqp10::convert::Foreign;
 use isthmus_aws_mapping::edits::rewrite;
 use isthmus_broker::{Client, FORMAT_4};
+use isthmus_model::federation::Relay;
 use isthmus_model::{
     Batch, BatchAnnotations, BatchBuilder, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
     RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs, unix_ms,
@@ -25,6 +26,7 @@ use crate::definition::{Place, Queue};
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
+use crate::migration::address;
 use crate::openwire;
 use crate::transform::MARKS;
 
@@ -128,6 +130,16 @@ pub(super) fn first_run<'m>(
 
 /// A batch of `messages`, which all have this `encoding`.
 pub(super) fn batch_of(cx: &Context, encoding: EncodingId, messages: &[&Message]) -> Arc<Batch> {
+    relayed_batch_of(cx, encoding, messages, None)
+}
+
+/// The same for messages that may be moved, and then all have this `relay`.
+fn relayed_batch_of(
+    cx: &Context,
+    encoding: EncodingId,
+    messages: &[&Message],
+    relay: Option<Relay>,
+) -> Arc<Batch> {
     let bytes = messages.iter().map(|each| each.bytes() + 96).sum();
     let mut batch = BatchBuilder::with_capacity(encoding, messages.len(), bytes);
     for message in messages {
@@ -161,10 +173,22 @@ pub(super) fn batch_of(cx: &Context, encoding: EncodingId, messages: &[&Message]
                 None => head::encode(message, trusts_user_id),
             },
         };
-        let address = batch.address(&message.exchange, &message.routing_key);
+        let address = match (&message.origin, &relay) {
+            (Some(origin), Some(Relay::MeshQueue(_))) => {
+                batch.address(&origin.exchange, &origin.key)
+            }
+            _ => batch.address(&message.exchange, &message.routing_key),
+        };
         batch.add(address, head, &message.body, options);
     }
-    let marks = BatchAnnotations::new(messages.iter().map(|each| each.annotations.as_ref()));
+    let annotations = messages.iter().map(|each| each.annotations.as_ref());
+    let marks = match relay {
+        None => BatchAnnotations::new(annotations),
+        Some(relay) => {
+            BatchAnnotations::relayed(relay, None, annotations.map(Option::<&_>::cloned).collect())
+                .with_times(messages.iter().map_while(|each| each.appended_ms).collect())
+        }
+    };
     Arc::new(Batch { marks, ..batch.finish() })
 }
 
@@ -213,6 +237,7 @@ impl LocalDestination {
         let now: Arc<[u8]> = unix_ms(self.cx.shared.broker.wall_clock()).to_be_bytes().into();
         let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         let (encoding, count) = first_run(&self.cx, batch);
+        let relay = address::relay(&self.cx);
         for (message, verdict) in batch[..count].iter().zip(verdicts) {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
             let id = message.receipt.id.filter(|_| message.properties.durable || self.is_stream);
@@ -235,8 +260,10 @@ impl LocalDestination {
         if messages.is_empty() {
             return Ok(());
         }
-        let exceptions =
-            self.client.publish_noted(batch_of(&self.cx, encoding, &messages), notes).await?;
+        let exceptions = self
+            .client
+            .publish_noted(relayed_batch_of(&self.cx, encoding, &messages, relay), notes)
+            .await?;
         awaited.iter_mut().for_each(|verdict| **verdict = Verdict::Accepted);
         let mut result = Ok(());
         for exception in exceptions {

@@ -216,6 +216,7 @@ impl LocalSource {
     fn message(&mut self, delivery: &Delivery, arrived_at: Instant) -> Message {
         let mut message =
             convert(delivery, self.cx.shared.broker.encodings(), self.cx.env().now_ms());
+        message.origin = crate::migration::address::origin(&self.cx, delivery);
         if let Some(forwarder) = &self.forwarder {
             let removes =
                 |name: &str| matches_any(&self.cx.definition.changes.removed_headers, name);

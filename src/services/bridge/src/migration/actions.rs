@@ -218,6 +218,9 @@ impl Acting<'_> {
 
     async fn roll_back(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
         let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
+        if !is_forced {
+            self.refuse_second_forwarding(found).await?;
+        }
         match kind {
             // Its publishers and subscribers may be at either broker from now on.
             Kind::Topic => {}

@@ -1,7 +1,12 @@
 //! Consumers dispatch on a message's exchange and routing key, so a move keeps them where it can.
 
+use isthmus_contract::jms::Destination;
+use isthmus_model::Delivery;
+use isthmus_model::federation::Relay;
+use isthmus_model::internal::Internal;
+
 use crate::context::Context;
-use crate::definition::{Input, Output};
+use crate::definition::{Input, JmsSource, Output};
 use crate::message::Message;
 
 /// The fanout exchange through which a rollback fills a queue of another AMQP 0-9-1 broker. Through
@@ -14,6 +19,16 @@ pub(crate) fn rollback_exchange(cx: &Context) -> Option<String> {
 
 /// Called after `message` has got the address of its destination queue.
 pub(crate) fn restore(cx: &Context, message: &mut Message, exchange: &str, routing_key: String) {
+    if let Output::Local(_, Some(queue)) = &cx.definition.output {
+        if message.origin.is_some() {
+            // As with a dead letter of this broker, its record has the original address.
+            message.keep_address("", &queue.name);
+        }
+        if matches!(cx.definition.input, Input::Amqp091(..)) {
+            // It expires in its queue, which may be a retry queue that dead-letters it.
+            message.expiry.deadline = None;
+        }
+    }
     if exchange.is_empty() {
         return;
     }
@@ -24,4 +39,28 @@ pub(crate) fn restore(cx: &Context, message: &mut Message, exchange: &str, routi
     {
         message.keep_address(exchange, &routing_key);
     }
+}
+
+/// How this broker routes the messages of a move, without repeating what the old broker has done.
+pub(crate) fn relay(cx: &Context) -> Option<Relay> {
+    cx.definition.migration.as_ref()?;
+    match (&cx.definition.input, &cx.definition.output) {
+        (Input::OpenWire(_, JmsSource::Jobs(_)), _) => None,
+        (_, Output::Local(_, Some(queue))) => Some(Relay::MeshQueue(queue.name.as_str().into())),
+        (Input::OpenWire(..), _) => Some(Relay::MovedTopic),
+        _ => None,
+    }
+}
+
+/// The `originalDestination` that a JMS consumer here would see, for a message that goes back.
+pub(crate) fn origin(cx: &Context, delivery: &Delivery) -> Option<Box<Destination>> {
+    cx.definition.migration.as_ref()?;
+    let Output::OpenWire(_, Some(to)) = &cx.definition.output else { return None };
+    let (batch, record) = (&delivery.batch, &delivery.batch.records[delivery.record as usize]);
+    let death = delivery.annotations.as_ref().and_then(|it| it.first_death());
+    let origin = match death.filter(|it| Internal::of_name(&it.queue).is_none()) {
+        Some(death) => Destination::queue(&death.queue),
+        None => Destination::new(batch.exchange(record), batch.routing_key(record)),
+    };
+    (origin != *to).then(|| Box::new(origin))
 }

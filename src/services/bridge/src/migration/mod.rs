@@ -6,10 +6,12 @@
 mod actions;
 pub(crate) mod address;
 mod definitions;
+pub(crate) mod itself;
 mod start;
 mod status;
 pub(crate) mod survey;
 pub(crate) mod tally;
+mod terms;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;

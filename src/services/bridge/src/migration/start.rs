@@ -25,12 +25,12 @@ use crate::supervisor::Bridges;
 /// How ActiveMQ begins the names of the subscriptions of MQTT clients.
 const MQTT_SUBSCRIPTIONS: [&str; 2] = ["AT_LEAST_ONCE:", "EXACTLY_ONCE:"];
 
-struct Starting<'a> {
-    acting: Acting<'a>,
-    request: &'a StartMoves,
-    protocol: Protocol,
-    survey: Option<&'a Survey>,
-    client: Client,
+pub(super) struct Starting<'a> {
+    pub(super) acting: Acting<'a>,
+    pub(super) request: &'a StartMoves,
+    pub(super) protocol: Protocol,
+    pub(super) survey: Option<&'a Survey>,
+    pub(super) client: Client,
 }
 
 fn invalid(text: impl Into<String>) -> CommandError {
@@ -52,6 +52,14 @@ fn prepare(request: &mut StartMoves) -> Result<Protocol, CommandError> {
     }
     if protocol != Protocol::OpenWire && !request.subscriptions.is_empty() {
         return Err(invalid("only ActiveMQ has durable subscriptions"));
+    }
+    if protocol != Protocol::Amqp
+        && (request.stream_port.is_some() || !request.stream_consumers.is_empty())
+    {
+        return Err(invalid("only RabbitMQ has streams"));
+    }
+    if request.all && !request.stream_consumers.is_empty() {
+        return Err(invalid("name the streams whose consumers' offsets are to be copied"));
     }
     Ok(protocol)
 }
@@ -76,7 +84,7 @@ impl Bridges {
                     "upgrade all nodes of the cluster first".into(),
                 ));
             }
-            let mut surveyed = None;
+            let (mut surveyed, mut terms) = (None, Ok(survey::Terms::default()));
             if let Some(management) = &request.management {
                 let uri = Uri::parse_remote(management, HTTP)
                     .map_err(|problem| invalid(format!("the management URI {problem}")))?;
@@ -84,8 +92,12 @@ impl Bridges {
                 let product =
                     old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
                 surveyed = Some(survey::fresh(&self.shared, vhost, &uri, product).await);
+                if let Some(old) = &old {
+                    terms = survey::Terms::of(&self.shared, vhost, &uri, old).await;
+                }
             }
             let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
+            let terms = terms.map_err(invalid)?;
             let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
             let acting = Acting { bridges: self, user, operator, vhost };
             let starting = Starting { acting, request: &request, protocol, survey, client };
@@ -100,9 +112,16 @@ impl Bridges {
                         Err(error) => result = Err(error),
                     }
                 }
-                let result =
-                    async { starting.acting.forward(&name, Some(result?), false).await }.await;
-                results.push(StartMoveResult { name, error: result.err().map(|e| e.to_string()) });
+                let mut outcome = StartMoveResult { name, ..StartMoveResult::default() };
+                let result = async {
+                    let keys = starting.complete(result?, &terms, &mut outcome).await?;
+                    match outcome.skipped.is_some() {
+                        true => Ok(()),
+                        false => starting.acting.forward(&outcome.name, Some(keys), false).await,
+                    }
+                };
+                let error = result.await.err().map(|error| error.to_string());
+                results.push(StartMoveResult { error, ..outcome });
             }
             Ok(results)
         })
@@ -172,7 +191,10 @@ impl Starting<'_> {
         if let Some(key) = options.keys().find(|key| keys.contains_key(*key)) {
             return Err(invalid(format!("the option {key} is set by the move itself")));
         }
-        keys.extend(options.clone());
+        // `complete` adds the others.
+        let is_plain =
+            |key: &str| self.protocol != Protocol::Amqp || !super::terms::OPTIONS.contains(&key);
+        keys.extend(options.clone().into_iter().filter(|(key, _)| is_plain(key)));
         Ok(keys)
     }
 

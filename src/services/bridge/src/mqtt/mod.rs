@@ -163,6 +163,7 @@ impl Connection {
             });
             if let Some(terms) = terms? {
                 this.wire.keep_alive(&PINGREQ, Duration::from_secs(terms.keep_alive_s.into()));
+                crate::migration::itself::refuse(cx, &client_id).await?;
                 return Ok((this, terms));
             }
         }

@@ -38,7 +38,11 @@ impl OpenWireDestination {
         }
         let kind = if message.exchange.is_empty() { Kind::Queue } else { Kind::Topic };
         let head = head_of(message, self.cx.shared.broker.encodings(), self.cx.env().now_ms());
-        let sent = self.connection.send(|it, out| it.send(out, (kind, name), &head, &message.body));
+        let origin = message.origin.as_ref().map(|it| (it.kind(), it.name()));
+        let origin = origin.as_ref().map(|(kind, name)| (*kind, name.as_str()));
+        let sent = self
+            .connection
+            .send(|it, out| it.send(out, (kind, name), origin, &head, &message.body));
         sent.map_err(|error| error.to_string())
     }
 }

@@ -96,7 +96,7 @@ fn remaining(mut schedule: Schedule, sent_ms: i64, now_ms: i64) -> Option<Schedu
 
 impl JobSource {
     fn request(&mut self, to: (Kind, &str), head: &[u8]) -> i32 {
-        let sent = self.connection.send(|it, out| it.send(out, to, head, &[]));
+        let sent = self.connection.send(|it, out| it.send(out, to, None, head, &[]));
         sent.expect("a head that was just written can be read")
     }
 

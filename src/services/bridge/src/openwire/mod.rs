@@ -108,6 +108,7 @@ impl Connection {
         let client_id = client_id.map_or_else(|| this.id.clone(), str::to_owned);
         this.call(|it, out| it.connect(out, &client_id, uri.user.as_deref(), password.as_deref()))
             .await?;
+        crate::migration::itself::refuse(cx, &this.id).await?;
         this.call(Commands::open_session).await?;
         Ok(this)
     }

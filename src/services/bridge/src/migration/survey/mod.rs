@@ -2,6 +2,7 @@
 
 mod activemq;
 mod rabbitmq;
+mod terms;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use isthmus_outbound::HttpClient;
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
+pub(super) use self::terms::Terms;
 use crate::definition::Uri;
 use crate::remote::{Trust, connector};
 use crate::supervisor::Shared;
@@ -95,13 +97,17 @@ impl Management<'_> {
     }
 }
 
-async fn make(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Result<Survey, String> {
+fn management<'a>(shared: &Shared, vhost: &str, uri: &'a Uri) -> Result<Management<'a>, String> {
     let password = uri.password.as_ref().map(|it| shared.config.reveal(vhost, it, uri));
     let password = password.transpose()?.unwrap_or_default();
     let login = uri.user.as_ref().map(|user| BASE64_STANDARD.encode(format!("{user}:{password}")));
     let connector = connector(&shared.network, Trust::Administrator, uri);
     let connector = connector.map_err(|failure| failure.text.to_string())?;
-    let api = Management { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), uri, login };
+    Ok(Management { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), uri, login })
+}
+
+async fn make(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Result<Survey, String> {
+    let api = management(shared, vhost, uri)?;
     let mut survey = match of {
         Product::ActiveMq => activemq::survey(&api).await?,
         Product::RabbitMq(vhost) => rabbitmq::survey(&api, vhost).await?,

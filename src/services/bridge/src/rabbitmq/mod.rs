@@ -1,0 +1,92 @@
+//! Sources for moves from RabbitMQ, which converts each message to its consumer's protocol and loses
+//! something in either direction.
+
+pub(crate) mod forms;
+mod offsets;
+mod queue;
+mod readers;
+mod stream;
+
+use std::sync::Arc;
+
+use isthmus_broker::FORMAT_5;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use self::forms::Origin;
+use crate::amqp091::connection::Connection;
+use crate::context::Context;
+use crate::definition::migration::{Published, Reading};
+use crate::definition::{Consuming, Input, Uri, stream_argument};
+use crate::end::{Failure, Source};
+use crate::expiry::Expiry;
+use crate::message::Message;
+
+/// That of RabbitMQ 4's quorum queues.
+pub(crate) const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+
+/// How the bridge reads, if it is a move from RabbitMQ.
+pub(crate) fn reading(cx: &Context) -> Option<&Reading> {
+    cx.definition.migration.as_ref()?.reading.as_ref()
+}
+
+/// The AMQP 1.0 address of a queue.
+pub(crate) fn address(queue: &str) -> String {
+    format!("/queues/{}", utf8_percent_encode(queue, NON_ALPHANUMERIC))
+}
+
+impl Reading {
+    /// Whether AMQP 0-9-1 is not enough. RabbitMQ 3 keeps all messages of queues in that form.
+    pub(crate) fn needs_more_than(&self, connection: &Connection) -> bool {
+        self.stream_port.is_some()
+            || match self.published {
+                Published::Auto => connection.rabbitmq() >= Some(4),
+                Published::Amqp091 => false,
+                Published::Amqp10 => true,
+            }
+    }
+
+    /// Gives a stream's message the form in which it was published; RabbitMQ stores all as AMQP 1.0.
+    pub(crate) fn restore_entry(&self, message: &mut Message) {
+        if self.published != Published::Amqp10 && forms::origin(message) == Origin::Either {
+            forms::convert_to_amqp091(message);
+        }
+        // It is recognised by its offset, so it needs no marker.
+        (message.redelivered, message.may_be_unflagged) = (false, true);
+        (message.keeps_head, message.expiry) = (message.rejection.is_none(), Expiry::default());
+    }
+}
+
+/// Opens the source of a move whose queue `connection` has found, with so many messages.
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    reading: &Reading,
+    (uris, from): (&[Uri], &Consuming),
+    connection: Connection,
+    backlog: u32,
+) -> Result<Box<dyn Source>, Failure> {
+    if let Some(port) = reading.stream_port {
+        connection.close().await?;
+        if cx.shared.broker.format().in_use < FORMAT_5 {
+            return Err(Failure::refused("finish the cluster's upgrade first"));
+        }
+        let mut uris = uris.to_vec();
+        uris.iter_mut().for_each(|uri| uri.port = port);
+        return stream::open(cx, reading, uris, from).await;
+    }
+    // A test starts neither.
+    if stream_argument(&from.arguments).is_some() && !cx.is_test {
+        connection.close().await?;
+        return crate::amqp10::source::open_moved_stream(cx, uris, from).await;
+    }
+    queue::open(cx, reading, (uris, from), connection, backlog).await
+}
+
+/// Whether the first message of the source queue has an expiration. It stays there.
+pub(crate) async fn does_first_expire(cx: &Context) -> Result<bool, Failure> {
+    let Input::Amqp091(uris, from) = &cx.definition.input else { return Ok(false) };
+    let mut connection = Connection::open(cx, uris).await?;
+    let count = connection.ensure_queue(&from.queue, true).await?.min(1);
+    let first = readers::fetch(&mut connection, &from.queue.name, count as u16).await?.pop();
+    connection.close().await?;
+    Ok(first.is_some_and(|it| isthmus_amqp091::convert::to_neutral(&it.head).expiry_ms.is_some()))
+}

@@ -1,0 +1,52 @@
+"""A move neither reroutes messages nor reads from itself. Another Isthmus plays the old broker."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pika
+import pytest
+
+from broker import Broker
+from moved_streams import channel_of, check_stream_move
+from moving import NewBroker
+
+
+@pytest.fixture
+def new(tmp_path: Path) -> Iterator[NewBroker]:
+    with NewBroker(tmp_path / "new") as broker:
+        yield broker
+
+
+def test_a_stream_keeps_timestamps_and_positions(isthmus: Broker, new: NewBroker) -> None:
+    source, port = f"amqp://guest@127.0.0.1:{isthmus.ports['amqp']}", isthmus.ports["stream"]
+    check_stream_move(isthmus, port, new, "--from", source, "--stream-port", str(port))
+
+
+def test_a_moved_message_is_not_forwarded_again(isthmus: Broker, new: NewBroker) -> None:
+    there, here = channel_of(isthmus), channel_of(new)
+    for channel, queue in ((there, "composite"), (here, "composite"), (here, "copies")):
+        channel.queue_declare(queue, durable=True)
+    policy = "forward-to=" + json.dumps([{"queue": "copies"}])
+    new.run("policies", "set", "copy", "^composite$", policy, "--apply-to", "queues")
+    for channel in (there, here):
+        channel.basic_publish("", "composite", b"order", pika.BasicProperties(delivery_mode=2))
+    source = f"tcp://guest@127.0.0.1:{isthmus.ports['any']}"
+    new.migrate("move", "composite", "--from", source, "--detach")
+    new.wait("composite", lambda move: move["here"] == 2)
+    assert here.queue_declare("copies", passive=True).method.message_count == 1
+    assert "forward-to" in new.migrate("rollback", "composite", status=1)
+
+
+def test_wrong_ends_are_refused(new: NewBroker) -> None:
+    channel_of(new).queue_declare("q", durable=True)
+    for scheme, listener in (("amqp", "amqp"), ("tcp", "any"), ("mqtt", "mqtt")):
+        itself = f"{scheme}://guest@127.0.0.1:{new.ports[listener]}"
+        assert "Isthmus itself" in new.migrate("move", "q", "--from", itself, status=1)
+    keys = ("access-key-id=test", "secret-access-key=test", "region=us-east-1")
+    options = [f"--option=aws-{key}" for key in keys]
+    itself = f"http://127.0.0.1:{new.ports['aws']}/000000000000"
+    assert "Isthmus itself" in new.migrate("move", "q", "--from", itself, *options, status=1)
+    new.run("vhosts", "add", "staging")
+    staging = f"amqp://guest@127.0.0.1:{new.ports['amqp']}/staging"
+    assert "--vhost 'staging'" in new.migrate("move", "q", "--from", staging, status=1)
