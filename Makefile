@@ -328,7 +328,11 @@ soak-federation: build $(VENV)/requirements.txt
 # Plans and moves with the real ActiveMQ, RabbitMQ and Mosquitto, and with moto as AWS.
 soak-migrate: build $(VENV)/requirements.txt
 	tools/build/apt-install activemq libjolokia-core-java default-jdk-headless rabbitmq-server mosquitto jq
-	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider migrate/suite_*.py -rP
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider migrate/suite_*.py -rP \
+	  --deselect migrate/suite_unchanged_rabbitmq.py
+	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider \
+	  migrate/suite_unchanged_rabbitmq.py migrate/suite_move_rabbitmq.py -rP
 
 # All features on three encrypted nodes with a replica and a mesh peer, through 30 minutes of faults.
 # Needs user namespaces. ISTHMUS_SOAK_SECONDS sets another duration, and ISTHMUS_SEED the seed.

@@ -139,6 +139,30 @@ def test_a_move_continues_after_a_failover(jms, old, tmp_path):
         assert check(sent, jms.receive(f"tcp://127.0.0.1:{ports['any']}", "orders")) == 0
 
 
+@pytest.mark.parametrize("goes_back", [False, True])
+def test_a_dead_letter_keeps_its_original_destination(jms, old, new, goes_back):
+    connection = stomp.Connection12([("127.0.0.1", old.stomp_port)])
+    connection.connect(wait=True)
+    headers = {"persistent": "true", "expires": "1", "label": "late", "n": "1"}
+    connection.send("/queue/orders", "late", headers=headers)
+    new.migrate("move", "ActiveMQ.DLQ", "--from", old.url)
+    new.wait_taken("ActiveMQ.DLQ", "forward", 1)
+    connection.disconnect()
+    new.crash()
+    if goes_back:
+        new.migrate("rollback", "ActiveMQ.DLQ")
+    (dead,) = jms.receive((old if goes_back else new).url, "ActiveMQ.DLQ")
+    assert "from queue://orders" in dead.content
+
+
+def test_every_node_of_the_own_cluster_is_recognised(tmp_path):
+    with Cluster(tmp_path / "cluster") as cluster:
+        commands = Commands(cluster.leader().ports)
+        for node in cluster.members.values():
+            itself = f"tcp://guest@127.0.0.1:{node.ports['any']}"
+            assert "Isthmus itself" in commands.migrate("move", "q", "--from", itself, status=1)
+
+
 def test_a_move_turns_around_while_it_runs(jms, old, new):
     sent = jms.send(old.url, "orders", "backlog", 20_000)
     start(new, old, "orders", "--detach")

@@ -214,7 +214,7 @@ public class Traffic {
             m.getJMSType(), m.getJMSCorrelationID(), m.getJMSReplyTo(), own.getGroupID(),
             own.getGroupSequence(), properties);
         if (m.propertyExists("dlqDeliveryFailureCause")) {
-            content += " from " + own.getOriginalDestination();
+            content = Arrays.asList(content, "from " + own.getOriginalDestination());
         }
         System.out.println(m.getStringProperty("label") + "\t" + m.getIntProperty("n") + "\t" + isMarked
             + "\t" + System.currentTimeMillis() + "\t" + content);
