@@ -62,10 +62,13 @@ def test_backups_work_with_the_mounts_of_the_unit(packages, network, tmp_path):
 
     def unpack(root):
         subprocess.run(["dpkg-deb", "--extract", next(packages.glob("*.deb")), root], check=True)
+        for tool in ("rabbitmqctl", "rabbitmq-diagnostics"):
+            assert not (root / "usr/bin" / tool).exists(), "RabbitMQ's package has this name"
+            usage = subprocess.check_output([root / "usr/lib/isthmus/bin" / tool, "help"])
+            assert b"await_startup" in usage
 
     host = network.add(["host"], {}, mounts, service["ExecStart"].split(), unpack)
     host.start().wait_until_healthy()
-    host.exec("/usr/lib/isthmus/bin/rabbitmqctl", "ping").check_returncode()
     backup = host.exec("isthmus", "backup", "/var/backups/isthmus/today")
     assert backup.returncode == 0, backup.stderr
     assert host.exec("isthmus", "storage", "verify", "/var/backups/isthmus/today").returncode == 0
