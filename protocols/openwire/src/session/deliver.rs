@@ -90,11 +90,17 @@ fn read_made(head: &[u8]) -> Head<'_> {
     Head::read(head).expect("a head that was just written can be read")
 }
 
-/// The queue that a dead letter comes from, unless that is internal, such as a subscription's. A retry
-/// to the publisher's destination would also reach the other queues of a virtual topic.
-fn failed_queue(annotations: &Annotations) -> Option<&str> {
-    let name = &*annotations.first_death()?.queue;
-    Internal::of_name(name).is_none().then_some(name)
+/// The exchange and key of the queue or subscribed topic in which a dead letter failed. A retry to the
+/// publisher's destination would also reach the other targets of a virtual destination.
+fn failed_destination(annotations: &Annotations) -> Option<(&str, &str)> {
+    let death = annotations.first_death()?;
+    match Internal::of_name(&death.queue) {
+        None => Some(("", &*death.queue)),
+        Some(class) if class.is_subscription() => {
+            Some((&*death.exchange, &**death.routing_keys.first()?))
+        }
+        Some(_) => None,
+    }
 }
 
 /// The properties of a message that only may have been delivered, such as a backlog after a restart.
@@ -129,7 +135,7 @@ impl OpenWireSession {
         let (consumer, queue, batch) = (source.consumer, source.name.clone(), &*delivery.batch);
         // A subscriber sees the topic that a message went to last.
         let moved = delivery.annotations.as_deref().filter(|_| queue.is_none());
-        let failed_in = delivery.annotations.as_deref().and_then(failed_queue);
+        let failed_in = delivery.annotations.as_deref().and_then(failed_destination);
         let failed_in = failed_in.filter(|_| queue.is_some());
         let address = |record: &Record| {
             (record.exchange.of(&batch.chunk), record.routing_key.of(&batch.chunk))
@@ -141,7 +147,7 @@ impl OpenWireSession {
                 moved.and_then(|m| m.exchange.as_deref()).unwrap_or(batch.exchange(&same[0]));
             let key =
                 moved.and_then(|m| m.routing_key.as_deref()).unwrap_or(batch.routing_key(&same[0]));
-            let (exchange, key) = failed_in.map_or((exchange, key), |name| ("", name));
+            let (exchange, key) = failed_in.unwrap_or((exchange, key));
             let other;
             let sent_to = match queue.as_deref() {
                 Some(queue) if exchange.is_empty() && queue.wire().name.0 == key.as_bytes() => {

@@ -211,6 +211,16 @@ fn one_policy_has_the_chosen_entry_of_each_source() {
 }
 
 #[test]
+fn a_list_of_queues_is_ranked_as_one_name() {
+    let entries = [("a.x,b,c", "LIST."), ("*.x", "X."), (">", "ALL."), ("c", "C.")];
+    let entries = entries.map(|(queues, prefix)| dead_letters(queues, prefix));
+    let plan = planned(&policy_map(&entries.concat()));
+    for (queue, expected) in [("a.x", "X.{queue}"), ("b", "LIST.{queue}"), ("c", "C.{queue}")] {
+        assert_eq!(policy(&plan, queue)["dead-letter-queue"], expected);
+    }
+}
+
+#[test]
 fn a_topic_entry_that_overrides_the_one_for_all_topics_is_reported() {
     let plan = planned(&policy_map(
         "<policyEntry topic='a'/><policyEntry topic='>' topicPrefetch='5'><deadLetterStrategy>

@@ -6,6 +6,7 @@ Some change the state of the broker. The comparison then ends at the step that s
 import math
 import re
 from collections.abc import Callable, Iterator
+from fnmatch import fnmatch
 
 from .clients import Json
 from .run import NO_TARGET
@@ -62,6 +63,11 @@ class Outcome:
         labels = list(self.theirs | self.ours)
         for later in labels[labels.index(label) :] if label in labels else []:
             forget(later, self.theirs, self.ours)
+
+    def is_prioritized(self, message: Json) -> bool:
+        names = ",".join(re.findall('queue="([^"]*)"[^>]*prioritizedMessages', self.xml))
+        patterns = names.replace("&gt;", "*").split(",")
+        return any(fnmatch(message["destination"], f"*/{pattern}") for pattern in patterns)
 
     def sent(self, message: Json) -> Json:
         """Its step, with its own fields."""
@@ -154,6 +160,15 @@ def forwarding_creates_targets(run: Outcome) -> None:
 
 
 @intended
+def several_routes(run: Outcome) -> None:
+    for label, step in run.labelled_steps():
+        if step.get("destination") == "a.x,b" and re.search(
+            '<compositeQueue.*"b".*</compositeQ', run.xml
+        ):
+            run.end_at(label)
+
+
+@intended
 def changed_subscription(run: Outcome) -> None:
     topics: dict[int, str] = {}
     for label, step in run.subscriptions():
@@ -217,7 +232,7 @@ def order_after_requeue(run: Outcome) -> None:
     for label, their, our in run.mismatches():
         consumers = sum(position(at) < position(label) for at, _ in run.subscriptions())
         is_in_order = our["body"] < their["body"]
-        if has_priorities and our["priority"] != their["priority"]:
+        if run.is_prioritized(their) and our["priority"] != their["priority"]:
             is_in_order = our["priority"] > their["priority"]
         is_later = consumers + label.startswith("left") > 1
         if reorders and is_later and is_in_order and "queue" in their["destination"]:

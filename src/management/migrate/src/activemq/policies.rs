@@ -34,7 +34,23 @@ pub(super) enum Source {
 struct Entry {
     source: Source,
     names: Wildcard,
+    /// The whole list that `names` is part of. ActiveMQ ranks it as if it were one name.
+    list: Option<Wildcard>,
     definition: Definition,
+}
+
+impl Entry {
+    /// Whether ActiveMQ prefers it to an `earlier` entry for the same destination: the exact name,
+    /// then one within the other, then the first in alphabetical order (`ActiveMQDestination.compare`).
+    fn outranks(&self, earlier: &Entry) -> bool {
+        let is_exact = |entry: &Entry| entry.names.is_literal() && entry.list.is_none();
+        if is_exact(self) || is_exact(earlier) {
+            return is_exact(self);
+        }
+        let [new, old] = [self, earlier].map(|entry| entry.list.as_ref().unwrap_or(&entry.names));
+        earlier.names.contains(new)
+            || !self.names.contains(old) && new.to_string() <= old.to_string()
+    }
 }
 
 /// Everything that becomes a policy.
@@ -93,7 +109,7 @@ impl Entries {
         for map in broker.all(&["destinationPolicy", "policyMap"]) {
             for (node, is_default) in map_entries(map, "policyEntries", "policyEntry") {
                 for (kind, names) in destinations(node, is_default, plan) {
-                    if !is_default && !named.insert((kind, names.clone())) {
+                    if !is_default && !named.insert((kind, names.clone(), node.value(kind))) {
                         let detail = "Of several entries with one name, ActiveMQ uses an arbitrary \
                                       one. The plan uses the last.";
                         let subject = format!("repeated policyEntry {kind} {names}");
@@ -128,7 +144,14 @@ impl Entries {
     }
 
     pub(super) fn add(&mut self, source: Source, names: Wildcard, definition: Definition) {
-        self.entries.push(Entry { source, names, definition });
+        self.entries.push(Entry { source, names, list: None, definition });
+    }
+
+    /// Adds one of the names in an entry of a map.
+    fn add_of(&mut self, node: &Node, source: Source, names: Wildcard, definition: Definition) {
+        let written = node.peek("queue").or_else(|| node.peek("topic"));
+        let list = written.filter(|it| it.text.contains(',')).map(|it| Wildcard::literal(&it.text));
+        self.entries.push(Entry { source, names, list, definition });
     }
 
     fn read_queues(&mut self, node: &Node, names: Wildcard, purges: bool, plan: &mut Plan) {
@@ -141,7 +164,7 @@ impl Entries {
             definition.insert("expires-when-empty".into(), milliseconds(ms, 1000));
         }
         node.note(plan, Outcome::Same, subject, describe(definition.keys()));
-        self.add(Source::QueueEntry, names, definition);
+        self.add_of(node, Source::QueueEntry, names, definition);
     }
 
     fn read_topics(&mut self, node: &Node, names: Wildcard, plan: &mut Plan) {
@@ -163,7 +186,7 @@ impl Entries {
                           Set those of this entry in a policy for ^jms-subscription-CLIENT:.";
             node.note(plan, Outcome::Manual, subject, detail);
         }
-        self.add(Source::TopicEntry, names, definition);
+        self.add_of(node, Source::TopicEntry, names, definition);
     }
 
     fn dead_letters(
@@ -274,7 +297,7 @@ impl Entries {
         for (kind, names) in destinations(node, is_default, plan) {
             let subject = format!("redeliveryPolicy {kind} {names}");
             if kind == "queue" {
-                self.add(Source::Redelivery, names, definition.clone());
+                self.add_of(node, Source::Redelivery, names, definition.clone());
             } else if names == Wildcard::ALL {
                 self.subscriptions[1] = definition.clone();
             } else {
@@ -328,8 +351,7 @@ fn describe<'a>(keys: impl Iterator<Item = &'a String>) -> String {
     }
 }
 
-/// The entry of each source that ActiveMQ uses: one that lies within the other, or else the first in
-/// alphabetical order (`ActiveMQDestination.compare`).
+/// The entry of each source that ActiveMQ uses.
 fn chosen<'a>(entries: &[&'a Entry], matching: &[usize]) -> Vec<&'a Entry> {
     let mut chosen: Vec<&Entry> = Vec::new();
     for entry in matching.iter().map(|at| entries[*at]) {
@@ -337,8 +359,7 @@ fn chosen<'a>(entries: &[&'a Entry], matching: &[usize]) -> Vec<&'a Entry> {
             chosen.push(entry);
             continue;
         };
-        let (new, old) = (&entry.names, &best.names);
-        if old.contains(new) || !new.contains(old) && new.to_string() < old.to_string() {
+        if entry.outranks(best) {
             *best = entry;
         }
     }
