@@ -332,7 +332,8 @@ soak-migrate: build $(VENV)/requirements.txt
 	  --deselect migrate/suite_unchanged_rabbitmq.py
 	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider \
-	  migrate/suite_unchanged_rabbitmq.py migrate/suite_move_rabbitmq.py -rP
+	  migrate/suite_unchanged_rabbitmq.py migrate/suite_move_rabbitmq.py \
+	  migrate/suite_chain.py::test_from_rabbitmq -rP
 
 # All features on three encrypted nodes with a replica and a mesh peer, through 30 minutes of faults.
 # Needs user namespaces. ISTHMUS_SOAK_SECONDS sets another duration, and ISTHMUS_SEED the seed.

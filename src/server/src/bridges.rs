@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeSource};
 use isthmus_api::bridges::{BridgeReading, BridgeStatus, BridgeTestResult};
-use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves};
+use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
 use isthmus_bridge::{Action, Bridges};
 use isthmus_broker::{Broker, Client, User};
 use isthmus_model::{CommandError, Value};
@@ -84,6 +84,10 @@ impl isthmus_admin::Bridges for Managed {
 
     fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<MoveStatus>> {
         self.0.migrations(vhost)
+    }
+
+    fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>> {
+        self.0.switch_off()
     }
 
     fn start_moves<'a>(

@@ -271,8 +271,26 @@ def test_a_topic_is_forwarded_in_both_directions_without_echoes(jms, old, new):
         assert check(sent, jms.receive(*reader)) == 0
     move = new.wait_idle("topic://news.>")
     assert (taken(move), taken(move, "back")) == (200, 200)
-    new.migrate("finish", "--all")
+    assert "durable subscription 'news'" in new.migrate("finish", "--all", status=1)
+    new.migrate("finish", "topic://news.>")
     eventually(lambda: len(old.read("InactiveDurableTopicSubscribers")) == 1)
+
+
+def test_prepared_topics_reach_the_subscribers_at_activemq(jms, old, new):
+    readers = [(old.url, f"topic://{topic}", "reader", name, "")
+               for name, topic in (("all", "news.>"), ("one", "news.a"))]
+    for reader in readers:
+        jms.receive(*reader, quiet_ms=1)
+    jms.send(old.url, "invoices", "yearly", 1, "AMQ_SCHEDULED_CRON=0 0 1 1 *")
+    management = old.jolokia.replace("//", "//admin:admin@")
+    new.migrate("prepare", "--all", "--from", old.url, "--management", management)
+    sent = jms.send(new.url, "topic://news.a", "new", 20)
+    new.wait_taken("topic://news.>", "back", 20)
+    answer = new.migrate("status", "--switch-off", status=1)
+    assert "the scheduler has 1 job" in answer
+    assert "durable subscription 'one' of 'reader' has 20 messages" in answer
+    for reader in readers:
+        assert check(sent, jms.receive(*reader)) == 0
 
 
 USERS = """<plugins>

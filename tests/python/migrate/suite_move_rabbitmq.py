@@ -1,9 +1,11 @@
 """Moves from Debian's RabbitMQ and back. RABBITMQ_PREFIX selects another release."""
 
 import contextlib
+import os
 import socket
 import threading
 import time
+from pathlib import Path
 
 import pika
 import pytest
@@ -219,25 +221,32 @@ def test_a_stream_is_copied_from_its_start(old, new):
     assert [each.content[2] for each in copied] == [each.content[2] for each in sent]
 
 
-def peak_mib(directory, old, count):
-    """The most memory that a new broker needs to move so many messages."""
+def cpu_s(broker):
+    fields = Path(f"/proc/{broker.pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def cost(directory, old, count):
+    """The peak memory in MiB and the CPU per message in µs of a move of so many messages."""
     with connect(old) as connection:
         channel, properties = connection.channel(), pika.BasicProperties(delivery_mode=2)
         for number in range(count):
             channel.basic_publish("", "orders", b"x" * (200 + number % 1700), properties)
     with NewBroker(directory) as new:
         declare(new, "classic")
+        before_s = cpu_s(new)
         start(new, old, "orders", "--detach")
         peak = 0
         while taken(new.move("orders")) < count:
             for _ in range(10):
                 peak = max(peak, new.anonymous_kib())
                 time.sleep(0.1)
-        return peak / 1024
+        return peak / 1024, (cpu_s(new) - before_s) / count * 1e6
 
 
-def test_memory_does_not_grow_with_the_backlog(tmp_path, old):
+def test_memory_and_cpu_do_not_grow_with_the_backlog(tmp_path, old):
     declare(old, "classic")
-    small, large = (peak_mib(tmp_path / str(n), old, n) for n in (BACKLOG, 10 * BACKLOG))
-    print(f"{small:.0f} MiB for {BACKLOG} messages, {large:.0f} MiB for ten times as many")
-    assert large <= 1.5 * small
+    small, large = (cost(tmp_path / str(n), old, n) for n in (BACKLOG, 10 * BACKLOG))
+    for unit, one, ten in zip(("MiB", "µs per message"), small, large, strict=True):
+        print(f"{one:.0f} {unit} for {BACKLOG} messages, {ten:.0f} for ten times as many")
+    assert all(ten <= 1.3 * one for one, ten in zip(small, large, strict=True))

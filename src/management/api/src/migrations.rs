@@ -23,6 +23,12 @@ pub struct StartMoves {
     pub names: Vec<String>,
     /// Move everything that the old broker has.
     pub all: bool,
+    /// Move nothing yet, and forward to the old broker until each move is resumed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub prepare: bool,
+    /// Set by the route that changes nothing.
+    #[serde(skip)]
+    pub preview: bool,
     /// Durable subscriptions, if there is no management API.
     pub subscriptions: Vec<OldSubscription>,
     /// The user that durable subscribers log in as.
@@ -61,8 +67,12 @@ pub struct StartMoveResult {
     pub name: String,
     /// Why the move was refused.
     pub error: Option<String>,
-    /// Why `all` has left it at the old broker.
+    /// Why it was left out.
     pub skipped: Option<String>,
+    /// Its messages at the old broker, if known.
+    pub messages: Option<u64>,
+    /// Its clients at the old broker, if known.
+    pub clients: Option<usize>,
     /// What the move does not keep.
     pub warning: Option<String>,
 }
@@ -103,6 +113,10 @@ pub struct MoveStatus {
     pub clients: Option<Vec<OldClient>>,
     /// The first of the clients that publish to any exchange of the old broker.
     pub publishers: Option<Vec<OldClient>>,
+    /// The first of the queues without a move whose messages wait here, while their consumers are
+    /// at the old broker.
+    #[serde(default)]
+    pub stranded: Vec<String>,
     /// Why the old broker's management API could not be read.
     pub survey_error: Option<String>,
 }
@@ -135,6 +149,7 @@ pub enum MoveState {
     #[default]
     Moving,
     Forwarding,
+    Prepared,
     Paused,
     Failing,
     #[serde(rename = "rolling back")]
@@ -172,6 +187,50 @@ pub struct MoveTotals {
 pub struct MoveChecksum {
     pub count: u64,
     pub checksum: String,
+}
+
+/// Whether an old broker can be switched off.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SwitchOff {
+    /// Its scheme, host and port.
+    pub broker: String,
+    /// The virtual hosts of this broker that have moves from it.
+    pub vhosts: Vec<String>,
+    /// Whether all its moves are rolled back, so that it is meant to stay.
+    pub rolled_back: bool,
+    pub answer: SwitchOffAnswer,
+    /// What still depends on it.
+    pub blockers: Vec<SwitchOffItem>,
+    /// What could not be checked.
+    pub unchecked: Vec<SwitchOffItem>,
+}
+
+/// It is `unknown` if nothing was found, but a check has failed or lacks its input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum SwitchOffAnswer {
+    Yes,
+    No,
+    Unknown,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SwitchOffItem {
+    pub check: SwitchOffCheck,
+    pub text: String,
+}
+
+#[derive(
+    Clone, Copy, Debug, PartialOrd, Ord, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum SwitchOffCheck {
+    Clients,
+    Backlogs,
+    Scheduled,
+    Subscriptions,
+    Retained,
+    Moves,
 }
 
 /// A client that still uses the old broker.

@@ -37,6 +37,13 @@ const SAMPLE_BYTES_MAX: usize = 2_048;
 pub enum Action {
     /// Create or replace it, with the value of a `shovel` parameter. The user becomes its owner.
     Define(Value),
+    /// Define the forward bridge of a prepared move. It has no start time until it is resumed.
+    Prepare {
+        /// As for `Define`.
+        value: Value,
+        /// Whether it runs meanwhile.
+        runs: bool,
+    },
     /// Delete it.
     Delete,
     /// Stop it until it is resumed.
@@ -140,7 +147,10 @@ impl Bridges {
         }
         let plan = match (action, old) {
             (Action::Delete, _) if self.shared.has_parameter(key) => return Ok(None),
-            (Action::Define(_) | Action::Delete, Some(Plan { owner: Owner::File, .. })) => {
+            (
+                Action::Define(_) | Action::Prepare { .. } | Action::Delete,
+                Some(Plan { owner: Owner::File, .. }),
+            ) => {
                 let text = format!(
                     "bridge '{}' is defined in the configuration file; change it there",
                     key.name
@@ -155,6 +165,12 @@ impl Bridges {
                     None => Plan { resumed_after: self.shared.restore_pause(), ..new },
                 }
             }
+            (Action::Prepare { value, runs }, _) => Plan {
+                mode: if runs { Mode::Running } else { Mode::Paused },
+                since_ms: None,
+                resumed_after: self.shared.restore_pause(),
+                ..plan_of(&self.shared.env, user, value)?
+            },
             (_, None) | (Action::Delete, _) => return Err(not_found(key)),
             (Action::Restart, old) => return Ok(old),
             (Action::Pause, Some(old)) => return Ok(Some(Plan { mode: Mode::Paused, ..old })),
@@ -163,6 +179,8 @@ impl Bridges {
                 resumed_after: self.shared.restore_pause(),
                 ..if old.owner == Owner::Nobody {
                     plan_of(&self.shared.env, user, old.value)?
+                } else if old.is_prepared() {
+                    Plan { since_ms: Some(self.shared.env.now_ms()), ..old }
                 } else {
                     old
                 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::definition::{Consuming, Definition, Input, declares_stream};
 use crate::local;
-use crate::meter::{Meter, REQUEST_BUCKETS_S, Stats};
+use crate::meter::{Meter, REQUEST_BUCKETS_S, State, Stats};
 use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Bridges;
 
@@ -144,8 +144,15 @@ impl Bridges {
         stats: &Stats,
     ) -> BridgeStatus {
         let failure = stats.failures.iter().flatten().next();
+        let scheduled = (stats.state == State::Drained && stats.scheduled > 0).then(|| {
+            format!(
+                "scheduled messages remain in its source queue ({}); resume it until they are due",
+                stats.scheduled
+            )
+        });
         let reason = (definition.as_ref().err().map(String::as_str))
             .or(failure.map(|failure| &*failure.text))
+            .or(scheduled.as_deref())
             .or((plan.owner == Owner::Nobody).then_some(NO_OWNER));
         let last_error = stats.last_error.as_ref().map(|last| BridgeError {
             text: last.failure.text.to_string(),
@@ -207,7 +214,7 @@ impl Bridges {
             }
             false => queue.ready,
         };
-        stats.backlog = Some(ready);
+        (stats.backlog, stats.scheduled) = (Some(ready), queue.delayed);
         if ready > 0 && stats.in_flight == 0 {
             let first = local::source::peek(&self.shared, &client, from).await?;
             stats.oldest = Some(Duration::from_millis(first.waited_ms));

@@ -135,6 +135,11 @@ impl Plan {
         )
     }
 
+    /// Whether it belongs to a move that was prepared, and has not been started.
+    pub(crate) fn is_prepared(&self) -> bool {
+        self.since_ms.is_none() && !matches!(self.owner, Owner::Nobody | Owner::File)
+    }
+
     /// Whether both are the same definition, whatever their modes and progress.
     pub(crate) fn is_same(&self, other: &Plan) -> bool {
         (&self.value, &self.owner, self.since_ms) == (&other.value, &other.owner, other.since_ms)

@@ -9,7 +9,7 @@ const s = session()
 const press = (name) => s.page.getByRole('button', { name, exact: true }).last().click()
 const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), s.page.locator('tbody tr'))
 
-test('moves are started, finished by force, and rolled back', async () => {
+test('moves are previewed, started, finished by force, and rolled back', async () => {
   const { page, dialog } = s
   await open(page, 'migration')
   await press('Move from an old broker')
@@ -18,11 +18,20 @@ test('moves are started, finished by force, and rolled back', async () => {
   await dialog.getByLabel('Management URL', { exact: true }).fill(process.env.ISTHMUS_TEST_OLD_MANAGEMENT)
   await dialog.getByLabel('Names', { exact: true }).fill(`${MARKUP}\ninvoices\nmissing`)
   assert.match(await dialog.locator('pre').textContent(), /"password":"PASSWORD"/)
-  await press('Start moving')
+  await press('Preview')
+  await row(MARKUP, /Ready\s*7/).waitFor()
+  assert.deepEqual(await s.api('GET', 'migrations'), [])
+  await press('Create moves')
+  await page.getByText('Started 2 of 3 moves').waitFor()
   await row('missing', 'the old broker has no such queue').waitFor()
   await press('Close')
   await row(MARKUP, 'Forwarding', '7 of 7', 'Match').waitFor()
+  await press('Check now')
+  await page.getByText(/Clients: 'Pika.* is connected as guest/).first().waitFor()
   await checkPage(page)
+  await press('Finish all')
+  await dialog.getByText('is still needed').waitFor()
+  await press('Cancel')
 
   await press('Finish invoices')
   await press('Finish')

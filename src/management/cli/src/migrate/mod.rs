@@ -11,6 +11,7 @@ mod report;
 mod running;
 mod source;
 mod status;
+mod switch_off;
 
 use clap::{Args, Subcommand};
 
@@ -33,13 +34,18 @@ enum MigrateCommand {
     /// Create a plan's users, queues and other definitions on a running Isthmus; exits with 2 if
     /// something is left to do
     Apply(apply::ApplyArgs),
+    /// Forward what is published here to the old broker until each queue is moved, so that
+    /// applications can move in any order
+    #[command(mut_arg("from", |from| from.required(true).help("The old broker, as for `move`")))]
+    #[command(mut_arg("force", |force| force.hide(true)))]
+    Prepare(moves::MoveArgs),
     /// Move queues from the old broker with their backlog, and keep forwarding what arrives there
     Move(moves::MoveArgs),
     /// Show what is left of each move, its counts and checksums, and the old broker's clients
     Status(status::StatusArgs),
     /// Move queues back to the old broker, and keep forwarding what arrives here
     Rollback(moves::RollbackArgs),
-    /// Stop forwarding, once nothing is left
+    /// Stop forwarding, once nothing is left; with --all, once the old broker can be switched off
     Finish(moves::FinishArgs),
 }
 
@@ -48,6 +54,7 @@ pub(super) fn run(args: &MigrateArgs, host: &dyn Host) -> Result<(), ManageError
     match &args.command {
         MigrateCommand::Plan(args) => plan::run(args, target.json, host),
         MigrateCommand::Apply(args) => apply::run(args, target, host),
+        MigrateCommand::Prepare(args) => moves::prepare(&Broker::new(target, host)?, args),
         MigrateCommand::Move(args) => moves::start(&Broker::new(target, host)?, args),
         MigrateCommand::Status(args) => status::run(&Broker::new(target, host)?, args),
         MigrateCommand::Rollback(args) => moves::roll_back(&Broker::new(target, host)?, args),

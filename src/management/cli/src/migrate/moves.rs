@@ -9,7 +9,7 @@ use isthmus_api::migrations::{
 use serde_json::{Value, json};
 
 use super::running::source_password;
-use super::{progress, status};
+use super::{progress, status, switch_off};
 use crate::api_client::{ApiError, Reply, segment};
 use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
@@ -129,6 +129,8 @@ impl MoveArgs {
             management_password,
             names: self.chosen.names.clone(),
             all: self.chosen.all,
+            prepare: false,
+            preview: false,
             subscriptions: subscriptions.collect(),
             owner: self.owner.clone(),
             stream_port: self.stream_port,
@@ -168,7 +170,13 @@ impl Chosen {
             match broker.post(&path, &MoveActionOptions { force }) {
                 Ok(()) => Ok((name, None)),
                 Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
-                    Ok((name, Some(format!("vhost '{}' has no such move", self.vhost()))))
+                    let hint = match action {
+                        "rollback" => {
+                            "; `isthmus migrate prepare` forwards a queue that has not moved"
+                        }
+                        _ => "",
+                    };
+                    Ok((name, Some(format!("vhost '{}' has no such move{hint}", self.vhost()))))
                 }
                 Err(ManageError::Api(ApiError::Refused { status: 400, reason, .. })) => {
                     Ok((name, Some(reason)))
@@ -230,25 +238,40 @@ fn refuse_forgotten_vhost(broker: &Broker, uri: &str) -> Result<(), ManageError>
     ))))
 }
 
+/// Starts or prepares moves, and reports what was left out.
+fn create(broker: &Broker, args: &MoveArgs, prepare: bool) -> Result<Results, ManageError> {
+    if args.chosen.vhost.is_none() {
+        refuse_forgotten_vhost(broker, &args.from[0])?;
+    }
+    let request = StartMoves { prepare, ..args.request()? };
+    let post = || broker.post_for::<Vec<StartMoveResult>>(&args.chosen.path(), &request);
+    let mut results = Vec::new();
+    for StartMoveResult { name, error, skipped, warning, .. } in
+        progress::during("creating the moves", post)?.body
+    {
+        if let Some(warning) = warning {
+            crate::complain(&printable(&format!("{name}: {warning}")));
+        }
+        match skipped {
+            Some(reason) => crate::complain(&printable(&format!("{name}: skipped: {reason}"))),
+            None => results.push((name, error)),
+        }
+    }
+    Ok(results)
+}
+
+pub(super) fn prepare(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
+    if args.from.is_empty() || args.owner.is_some() {
+        return Err(ManageError::Usage("prepare needs --from, and takes no --owner".to_owned()));
+    }
+    args.chosen.follow(broker, &create(broker, args, true)?, args.detach)
+}
+
 pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
     let results = if args.from.is_empty() {
         args.chosen.act(broker, "resume", args.force)?
     } else {
-        if args.chosen.vhost.is_none() {
-            refuse_forgotten_vhost(broker, &args.from[0])?;
-        }
-        let results: Vec<StartMoveResult> =
-            broker.post_for(&args.chosen.path(), &args.request()?)?.body;
-        for StartMoveResult { name, skipped, warning, .. } in &results {
-            if let Some(warning) = skipped.as_ref().or(warning.as_ref()) {
-                crate::complain(&printable(&format!("{name}: {warning}")));
-            }
-        }
-        results
-            .into_iter()
-            .filter(|result| result.skipped.is_none())
-            .map(|result| (result.name, result.error))
-            .collect()
+        create(broker, args, false)?
     };
     args.chosen.follow(broker, &results, args.detach)
 }
@@ -258,6 +281,9 @@ pub(super) fn roll_back(broker: &Broker, args: &RollbackArgs) -> Result<(), Mana
 }
 
 pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageError> {
+    if args.chosen.all && !args.force {
+        switch_off::require(broker, args.chosen.vhost())?;
+    }
     // Finishing deletes the counts.
     let before = status::list(broker, &args.chosen.path())?;
     let results = args.chosen.act(broker, "finish", args.force)?;
@@ -266,9 +292,10 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
     if broker.json {
         say(&format!("{:#}", json!(finished)));
     } else {
-        for one in finished {
+        for one in &finished {
             say(&format!("{}: finished; {}", cell(&one.name), status::totals(one).join("; ")));
         }
+        status::print_old_brokers(finished.iter().map(|one| &one.body));
     }
     report(&results)
 }

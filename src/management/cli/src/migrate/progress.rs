@@ -1,6 +1,7 @@
 //! Waits for moves to catch up, with a progress bar on a terminal.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use isthmus_api::migrations::{MoveDirection, MoveState, MoveStatus};
@@ -87,6 +88,20 @@ impl Drop for Display {
             self.show("");
         }
     }
+}
+
+/// Shows `what` with the elapsed time while `request` runs.
+pub(super) fn during<T>(what: &str, request: impl FnOnce() -> T) -> T {
+    std::thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let (mut display, start) = (Display::new(), Instant::now());
+            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                display.show(&format!("{what}: {}", uptime(start.elapsed().as_secs())));
+            }
+        });
+        request()
+    })
 }
 
 /// Returns the status of the moves once none has a backlog.

@@ -19,6 +19,9 @@ pub(super) struct StatusArgs {
     /// Only the moves of this virtual host
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
+    /// Check whether the whole old broker can be switched off; exits with 1 unless it can
+    #[arg(long, conflicts_with = "names")]
+    switch_off: bool,
 }
 
 pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<Reply<MoveStatus>>, ManageError> {
@@ -37,12 +40,18 @@ pub(super) fn of(
 }
 
 pub(super) fn run(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError> {
+    if args.switch_off {
+        return super::switch_off::run(broker, args.vhost.as_deref());
+    }
     let mut moves = list(broker, &list_path("/api/migrations", args.vhost.as_deref()))?;
     if let Some(missing) = args.names.iter().find(|it| !moves.iter().any(|one| one.name == **it)) {
         return Err(ManageError::Usage(format!("there is no move '{}'", printable(missing))));
     }
     moves.retain(|one| args.names.is_empty() || args.names.contains(&one.name));
     print(broker, &moves);
+    if !broker.json && !moves.is_empty() {
+        say("`isthmus migrate status --switch-off` checks the whole old broker.");
+    }
     Ok(())
 }
 
@@ -76,7 +85,7 @@ fn client(OldClient { role, name, user, address }: &OldClient) -> String {
 /// What does not fit into the row of a move.
 fn remarks(one: &MoveStatus) -> Vec<String> {
     let mut lines = Vec::from_iter(one.reason.as_deref().map(printable));
-    if one.back.is_some() {
+    if one.back.is_some() && one.state != MoveState::Prepared {
         lines.extend(totals(one));
     }
     for (_, leg) in legs(one) {
@@ -115,10 +124,23 @@ pub(super) fn print(broker: &Broker, moves: &[Reply<MoveStatus>]) {
         "old clients" => one.client_count,
     });
     say(text.trim_end());
-    // These are the same for all moves from one old broker.
-    let mut shared = BTreeSet::new();
     for one in moves {
         remarks(one).iter().for_each(|line| say(&format!("{}: {line}", cell(&one.name))));
+    }
+    print_old_brokers(moves.iter().map(|one| &one.body));
+}
+
+/// Prints once what is the same for all moves from one old broker.
+pub(super) fn print_old_brokers<'m>(moves: impl Iterator<Item = &'m MoveStatus>) {
+    let mut shared = BTreeSet::new();
+    for one in moves {
+        shared.extend(one.stranded.iter().map(|queue| {
+            format!(
+                "{}: its messages wait here, but its consumers are at the old broker; \
+                 `isthmus migrate prepare` forwards them",
+                cell(queue)
+            )
+        }));
         shared.extend(one.survey_error.as_deref().map(printable));
         let publishers = one.publishers.iter().flatten();
         shared.extend(publishers.map(|it| format!("still at {}: {}", cell(&one.from), client(it))));

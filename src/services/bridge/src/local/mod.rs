@@ -28,7 +28,7 @@ pub(crate) async fn end_session(cx: &Context, vhost: &str, name: &str) -> Result
 
 /// Declares `queue` if it is missing, unless this is a test. One that exists is used as it is.
 /// Returns its id if it is a stream.
-async fn ensure_queue(
+pub(crate) async fn ensure_queue(
     cx: &Context,
     client: &Client,
     vhost: &str,

@@ -14,6 +14,7 @@ use super::{Kind, Leg, Move, bridge_name, tally, topics};
 use crate::context::Context;
 use crate::definition::{Definition, Output};
 use crate::local::destination::end_session;
+use crate::local::ensure_queue;
 use crate::manage::Action;
 use crate::meter::{Part, State};
 use crate::supervisor::Bridges;
@@ -30,6 +31,11 @@ pub(super) struct Acting<'a> {
 }
 
 impl Bridges {
+    pub(super) async fn context_of(&self, leg: &Leg) -> Result<Context, CommandError> {
+        let (origin, meter) = (self.shared.origin().await?, Arc::clone(&leg.meter));
+        Context::new(&self.shared, &leg.key, &leg.plan, &origin, meter)
+    }
+
     /// Does `rollback`, `resume` or `finish` to the move with this virtual host and name.
     ///
     /// # Errors
@@ -75,7 +81,7 @@ fn value(keys: Map<String, Json>) -> Value {
 }
 
 impl Acting<'_> {
-    fn find(&self, name: &str) -> Option<Move> {
+    pub(super) fn find(&self, name: &str) -> Option<Move> {
         self.bridges.moves(Some(self.vhost), Some(name)).pop()
     }
 
@@ -127,8 +133,7 @@ impl Acting<'_> {
 
     /// A message that goes back keeps its id, and must not count as stored when it comes again.
     async fn forget_ids(&self, leg: &Leg) -> Result<(), CommandError> {
-        let (shared, meter) = (&self.bridges.shared, Arc::clone(&leg.meter));
-        let cx = Context::new(shared, &leg.key, &leg.plan, &shared.origin().await?, meter)?;
+        let cx = self.bridges.context_of(leg).await?;
         if let Output::Local(place, _) = &cx.definition.output {
             end_session(&cx, place).await?;
         }
@@ -162,8 +167,7 @@ impl Acting<'_> {
     ) -> Result<(), CommandError> {
         let (bridge, found) = (bridge_name(name, false), self.find(name));
         if let Some(keys) = &keys {
-            let new = self.bridges.shared.config.read(self.vhost, &bridge, &value(keys.clone()));
-            self.check_conflicts(name, &new.map_err(CommandError::Invalid)?, found.as_ref())?;
+            self.validate(name, keys)?;
         }
         match found.as_ref().and_then(|it| Some((it.kind(), it.back.as_ref()?))) {
             // Paused, its own queue would keep collecting copies.
@@ -184,6 +188,45 @@ impl Acting<'_> {
         if found.is_some() { self.act(&bridge, Action::Resume).await } else { Ok(()) }
     }
 
+    /// Defines the move `name`, and runs it towards the old broker; a topic's in both directions.
+    pub(super) async fn prepare(
+        &self,
+        name: &str,
+        keys: Map<String, Json>,
+    ) -> Result<(), CommandError> {
+        let runs = self.validate(name, &keys)?.input.subscribes();
+        self.act(&bridge_name(name, false), Action::Prepare { value: value(keys), runs }).await?;
+        let gone =
+            || CommandError::Precondition("the move has changed meanwhile; try again".into());
+        let found = self.find(name).ok_or_else(gone)?;
+        let cx = self.bridges.context_of(&found.forward).await?;
+        // Policies apply to a JMS queue only once it exists.
+        if let Output::Local(place, Some(queue)) = &cx.definition.output {
+            ensure_queue(&cx, &cx.client(place).await?, &place.vhost, queue).await?;
+        }
+        if self.refuse_second_forwarding(&found).await.is_err() {
+            return Err(CommandError::Precondition(
+                "it stays paused, because a composite queue at ActiveMQ would copy each message \
+                 again; move its consumers first, or accept that with `rollback --force`"
+                    .into(),
+            ));
+        }
+        self.run_back(&found).await
+    }
+
+    /// Checks the `keys` of a bridge forward, also against the other moves.
+    pub(super) fn validate(
+        &self,
+        name: &str,
+        keys: &Map<String, Json>,
+    ) -> Result<Definition, CommandError> {
+        let bridge = bridge_name(name, false);
+        let new = self.bridges.shared.config.read(self.vhost, &bridge, &value(keys.clone()));
+        let new = new.map_err(CommandError::Invalid)?;
+        self.check_conflicts(name, &new, self.find(name).as_ref())?;
+        Ok(new)
+    }
+
     fn check_conflicts(
         &self,
         name: &str,
@@ -192,8 +235,9 @@ impl Acting<'_> {
     ) -> Result<(), CommandError> {
         let source = new.shown("src-uri");
         // A second old broker with a queue of the same name must not silently replace the first.
-        if let Some(Leg { definition, .. }) =
-            found.map(|it| &it.forward).filter(|it| it.is_running())
+        if let Some(Leg { definition, .. }) = found
+            .filter(|it| it.forward.is_running() || it.is_prepared() && it.rollback().is_some())
+            .map(|it| &it.forward)
             && let Some(old) = definition.shown("src-uri").filter(|old| Some(*old) != source)
         {
             let text = format!("it is being moved from {old}; finish or pause that move first");
@@ -217,20 +261,24 @@ impl Acting<'_> {
     }
 
     async fn roll_back(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
-        let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
         if !is_forced {
             self.refuse_second_forwarding(found).await?;
         }
-        match kind {
+        match found.kind() {
             // Its publishers and subscribers may be at either broker from now on.
             Kind::Topic => {}
-            Kind::Queue if found.rollback().is_some() => {}
+            Kind::Queue if found.rollback().is_some() || found.is_prepared() => {}
             Kind::Queue => {
                 self.stop_to_turn(&found.forward, Part::Source, is_forced).await?;
                 self.forget_ids(&found.forward).await?;
             }
             _ => self.stop(&found.forward).await?,
         }
+        self.run_back(found).await
+    }
+
+    async fn run_back(&self, found: &Move) -> Result<(), CommandError> {
+        let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
         let Some(keys) = found.reversed() else { return Ok(()) };
         self.act(&bridge, Action::Define(value(keys))).await?;
         if found.back.is_some() {

@@ -90,7 +90,8 @@ impl Move {
             }
             Kind::Queue => json!({
                 "src-queue": self.local_queues().first()?,
-                "src-predeclared": true,
+                // As the bridge forward would, it creates a JMS queue.
+                "src-predeclared": forward["dest-predeclared"],
                 "dest-address": forward["src-address"],
                 "dest-queue": forward["src-queue"],
                 "dest-predeclared": forward["src-predeclared"],

@@ -10,6 +10,7 @@ pub(crate) mod itself;
 mod start;
 mod status;
 pub(crate) mod survey;
+mod switch_off;
 pub(crate) mod tally;
 mod terms;
 pub(crate) mod topics;
@@ -80,6 +81,10 @@ impl Move {
 
     fn topics(&self) -> Vec<String> {
         topics::of(&self.forward.definition.input)
+    }
+
+    fn is_prepared(&self) -> bool {
+        self.forward.plan.is_prepared()
     }
 
     /// The bridge back, while it runs.

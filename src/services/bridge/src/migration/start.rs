@@ -1,5 +1,8 @@
 //! Starts moves.
 
+mod prepare;
+mod results;
+
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
 use isthmus_broker::{Client, FORMAT_4, Unrestricted, User};
@@ -102,7 +105,11 @@ impl Bridges {
             let acting = Acting { bridges: self, user, operator, vhost };
             let starting = Starting { acting, request: &request, protocol, survey, client };
             let (mut results, mut is_tested) = (Vec::new(), false);
-            for name in starting.names()? {
+            for name in starting.chosen(starting.names()?) {
+                if let Some(reason) = starting.why_not_prepared(&name).await {
+                    results.push(starting.skipped(&name, reason));
+                    continue;
+                }
                 let mut result = starting.keys(&name).await;
                 // A wrong address or password would fail them all.
                 if let (Ok(keys), false) = (&result, is_tested) {
@@ -112,17 +119,22 @@ impl Bridges {
                         Err(error) => result = Err(error),
                     }
                 }
-                let mut outcome = StartMoveResult { name, ..StartMoveResult::default() };
+                let mut outcome = starting.result(&name);
                 let result = async {
                     let keys = starting.complete(result?, &terms, &mut outcome).await?;
                     match outcome.skipped.is_some() {
                         true => Ok(()),
-                        false => starting.acting.forward(&outcome.name, Some(keys), false).await,
+                        false if request.preview => {
+                            starting.acting.validate(&name, &keys).map(drop)
+                        }
+                        false if request.prepare => starting.acting.prepare(&name, keys).await,
+                        false => starting.acting.forward(&name, Some(keys), false).await,
                     }
                 };
                 let error = result.await.err().map(|error| error.to_string());
                 results.push(StartMoveResult { error, ..outcome });
             }
+            results.extend(starting.temporary_queues());
             Ok(results)
         })
     }
@@ -205,6 +217,10 @@ impl Starting<'_> {
         if name == names::SCHEDULER {
             let moves = self.acting.bridges.moves(Some(self.acting.vhost), None);
             let moved: Vec<_> = moves.iter().flat_map(Move::jms_destinations).collect();
+            // A preview has not created the moves before this one.
+            if self.request.preview && (self.request.all || self.request.names.len() > 1) {
+                return Ok(json!({ "src-scheduled": true, "src-address": [">"] }));
+            }
             if moved.is_empty() {
                 return Err(invalid("move the queues or topics of the scheduled messages first"));
             }
@@ -321,6 +337,9 @@ impl Starting<'_> {
             shared: false,
         };
         let mut setup = Setup::named_subscriber(name, wanted)?;
+        if self.request.preview {
+            return Ok(format!("{JMS_SUBSCRIPTION_PREFIX}{}:{}", old.client_id, old.name));
+        }
         let mut step = setup.start();
         loop {
             step = match step {

@@ -14,11 +14,12 @@ use tokio::time::Instant;
 
 use super::survey::{self, Product, Survey, Surveyed};
 use super::tally::Tally;
-use super::{Kind, Leg, Move, names, topics};
+use super::{Kind, Leg, Move, bridge_name, names, topics};
 use crate::definition::Uri;
 use crate::end::Failure;
 use crate::meter::{State, Stats};
 use crate::remote::Trust;
+use crate::stored::Key;
 use crate::supervisor::Bridges;
 
 /// A source that reports only its lag has no backlog below this.
@@ -69,9 +70,7 @@ impl Move {
         let surveyed = || match self.kind() {
             Kind::Queue => Some(survey?.queues.get(&self.name)?.messages),
             Kind::Subscriptions => {
-                let client = self.name.strip_prefix(names::CLIENT)?;
-                let own = survey?.subscriptions.iter().filter(|each| each.client_id == client);
-                Some(own.map(|each| each.messages).sum())
+                Some(survey?.backlog_of_client(self.name.strip_prefix(names::CLIENT)?))
             }
             Kind::Scheduled | Kind::Stream | Kind::Topic => None,
         };
@@ -120,11 +119,14 @@ impl Move {
         legs.flat_map(|leg| leg.stats().failures).flatten().next()
     }
 
-    fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> MoveStatus {
+    pub(super) fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> MoveStatus {
         let survey = surveyed.and_then(|result| result.as_ref().as_ref().ok());
         let (left, failure) = (self.left(survey), self.failure());
         let state = match (self.rollback().is_some(), self.is_caught_up(left)) {
             _ if failure.is_some() => MoveState::Failing,
+            // A topic's bridge forward has not subscribed yet.
+            (true, true) if self.forward.stats().state == State::Starting => MoveState::RollingBack,
+            (true, true) if self.is_prepared() => MoveState::Prepared,
             (true, true) => MoveState::RolledBack,
             (true, false) => MoveState::RollingBack,
             _ if !self.forward.is_running() => MoveState::Paused,
@@ -152,6 +154,7 @@ impl Move {
             client_count: clients.as_ref().map(Vec::len),
             clients: clients.map(|all| all.into_iter().take(CLIENTS_MAX).cloned().collect()),
             publishers: publishers.map(|all| all.iter().take(CLIENTS_MAX).cloned().collect()),
+            stranded: Vec::new(),
             survey_error: surveyed.and_then(|result| result.as_ref().as_ref().err()).cloned(),
         }
     }
@@ -170,20 +173,46 @@ impl Bridges {
                     let key = survey::key(vhost, uri, product);
                     if !surveys.contains_key(&key) {
                         let made = survey::recent(&self.shared, vhost, uri, product).await;
-                        surveys.insert(key.clone(), made);
+                        let stranded = self.stranded(vhost, &made).await.unwrap_or_default();
+                        surveys.insert(key.clone(), (made, stranded));
                     }
                     surveyed = surveys.get(&key);
                 }
-                all.push(each.status(surveyed, self.messages_here(&each).await));
+                let here = self.messages_here(&each).await;
+                all.push(MoveStatus {
+                    stranded: surveyed.map(|(_, queues)| Vec::clone(queues)).unwrap_or_default(),
+                    ..each.status(surveyed.map(|(survey, _)| survey), here)
+                });
             }
             all
         })
     }
 
     /// Nobody has checked where an imported move may connect, until an administrator resumes it.
-    fn trusted_management<'m>(&self, each: &'m Move) -> Option<(&'m Uri, Product<'m>)> {
+    pub(super) fn trusted_management<'m>(&self, each: &'m Move) -> Option<(&'m Uri, Product<'m>)> {
         let trust = self.shared.trust(&each.forward.plan.owner)?;
         each.management().filter(|_| trust != Trust::Policymaker)
+    }
+
+    /// Queues without a move that have messages here, and consumers only at the old broker.
+    async fn stranded(&self, vhost: &str, surveyed: &Surveyed) -> Option<Vec<String>> {
+        let survey = surveyed.as_ref().as_ref().ok()?;
+        let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await.ok()?;
+        let mut stranded = Vec::new();
+        for (name, clients) in &survey.clients {
+            if clients.iter().any(|client| client.role == OldClientRole::Consumer)
+                && self.shared.plan(&Key::new(vhost, &bridge_name(name, false))).is_none()
+                && client
+                    .describe_queue(name)
+                    .await
+                    .is_ok_and(|it| it.ready > 0 && it.consumers == 0)
+            {
+                stranded.push(name.clone());
+            }
+        }
+        stranded.sort();
+        stranded.truncate(CLIENTS_MAX);
+        Some(stranded)
     }
 
     async fn messages_here(&self, each: &Move) -> Option<u64> {

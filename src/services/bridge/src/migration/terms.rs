@@ -120,8 +120,8 @@ impl Starting<'_> {
             return Ok(false);
         }
         // Looking at a message counts as a delivery.
-        let may_look =
-            queue.options.delivery_limit.is_none_or(|it| it >= rabbitmq::DEFAULT_DELIVERY_LIMIT);
+        let may_look = !self.request.preview
+            && queue.options.delivery_limit.is_none_or(|it| it >= rabbitmq::DEFAULT_DELIVERY_LIMIT);
         if queue.options.message_ttl_ms.is_some() || !self.request.all || !may_look {
             return Ok(queue.options.message_ttl_ms.is_some());
         }

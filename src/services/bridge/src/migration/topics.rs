@@ -34,9 +34,27 @@ pub(crate) fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
+/// Whether `wide` matches every topic that `narrow` matches.
+pub(super) fn covers(wide: &str, narrow: &str) -> bool {
+    let (mut wide, mut narrow) = (wide.split('.'), narrow.split('.'));
+    loop {
+        match (wide.next(), narrow.next()) {
+            (Some("#"), _) | (None, None) => return true,
+            (Some(a), Some(b)) if a == b || a == "*" && b != "#" => {}
+            _ => return false,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_covers_only_narrower_ones() {
+        assert!(["a.*", "*.*", "a.#", "#"].iter().all(|key| covers(key, "a.*")));
+        assert!(!["a.#", "*.b", "a", "a.b.c"].iter().any(|key| covers("a.*", key)));
+    }
 
     #[test]
     fn keys_overlap_if_a_topic_matches_both() {

@@ -2,6 +2,7 @@
 
 pub(crate) mod destination;
 pub(crate) mod source;
+pub(crate) mod statistics;
 
 use std::time::Duration;
 

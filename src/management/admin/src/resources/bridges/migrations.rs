@@ -5,14 +5,16 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_api::common::Unchecked;
 use isthmus_api::field;
-use isthmus_api::migrations::{MoveActionOptions, MoveStatus, StartMoveResult, StartMoves};
+use isthmus_api::migrations::{
+    MoveActionOptions, MoveStatus, StartMoveResult, StartMoves, SwitchOff,
+};
 use isthmus_model::CommandError;
 use serde_json::Value;
 
 use super::{check_listing, fields};
 use crate::api::body::Body;
 use crate::api::caller::Caller;
-use crate::api::{ApiError, ApiState};
+use crate::api::{Api, ApiError, ApiState};
 
 pub(super) async fn list(
     State(api): ApiState,
@@ -24,17 +26,45 @@ pub(super) async fn list(
     Ok(Json(api.bridges()?.migrations(vhost).await))
 }
 
+pub(super) async fn switch_off(
+    State(api): ApiState,
+    caller: Caller,
+) -> Result<Json<Vec<SwitchOff>>, ApiError> {
+    check_listing(&api, &caller, None).await?;
+    Ok(Json(api.bridges()?.switch_off().await))
+}
+
+pub(super) async fn preview(
+    State(api): ApiState,
+    caller: Caller,
+    Path(vhost): Path<String>,
+    body: Body<Unchecked<StartMoves>>,
+) -> Result<Json<Vec<StartMoveResult>>, ApiError> {
+    start_or_preview(&api, &caller, &vhost, body, true).await
+}
+
 pub(super) async fn start(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
     body: Body<Unchecked<StartMoves>>,
 ) -> Result<Json<Vec<StartMoveResult>>, ApiError> {
-    caller.must_manage(&api, &vhost).await?;
+    start_or_preview(&api, &caller, &vhost, body, false).await
+}
+
+async fn start_or_preview(
+    api: &Api,
+    caller: &Caller,
+    vhost: &str,
+    body: Body<Unchecked<StartMoves>>,
+    preview: bool,
+) -> Result<Json<Vec<StartMoveResult>>, ApiError> {
+    caller.must_manage(api, vhost).await?;
     let operator = api.operator().await?;
     let request = serde_json::from_value(fields(body)?.into())
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
-    Ok(Json(api.bridges()?.start_moves(&*caller.user, &operator, &vhost, request).await?))
+    let request = StartMoves { preview, ..request };
+    Ok(Json(api.bridges()?.start_moves(&*caller.user, &operator, vhost, request).await?))
 }
 
 pub(super) async fn act(

@@ -20,7 +20,7 @@ use isthmus_api::bridges::{
 };
 use isthmus_api::common::{Object, Unchecked};
 use isthmus_api::field;
-use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves};
+use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
 use isthmus_broker::{Client, User};
 use isthmus_model::{CommandError, Value as ModelValue, json as convert};
 use serde_json::Value;
@@ -51,6 +51,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/migrations" monitoring migrations::list "All moves: what is left, who still uses the old broker, counts and checksums";
     get    "/api/migrations/{vhost}" monitoring migrations::list "The moves of a virtual host";
     post   "/api/migrations/{vhost}" administrator migrations::start "Start moving queues, subscriptions or topics from an old broker";
+    post   "/api/migrations/{vhost}/preview" administrator migrations::preview "Check a request to start moves, and change nothing";
+    get    "/api/old-brokers" monitoring migrations::switch_off "Whether each old broker can be switched off";
     post   "/api/migrations/{vhost}/{name}/{action}" administrator migrations::act "Roll back, resume or finish a move";
 };
 
@@ -93,6 +95,9 @@ pub trait Bridges: crate::BridgeSource {
 
     /// The status of all moves, or of those of a virtual host. It asks the old brokers.
     fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<MoveStatus>>;
+
+    /// Whether each old broker can be switched off. It asks them.
+    fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>>;
 
     /// Starts moves, and returns the result of each.
     fn start_moves<'a>(

@@ -10,6 +10,7 @@ import { ask, inform } from '../../ui/dialog.js'
 import { announce } from '../../ui/toast.js'
 import { isReversible } from './model.js'
 import { resultsTable } from './results.js'
+import { answerNotice, checkOldBrokers, working } from './switch-off.js'
 
 /**
  * @typedef {object} Action
@@ -33,8 +34,12 @@ const ACTIONS = [{
       : 'Moves of streams, durable subscriptions and scheduled messages are only paused. Messages that are already here stay here.',
   force: { label: 'Force rollback', risk: 'If you force the rollback, messages may be duplicated without being marked.' },
 }, {
+  name: 'resume', label: 'Start', icon: 'play', done: 'Started',
+  appliesTo: (move) => move.state === 'prepared',
+  effect: () => 'Forwarding to the old broker stops, and its messages are moved to this broker. Switch the consumers first.',
+}, {
   name: 'resume', label: 'Resume', icon: 'play', done: 'Resumed',
-  appliesTo: (move) => move.direction === 'back' || move.state === 'paused',
+  appliesTo: (move) => move.direction === 'back' && move.state !== 'prepared' || move.state === 'paused',
   effect: ({ direction }) => direction === 'back'
     ? 'The rollback stops, and messages are moved from the old broker to this broker again.'
     : 'Messages are moved from the old broker to this broker again.',
@@ -51,8 +56,22 @@ const ACTIONS = [{
 /** @param {Api.MoveStatus[]} moves */
 const subject = (moves) => moves.length === 1 ? `the move of ${moves[0].name}` : counted(moves.length, 'move')
 
+/**
+ * The answers for the old brokers of `moves`; `null` if the user cancels.
+ * @param {Api.MoveStatus[]} moves
+ */
+async function checkBeforeFinishing(moves) {
+  const dialog = inform({ title: `Finish ${subject(moves)}?`, content: [working('Checking the old broker')] })
+  try {
+    const all = await checkOldBrokers()
+    return dialog.open ? all.filter((one) => !one.rolled_back && moves.some(({ vhost }) => one.vhosts.includes(vhost))) : null
+  } finally {
+    dialog.close()
+  }
+}
+
 /** @param {Action} action @param {Api.MoveStatus[]} moves @param {() => void} [onFinished] */
-function confirm(action, moves, onFinished) {
+async function confirm(action, moves, onFinished) {
   /** @param {Api.MoveStatus[]} chosen @param {boolean} force */
   const sending = (chosen, force) => ({
     isBatch: true, done: '',
@@ -73,14 +92,21 @@ function confirm(action, moves, onFinished) {
     if (refused.length === 0) return
     const title = `Cannot ${action.label.toLowerCase()} ${subject(refused)}`
     const isWide = refused.length > 1
-    const reasons = isWide ? resultsTable(refused) : notice('warning', `Reason: ${refused[0].error}`)
+    const reasons = isWide ? resultsTable(refused.map(({ vhost, name, error }) => ({ vhost, name, error }))) : notice('warning', `Reason: ${refused[0].error}`)
     if (!action.force || wasForced) return inform({ title, isWide, content: [reasons] })
     ask({ title, isWide, content: [el('p', {}, action.force.risk), reasons], action: action.force.label, isDangerous: true,
       ...sending(refused, true) })
   }
 
+  const brokers = action.name === 'finish' && moves.length > 1 ? await checkBeforeFinishing(moves) : []
+  if (!brokers) return
+  if (action.force && brokers.some(({ answer }) => answer !== 'yes')) {
+    return ask({ title: `Cannot finish ${subject(moves)}`, isWide: true, action: action.force.label, isDangerous: true,
+      content: [el('p', {}, action.force.risk), ...brokers.map(answerNotice)], ...sending(moves, true) })
+  }
   ask({ title: `${action.label} ${subject(moves)}?`, action: action.label,
-    content: [...new Set(moves.map(action.effect))].map((text) => el('p', {}, text)), ...sending(moves, false) })
+    content: [...[...new Set(moves.map(action.effect))].map((text) => el('p', {}, text)), ...brokers.map(answerNotice)],
+    ...sending(moves, false) })
 }
 
 /**

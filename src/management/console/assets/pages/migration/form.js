@@ -1,12 +1,15 @@
 // The dialog that starts moves.
 
-import { path } from '../../api.js'
-import { el, field } from '../../dom.js'
+import { change, path } from '../../api.js'
+import { el, field, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { refreshNow } from '../../poll.js'
+import { actions, button } from '../../ui/button.js'
+import { notice } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { choice, optional, pairsField, picker, row, section, vhostField } from '../../ui/form.js'
-import { resultsTable } from './results.js'
+import { isAccepted, resultsTable } from './results.js'
+import { working } from './switch-off.js'
 
 /** @typedef {import('./results.js').Result} Result */
 
@@ -19,17 +22,36 @@ const passwordInput = () => input({ type: 'password', autocomplete: 'new-passwor
 
 /** If nothing has started, the form stays open to be corrected. @param {Result[]} results */
 function whyNoneStarted(results) {
-  if (results.some((one) => !one.error)) return null
+  if (results.some(isAccepted)) return null
   const more = results.length - REFUSALS_SHOWN
-  return results.slice(0, REFUSALS_SHOWN).map(({ name, error }) => `${name}: ${error}.`).join(' ') +
+  return results.slice(0, REFUSALS_SHOWN).map(({ name, error, skipped }) => `${name}: ${error ?? skipped}.`).join(' ') +
     (more > 0 ? ` Also refused: ${counted(more, 'other name')}.` : '')
 }
 
-/** @param {Result[]} results */
-function showResults(results) {
-  const started = results.filter((one) => !one.error).length
-  inform({ title: `Started ${count(started)} of ${counted(results.length, 'move')}`, isWide: true, content: [resultsTable(results)] })
+/** @param {Result[]} results @param {string} done */
+function showResults(results, done) {
+  const started = results.filter(isAccepted).length
+  inform({ title: `${done} ${count(started)} of ${counted(results.length, 'move')}`, isWide: true, content: [resultsTable(results, done)] })
   refreshNow()
+}
+
+/** Shows what the form would do, until one of its fields changes. @param {() => Promise<Result[]>} request */
+function previewSection(request) {
+  const result = el('div', { 'aria-live': 'polite' })
+  const show = (/** @type {Node} */ content) => {
+    fill(result, content)
+    result.scrollIntoView({ block: 'nearest' })
+  }
+  const start = button('Preview', async () => {
+    if (!start.form?.reportValidity()) return
+    start.form.addEventListener('input', () => fill(result), { once: true })
+    const progress = working('Checking both brokers')
+    show(progress)
+    const content = await request().then((results) => resultsTable(results, 'Ready'), (error) => notice('danger', error.message))
+    if (progress.isConnected) show(content)
+  })
+  return section('Preview', el('p', { class: 'muted' }, 'Tests the connection and lists the moves, without changing anything.'),
+    actions(start), result)
 }
 
 export async function startMoves() {
@@ -44,6 +66,10 @@ export async function startMoves() {
     { name: 'names', label: 'Selected names', hint: 'Move a few at a time.' },
     { name: 'all', label: 'Everything', hint: 'ActiveMQ and RabbitMQ need the management URL.' },
   ], 'names', (chosen) => { namesField.hidden = names.disabled = chosen === 'all' })
+  const mode = choice('Mode', [
+    { name: 'move', label: 'Move now', hint: 'The consumers are at this broker.' },
+    { name: 'prepare', label: 'Prepare', hint: 'Forward to the old broker until you start each move.' },
+  ], 'move')
   const owner = picker('Subscription owner', () => 'users', { hint: 'The user that durable subscribers log in as on this broker.' })
   const options = pairsField('bridge option')
 
@@ -57,13 +83,14 @@ export async function startMoves() {
       management: management.value.trim() || undefined,
       management_password: managementPassword.value ? secret(managementPassword.value) : undefined,
       ...all ? { all } : { names: names.value.split('\n').map((name) => name.trim()).filter(Boolean) },
+      prepare: mode.value() === 'prepare' || undefined,
       owner: owner.value() || undefined,
       options: pairs.length > 0 ? Object.fromEntries(pairs) : undefined,
     }
   }
 
   ask({
-    title: 'Move from an old broker', action: 'Start moving', busy: 'Starting…', isWide: true, done: '',
+    title: 'Move from an old broker', action: 'Create moves', busy: 'Creating…', isWide: true, done: '',
     content: [
       el('p', {}, 'Messages are removed from the old broker as they are stored here. New messages are forwarded until you finish the move.'),
       section('Old broker',
@@ -72,12 +99,13 @@ export async function startMoves() {
         field('Management URL', management, 'Optional: RabbitMQ’s management API or ActiveMQ’s Jolokia, to list queues and clients.')),
         row(field('Password', password, 'For the user in the URI.'),
           field('Management password', managementPassword, 'Only if it differs from the password.'))),
-      section('What to move', scope.node, namesField, row(owner.node, vhost.node)),
+      section('What to move', scope.node, namesField, mode.node, row(owner.node, vhost.node)),
       optional('Bridge options', false, el('p', { class: 'muted' }, 'More keys for the bridges, such as aws-credentials.'), options.node),
+      previewSection(async () => change('POST', path`migrations/${vhost.value()}/preview`, body((text) => text))),
     ],
     requests: () => [{ method: 'POST', path: path`migrations/${vhost.value()}`, body: body((text) => text),
       redacted: body(() => 'PASSWORD') }],
     check: (/** @type {Api.StartMoveResult[][]} */ [results]) => whyNoneStarted(results),
-    then: ([results]) => showResults(results),
+    then: ([results]) => showResults(results, mode.value() === 'prepare' ? 'Prepared' : 'Started'),
   })
 }

@@ -12,6 +12,7 @@ import { actionButtons } from './actions.js'
 import { startMoves } from './form.js'
 import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
+import { switchOffCard } from './switch-off.js'
 
 const PUBLISHERS_SHOWN = 3
 
@@ -19,9 +20,10 @@ const HEADING = { title: 'Migration', description: 'Move messages from ActiveMQ,
 
 /** @type {{ name: string, label: string, has: (move: Api.MoveStatus) => boolean }[]} */
 const FILTERS = [
+  { name: 'prepared', label: 'Prepared', has: (move) => move.state === 'prepared' },
   { name: 'moving', label: 'Moving', has: (move) => move.state === 'moving' },
   { name: 'forwarding', label: 'Forwarding', has: (move) => move.state === 'forwarding' },
-  { name: 'back', label: 'Rolled back or paused', has: (move) => move.direction === 'back' || move.state === 'paused' },
+  { name: 'back', label: 'Rolled back or paused', has: (move) => move.direction === 'back' && move.state !== 'prepared' || move.state === 'paused' },
   { name: 'failing', label: 'Failing', has: (move) => move.state === 'failing' },
 ]
 
@@ -81,8 +83,8 @@ export function migration() {
   if (!may('monitoring')) return { ...HEADING, content: locked() }
   const canAct = may('administrator')
   const start = () => canAct && button('Move from an old broker', startMoves, { kind: 'primary', icon: 'plus' })
-  const [notices, numbers] = [slot(), stats()]
-  numbers.node.hidden = true
+  const [notices, numbers, switchOff] = [slot(), stats(), switchOffCard()]
+  switchOff.hidden = numbers.node.hidden = true
   /** @type {Api.MoveStatus[]} */
   let matching = []
   const bulk = actionButtons(() => matching, ({ label }) => ({ label: `${label} all` }))
@@ -92,7 +94,7 @@ export function migration() {
     /** @type {Api.MoveStatus[]} */
     const moves = await get('migrations')
     notices.update(...oldBrokerNotices(moves, PUBLISHERS_SHOWN))
-    numbers.node.hidden = moves.length === 0
+    switchOff.hidden = numbers.node.hidden = moves.length === 0
     numbers.update(totals(moves))
     return moves.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))
   }
@@ -123,5 +125,5 @@ export function migration() {
       'A move then transfers the messages, keeps forwarding new ones, and can be rolled back.') }),
   })
   list.node.classList.add('moves')
-  return { ...HEADING, actions: [start()], ...explained({ content: [notices.node, numbers.node, list.node], refresh: list.refresh }) }
+  return { ...HEADING, actions: [start()], ...explained({ content: [notices.node, numbers.node, switchOff, list.node], refresh: list.refresh }) }
 }

@@ -7,6 +7,7 @@ import { card, emptyState } from '../../ui/card.js'
 
 /** @type {Record<string, [label: string, tone: import('../../ui/badge.js').Tone, meaning: string]>} */
 const STATES = {
+  prepared: ['Prepared', 'neutral', 'New messages at this broker are forwarded to the old broker. Start the move once its consumers are here.'],
   moving: ['Moving', 'info', 'The backlog is being transferred to this broker.'],
   forwarding: ['Forwarding', 'ok', 'The backlog is here. New messages at the old broker are forwarded until you finish the move.'],
   paused: ['Paused', 'neutral', 'New messages stay at the old broker.'],

@@ -19,11 +19,16 @@ function publishersNotice({ vhost, name, from, publishers }, limit) {
     all.length > limit && el('a', { href: link('migration', vhost, name) }, 'More publishers'))
 }
 
+/** @param {Api.MoveStatus} move */
+const strandedNotice = ({ from, stranded }) => notice('warning', el('b', {}, `Messages are waiting here for consumers at ${from}`),
+  el('p', {}, `Prepare the moves of these queues to forward them: ${stranded?.join(', ')}.`))
+
 /** @param {Api.MoveStatus[]} moves */
 const onePerBroker = (moves) => [...new Map(moves.map((move) => [move.from, move])).values()]
 
 /** @param {Api.MoveStatus[]} moves @param {number} [limit] of the publishers listed for each old broker */
 export const oldBrokerNotices = (moves, limit = Infinity) => [
+  ...onePerBroker(moves.filter((move) => move.stranded?.length)).map(strandedNotice),
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),
   ...onePerBroker(moves.filter((move) => move.publishers?.length)).map((move) => publishersNotice(move, limit)),
 ]

@@ -3,16 +3,28 @@
 import { el } from '../../dom.js'
 import { status } from '../../ui/badge.js'
 import { rowsOf } from '../../ui/table.js'
+import { countOrDash } from './model.js'
 
-/** @typedef {Api.StartMoveResult & { vhost?: string }} Result */
+/** @typedef {Partial<Api.StartMoveResult> & { name: string, vhost?: string }} Result */
 
-/** Refusals come first. @param {Result[]} results */
-export function resultsTable(results) {
+/** @param {Result} result */
+export const isAccepted = ({ error, skipped }) => !error && !skipped
+
+/** @param {Result} result @param {string} accepted */
+function outcome({ error, skipped, warning }, accepted) {
+  const badge = error ? status('Refused', 'danger') : skipped ? status('Skipped', 'neutral') : status(accepted, 'ok')
+  return el('div', {}, badge, ...[error, skipped, warning].map((text) => text && el('span', { class: 'cell' }, text)))
+}
+
+/** Refusals come first. @param {Result[]} results @param {string} [accepted] the label of the others */
+export function resultsTable(results, accepted = 'Started') {
+  const isSurveyed = results.some((one) => typeof one.clients === 'number')
   const rows = rowsOf({ caption: 'Results', key: (/** @type {Result} */ one) => JSON.stringify([one.vhost, one.name]), columns: [
     { label: 'Name', text: (one) => one.name, note: ({ vhost = '/' }) => vhost === '/' ? '' : vhost },
-    { label: 'Result', content: ({ error }) => error
-      ? el('div', {}, status('Refused', 'danger'), el('span', { class: 'cell' }, error)) : status('Started', 'ok') },
+    { label: 'Result', content: (one) => outcome(one, accepted) },
+    isSurveyed && { label: 'Messages', text: (one) => countOrDash(one.messages), isNumber: true },
+    isSurveyed && { label: 'Old clients', text: (one) => countOrDash(one.clients), isNumber: true, isWide: true },
   ] })
-  rows.update(results.toSorted((a, b) => Number(!a.error) - Number(!b.error)))
+  rows.update(results.toSorted((a, b) => Number(isAccepted(a)) - Number(isAccepted(b))))
   return rows.node
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
-use super::{Management, OldClient, OldQueue, OldSubscription, Survey, text};
+use super::{Management, OldClient, OldQueue, OldSubscription, Survey, is_move, text};
 use crate::migration::names;
 use crate::openwire::CONNECTION_PREFIX;
 
@@ -15,14 +15,14 @@ const READS: [(&str, &str); 6] = [
     (
         "endpoint=Consumer,*",
         "ClientId ConnectionId UserName DestinationName DestinationTopic Durable Active \
-         SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize",
+         SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize DestinationTemporary",
     ),
     ("endpoint=Producer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
     (
         "endpoint=dynamicProducer,*",
         "ClientId ConnectionId UserName DestinationName DestinationTopic",
     ),
-    ("connectionViewType=*,*", "ClientId RemoteAddress"),
+    ("connectionViewType=*,*", "ClientId RemoteAddress UserName"),
     ("service=JobScheduler,name=JMS", "ScheduledMessageCount"),
 ];
 
@@ -39,7 +39,7 @@ fn subscription(bean: &Json) -> Option<OldSubscription> {
     let count = |name: &str| bean[name].as_u64().unwrap_or(0);
     Some(OldSubscription {
         // Bridges have subscriptions of their own.
-        client_id: text(&bean["ClientId"]).filter(|id| !id.starts_with("isthmus-move."))?,
+        client_id: text(&bean["ClientId"]).filter(|id| !is_move(id))?,
         // `Durable` is false while its subscriber is offline.
         name: text(&bean["SubscriptionName"])?,
         topic: text(&bean["DestinationName"])?,
@@ -54,6 +54,29 @@ fn subscription(bean: &Json) -> Option<OldSubscription> {
 fn is_application(bean: &Json) -> bool {
     let is_bridge = |id: &str| id.starts_with(CONNECTION_PREFIX);
     bean["Active"] != false && !bean["ConnectionId"].as_str().is_some_and(is_bridge)
+}
+
+/// The client of a connection, unless it is a bridge, which may have a subscriber's client id.
+fn connection(bean: &Json, consumers: &[&Json]) -> Option<(String, OldClient)> {
+    let name = text(&bean["ClientId"])?;
+    let is_borrowed = consumers
+        .iter()
+        .any(|it| it["ClientId"] == name && it["Active"] == true && !is_application(it));
+    let is_bridge = is_borrowed || is_move(&name) || name.starts_with(CONNECTION_PREFIX);
+    let (user, address) = (text(&bean["UserName"]), text(&bean["RemoteAddress"]));
+    (!is_bridge)
+        .then(|| (name.clone(), OldClient { role: OldClientRole::Publisher, name, user, address }))
+}
+
+/// The topics of an application's subscriber.
+fn topics(bean: &Json) -> Vec<String> {
+    let is_wanted = subscription(bean).is_some()
+        || bean["DestinationTopic"] == true
+            && bean["DestinationTemporary"] != true
+            && is_application(bean);
+    let list = bean["DestinationName"].as_str().filter(|_| is_wanted);
+    let each = list.into_iter().flat_map(|list| list.split(','));
+    each.map(|name| name.strip_prefix(names::TOPIC).unwrap_or(name).to_owned()).collect()
 }
 
 pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
@@ -74,6 +97,9 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
     let (consumers, producers) = (beans(&all[1])?, [beans(&all[2])?, beans(&all[3])?].concat());
     survey.subscriptions = consumers.iter().copied().filter_map(subscription).collect();
     survey.subscriptions.sort_by(|a, b| (&a.client_id, &a.name).cmp(&(&b.client_id, &b.name)));
+    survey.topics = consumers.iter().copied().flat_map(topics).collect();
+    survey.connections =
+        beans(&all[4])?.into_iter().filter_map(|it| connection(it, &consumers)).collect();
     let addresses = beans(&all[4])?.into_iter();
     let addresses: HashMap<_, _> =
         addresses.map(|it| (it["ClientId"].as_str(), it["RemoteAddress"].as_str())).collect();
@@ -95,10 +121,16 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
             () if bean["DestinationTopic"] == true => format!("{}{destination}", names::TOPIC),
             () => destination,
         };
+        // Embedded clients have no connection MBean.
+        survey.connections.entry(client.name.clone()).or_insert_with(|| client.clone());
         survey.clients.entry(key).or_default().push(client);
     }
     // Older releases lack this attribute.
     let scheduler = beans(&all[5]).unwrap_or_default();
     survey.scheduled = scheduler.first().and_then(|it| it["ScheduledMessageCount"].as_u64());
+    // The scheduler is disabled.
+    if all[5]["error_type"] == "javax.management.InstanceNotFoundException" {
+        survey.scheduled = Some(0);
+    }
     Ok(survey)
 }

@@ -1,10 +1,10 @@
 //! Asks the old broker's management API what it holds, and who uses it.
 
 mod activemq;
-mod rabbitmq;
+pub(super) mod rabbitmq;
 mod terms;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,13 +46,34 @@ pub(super) struct Survey {
     /// Clients that have published to any exchange.
     pub(super) publishers: Vec<OldClient>,
     pub(super) scheduled: Option<u64>,
+    /// ActiveMQ's connections by client id, without those of bridges.
+    pub(super) connections: BTreeMap<String, OldClient>,
+    /// ActiveMQ's topics and wildcards that applications subscribe to.
+    pub(super) topics: BTreeSet<String>,
+}
+
+impl Survey {
+    /// The messages in the durable subscriptions of a client id.
+    pub(super) fn backlog_of_client(&self, client_id: &str) -> u64 {
+        let own = self.subscriptions.iter().filter(|each| each.client_id == client_id);
+        own.map(|each| each.messages).sum()
+    }
+}
+
+/// Whether a client id is one that the bridge of a move uses.
+fn is_move(client_id: &str) -> bool {
+    ["isthmus-move.", "isthmus-rollback."].iter().any(|prefix| client_id.starts_with(prefix))
 }
 
 pub(super) type Surveyed = Arc<Result<Survey, String>>;
 
-/// The latest surveys, by whom they were made for.
 #[derive(Default)]
-pub(crate) struct Surveys(tokio::sync::Mutex<HashMap<String, (Instant, Surveyed)>>);
+pub(crate) struct Surveys {
+    /// By whom they were made for.
+    latest: tokio::sync::Mutex<HashMap<String, (Instant, Surveyed)>>,
+    /// Held during a switch-off check.
+    pub(super) checking: tokio::sync::Mutex<()>,
+}
 
 /// The product behind a management API.
 #[derive(Clone, Copy, Debug)]
@@ -62,15 +83,30 @@ pub(super) enum Product<'a> {
     RabbitMq(&'a str),
 }
 
-struct Management<'a> {
+pub(super) struct Management<'a> {
     client: HttpClient,
     uri: &'a Uri,
     login: Option<String>,
 }
 
-impl Management<'_> {
+impl<'a> Management<'a> {
+    pub(super) fn new(shared: &Shared, vhost: &str, uri: &'a Uri) -> Result<Self, String> {
+        let password = uri.password.as_ref().map(|it| shared.config.reveal(vhost, it, uri));
+        let password = password.transpose()?.unwrap_or_default();
+        let login =
+            uri.user.as_ref().map(|user| BASE64_STANDARD.encode(format!("{user}:{password}")));
+        let connector = connector(&shared.network, Trust::Administrator, uri);
+        let connector = connector.map_err(|failure| failure.text.to_string())?;
+        Ok(Management { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), uri, login })
+    }
+
     /// A POST if there is a `body`. `path` follows that of the URI, less the `usual` part.
-    async fn ask(&self, usual: &str, path: &str, body: Option<&Json>) -> Result<Json, String> {
+    pub(super) async fn ask(
+        &self,
+        usual: &str,
+        path: &str,
+        body: Option<&Json>,
+    ) -> Result<Json, String> {
         let (origin, base) = (self.uri.origin(), self.uri.path.trim_end_matches('/'));
         let base = base.strip_suffix(usual).unwrap_or(base).trim_end_matches('/');
         let separator = if base.is_empty() { "" } else { "/" };
@@ -97,17 +133,8 @@ impl Management<'_> {
     }
 }
 
-fn management<'a>(shared: &Shared, vhost: &str, uri: &'a Uri) -> Result<Management<'a>, String> {
-    let password = uri.password.as_ref().map(|it| shared.config.reveal(vhost, it, uri));
-    let password = password.transpose()?.unwrap_or_default();
-    let login = uri.user.as_ref().map(|user| BASE64_STANDARD.encode(format!("{user}:{password}")));
-    let connector = connector(&shared.network, Trust::Administrator, uri);
-    let connector = connector.map_err(|failure| failure.text.to_string())?;
-    Ok(Management { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), uri, login })
-}
-
 async fn make(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Result<Survey, String> {
-    let api = management(shared, vhost, uri)?;
+    let api = Management::new(shared, vhost, uri)?;
     let mut survey = match of {
         Product::ActiveMq => activemq::survey(&api).await?,
         Product::RabbitMq(vhost) => rabbitmq::survey(&api, vhost).await?,
@@ -132,7 +159,7 @@ pub(super) fn key(vhost: &str, uri: &Uri, of: Product<'_>) -> String {
 
 /// As [`fresh`], or a recent result.
 pub(super) async fn recent(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Surveyed {
-    let (mut latest, key) = (shared.surveys.0.lock().await, key(vhost, uri, of));
+    let (mut latest, key) = (shared.surveys.latest.lock().await, key(vhost, uri, of));
     latest.retain(|_, (at, _)| at.elapsed() < FRESH_FOR);
     if let Some((_, survey)) = latest.get(&key) {
         return Arc::clone(survey);

@@ -6,13 +6,15 @@ use isthmus_api::migrations::OldClientRole;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
-use super::{Management, OldClient, OldQueue, Survey, text};
+use super::{Management, OldClient, OldQueue, Survey, is_move, text};
 
 /// The client behind a connection; `None` for a bridge.
-fn client(role: OldClientRole, connection: &Json) -> Option<OldClient> {
+pub(in crate::migration) fn client(role: OldClientRole, connection: &Json) -> Option<OldClient> {
     let properties = &connection["client_properties"];
     let names = [&properties["connection_name"], &properties["client_id"], &properties["product"]];
-    (properties["product"] != "Isthmus").then(|| OldClient {
+    let is_bridge =
+        properties["product"] == "Isthmus" || properties["client_id"].as_str().is_some_and(is_move);
+    (!is_bridge).then(|| OldClient {
         role,
         name: names.into_iter().find_map(text).unwrap_or_default(),
         user: text(&connection["user"]),
@@ -21,12 +23,19 @@ fn client(role: OldClientRole, connection: &Json) -> Option<OldClient> {
     })
 }
 
-pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, String> {
-    let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
-    let list = async |path: String| match api.ask("api", &path, None).await? {
+pub(in crate::migration) async fn list(
+    api: &Management<'_>,
+    path: &str,
+) -> Result<Vec<Json>, String> {
+    match api.ask("api", path, None).await? {
         Json::Array(items) => Ok(items),
         _ => Err("this is not RabbitMQ's management API".to_owned()),
-    };
+    }
+}
+
+pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, String> {
+    let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
+    let list = async |path: String| list(api, &path).await;
     let (queues, consumers, connections, channels) = tokio::try_join!(
         list(format!("queues/{vhost}?columns=name,messages,exclusive,auto_delete")),
         list(format!("consumers/{vhost}")),

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{management, text};
+use super::{Management, text};
 use crate::definition::Uri;
 use crate::supervisor::Shared;
 
@@ -23,7 +23,7 @@ impl Terms {
         uri: &Uri,
         old: &Uri,
     ) -> Result<Terms, String> {
-        let api = management(shared, vhost, uri)?;
+        let api = Management::new(shared, vhost, uri)?;
         let vhost = utf8_percent_encode(old.vhost(), NON_ALPHANUMERIC);
         let path = format!("queues/{vhost}?columns=name,arguments,effective_policy_definition");
         let (overview, queues) =

@@ -1,0 +1,66 @@
+//! Whether the old brokers can be switched off.
+
+use isthmus_api::migrations::{SwitchOff, SwitchOffAnswer};
+use serde_json::json;
+
+use super::progress;
+use crate::api_client::{ApiError, Reply};
+use crate::table::{cell, printable};
+use crate::{Broker, ManageError, complain, say};
+
+/// The answers for the old brokers that have moves into `vhost`, or into any.
+fn ask(broker: &Broker, vhost: Option<&str>) -> Result<Vec<Reply<SwitchOff>>, ManageError> {
+    let get = || broker.get_rows::<SwitchOff>("/api/old-brokers");
+    let mut all = match progress::during("checking the old broker", get) {
+        Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
+            return Err(ManageError::EarlierRelease("check the old broker"));
+        }
+        all => all?,
+    };
+    all.retain(|one| vhost.is_none_or(|vhost| one.vhosts.iter().any(|each| each == vhost)));
+    Ok(all)
+}
+
+fn describe(one: &SwitchOff) -> String {
+    let mut lines =
+        vec![format!("Can {} be switched off? {}", cell(&one.broker), cell(&one.answer))];
+    for (title, items) in [("Remaining", &one.blockers), ("Not checked", &one.unchecked)] {
+        lines.extend((!items.is_empty()).then(|| format!("{title}:")));
+        lines.extend(
+            items.iter().map(|it| format!("  {}: {}", cell(&it.check), printable(&it.text))),
+        );
+    }
+    lines.join("\n")
+}
+
+/// Prints the answers, and fails unless all are yes.
+pub(super) fn run(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
+    let all = ask(broker, vhost)?;
+    if all.is_empty() {
+        return Err(ManageError::Usage(
+            "no move comes from another broker, so there is none to check".to_owned(),
+        ));
+    }
+    if broker.json {
+        say(&format!("{:#}", json!(all)));
+    } else {
+        all.iter().for_each(|one| say(&describe(one)));
+    }
+    match all.iter().all(|one| one.answer == SwitchOffAnswer::Yes) {
+        true => Ok(()),
+        false => Err(ManageError::Usage("keep the old broker running".to_owned())),
+    }
+}
+
+/// The condition of `finish --all`. After a complete rollback, the old broker is meant to stay.
+pub(super) fn require(broker: &Broker, vhost: &str) -> Result<(), ManageError> {
+    let mut all = ask(broker, Some(vhost))?;
+    all.retain(|one| !one.rolled_back);
+    all.iter().for_each(|one| complain(&describe(one)));
+    match all.iter().all(|one| one.answer == SwitchOffAnswer::Yes) {
+        true => Ok(()),
+        false => Err(ManageError::Usage(
+            "no move was finished; `finish NAME` checks only that move, and --force skips all checks".to_owned(),
+        )),
+    }
+}

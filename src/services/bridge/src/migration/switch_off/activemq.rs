@@ -1,0 +1,44 @@
+//! What is left at ActiveMQ.
+
+use super::{Check, Report, counted};
+use crate::definition::Uri;
+use crate::migration::survey::{self, Product};
+use crate::migration::{Move, names};
+use crate::supervisor::Shared;
+
+pub(super) async fn check(
+    shared: &Shared,
+    vhost: &str,
+    uri: &Uri,
+    moves: &[Move],
+    report: &mut Report,
+) -> Result<(), String> {
+    let surveyed = survey::fresh(shared, vhost, uri, Product::ActiveMq).await;
+    let survey = surveyed.as_ref().as_ref().map_err(String::clone)?;
+    let has_move = |name: &str| moves.iter().any(|each| each.name == name);
+    for client in survey.connections.values() {
+        report.connected(client);
+    }
+    for (name, queue) in &survey.queues {
+        report.backlog(&format!("queue '{name}'"), queue.messages, has_move(name));
+    }
+    for each in &survey.subscriptions {
+        let name = format!("durable subscription '{}' of '{}'", each.name, each.client_id);
+        if has_move(&format!("{}{}", names::CLIENT, each.client_id)) {
+            report.backlog(&name, each.messages, true);
+        } else {
+            let count = counted(each.messages, "message");
+            report.block(Check::Subscriptions, format!("{name} has {count}; move or delete it"));
+        }
+    }
+    match survey.scheduled {
+        Some(0) => {}
+        Some(jobs) => {
+            report.block(Check::Scheduled, format!("the scheduler has {}", counted(jobs, "job")))
+        }
+        None => report.unknown(Check::Scheduled, "this release of ActiveMQ does not count them"),
+    }
+    report.unreported(Check::Backlogs, "messages in prepared XA transactions");
+    report.unreported(Check::Retained, "ActiveMQ does not report them");
+    Ok(())
+}

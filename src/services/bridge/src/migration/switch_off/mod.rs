@@ -1,0 +1,179 @@
+//! Answers whether an old broker can be switched off.
+
+mod activemq;
+mod mqtt;
+mod rabbitmq;
+
+use std::collections::BTreeMap;
+
+use futures_util::future::BoxFuture;
+use isthmus_api::migrations::{
+    MoveState, OldClient, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
+};
+
+use super::Move;
+use super::survey::Product;
+use crate::definition::Input;
+use crate::supervisor::Bridges;
+
+/// The most items that are listed for each check.
+const ITEMS_MAX: usize = 50;
+
+#[derive(Default)]
+struct Report {
+    blockers: BTreeMap<Check, Vec<String>>,
+    unchecked: BTreeMap<Check, Vec<String>>,
+    is_incomplete: bool,
+}
+
+impl Report {
+    fn block(&mut self, check: Check, text: impl Into<String>) {
+        self.blockers.entry(check).or_default().push(text.into());
+    }
+
+    /// A check has failed or lacks its input, so the answer cannot be yes.
+    fn unknown(&mut self, check: Check, text: impl Into<String>) {
+        self.is_incomplete = true;
+        self.unreported(check, text);
+    }
+
+    /// Something that this kind of broker never reports.
+    fn unreported(&mut self, check: Check, text: impl Into<String>) {
+        self.unchecked.entry(check).or_default().push(text.into());
+    }
+
+    fn connected(&mut self, OldClient { name, user, address, .. }: &OldClient) {
+        let user = user.as_ref().map(|user| format!(" as {user}")).unwrap_or_default();
+        let address = address.as_ref().map(|at| format!(" from {at}")).unwrap_or_default();
+        self.block(Check::Clients, format!("'{name}' is connected{user}{address}"));
+    }
+
+    fn backlog(&mut self, queue: &str, messages: u64, has_move: bool) {
+        if messages > 0 {
+            let (count, rest) =
+                (counted(messages, "message"), if has_move { "" } else { " and no move" });
+            self.block(Check::Backlogs, format!("{queue} has {count}{rest}"));
+        }
+    }
+
+    fn answer(&self) -> SwitchOffAnswer {
+        match (self.blockers.is_empty(), self.is_incomplete) {
+            (false, _) => SwitchOffAnswer::No,
+            (true, true) => SwitchOffAnswer::Unknown,
+            (true, false) => SwitchOffAnswer::Yes,
+        }
+    }
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn items(by_check: BTreeMap<Check, Vec<String>>) -> Vec<SwitchOffItem> {
+    let mut items = Vec::new();
+    for (check, mut texts) in by_check {
+        let more = texts.len().saturating_sub(ITEMS_MAX);
+        texts.truncate(ITEMS_MAX);
+        texts.extend((more > 0).then(|| format!("and {more} more")));
+        items.extend(texts.into_iter().map(|text| SwitchOffItem { check, text }));
+    }
+    items
+}
+
+fn check_move(each: &Move, report: &mut Report) {
+    let status = each.status(None, None);
+    let problem = match status.state {
+        MoveState::Forwarding => return,
+        MoveState::Moving => "is still transferring its backlog".to_owned(),
+        MoveState::Paused => "is paused".to_owned(),
+        MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
+        MoveState::Prepared | MoveState::RollingBack | MoveState::RolledBack => {
+            "forwards to the old broker; move it once its consumers are here".to_owned()
+        }
+    };
+    report.block(Check::Moves, format!("'{}' in vhost '{}' {problem}", status.name, status.vhost));
+}
+
+impl Bridges {
+    /// The answer for each broker that moves come from. It asks those brokers.
+    #[inline(never)]
+    pub fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>> {
+        Box::pin(async move {
+            // Concurrent checks would count each other's connections as clients.
+            let _checking = self.shared.surveys.checking.lock().await;
+            let mut brokers = BTreeMap::<String, Vec<Move>>::new();
+            for each in self.moves(None, None) {
+                let origin = each.forward.definition.uris().next().map(|uri| uri.origin());
+                if let Some(origin) = origin {
+                    brokers.entry(origin).or_default().push(each);
+                }
+            }
+            let mut answers = Vec::new();
+            for (broker, moves) in brokers {
+                let report = self.check_broker(&broker, &moves).await;
+                let mut vhosts =
+                    Vec::from_iter(moves.iter().map(|it| it.forward.key.vhost.to_string()));
+                vhosts.dedup();
+                answers.push(SwitchOff {
+                    broker,
+                    vhosts,
+                    rolled_back: moves.iter().any(|it| it.rollback().is_some())
+                        && moves.iter().all(|it| !it.forward.is_running() && !it.is_prepared()),
+                    answer: report.answer(),
+                    blockers: items(report.blockers),
+                    unchecked: items(report.unchecked),
+                });
+            }
+            answers
+        })
+    }
+
+    async fn check_broker(&self, origin: &str, moves: &[Move]) -> Report {
+        let mut report = Report::default();
+        let managed = moves
+            .iter()
+            .find_map(|it| Some((&*it.forward.key.vhost, self.trusted_management(it)?)));
+        let checked = match (managed, &moves[0].forward.definition.input) {
+            (_, Input::Mqtt(..)) => self.check_mqtt(moves, &mut report).await,
+            (Some((vhost, (uri, Product::ActiveMq))), _) => {
+                activemq::check(&self.shared, vhost, uri, moves, &mut report).await
+            }
+            (Some((vhost, (uri, Product::RabbitMq(_)))), _) => {
+                rabbitmq::check(&self.shared, vhost, uri, moves, &mut report).await
+            }
+            (None, _) => {
+                Err("no move has the old broker's management URL (--management)".to_owned())
+            }
+        };
+        if let Err(problem) = checked {
+            for check in [Check::Clients, Check::Backlogs, Check::Scheduled, Check::Subscriptions] {
+                report.unknown(check, problem.as_str());
+            }
+        }
+        for each in moves {
+            check_move(each, &mut report);
+        }
+        self.check_other_bridges(origin, &mut report);
+        report.unreported(
+            Check::Clients,
+            "applications that connect only occasionally, such as batch jobs",
+        );
+        report
+    }
+
+    /// The old broker cannot tell their connections from those of moves.
+    fn check_other_bridges(&self, origin: &str, report: &mut Report) {
+        for (key, plan, _) in self.running() {
+            if let Ok(definition) = self.shared.config.read(&key.vhost, &key.name, &plan.value)
+                && definition.migration.is_none()
+                && plan.mode.moves_messages()
+                && definition.uris().any(|uri| uri.origin() == origin)
+            {
+                report.block(
+                    Check::Clients,
+                    format!("bridge '{}' in vhost '{}' uses it", key.name, key.vhost),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What is left at RabbitMQ, in all its virtual hosts.
+
+use isthmus_api::migrations::OldClientRole;
+use serde_json::Value as Json;
+
+use super::{Check, Report, counted};
+use crate::definition::Uri;
+use crate::migration::survey::{Management, rabbitmq};
+use crate::migration::{Kind, Move};
+use crate::supervisor::Shared;
+
+/// How the plugins name the queues of subscriptions.
+const SUBSCRIPTION_PREFIXES: [&str; 2] = ["mqtt-subscription-", "stomp-subscription-"];
+
+/// The name of an object, and that of its virtual host.
+fn names(object: &Json) -> [&str; 2] {
+    ["name", "vhost"].map(|key| object[key].as_str().unwrap_or_default())
+}
+
+fn check_queue(queue: &Json, moves: &[Move], report: &mut Report) {
+    let [name, vhost] = names(queue);
+    let shown = format!("queue '{name}' in vhost '{vhost}'");
+    let moved = moves.iter().find(|each| {
+        each.name == name
+            && each.forward.definition.uris().next().is_some_and(|uri| uri.vhost() == vhost)
+    });
+    let is_subscription = SUBSCRIPTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    match (moved.map(Move::kind), queue["messages"].as_u64()) {
+        // A stream keeps what has been copied.
+        (Some(Kind::Stream), _) => {}
+        (_, None) => report.unknown(Check::Backlogs, format!("{shown} has no statistics")),
+        (None, Some(messages)) if is_subscription => {
+            let count = counted(messages, "message");
+            let text = format!("{shown} has {count}; delete it once its subscriber has moved");
+            report.block(Check::Subscriptions, text);
+        }
+        (kind, Some(messages)) => report.backlog(&shown, messages, kind.is_some()),
+    }
+}
+
+fn check_delayed(exchange: &Json, report: &mut Report) {
+    let [name, vhost] = names(exchange);
+    let shown = format!("exchange '{name}' in vhost '{vhost}'");
+    match exchange["messages_delayed"].as_u64() {
+        Some(0) => {}
+        Some(count) => report
+            .block(Check::Scheduled, format!("{shown} has {}", counted(count, "delayed message"))),
+        None => report.unknown(Check::Scheduled, format!("{shown} does not count its messages")),
+    }
+}
+
+pub(super) async fn check(
+    shared: &Shared,
+    vhost: &str,
+    uri: &Uri,
+    moves: &[Move],
+    report: &mut Report,
+) -> Result<(), String> {
+    let api = Management::new(shared, vhost, uri)?;
+    let (user, overview, connections, queues, exchanges) = tokio::try_join!(
+        api.ask("api", "whoami", None),
+        api.ask("api", "overview", None),
+        rabbitmq::list(&api, "connections?columns=user,peer_host,peer_port,client_properties"),
+        rabbitmq::list(&api, "queues?columns=name,vhost,messages"),
+        rabbitmq::list(&api, "exchanges?columns=name,vhost,type,messages_delayed"),
+    )
+    .map_err(|problem| format!("the management API at {uri}: {problem}"))?;
+    let is_administrator = match &user["tags"] {
+        Json::Array(tags) => tags.iter().any(|tag| tag == "administrator"),
+        // Before RabbitMQ 3.9.
+        tags => tags.as_str().unwrap_or_default().split(',').any(|tag| tag == "administrator"),
+    };
+    if !is_administrator {
+        for check in [Check::Clients, Check::Backlogs] {
+            report
+                .unknown(check, "the management user needs the tag administrator to see them all");
+        }
+    }
+    for client in connections.iter().filter_map(|it| rabbitmq::client(OldClientRole::Publisher, it))
+    {
+        report.connected(&client);
+    }
+    for queue in &queues {
+        check_queue(queue, moves, report);
+    }
+    for exchange in exchanges.iter().filter(|it| it["type"] == "x-delayed-message") {
+        check_delayed(exchange, report);
+    }
+    let mut listeners = overview["listeners"].as_array().into_iter().flatten();
+    if listeners.any(|it| it["protocol"].as_str().is_some_and(|name| name.contains("mqtt"))) {
+        report.unreported(Check::Retained, "RabbitMQ's MQTT plugin does not report them");
+    }
+    report.unreported(
+        Check::Backlogs,
+        "changes since RabbitMQ last collected statistics (every 5 s by default)",
+    );
+    Ok(())
+}

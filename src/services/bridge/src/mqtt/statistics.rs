@@ -1,0 +1,84 @@
+//! Reads Mosquitto's client counts from `$SYS`.
+
+use std::time::Duration;
+
+use isthmus_mqtt::codec::{
+    Packet, Properties, Qos, RetainHandling, Subscribe, Subscription, SubscriptionsBuf,
+};
+
+use super::{Connection, Role};
+use crate::context::Context;
+use crate::definition::MqttServer;
+use crate::end::Failure;
+
+const UPTIME: &str = "$SYS/broker/uptime";
+const CONNECTED: &str = "$SYS/broker/clients/connected";
+const TOTAL: &str = "$SYS/broker/clients/total";
+
+/// Mosquitto's default `sys_interval` is 10 s.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(crate) struct Clients {
+    /// Without the connection that asks.
+    pub(crate) connected: u64,
+    /// Persistent sessions without a connection.
+    pub(crate) offline: u64,
+}
+
+/// Waits for the next update, because the retained counts may predate a client's connection.
+pub(crate) async fn clients(cx: &Context, server: &MqttServer) -> Result<Clients, Failure> {
+    let found = tokio::time::timeout(UPDATE_TIMEOUT, read(cx, server)).await.unwrap_or(Ok(None))?;
+    found.ok_or_else(|| {
+        Failure::temporary("no statistics arrived; allow the move's user to read $SYS/#, and set sys_interval to 10")
+    })
+}
+
+async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Clients>, Failure> {
+    let (mut connection, _) = Connection::open(cx, server, Role::Publisher).await?;
+    let mut subscriptions = SubscriptionsBuf::default();
+    for filter in [CONNECTED, TOTAL, UPTIME] {
+        subscriptions.push(&Subscription {
+            filter,
+            qos: Qos::AtMostOnce,
+            no_local: false,
+            retain_as_published: false,
+            retain_handling: RetainHandling::Send,
+        })?;
+    }
+    connection.send(&Packet::Subscribe(Subscribe {
+        packet_id: 1,
+        properties: Properties::NONE,
+        subscriptions: subscriptions.as_subscriptions(),
+    }))?;
+    let (mut connected, mut total, mut is_updated) = (None, None, false);
+    // An update begins with the uptime, and is complete before the response to a later ping.
+    let (mut ping, mut pongs) = (None, 0_u64);
+    while ping.is_none_or(|ping: u64| pongs < ping) {
+        let polled = connection.poll(|packet| {
+            match packet {
+                Packet::Publish(publish) => {
+                    let count = String::from_utf8_lossy(publish.payload).parse::<u64>().ok();
+                    match publish.topic {
+                        CONNECTED => connected = count,
+                        TOTAL => total = count,
+                        _ => is_updated |= !publish.retain,
+                    }
+                }
+                Packet::PingResp => pongs += 1,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        if is_updated && ping.is_none() {
+            ping = Some(connection.wire.send_heartbeat());
+        }
+        if polled.is_none() {
+            connection.wire.exchange(true).await?;
+        }
+    }
+    connection.close().await?;
+    Ok(connected.zip(total).map(|(connected, total)| Clients {
+        connected: connected.saturating_sub(1),
+        offline: total.saturating_sub(connected),
+    }))
+}
