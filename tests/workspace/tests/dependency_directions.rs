@@ -150,7 +150,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-stomp",
         ],
     ),
-    ("isthmus-migrate", &["isthmus-auth", "isthmus-definitions"]),
+    ("isthmus-migrate", &["isthmus-api", "isthmus-auth", "isthmus-definitions"]),
     ("isthmus-bench", &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform"]),
     ("isthmus-test-cluster", &[]),
     ("isthmus-test-simulation", &["isthmus-storage"]),

@@ -6,13 +6,22 @@ use serde_json::json;
 
 use crate::common::Object;
 
+/// The name of a move to SQS is its queue's, with this prefix.
+pub const TO_SQS: &str = "sqs://";
+
+/// The SQS and SNS attributes for a message's exchange and routing key.
+pub const EXCHANGE_ATTRIBUTE: &str = "x-isthmus-exchange";
+pub const ROUTING_KEY_ATTRIBUTE: &str = "x-isthmus-routing-key";
+
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[schemars(extend("required" = ["from"]))]
 #[schemars(example = json!({ "from": ["amqp://admin:secret@rabbitmq.example"], "names": ["orders"] }))]
 pub struct StartMoves {
     /// The old broker's URI, or those of a failover pair.
     pub from: Vec<String>,
+    /// Instead of `from`: the URL of the SQS queue that the one queue in `names` moves to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
     /// For URIs with a user and no password.
     pub password: Option<String>,
     /// The URI of its management API or Jolokia.
@@ -92,6 +101,9 @@ pub struct MoveStatus {
     pub kind: MoveKind,
     /// The old broker's URI, without credentials.
     pub from: Option<String>,
+    /// The queue URL of a move to SQS. Its `left` is the backlog in SQS during a rollback, and its
+    /// `client_count` the consumers at this broker.
+    pub to: Option<String>,
     pub state: MoveState,
     pub direction: MoveDirection,
     /// Why it is failing.

@@ -16,6 +16,7 @@ mod mosquitto;
 mod plan;
 pub mod rabbitmq;
 mod source;
+pub mod to_aws;
 mod wider;
 
 pub use api::Api;

@@ -54,6 +54,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
         return fate;
     }
     if let Some((exchange, routing_key)) = published_to {
+        crate::migration::to_sqs::carry_address(cx, message, &exchange, &routing_key);
         crate::migration::address::restore(cx, message, &exchange, routing_key);
     }
     crate::aws::outbound::adopt_group(message, output);

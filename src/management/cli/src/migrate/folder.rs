@@ -3,7 +3,7 @@
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use isthmus_definitions::Document;
 use isthmus_migrate::Plan;
@@ -20,11 +20,14 @@ pub(super) const DEFINITIONS: &str = "definitions.json";
 const HEADER: &str = "# Written by `isthmus migrate plan`. If you move this folder, update \
                       definitions.file and data_dir.\n\n";
 
-/// Writes both files, or neither if one exists with other content.
-pub(super) fn write(folder: &Path, plan: &Plan, is_forced: bool) -> Result<(), ManageError> {
+/// Returns its absolute path.
+pub(super) fn create(folder: &Path) -> Result<PathBuf, ManageError> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    let absolute = created.and_then(|()| folder.canonicalize());
-    let absolute = absolute.map_err(|error| failed(folder, &error))?;
+    created.and_then(|()| folder.canonicalize()).map_err(|error| failed(folder, &error))
+}
+
+pub(super) fn write(folder: &Path, plan: &Plan, is_forced: bool) -> Result<(), ManageError> {
+    let absolute = create(folder)?;
     let absolute = absolute.to_str().ok_or_else(|| invalid(folder, "the path must be UTF-8"))?;
     // Relative paths would depend on the broker's working directory.
     let mut located = Plan { settings: plan.settings.clone(), ..Plan::default() };
@@ -34,6 +37,15 @@ pub(super) fn write(folder: &Path, plan: &Plan, is_forced: bool) -> Result<(), M
         (folder.join(DEFINITIONS), format!("{:#}\n", json!(plan.definitions))),
         (folder.join(SETTINGS), format!("{HEADER}{}", located.settings)),
     ];
+    write_files(folder, &files, is_forced)
+}
+
+/// Writes all files, or none if one exists with other content.
+pub(super) fn write_files(
+    folder: &Path,
+    files: &[(PathBuf, String)],
+    is_forced: bool,
+) -> Result<(), ManageError> {
     for (path, text) in files.iter().filter(|_| !is_forced) {
         if path.symlink_metadata().is_ok()
             && !fs::read(path).is_ok_and(|old| old == text.as_bytes())
@@ -41,7 +53,7 @@ pub(super) fn write(folder: &Path, plan: &Plan, is_forced: bool) -> Result<(), M
             return Err(invalid(path, "exists with other content; use another --out, or --force"));
         }
     }
-    for (path, text) in &files {
+    for (path, text) in files {
         replace(folder, path, text).map_err(|error| failed(path, &error))?;
     }
     Ok(())

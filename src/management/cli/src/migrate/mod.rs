@@ -6,12 +6,14 @@ mod existing;
 mod folder;
 mod moves;
 mod plan;
+mod plan_aws;
 mod progress;
 mod report;
 mod running;
 mod source;
 mod status;
 mod switch_off;
+mod to_sqs;
 
 use clap::{Args, Subcommand};
 
@@ -31,6 +33,9 @@ enum MigrateCommand {
     /// Show what becomes of another broker's configuration, and change nothing; exits with 2 if an
     /// item is manual or unsupported
     Plan(plan::PlanArgs),
+    /// Show what this broker's queues and exchanges become in SQS and SNS, and write OpenTofu files;
+    /// exits with 2 if an item is manual or unsupported
+    PlanAws(plan_aws::PlanAwsArgs),
     /// Create a plan's users, queues and other definitions on a running Isthmus; exits with 2 if
     /// something is left to do
     Apply(apply::ApplyArgs),
@@ -39,7 +44,7 @@ enum MigrateCommand {
     #[command(mut_arg("from", |from| from.required(true).help("The old broker, as for `move`")))]
     #[command(mut_arg("force", |force| force.hide(true)))]
     Prepare(moves::MoveArgs),
-    /// Move queues from the old broker with their backlog, and keep forwarding what arrives there
+    /// Move queues with their backlog from the old broker or to SQS, and keep forwarding
     Move(moves::MoveArgs),
     /// Show what is left of each move, its counts and checksums, and the old broker's clients
     Status(status::StatusArgs),
@@ -53,6 +58,7 @@ pub(super) fn run(args: &MigrateArgs, host: &dyn Host) -> Result<(), ManageError
     let target = &args.target;
     match &args.command {
         MigrateCommand::Plan(args) => plan::run(args, target.json, host),
+        MigrateCommand::PlanAws(args) => plan_aws::run(&Broker::new(target, host)?, args),
         MigrateCommand::Apply(args) => apply::run(args, target, host),
         MigrateCommand::Prepare(args) => moves::prepare(&Broker::new(target, host)?, args),
         MigrateCommand::Move(args) => moves::start(&Broker::new(target, host)?, args),

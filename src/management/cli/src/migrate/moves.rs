@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use isthmus_api::migrations::{
-    MoveActionOptions, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
+    MoveActionOptions, MoveStatus, OldSubscription, StartMoveResult, StartMoves, TO_SQS,
 };
 use serde_json::{Value, json};
 
 use super::running::source_password;
-use super::{progress, status, switch_off};
+use super::{progress, status, switch_off, to_sqs};
 use crate::api_client::{ApiError, Reply, segment};
 use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
@@ -20,7 +20,8 @@ const MANAGEMENT_PASSWORD_VARIABLE: &str = "ISTHMUS_MANAGEMENT_PASSWORD";
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
     /// Queues. From ActiveMQ also topic://NAME, client://CLIENT_ID for durable subscriptions, and
-    /// scheduler:// for scheduled messages; from Mosquitto, topic filters
+    /// scheduler:// for scheduled messages; from Mosquitto, topic filters. An existing move to SQS
+    /// is sqs://QUEUE
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// All of them
@@ -38,8 +39,12 @@ pub(super) struct MoveArgs {
     /// The old broker: tcp:// or ssl://USER@HOST, amqp(s)://USER@HOST/VHOST, mqtt(s)://USER@HOST, or
     /// an SQS queue URL without the queue's name. Repeat it for a failover pair. Without it, existing
     /// moves are resumed
-    #[arg(long, value_name = "URI")]
+    #[arg(long, value_name = "URI", group = "remote")]
     from: Vec<String>,
+    /// Move from this broker to SQS: a queue URL, or the file from `tofu output -json moves`
+    #[arg(long, value_name = "URL|FILE", group = "remote")]
+    #[arg(conflicts_with_all = ["management", "source_password_file", "subscription", "owner", "force"])]
+    to: Option<String>,
     /// RabbitMQ's management API or ActiveMQ's Jolokia, as http(s)://USER@HOST:PORT. It lists queues
     /// and clients. ISTHMUS_MANAGEMENT_PASSWORD has its password, if that is another one
     #[arg(long, value_name = "URL", requires = "from")]
@@ -64,7 +69,7 @@ pub(super) struct MoveArgs {
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "all")]
     stream_consumer: Vec<String>,
     /// Another key for the bridges, such as aws-credentials=instance
-    #[arg(long, value_name = "KEY=VALUE", requires = "from")]
+    #[arg(long, value_name = "KEY=VALUE", requires = "remote")]
     option: Vec<String>,
     /// Turn a rollback around even if it is failing; duplicates may then lack their marker
     #[arg(long, conflicts_with = "from")]
@@ -124,6 +129,7 @@ impl MoveArgs {
         let subscriptions = self.subscription.as_chunks().0.iter().cloned().map(subscription);
         Ok(StartMoves {
             from: self.from.clone(),
+            to: None,
             password: password.transpose()?,
             management: self.management.clone(),
             management_password,
@@ -163,6 +169,8 @@ impl Chosen {
             let text = if self.all { "there are no moves" } else { "name a queue, or use --all" };
             return Err(ManageError::Usage(text.to_owned()));
         }
+        // A queue may have both kinds of move. The one to SQS starts last, and is undone first.
+        names.sort_by_key(|name| name.starts_with(TO_SQS) != (action == "rollback"));
         let (mut display, count) = (progress::Display::new(), names.len());
         let each = names.into_iter().enumerate().map(|(done, name)| {
             display.show(&format!("{action}: {done} of {count}; if interrupted, run it again"));
@@ -244,10 +252,20 @@ fn create(broker: &Broker, args: &MoveArgs, prepare: bool) -> Result<Results, Ma
         refuse_forgotten_vhost(broker, &args.from[0])?;
     }
     let request = StartMoves { prepare, ..args.request()? };
-    let post = || broker.post_for::<Vec<StartMoveResult>>(&args.chosen.path(), &request);
+    let requests = match &args.to {
+        Some(to) => to_sqs::requests(&request, to, args.chosen.vhost())?,
+        None => vec![request],
+    };
+    let post = || {
+        let mut all = Vec::new();
+        for request in &requests {
+            all.extend(broker.post_for::<Vec<StartMoveResult>>(&args.chosen.path(), request)?.body);
+        }
+        Ok::<_, ManageError>(all)
+    };
     let mut results = Vec::new();
     for StartMoveResult { name, error, skipped, warning, .. } in
-        progress::during("creating the moves", post)?.body
+        progress::during("creating the moves", post)?
     {
         if let Some(warning) = warning {
             crate::complain(&printable(&format!("{name}: {warning}")));
@@ -261,14 +279,16 @@ fn create(broker: &Broker, args: &MoveArgs, prepare: bool) -> Result<Results, Ma
 }
 
 pub(super) fn prepare(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
-    if args.from.is_empty() || args.owner.is_some() {
-        return Err(ManageError::Usage("prepare needs --from, and takes no --owner".to_owned()));
+    if args.from.is_empty() && args.to.is_none() || args.owner.is_some() {
+        return Err(ManageError::Usage(
+            "prepare needs --from or --to, and takes no --owner".to_owned(),
+        ));
     }
     args.chosen.follow(broker, &create(broker, args, true)?, args.detach)
 }
 
 pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
-    let results = if args.from.is_empty() {
+    let results = if args.from.is_empty() && args.to.is_none() {
         args.chosen.act(broker, "resume", args.force)?
     } else {
         create(broker, args, false)?
@@ -294,6 +314,9 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
     } else {
         for one in &finished {
             say(&format!("{}: finished; {}", cell(&one.name), status::totals(one).join("; ")));
+        }
+        if finished.iter().any(|one| one.to.is_some()) {
+            say("Not checked: idle producers. Their later messages are not forwarded.");
         }
         status::print_old_brokers(finished.iter().map(|one| &one.body));
     }

@@ -31,7 +31,8 @@ const LINE_CHARS_MAX: usize = 79;
 
 /// The messages that a move has taken in its direction, and those that are left if that is known.
 fn counts(one: &MoveStatus) -> (u64, Option<u64>) {
-    let left = if one.direction == MoveDirection::Back { one.here } else { one.left };
+    let is_leaving = (one.direction == MoveDirection::Back) != one.to.is_some();
+    let left = if is_leaving { one.here } else { one.left };
     (one.totals().taken.as_ref().map_or(0, |taken| taken.count), left)
 }
 

@@ -49,7 +49,7 @@ pub(super) fn run(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError>
     }
     moves.retain(|one| args.names.is_empty() || args.names.contains(&one.name));
     print(broker, &moves);
-    if !broker.json && !moves.is_empty() {
+    if !broker.json && moves.iter().any(|one| one.to.is_none()) {
         say("`isthmus migrate status --switch-off` checks the whole old broker.");
     }
     Ok(())
@@ -98,6 +98,11 @@ fn remarks(one: &MoveStatus) -> Vec<String> {
     if one.state == MoveState::Paused && one.kind != MoveKind::Queue && one.here > Some(0) {
         lines.push("its messages cannot go back; consume them here".to_owned());
     }
+    if let Some(url) = &one.to {
+        let backlog = one.left.map(|left| format!(", which has {left} messages"));
+        let (backlog, consumers) = (backlog.unwrap_or_default(), cell(&one.client_count));
+        lines.push(format!("to {}{backlog}; consumers here: {consumers}", printable(url)));
+    }
     let clients = one.clients.iter().flatten();
     lines.extend(clients.map(|each| format!("still at the old broker: {}", client(each))));
     lines
@@ -114,14 +119,14 @@ pub(super) fn print(broker: &Broker, moves: &[Reply<MoveStatus>]) {
         "vhost" => one.vhost,
         "name" => one.name,
         "state" => one.state,
-        "old broker" => one.left,
+        "old broker" => one.left.filter(|_| one.to.is_none()),
         "here" => one.here,
         "rate/s" => one.rate,
         "taken" => counts(one.totals())[0],
         "stored" => counts(one.totals())[1],
         "checksums" => checksums(one.totals()),
         "marked" => one.totals().marked,
-        "old clients" => one.client_count,
+        "old clients" => one.client_count.filter(|_| one.to.is_none()),
     });
     say(text.trim_end());
     for one in moves {

@@ -1,6 +1,7 @@
 //! Ends at SQS, SNS, Kinesis and Lambda. Bodies that are too large for SQS and SNS go through S3.
 
 mod client;
+pub(crate) mod depth;
 pub(crate) mod destination;
 pub(crate) mod errors;
 mod exchange;

@@ -76,7 +76,7 @@ async fn wait_for(leg: &Leg, is_reached: impl Fn(State) -> bool) -> Result<(), C
     })
 }
 
-fn value(keys: Map<String, Json>) -> Value {
+pub(super) fn value(keys: Map<String, Json>) -> Value {
     Value::Map(convert::table(keys))
 }
 
@@ -165,6 +165,7 @@ impl Acting<'_> {
         keys: Option<Map<String, Json>>,
         is_forced: bool,
     ) -> Result<(), CommandError> {
+        self.check_other_move(name, false)?;
         let (bridge, found) = (bridge_name(name, false), self.find(name));
         if let Some(keys) = &keys {
             self.validate(name, keys)?;
@@ -177,7 +178,8 @@ impl Acting<'_> {
                 self.act(&back.key.name, Action::Delete).await?;
             }
             Some((_, back)) if back.is_running() => {
-                self.stop_to_turn(back, Part::Destination, is_forced).await?;
+                let remote = found.as_ref().map_or(Part::Destination, |it| it.remote_ends().1);
+                self.stop_to_turn(back, remote, is_forced).await?;
             }
             _ => {}
         }
@@ -194,6 +196,7 @@ impl Acting<'_> {
         name: &str,
         keys: Map<String, Json>,
     ) -> Result<(), CommandError> {
+        self.check_other_move(name, true)?;
         let runs = self.validate(name, &keys)?.input.subscribes();
         self.act(&bridge_name(name, false), Action::Prepare { value: value(keys), runs }).await?;
         let gone =
@@ -264,12 +267,16 @@ impl Acting<'_> {
         if !is_forced {
             self.refuse_second_forwarding(found).await?;
         }
+        self.check_other_move(&found.name, true)?;
         match found.kind() {
             // Its publishers and subscribers may be at either broker from now on.
             Kind::Topic => {}
             Kind::Queue if found.rollback().is_some() || found.is_prepared() => {}
             Kind::Queue => {
-                self.stop_to_turn(&found.forward, Part::Source, is_forced).await?;
+                if found.queue_for_sqs().is_some() && !is_forced {
+                    self.test_way_back(found).await?;
+                }
+                self.stop_to_turn(&found.forward, found.remote_ends().0, is_forced).await?;
                 self.forget_ids(&found.forward).await?;
             }
             _ => self.stop(&found.forward).await?,
@@ -279,7 +286,7 @@ impl Acting<'_> {
 
     async fn run_back(&self, found: &Move) -> Result<(), CommandError> {
         let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
-        let Some(keys) = found.reversed() else { return Ok(()) };
+        let Some(keys) = self.keys_back(found).await? else { return Ok(()) };
         self.act(&bridge, Action::Define(value(keys))).await?;
         if found.back.is_some() {
             self.act(&bridge, Action::Resume).await?;

@@ -69,12 +69,18 @@ pub(super) fn add(keys: &mut Map<String, Json>, more: Json) {
 }
 
 impl Move {
+    /// The keys that are the same in both directions.
+    pub(super) fn shared_keys(&self) -> Map<String, Json> {
+        let mut keys = Map::new();
+        add(&mut keys, convert::json(&self.forward.plan.value));
+        keys.retain(|key, _| SHARED.contains(&key.as_str()) || key.starts_with("aws-"));
+        keys
+    }
+
     /// The definition of the bridge back; `None` if the messages cannot go back.
     pub(super) fn reversed(&self) -> Option<Map<String, Json>> {
         let forward = convert::json(&self.forward.plan.value);
-        let is_shared = |key: &str| SHARED.contains(&key) || key.starts_with("aws-");
-        let shared = forward.as_object()?.iter().filter(|(key, _)| is_shared(key));
-        let mut keys: Map<_, _> = shared.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let mut keys = self.shared_keys();
         add(
             &mut keys,
             json!({

@@ -13,6 +13,7 @@ pub(crate) mod survey;
 mod switch_off;
 pub(crate) mod tally;
 mod terms;
+pub(crate) mod to_sqs;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;

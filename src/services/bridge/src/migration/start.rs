@@ -81,6 +81,10 @@ impl Bridges {
         mut request: StartMoves,
     ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>> {
         Box::pin(async move {
+            if let Some(url) = &request.to {
+                let acting = Acting { bridges: self, user, operator, vhost };
+                return acting.start_to_sqs(&request, url).await;
+            }
             let protocol = prepare(&mut request)?;
             if self.shared.broker.format().in_use < FORMAT_4 {
                 return Err(CommandError::Precondition(

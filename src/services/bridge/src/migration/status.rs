@@ -37,7 +37,7 @@ impl Leg {
     }
 
     /// What waits at its source, with what is in flight.
-    fn left(&self) -> Option<u64> {
+    pub(super) fn left(&self) -> Option<u64> {
         let stats = self.stats();
         stats.backlog.filter(|_| self.is_running()).map(|ready| ready + stats.in_flight)
     }
@@ -141,6 +141,7 @@ impl Move {
             name: self.name.clone(),
             kind: self.kind(),
             from: self.forward.definition.shown("src-uri").map(str::to_owned),
+            to: None,
             state,
             direction: self.rollback().map_or(MoveDirection::Forward, |_| MoveDirection::Back),
             reason: failure.as_ref().map(|failure| failure.text.to_string()),
@@ -168,6 +169,10 @@ impl Bridges {
         Box::pin(async move {
             let (mut all, mut surveys) = (Vec::new(), HashMap::new());
             for each in self.moves(vhost, None) {
+                if let Some(queue) = each.queue_for_sqs() {
+                    all.push(self.status_to_sqs(&each, queue).await);
+                    continue;
+                }
                 let (vhost, mut surveyed) = (&each.forward.key.vhost, None);
                 if let Some((uri, product)) = self.trusted_management(&each) {
                     let key = survey::key(vhost, uri, product);
@@ -238,6 +243,9 @@ impl Bridges {
         }
         if !leg.is_quiet(each.rollback().is_some() && each.kind() == Kind::Topic).await {
             return Some("messages are still being moved".to_owned());
+        }
+        if let Some(queue) = each.queue_for_sqs() {
+            return self.why_unfinished_to_sqs(each, queue).await;
         }
         if each.rollback().is_some() {
             return match self.messages_here(each).await {

@@ -1,0 +1,264 @@
+//! What each queue becomes.
+
+use std::collections::BTreeSet;
+
+use isthmus_api::queues::{DeliveryLimit, Queue as LocalQueue, QueueDetails};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::names::{self, QUEUE_MAX, Wanted};
+use super::{Attributes, Planner, Sample, filter};
+use crate::Outcome::{Changed, Manual, Unsupported};
+
+const RETENTION: &str = "MessageRetentionPeriod";
+const RETENTION_MAX_S: u64 = 14 * 24 * 3600;
+const VISIBILITY: &str = "VisibilityTimeout";
+const VISIBILITY_MAX_S: u64 = 12 * 3600;
+
+/// For a queue that dead-letters without a delivery limit. SQS consumers cannot reject a message.
+const DEFAULT_RECEIVES: u64 = 5;
+
+/// The attributes that `main.tf` sets.
+const COPIED: [&str; 7] = [
+    RETENTION,
+    VISIBILITY,
+    "DelaySeconds",
+    "ReceiveMessageWaitTimeSeconds",
+    "ContentBasedDeduplication",
+    "DeduplicationScope",
+    "FifoThroughputLimit",
+];
+
+#[derive(Default, Serialize)]
+pub(super) struct Queue {
+    /// The queue of Isthmus that moves to it.
+    source: Option<String>,
+    attributes: Attributes,
+    tags: Attributes,
+    redrive: Option<Redrive>,
+    large_messages: bool,
+}
+
+#[derive(Serialize)]
+struct Redrive {
+    queue: String,
+    receives: u64,
+}
+
+/// What a bridge could not deliver stays here.
+fn is_of_bridge(queue: &LocalQueue) -> bool {
+    queue.name.starts_with("bridge.") && queue.name.ends_with(".dead-letters")
+}
+
+/// Whether a queue can become an SQS queue.
+pub fn is_candidate(queue: &LocalQueue) -> bool {
+    let is_of_application = match queue.internal.as_deref() {
+        Some("jms-subscription" | "stomp-subscription" | "mqtt-shared-subscription") => {
+            queue.durable
+        }
+        class => class.is_none() && !is_of_bridge(queue),
+    };
+    is_of_application && !queue.exclusive && !queue.auto_delete && queue.kind != "stream"
+}
+
+/// The argument `x-KEY`, then the policy key.
+fn values<'q>(queue: &'q LocalQueue, key: &str) -> [Option<&'q Value>; 2] {
+    [queue.arguments.get(&format!("x-{key}")), queue.effective_policy_definition.get(key)]
+}
+
+pub(super) fn setting<'q>(queue: &'q LocalQueue, key: &str) -> Option<&'q Value> {
+    values(queue, key).into_iter().flatten().next().filter(|value| value.as_bool() != Some(false))
+}
+
+fn seconds(queue: &LocalQueue, key: &str) -> Option<u64> {
+    let lowest = values(queue, key).into_iter().flatten().filter_map(Value::as_u64).min();
+    lowest.map(|ms| ms.div_ceil(1000))
+}
+
+fn dead_letters(queue: &LocalQueue) -> bool {
+    queue.dead_letter_exchange.is_some() || queue.dead_letter_queue.is_some()
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn queues(&mut self) {
+        let (inventory, mut planned, mut wanted) = (self.inventory, Vec::new(), Vec::new());
+        for (details, sample) in &inventory.queues {
+            let queue = &details.queue;
+            if self.is_delay_queue(queue) {
+                let detail = "stays here: with a TTL, a dead-letter exchange and no consumers it \
+                              looks like a delay queue, and SQS does not dead-letter expired \
+                              messages. --include plans it anyway";
+                self.note(Unsupported, &format!("queue {}", queue.name), detail);
+                continue;
+            }
+            let is_fifo = self.fifo_reason(details, sample).is_some();
+            wanted.push(Wanted { kind: "queue", name: &queue.name, is_fifo });
+            planned.push((details, sample));
+        }
+        let names = names::assign(&wanted, self.options.prefix, QUEUE_MAX);
+        self.queue_names = wanted.iter().map(|each| each.name).zip(names).collect();
+        for (details, sample) in planned {
+            self.queue(details, sample);
+        }
+        self.other_queues();
+    }
+
+    fn other_queues(&mut self) {
+        let (inventory, mut has_sessions) = (self.inventory, false);
+        for queue in inventory.others.iter().filter(|queue| !is_of_bridge(queue)) {
+            let detail = match queue.internal.as_deref() {
+                None if queue.kind == "stream" => {
+                    "stays here: SQS cannot replay a stream; a bridge can copy it to Kinesis"
+                }
+                None | Some("temporary" | "jms-subscription" | "stomp-subscription") => {
+                    "stays here: SQS has no temporary, exclusive or auto-delete queues"
+                }
+                Some(class) => {
+                    has_sessions |= class.starts_with("mqtt");
+                    continue;
+                }
+            };
+            self.note(Unsupported, &format!("queue {}", queue.name), detail);
+        }
+        if has_sessions {
+            self.note(Unsupported, "MQTT sessions", "stay here: SQS and SNS do not serve MQTT");
+        }
+    }
+
+    fn is_delay_queue(&self, queue: &LocalQueue) -> bool {
+        seconds(queue, "message-ttl").is_some()
+            && queue.dead_letter_exchange.is_some()
+            && queue.consumers == 0
+            && !self.options.include.contains(&queue.name)
+    }
+
+    fn fifo_reason(&self, details: &QueueDetails, sample: &Sample) -> Option<&'static str> {
+        let queue = &details.queue;
+        let has = |key: &str| setting(queue, key).is_some();
+        let has_one_consumer = has("single-active-consumer")
+            || has("exclusive-consumers")
+            || details.consumer_details.iter().any(|consumer| consumer.exclusive);
+        // In a standard queue that an SQS client created, groups only ask for fairness.
+        let is_of_sqs =
+            details.sqs.as_ref().is_some_and(|it| it.attributes.contains_key(RETENTION));
+        let reasons = [
+            (queue.fifo, "it is one here"),
+            (self.options.fifo.contains(&queue.name), "--fifo names it"),
+            (has_one_consumer, "it has one active consumer"),
+            (has("message-deduplication"), "it deduplicates"),
+            (sample.has_groups && !is_of_sqs, "its messages have groups"),
+        ];
+        reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
+    }
+
+    fn queue(&mut self, details: &'a QueueDetails, sample: &Sample) {
+        let queue = &details.queue;
+        let (subject, name) =
+            (format!("queue {}", queue.name), self.queue_names[&*queue.name].clone());
+        let attributes = self.attributes(&subject, details);
+        let redrive = self.redrive(&subject, queue, names::is_fifo(&name));
+        let mut parts = vec![match self.fifo_reason(details, sample) {
+            Some(reason) => format!("FIFO queue {name}, because {reason}"),
+            None => format!("standard queue {name}, which may reorder and duplicate messages"),
+        }];
+        parts.extend(attributes.get(VISIBILITY).map(|s| format!("visibility timeout {s} s")));
+        parts.extend(attributes.get(RETENTION).map(|s| format!("retention {s} s")));
+        parts.extend(redrive.iter().map(|Redrive { queue, receives }| {
+            format!("dead-letter queue {queue} after {receives} receives")
+        }));
+        parts.push(format!("{} sampled", sample.count));
+        self.note(Changed, &subject, parts.join("; "));
+        if names::is_fifo(&name) && !queue.fifo && !sample.has_groups {
+            let detail = "messages without a group share one, and move one per request; the \
+                          move's option dest-group sets groups";
+            self.note(Changed, &subject, detail);
+        }
+        self.limits(&subject, details, sample);
+        let tags = details.sqs.as_ref().map(|sqs| sqs.tags.clone()).unwrap_or_default();
+        let (source, large_messages) = (Some(queue.name.clone()), sample.needs_bucket());
+        let planned = Queue { source, attributes, tags, redrive, large_messages };
+        self.resources.queues.insert(name, planned);
+    }
+
+    fn attributes(&mut self, subject: &str, details: &QueueDetails) -> Attributes {
+        let queue = &details.queue;
+        let mut all = details.sqs.as_ref().map(|sqs| sqs.attributes.clone()).unwrap_or_default();
+        for name in ["Policy", "KmsMasterKeyId", "RedriveAllowPolicy"] {
+            if all.contains_key(name) {
+                self.note(Manual, subject, format!("its {name} is not copied; add it to main.tf"));
+            }
+        }
+        if all.get("MaximumMessageSize").is_some_and(|bytes| bytes != "1048576") {
+            self.note(Changed, subject, "its maximum message size becomes 1 MiB");
+        }
+        if all.get("DelaySeconds").is_some_and(|delay| delay != "0") {
+            self.note(Changed, subject, "forwarded messages are delayed here and again at AWS");
+        }
+        all.retain(|name, _| COPIED.contains(&name.as_str()));
+        if let Some(timeout) = seconds(queue, "consumer-timeout") {
+            all.insert(VISIBILITY.to_owned(), timeout.min(VISIBILITY_MAX_S).to_string());
+        }
+        let retention = match seconds(queue, "message-ttl") {
+            Some(_) if dead_letters(queue) || setting(queue, "expiry-queue").is_some() => {
+                let detail = "SQS cannot dead-letter expired messages, so the TTL is not copied";
+                self.note(Unsupported, subject, detail);
+                all.remove(RETENTION);
+                RETENTION_MAX_S
+            }
+            Some(ttl) if !(60..=RETENTION_MAX_S).contains(&ttl) => {
+                self.note(Unsupported, subject, "its TTL is outside SQS's 1 minute to 14 days");
+                all.remove(RETENTION);
+                ttl.clamp(60, RETENTION_MAX_S)
+            }
+            ttl => ttl.unwrap_or(RETENTION_MAX_S),
+        };
+        all.entry(RETENTION.to_owned()).or_insert_with(|| retention.to_string());
+        all
+    }
+
+    /// The queue that gets all its dead letters, if there is exactly one.
+    fn dead_letter_target(&self, queue: &'a LocalQueue) -> Option<&'a str> {
+        let key = setting(queue, "dead-letter-routing-key").and_then(Value::as_str);
+        let exchange = match (&queue.dead_letter_queue, queue.dead_letter_exchange.as_deref()) {
+            (Some(name), _) => return Some(name),
+            (None, Some("")) => return key,
+            (None, name) => self.inventory.exchanges.iter().find(|it| Some(&*it.name) == name)?,
+        };
+        let mut targets = BTreeSet::new();
+        for binding in self.inventory.bindings.iter().filter(|it| it.source == exchange.name) {
+            let may_match = match (&*exchange.kind, key) {
+                ("direct", Some(key)) => binding.routing_key == key,
+                ("topic", Some(key)) => filter::may_match(&binding.routing_key, key),
+                _ => true,
+            };
+            if may_match {
+                targets
+                    .insert((binding.destination_type == "queue").then_some(&*binding.destination));
+            }
+        }
+        targets.pop_first().filter(|_| targets.is_empty())?
+    }
+
+    fn redrive(&mut self, subject: &str, queue: &'a LocalQueue, is_fifo: bool) -> Option<Redrive> {
+        let receives = match queue.delivery_limit {
+            Some(DeliveryLimit::Count(limit)) => limit.min(999) + 1,
+            _ if dead_letters(queue) => DEFAULT_RECEIVES,
+            _ => return None,
+        };
+        let target = self.dead_letter_target(queue).filter(|target| *target != queue.name);
+        let target = target.and_then(|target| self.queue_names.get(target));
+        if let Some(name) = target.filter(|name| names::is_fifo(name) == is_fifo) {
+            return Some(Redrive { queue: name.clone(), receives });
+        }
+        if dead_letters(queue) {
+            let detail = "its dead letters go to a new queue, which needs a consumer or an alarm: \
+                          SQS requires exactly one dead-letter queue, of the same type";
+            self.note(Manual, subject, detail);
+        }
+        let wanted = Wanted { kind: "dead letters", name: &queue.name, is_fifo };
+        let name = wanted.hashed(self.options.prefix, "-dlq", QUEUE_MAX);
+        let attributes = [(RETENTION.to_owned(), RETENTION_MAX_S.to_string())].into();
+        self.resources.queues.insert(name.clone(), Queue { attributes, ..Queue::default() });
+        Some(Redrive { queue: name, receives })
+    }
+}
