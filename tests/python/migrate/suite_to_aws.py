@@ -1,0 +1,122 @@
+"""OpenTofu applies a plan to moto, and SNS then routes as the exchanges do."""
+
+import contextlib
+import json
+from pathlib import Path
+from typing import Any
+
+import pika
+import pytest
+
+import test_to_aws
+from aws_account import Account
+from helpers import get_all
+from moving import NewBroker
+from test_to_aws import BINDINGS, KEY, LARGE, OPTIONS, PLAN, TEMPLATE, client, connect, populate
+
+pytestmark = pytest.mark.timeout(1800)
+
+new = test_to_aws.new
+
+ROUTING_KEYS = ("", "eu", "eu.a", "eu.a.b", "europe", "urgent", "a.urgent", "insurgent", TEMPLATE)
+HEADERS = ({}, {"kind": "a"}, {"kind": "b", "size": 3}, {"kind": "a", "size": 3}, {"size": 4})
+
+
+def drain(sqs: Any, url: str) -> list[bytes]:
+    bodies = []
+    while batch := sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10).get("Messages"):
+        for message in batch:
+            bodies.append(message["Body"].encode())
+            sqs.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+    return bodies
+
+
+def compare_routing(broker: NewBroker, account: Account) -> None:
+    channel = connect(broker)
+    cases = [(name, key, {}) for name in ("events", "jobs", "dlx") for key in ROUTING_KEYS]
+    for exchange, key, headers in cases + [("match", "", headers) for headers in HEADERS]:
+        body = f"{exchange} {key} {headers}"
+        channel.basic_publish(exchange, key, body, pika.BasicProperties(headers=headers))
+        attributes = {
+            name: {"DataType": "Number" if name == "size" else "String", "StringValue": str(value)}
+            for name, value in (headers | {KEY: key}).items()
+            if value
+        }
+        arn = account.outputs["topics"][exchange]
+        account.sns.publish(TopicArn=arn, Message=body, MessageAttributes=attributes)
+    for queue in BINDINGS:
+        here = get_all(channel, queue)
+        extra = [b"events eu.a.b {}"] if queue == "wider" else []
+        assert here
+        assert sorted(drain(account.sqs, account.queue_url(queue))) == sorted(here + extra), queue
+
+
+def check_policies(account: Account) -> None:
+    """moto cannot enforce them: it takes batch requests for actions of their own."""
+    names = {it["url"].rpartition("/")[2] for it in account.outputs["moves"]["queues"].values()}
+    receiving = ["ReceiveMessage", "DeleteMessage", "ChangeMessageVisibility"]
+    for policy, actions in {"move-1": ["SendMessage"], "rollback-1": receiving}.items():
+        version = account.iam.get_policy_version(PolicyArn=account.outputs["policies"][policy], VersionId="v1")
+        queues, _bucket = version["PolicyVersion"]["Document"]["Statement"]
+        assert set(queues["Action"]) == {f"sqs:{it}" for it in ("GetQueueAttributes", *actions)}
+        assert {arn.rpartition(":")[2] for arn in queues["Resource"]} == names
+
+
+def test_opentofu_applies_the_plan(new: NewBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    populate(new)
+    with contextlib.closing(Account(tmp_path / "aws")) as account:
+        print(new.migrate(*PLAN, "--out", str(account.folder), status=2))
+        account.tofu("fmt", "-check", "-diff")
+        account.apply()
+        compare_routing(new, account)
+        check_policies(account)
+        work = account.sqs.get_queue_attributes(QueueUrl=account.queue_url("work"), AttributeNames=["All"])
+        assert json.loads(work["Attributes"]["RedrivePolicy"])["maxReceiveCount"] == 4
+
+        config = tmp_path / "isthmus.toml"
+        config.write_text(f'{account.outputs["grant"]}endpoints = ["{account.url}"]\n')
+        monkeypatch.setenv("ISTHMUS_CONFIG", str(config))
+        monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+            monkeypatch.setenv(name, "test")
+        new.crash()
+        channel, bodies = connect(new), [b"%d" % n for n in range(25)]
+        for body in bodies:
+            channel.basic_publish("", "serial", body)
+        new.migrate("move", "--all", "--to", account.moves, f"--option=aws-endpoint={account.url}")
+        for name, count in {"sqs://large": 1, "sqs://serial": len(bodies)}.items():
+            new.wait_taken(name, "forward", count)
+            new.migrate("rollback", name)
+            new.wait_taken(name, "back", count)
+        assert get_all(channel, "large") == [LARGE]
+        new.migrate("move", "sqs://serial")
+        new.wait_taken("sqs://serial", "forward", 2 * len(bodies))
+        received: list[bytes] = []
+        # A long poll that the rollback has left behind hides messages for 30 s.
+        new.wait("sqs://serial", lambda _: received.extend(drain(account.sqs, account.queue_url("serial"))) or len(received) >= len(bodies), 300)
+        assert received == bodies
+        new.migrate("finish", "--all")
+
+        new.migrate(*PLAN, "--out", str(account.folder), "--fifo=work", "--force", status=2)
+        assert "prevent_destroy" in account.tofu("plan", "-refresh=false", status=1)
+
+
+def test_both_legs_share_a_queue(new: NewBroker, tmp_path: Path) -> None:
+    with NewBroker(tmp_path / "old") as old, NewBroker(tmp_path / "aws") as aws:
+        sqs, producer = client(aws, "sqs"), connect(old)
+        url = sqs.create_queue(QueueName="orders")["QueueUrl"]
+        for channel in (producer, connect(new)):
+            channel.queue_declare("orders", durable=True)
+        new.migrate("move", "orders", "--from", f"amqp://guest@127.0.0.1:{old.ports['amqp']}")
+        new.migrate("move", "orders", "--to", url, *OPTIONS)
+        producer.basic_publish("", "orders", b"small")
+        new.wait_taken("sqs://orders", "forward", 1)
+        assert "still fills" in new.migrate("finish", "sqs://orders", status=1)
+        producer.basic_publish("", "orders", LARGE)
+        new.wait_taken("sqs://orders", "forward", 2)
+        assert "did not move" in new.migrate("finish", "sqs://orders", status=1)
+        assert "roll it back first" in new.migrate("rollback", "orders", status=1)
+        new.migrate("rollback", "--all")
+        new.wait_taken("orders", "back", 1)
+        assert get_all(producer, "orders") == [b"small"]
+        assert "resume it first" in new.migrate("move", "sqs://orders", status=1)
