@@ -328,6 +328,7 @@ soak-federation: build $(VENV)/requirements.txt
 # Plans and moves with the real ActiveMQ, RabbitMQ and Mosquitto, and with moto as AWS.
 soak-migrate: build $(VENV)/requirements.txt
 	tools/build/apt-install activemq libjolokia-core-java default-jdk-headless rabbitmq-server mosquitto jq
+	tools/build/conda-install opentofu terraform-provider-aws
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider migrate/suite_*.py -rP \
 	  --deselect migrate/suite_unchanged_rabbitmq.py
 	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \

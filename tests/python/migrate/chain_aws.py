@@ -45,9 +45,15 @@ class Aws:
             return None
         [got] = response["Messages"]
         texts = {name: it["StringValue"] for name, it in got["MessageAttributes"].items()}
-        body = base64.b64decode(got["Body"]) if "Isthmus.Encoding" in texts else got["Body"].encode()
-        message = Message(int(texts["n"]), body, texts.get("trace"), texts.get("JMS_SQSCorrelationID"))
-        return message, partial(sqs.delete_message, QueueUrl=self.url, ReceiptHandle=got["ReceiptHandle"])
+        body = (
+            base64.b64decode(got["Body"]) if "Isthmus.Encoding" in texts else got["Body"].encode()
+        )
+        message = Message(
+            int(texts["n"]), body, texts.get("trace"), texts.get("JMS_SQSCorrelationID")
+        )
+        return message, partial(
+            sqs.delete_message, QueueUrl=self.url, ReceiptHandle=got["ReceiptHandle"]
+        )
 
     def close(self) -> None:
         """The SDK's clients belong to the account."""
@@ -55,7 +61,10 @@ class Aws:
 
 def continue_to_aws(migration: "Migration", folder: Path) -> None:
     cluster, migrate = migration.cluster, migration.migrate
-    with contextlib.closing(Account(folder)) as account, contextlib.closing(migration.chain) as chain:
+    with (
+        contextlib.closing(Account(folder)) as account,
+        contextlib.closing(migration.chain) as chain,
+    ):
         aws, before = partial(Aws, account), (chain.produced, chain.ledger.duplicates)
 
         def relocate(queue: str, command: str) -> None:

@@ -17,6 +17,7 @@ import suite_move_activemq
 import suite_move_mosquitto
 import suite_move_rabbitmq
 from chain import PATIENCE_S, QUEUES, Chain
+from chain_aws import continue_to_aws
 from chain_clients import Amqp, Client, Mqtt, Stomp
 from cluster import STABLE_LEADER, Cluster
 from moving import Commands
@@ -119,7 +120,7 @@ class TopicMigration(Migration):
         self.chain.flow()
 
 
-def test_from_rabbitmq(rabbitmq: RabbitMq, cluster: Cluster) -> None:
+def test_from_rabbitmq_to_aws(rabbitmq: RabbitMq, cluster: Cluster, tmp_path: Path) -> None:
     for broker in (rabbitmq, cluster.leader()):
         with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
             channel = connection.channel()
@@ -135,6 +136,7 @@ def test_from_rabbitmq(rabbitmq: RabbitMq, cluster: Cluster) -> None:
     ]
     migration = Migration(cluster, Amqp, "amqp", rabbitmq.amqp_port)
     migration.run(source, "guest", partial(suite_move_rabbitmq.crash, rabbitmq))
+    continue_to_aws(migration, tmp_path / "aws")
 
 
 def test_from_activemq(activemq: OldActiveMq, cluster: Cluster) -> None:

@@ -56,13 +56,17 @@ def check_policies(account: Account) -> None:
     names = {it["url"].rpartition("/")[2] for it in account.outputs["moves"]["queues"].values()}
     receiving = ["ReceiveMessage", "DeleteMessage", "ChangeMessageVisibility"]
     for policy, actions in {"move-1": ["SendMessage"], "rollback-1": receiving}.items():
-        version = account.iam.get_policy_version(PolicyArn=account.outputs["policies"][policy], VersionId="v1")
+        version = account.iam.get_policy_version(
+            PolicyArn=account.outputs["policies"][policy], VersionId="v1"
+        )
         queues, _bucket = version["PolicyVersion"]["Document"]["Statement"]
         assert set(queues["Action"]) == {f"sqs:{it}" for it in ("GetQueueAttributes", *actions)}
         assert {arn.rpartition(":")[2] for arn in queues["Resource"]} == names
 
 
-def test_opentofu_applies_the_plan(new: NewBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_opentofu_applies_the_plan(
+    new: NewBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     populate(new)
     with contextlib.closing(Account(tmp_path / "aws")) as account:
         print(new.migrate(*PLAN, "--out", str(account.folder), status=2))
@@ -70,7 +74,9 @@ def test_opentofu_applies_the_plan(new: NewBroker, tmp_path: Path, monkeypatch: 
         account.apply()
         compare_routing(new, account)
         check_policies(account)
-        work = account.sqs.get_queue_attributes(QueueUrl=account.queue_url("work"), AttributeNames=["All"])
+        work = account.sqs.get_queue_attributes(
+            QueueUrl=account.queue_url("work"), AttributeNames=["All"]
+        )
         assert json.loads(work["Attributes"]["RedrivePolicy"])["maxReceiveCount"] == 4
 
         config = tmp_path / "isthmus.toml"
@@ -93,7 +99,14 @@ def test_opentofu_applies_the_plan(new: NewBroker, tmp_path: Path, monkeypatch: 
         new.wait_taken("sqs://serial", "forward", 2 * len(bodies))
         received: list[bytes] = []
         # A long poll that the rollback has left behind hides messages for 30 s.
-        new.wait("sqs://serial", lambda _: received.extend(drain(account.sqs, account.queue_url("serial"))) or len(received) >= len(bodies), 300)
+        new.wait(
+            "sqs://serial",
+            lambda _: (
+                received.extend(drain(account.sqs, account.queue_url("serial")))
+                or len(received) >= len(bodies)
+            ),
+            300,
+        )
         assert received == bodies
         new.migrate("finish", "--all")
 

@@ -39,7 +39,9 @@ def client(broker: NewBroker, service: str) -> Any:
 
 
 def connect(broker: NewBroker) -> BlockingChannel:
-    channel = pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp, heartbeat=0)).channel()
+    channel = pika.BlockingConnection(
+        pika.ConnectionParameters(*broker.amqp, heartbeat=0)
+    ).channel()
     channel.confirm_delivery()
     return channel
 
@@ -72,7 +74,9 @@ def populate(broker: NewBroker) -> None:
     channel.basic_publish("", "large", LARGE, pika.BasicProperties(delivery_mode=2))
     channel.connection.close()
     sqs, sns = client(broker, "sqs"), client(broker, "sns")
-    sqs.create_queue(QueueName="bills.fifo", Attributes={"FifoQueue": "true", "VisibilityTimeout": "44"})
+    sqs.create_queue(
+        QueueName="bills.fifo", Attributes={"FifoQueue": "true", "VisibilityTimeout": "44"}
+    )
     sns.subscribe(
         TopicArn=sns.create_topic(Name="bills.fifo", Attributes={"FifoTopic": "true"})["TopicArn"],
         Protocol="sqs",
@@ -112,7 +116,12 @@ def test_the_plan_says_what_each_object_becomes(new: NewBroker, tmp_path: Path) 
     assert queues["bills.fifo"]["attributes"]["VisibilityTimeout"] == "44"
     assert queues[names["n" * 200]]["attributes"]["MessageRetentionPeriod"] == "90"
     policy = json.loads(topics["events"]["subscriptions"][names["eu.orders"]]["FilterPolicy"])
-    assert sorted(policy[KEY], key=str) == ["eu", "urgent", {"prefix": "eu."}, {"suffix": ".urgent"}]
+    assert sorted(policy[KEY], key=str) == [
+        "eu",
+        "urgent",
+        {"prefix": "eu."},
+        {"suffix": ".urgent"},
+    ]
     assert topics["bills.fifo"]["subscriptions"]["bills.fifo"]["FilterPolicy"] == '{"a":["b"]}'
     assert not channel.basic_get("large")[0].redelivered
     assert "other content" in new.migrate(*PLAN, *out, "--prefix", "shop-", status=1)
@@ -145,7 +154,9 @@ def test_a_queue_moves_to_sqs_and_back(new: NewBroker, tmp_path: Path) -> None:
         new.migrate("rollback", name, "--detach")
         new.wait_taken(name, "back", 2)
         eventually(lambda: "1 messages are still in SQS" in new.migrate("finish", name, status=1))
-        sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=held["ReceiptHandle"], VisibilityTimeout=0)
+        sqs.change_message_visibility(
+            QueueUrl=url, ReceiptHandle=held["ReceiptHandle"], VisibilityTimeout=0
+        )
         new.wait(name, lambda status: status["here"] == 3)
         for _ in bodies:
             method, got, body = channel.basic_get("orders")
@@ -158,5 +169,9 @@ def test_a_queue_moves_to_sqs_and_back(new: NewBroker, tmp_path: Path) -> None:
         new.migrate("move", name, "--detach")
         new.wait(name, lambda status: status["here"] == 0)
         again = sqs.receive_message(**receive, MaxNumberOfMessages=10)["Messages"]
-        assert {it["MessageAttributes"][KEY]["StringValue"] for it in again} == {"eu.0", "eu.1", "eu.2"}
+        assert {it["MessageAttributes"][KEY]["StringValue"] for it in again} == {
+            "eu.0",
+            "eu.1",
+            "eu.2",
+        }
         assert "6 taken, 6 stored" in new.migrate("finish", "--all")

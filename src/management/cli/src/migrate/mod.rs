@@ -41,7 +41,7 @@ enum MigrateCommand {
     Apply(apply::ApplyArgs),
     /// Forward what is published here to the old broker until each queue is moved, so that
     /// applications can move in any order
-    #[command(mut_arg("from", |from| from.required(true).help("The old broker, as for `move`")))]
+    #[command(mut_arg("from", |from| from.required_unless_present("to").help("The old broker, as for `move`")))]
     #[command(mut_arg("force", |force| force.hide(true)))]
     Prepare(moves::MoveArgs),
     /// Move queues with their backlog from the old broker or to SQS, and keep forwarding

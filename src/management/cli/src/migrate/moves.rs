@@ -44,6 +44,7 @@ pub(super) struct MoveArgs {
     /// Move from this broker to SQS: a queue URL, or the file from `tofu output -json moves`
     #[arg(long, value_name = "URL|FILE", group = "remote")]
     #[arg(conflicts_with_all = ["management", "source_password_file", "subscription", "owner", "force"])]
+    #[arg(conflicts_with_all = ["stream_port", "stream_consumer"])]
     to: Option<String>,
     /// RabbitMQ's management API or ActiveMQ's Jolokia, as http(s)://USER@HOST:PORT. It lists queues
     /// and clients. ISTHMUS_MANAGEMENT_PASSWORD has its password, if that is another one
@@ -248,7 +249,7 @@ fn refuse_forgotten_vhost(broker: &Broker, uri: &str) -> Result<(), ManageError>
 
 /// Starts or prepares moves, and reports what was left out.
 fn create(broker: &Broker, args: &MoveArgs, prepare: bool) -> Result<Results, ManageError> {
-    if args.chosen.vhost.is_none() {
+    if args.chosen.vhost.is_none() && args.to.is_none() {
         refuse_forgotten_vhost(broker, &args.from[0])?;
     }
     let request = StartMoves { prepare, ..args.request()? };

@@ -23,6 +23,13 @@ import { answerNotice, checkOldBrokers, working } from './switch-off.js'
  * @property {{ label: string, risk: string }} [force]
  */
 
+/** @type {Record<string, string>} */
+const EFFECTS_TO_SQS = {
+  rollback: 'The SQS queue’s messages are moved back to this broker, including those that arrive there later. Switch its consumers back too.',
+  resume: 'Messages are moved from this broker to SQS.',
+  finish: 'Finishing stops forwarding between this broker and SQS, and deletes the counts and checksums. Idle producers are not detected.',
+}
+
 /** @type {Action[]} */
 const ACTIONS = [{
   name: 'rollback', label: 'Roll back', icon: 'undo', done: 'Rollback started',
@@ -105,7 +112,7 @@ async function confirm(action, moves, onFinished) {
       content: [el('p', {}, action.force.risk), ...brokers.map(answerNotice)], ...sending(moves, true) })
   }
   ask({ title: `${action.label} ${subject(moves)}?`, action: action.label,
-    content: [...[...new Set(moves.map(action.effect))].map((text) => el('p', {}, text)), ...brokers.map(answerNotice)],
+    content: [...[...new Set(moves.map((move) => move.to ? EFFECTS_TO_SQS[action.name] : action.effect(move)))].map((text) => el('p', {}, text)), ...brokers.map(answerNotice)],
     ...sending(moves, false) })
 }
 

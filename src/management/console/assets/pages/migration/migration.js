@@ -72,8 +72,8 @@ function totals(moves) {
   return [
     { label: 'Moves', value: count(moves.length) },
     { label: 'Failing', value: count(failing), tone: failing > 0 && 'danger' },
-    total('At old brokers', (move) => move.left),
-    total('Moved here', (move) => move.forward.stored?.count),
+    total('At old brokers', (move) => move.to ? 0 : move.left),
+    total('Moved here', (move) => move.to ? 0 : move.forward.stored?.count),
     { ...total('Rate', (move) => move.rate), unit: '/s' },
   ]
 }
@@ -110,12 +110,12 @@ export function migration() {
     },
     columns: [
       { label: 'Name', sort: 'name', text: (move) => move.name, href: (move) => link('migration', move.vhost, move.name),
-        note: (move) => `${kindOf(move)}${move.vhost === '/' ? '' : ` in ${move.vhost}`} from ${move.from}` },
+        note: (move) => `${kindOf(move)}${move.vhost === '/' ? '' : ` in ${move.vhost}`} ${move.to ? `to ${move.to}` : `from ${move.from}`}` },
       { label: 'State', sort: 'state', content: stateCell },
       { label: 'Progress', content: progressCell, isWide: true },
-      { label: 'At old broker', sort: 'left', text: (move) => countOrDash(move.left), isNumber: true },
+      { label: 'At old broker', sort: 'left', text: (move) => countOrDash(move.to ? null : move.left), isNumber: true },
       { label: 'Here', sort: 'here', text: (move) => countOrDash(move.here), isNumber: true, isWide: true },
-      { label: 'Old clients', sort: 'client_count', text: (move) => countOrDash(move.client_count), isNumber: true, isWide: true },
+      { label: 'Old clients', sort: 'client_count', text: (move) => countOrDash(move.to ? null : move.client_count), isNumber: true, isWide: true },
       { label: 'Checksums', content: checksCell, isWide: true },
       canAct && actionsColumn(),
     ],

@@ -16,10 +16,20 @@ const STATES = {
   failing: ['Failing', 'danger', 'The move is failing, and keeps retrying.'],
 }
 
+/** @type {Record<string, string>} */
+const MEANINGS_TO_SQS = {
+  prepared: 'Messages in SQS are forwarded to this broker until you start the move.',
+  moving: 'The backlog is being transferred to SQS.',
+  forwarding: 'New messages at this broker are forwarded to SQS until you finish the move.',
+  paused: 'New messages stay at this broker.',
+  'rolling back': 'The backlog is being transferred back from SQS.',
+  'rolled back': 'New messages in SQS are forwarded to this broker until you resume or finish the move.',
+}
+
 /** @param {Api.MoveStatus} move */
-export function stateOf({ state }) {
+export function stateOf({ state, to }) {
   const [label, tone, meaning] = STATES[state] ?? [state, 'neutral', '']
-  return { badge: status(label, tone), meaning }
+  return { badge: status(label, tone), meaning: (to && MEANINGS_TO_SQS[state]) || meaning }
 }
 
 /** @type {Record<string, string>} */
@@ -43,7 +53,7 @@ export const countOrDash = (n) => typeof n === 'number' ? count(n) : '–'
 
 /** The progress in the current direction. There is no bar while the remainder is unknown. @param {Api.MoveStatus} move */
 export function progress(move) {
-  const [moved, left] = [currentLeg(move).taken?.count, move.direction === 'back' ? move.here : move.left]
+  const [moved, left] = [currentLeg(move).taken?.count, (move.direction === 'back') !== Boolean(move.to) ? move.here : move.left]
   if (moved === undefined) return '–'
   if (left === null) return el('small', {}, `${count(moved)} moved`)
   const total = moved + left

@@ -16,12 +16,13 @@ import { oldBrokerNotices } from './old-brokers.js'
 /** @typedef {Api.MoveTotals & { vhost: string, label: string }} Direction */
 
 /** @param {Api.MoveStatus} move @returns {Direction[]} */
-const directions = ({ vhost, forward, back }) => [{ ...forward, vhost, label: 'To this broker' },
-  ...back ? [{ ...back, vhost, label: 'Back to the old broker' }] : []]
+const directions = ({ vhost, forward, back, to }) => [{ ...forward, vhost, label: to ? 'To SQS' : 'To this broker' },
+  ...back ? [{ ...back, vhost, label: to ? 'Back from SQS' : 'Back to the old broker' }] : []]
 
 /** Where its messages are on this broker. @param {Api.MoveStatus} move */
-function destination({ kind, vhost, name }) {
-  if (kind === 'queue' || kind === 'stream') return el('a', { href: link(`${kind}s`, vhost, name) }, name)
+function destination({ kind, vhost, name, to }) {
+  const queue = to ? name.slice('sqs://'.length) : name
+  if (kind === 'queue' || kind === 'stream') return el('a', { href: link(`${kind}s`, vhost, queue) }, queue)
   return kind === 'scheduled' && el('a', { href: link('scheduled') }, 'Scheduled messages')
 }
 
@@ -95,7 +96,7 @@ export function move({ names: [vhost, name] }) {
     const [seconds, target] = [now.last_moved_seconds, destination(now)]
     notices.update(...problems(now))
     numbers.update([
-      { label: 'Messages at the old broker', value: countOrDash(now.left) },
+      { label: now.to ? 'Messages in SQS' : 'Messages at the old broker', value: countOrDash(now.left) },
       { label: 'Messages here', value: countOrDash(now.here) },
       { label: 'Rate', value: count(now.rate), unit: '/s', note: seconds === null ? '' : `Last moved ${ago(Date.now() - seconds * 1_000)}` },
       { label: 'Possible duplicates',
@@ -103,10 +104,12 @@ export function move({ names: [vhost, name] }) {
     ])
     meaning.hidden = Boolean(now.reason)
     patch(meaning, stateOf(now).meaning)
-    details.update([['Kind', kindOf(now)], ['Old broker', now.from], target && ['On this broker', target],
+    details.update([['Kind', kindOf(now)], now.to ? ['SQS queue', now.to] : ['Old broker', now.from],
+      Boolean(now.to) && ['Consumers here', countOrDash(now.client_count)], target && ['On this broker', target],
       vhost !== '/' && ['Virtual host', vhost], ['Progress', progress(now)]])
     counts.update(directions(now))
     clients.update(now)
+    clients.node.hidden = Boolean(now.to)
   }
   return { title: name, badges: state, actions: may('administrator') ? buttons.nodes : [],
     ...explained({ content: [found, missing], refresh }) }
