@@ -195,7 +195,8 @@ SUBSCRIPTION = {
     "auto_ack": RARELY,
 }
 SUBSCRIBE = pick(
-    *[record(protocol=PROTOCOL, queue=QUEUE, **SUBSCRIPTION)] * 3,
+    *[record(protocol=PROTOCOL, queue=QUEUE, **SUBSCRIPTION)] * 4,
+    record(protocol="amqp091", queue=QUEUE, exclusive=st.booleans(), **SUBSCRIPTION),
     record(
         protocol=pick("mqtt", "stomp"),
         topic=pick("#", "a", "a.*"),
@@ -228,7 +229,7 @@ STEP = pick(
     *[record(do="get", queue=QUEUE, outcome=OUTCOME)] * 2,
     *[SUBSCRIBE] * 2,
     *[record(do="settle", index=pick(0, 0, 1, 2), outcome=OUTCOME, multiple=RARELY)] * 4,
-    record(do=pick("disconnect", "cancel"), consumer=CONSUMER),
+    record(do=pick("disconnect", "cancel", "recover"), consumer=CONSUMER),
     *[CHANGE] * 3,
 )
 

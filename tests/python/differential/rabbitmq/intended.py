@@ -72,7 +72,7 @@ def converted_properties(at: Moment, client: str, theirs: Message, ours: Message
         return []
     names = [name for name in ours["headers"] if name.startswith("isthmus-")]
     if "amqp10" in (sent["protocol"], receiver):
-        names += ["type", "subject", "x-basic-type", "app_id", "app-id", "group_id", "JMSXGroupID"]
+        names += ["type", "subject", "x-basic-type", "x-cc", "app_id", "app-id", "group_id", "JMSXGroupID"]
     if "mqtt" in (sent["protocol"], receiver):
         names += [
             "reply_to",
@@ -86,6 +86,8 @@ def converted_properties(at: Moment, client: str, theirs: Message, ours: Message
             for name in ("MessageExpiryInterval", "PayloadFormatIndicator")
             if name not in theirs
         ]
+    if sent["protocol"] == "mqtt" and "ttl" in sent["properties"]:
+        names += ["timestamp", "creation_time", "ttl"]
     if sent["properties"].get("ttl") in {"amqp10": [0], "mqtt": [0, SHORT_MS]}.get(
         sent["protocol"], []
     ):
@@ -374,6 +376,22 @@ def default_priority(at: Moment) -> bool:
 def quorum_requeue_order(at: Moment) -> bool:
     earlier = repr([seen["received"] for _, seen in at.past[:-1]])
     return bool(at.queues(QUORUM)) and any(message["body"] in earlier for message in at.swapped())
+
+
+@divergence
+def expired_behind_head(at: Moment) -> bool:
+    sent = [step["properties"] for step in at.did(do="publish")]
+    is_reordered = not at.does(do="publish") or any(each.get("priority", 0) > 4 for each in sent)
+    queues = at.queues("max-priority") + at.queues(QUORUM) * is_reordered
+    can_expire = any(each.get("ttl") in (0, SHORT_MS) for each in sent)
+    can_expire |= bool(at.queues("message-ttl")) and any("priority" in each for each in sent)
+    is_ordinary = at.step["do"] not in ("restart", "policy")
+    return can_expire and is_ordinary and any(at.surplus(name) < 0 for name in queues)
+
+
+@divergence
+def transient_exchange(at: Moment) -> bool:
+    return {"do": "restart"} in at.steps[:-1] and bool(at.did(do="exchange", durable=False))
 
 
 @divergence

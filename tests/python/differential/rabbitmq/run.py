@@ -297,6 +297,12 @@ class Run:
             else None
         )
 
+    def recover(self, step: Step) -> str | None:
+        if not isinstance(client := self.clients.get(step.consumer), Amqp091):
+            return None
+        client.unsettled.clear()
+        return self.use(step.consumer, lambda _: client.call(spec.Basic.Recover(requeue=True)).NAME)
+
     def disconnect(self, step: Step) -> None:
         self.close(step.consumer)
 
