@@ -124,7 +124,11 @@ class Amqp091(Client):
         self.call(spec.Basic.Qos(prefetch_count=step.prefetch))
         self.call(
             spec.Basic.Consume(
-                queue=step.queue, consumer_tag="c", exclusive=getattr(step, "exclusive", False), no_ack=step.auto_ack, arguments=options
+                queue=step.queue,
+                consumer_tag="c",
+                exclusive=getattr(step, "exclusive", False),
+                no_ack=step.auto_ack,
+                arguments=options,
             )
         )
 

@@ -72,7 +72,16 @@ def converted_properties(at: Moment, client: str, theirs: Message, ours: Message
         return []
     names = [name for name in ours["headers"] if name.startswith("isthmus-")]
     if "amqp10" in (sent["protocol"], receiver):
-        names += ["type", "subject", "x-basic-type", "x-cc", "app_id", "app-id", "group_id", "JMSXGroupID"]
+        names += [
+            "type",
+            "subject",
+            "x-basic-type",
+            "x-cc",
+            "app_id",
+            "app-id",
+            "group_id",
+            "JMSXGroupID",
+        ]
     if "mqtt" in (sent["protocol"], receiver):
         names += [
             "reply_to",
@@ -149,6 +158,8 @@ def dead_letter_ttl(_at: Moment, _client: str, theirs: Message, _ours: Message) 
     # The field of this name in `x-opt-deaths` is still compared.
     if deaths(theirs):
         theirs.pop("ttl", None)
+        theirs.pop("expiration", None)
+        theirs["headers"].pop("expiration", None)
     return []
 
 
@@ -387,6 +398,15 @@ def expired_behind_head(at: Moment) -> bool:
     can_expire |= bool(at.queues("message-ttl")) and any("priority" in each for each in sent)
     is_ordinary = at.step["do"] not in ("restart", "policy")
     return can_expire and is_ordinary and any(at.surplus(name) < 0 for name in queues)
+
+
+@divergence
+def offline_qos0_subscription(at: Moment) -> bool:
+    subscribed = at.did(do="subscribe", protocol="mqtt", durable=True, auto_ack=True)
+    is_affected = (
+        at.does(do="subscribe", protocol="mqtt") or at.does(do="publish") and at.step["exchange"]
+    )
+    return bool(subscribed and is_affected) and not any(map(at.surplus, at.queues()))
 
 
 @divergence

@@ -111,6 +111,8 @@ fn defaults(source: &Source, plan: &mut Plan) {
         plan.set("mqtt.queue_bytes_max", "1 TiB");
         plan.set("mqtt.queue_qos0_messages", true);
         plan.set("mqtt.inflight_max", 10);
+        let detail = "collect no messages while their client is offline; use QoS 1 for that";
+        plan.note(Outcome::Changed, source.origin.clone(), "MQTT subscriptions with QoS 0", detail);
         let keys = ["mqtt.subscription_ttl", "mqtt.max_session_expiry_interval_seconds"];
         if keys.iter().all(|key| source.get(key).is_none()) {
             let detail =
