@@ -42,10 +42,12 @@ def test_a_listener_without_an_address_serves_both_families(tmp_path: Path) -> N
 
 
 def test_a_full_queue_keeps_its_oldest_messages_through_a_restart(tmp_path: Path) -> None:
-    limits = "allow_anonymous true\nmax_queued_messages 2\nmax_inflight_messages 1"
     with Ports() as ports:
         (port,) = ports.take(1)
-        with plan(tmp_path, f"listener {port} 127.0.0.1\n{limits}").broker() as broker:
+        planned = plan(tmp_path, f"listener {port} 127.0.0.1\nallow_anonymous true")
+        file = planned.out / "isthmus.toml"
+        file.write_text(file.read_text().replace("[mqtt]", "[mqtt]\nqueue_messages_max = 3"))
+        with planned.broker() as broker:
             with Mqtt(port, client_id="d", lasts_s=600, **ANONYMOUS) as device:
                 device.subscribe("t")
             broker.restart()

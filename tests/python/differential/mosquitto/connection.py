@@ -22,7 +22,7 @@ class Connection:
         self.disconnect_reason = None
         # The kind of packet that is left unanswered, and the answers that are due.
         self.stalled_at, self.withheld = None, []
-        self.answers_sent = 0
+        self.unrequested = 0
         self.own_aliases, self.broker_aliases = {}, {}
 
     def properties(self, values: dict) -> bytes:
@@ -48,6 +48,7 @@ class Connection:
                 self.answer("PUBREL", packet(mqtt.PUBCOMP, 0, found.body[:2]))
             elif found.kind == mqtt.DISCONNECT:
                 self.disconnect_reason = hex(int.from_bytes(found.body[:1]))
+            self.unrequested += 1
         return None
 
     def receive(self, found: mqtt.Packet) -> None:
@@ -70,7 +71,6 @@ class Connection:
         if self.stalled_at == to:
             self.withheld.append(data)
         else:
-            self.answers_sent += 1
             self.write(data)
 
     def resume(self) -> None:

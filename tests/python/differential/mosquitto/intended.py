@@ -1,6 +1,6 @@
 """Removes the differences that intended.toml lists. The rules apply in this order."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable
 
 from .connection import CLOSED
@@ -37,6 +37,11 @@ def remove(side: dict, is_excluded: Callable[[dict], object]) -> None:
 
 def codes(view: View) -> list[str | None]:
     return [side.get("connack", {}).get("code") for side in view.sides]
+
+
+def keeps_more(view: View) -> bool:
+    theirs, ours = (Counter(it["payload"] for it in side["messages"]) for side in view.sides)
+    return theirs < ours
 
 
 def spans_restart(view: View, scenario: dict, message: dict) -> bool:
@@ -127,11 +132,21 @@ def sys_prefix(view: View, _scenario: dict) -> bool:
 
 
 @rule
-def own_will(view: View, _scenario: dict) -> None:
-    remove(view.theirs, lambda it: it.get("own_will"))
-    for message in view.theirs["messages"] + view.ours["messages"]:
-        if message["payload"].endswith("will") and "connack" in view.theirs:
-            message["dup"] = 0
+def changed_options(view: View, _scenario: dict) -> bool:
+    replaced = [it.step for it in view.subscriptions if it.end == view.number]
+    options = ("no_local", "retain_as_published")
+    is_changed = any(it.get(key) != view.step.get(key) for it in replaced for key in options)
+    return is_changed and view.step["do"] == "subscribe" and view.login["version"] == 5
+
+
+@whole
+def own_will(scenario: dict, theirs: dict, ours: dict) -> None:
+    sent = defaultdict(set)
+    for view in views(scenario, theirs, ours):
+        own = sent[view.login.get("id") or view.who]
+        own.update(it["payload"] for it in view.theirs["messages"] if "own_will" in it)
+        for side in view.sides:
+            side["messages"] = [it for it in side["messages"] if it["payload"] not in own]
 
 
 @whole
@@ -234,5 +249,22 @@ def order(view: View, _scenario: dict) -> None:
 
 @rule
 def queue_limit(view: View, scenario: dict) -> bool:
-    theirs, ours = ({it["payload"] for it in side["messages"]} for side in view.sides)
-    return scenario["settings"].get("max_queued_messages") == 3 and theirs < ours
+    return scenario["settings"].get("max_queued_messages") == 3 and keeps_more(view)
+
+
+@rule
+def anonymous_after_restart(view: View, scenario: dict) -> bool:
+    has_restarted = {"do": "restart"} in scenario["steps"][: view.number]
+    is_back = "user" not in view.login and "connack" in view.ours
+    return "acl" in scenario and has_restarted and is_back and keeps_more(view)
+
+
+@rule
+def full_window(view: View, scenario: dict) -> bool:
+    theirs, ours = (side["messages"] for side in view.sides)
+    is_catching_up = "connack" in view.ours or view.step == {"do": "resume", "who": view.who}
+    if theirs == ours or not view.is_stalled or is_catching_up:
+        return False
+    has_restarted = {"do": "restart"} in scenario["steps"][: view.number]
+    is_qos0_behind = ours == [it for it in theirs if it.get("qos")]
+    return is_qos0_behind or len(view.subscriptions) > 1 or has_restarted and keeps_more(view)

@@ -26,7 +26,7 @@ class Runner:
     def __init__(self, scenario: dict, port: int, restart: Callable, patience: float) -> None:
         self.scenario, self.port, self.patience = scenario, port, patience
         self.restart_broker = restart
-        reader = {"version": 5} | {"user": name for name in scenario["users"][:1]}
+        reader = {"version": 5} | ({"user": scenario["users"][0]} if scenario["users"] else {})
         self.logins = scenario["logins"] | {"Z": reader}
         self.online: dict[str, Connection] = {}
         self.filters = defaultdict(list)
@@ -37,7 +37,8 @@ class Runner:
     def run(self) -> dict:
         observations = {}
         try:
-            for self.number, step in enumerate(all_steps(self.scenario)):
+            for number, step in enumerate(all_steps(self.scenario)):
+                self.number = number
                 self.seen = observations[f"{self.number} {step['do']}"] = defaultdict(dict)
                 getattr(self, step["do"])(step)
                 self.settle(step.get("who"))
@@ -55,9 +56,9 @@ class Runner:
             is_busy = self.has_timer = False
             for at, who in enumerate(sorted(self.online, key=lambda who: who != first)):
                 connection = self.online[who]
-                before = connection.answers_sent
+                before = connection.unrequested
                 connection.barrier(through_log=at == 0 or self.patience > 1)
-                is_busy |= connection.answers_sent > before or not connection.is_open
+                is_busy |= connection.unrequested > before or not connection.is_open
                 if not connection.is_open:
                     self.ended(who, self.online.pop(who))
 
@@ -88,7 +89,8 @@ class Runner:
         self.seen[who]["connack"] = connection.connect()
         for other in self.online.values():
             will = other.login.get("will")
-            if will and other.login["id"] == login["id"] != "" and not login.get("clean"):
+            is_disputed = not login.get("clean") or "delayed" in other.will_payload
+            if will and other.login["id"] == login["id"] != "" and is_disputed:
                 self.seen[who]["overtaken_will"] = will | {"payload": other.will_payload}
         if earlier := self.online.pop(who, None):
             earlier.read(None) if connection.is_open else earlier.drop()

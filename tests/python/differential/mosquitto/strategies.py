@@ -141,8 +141,10 @@ def scenarios(draw: st.DrawFn) -> dict[str, Any]:
         will_delay=rarely(INTERVAL),
         properties=rarely(PROPERTIES),
     )
+    acl = draw(rarely(acls(filters, names), 2))
     login = record(
-        version=one(5, 4, 5, 4, 5, 3),
+        # Before 5.0, the first forbidden publish ends the comparison.
+        version=one(*[5] * (12 if acl else 3), 4, 4, 3),
         id=rarely(weighted((1, one("a.b", "a")), (1, one(*IDS))), 3),
         user=weighted((40, users), (1, one(None, "stranger"))),
         password=rarely(one("wrong", ""), 40),
@@ -158,7 +160,7 @@ def scenarios(draw: st.DrawFn) -> dict[str, Any]:
         record(
             settings=SETTINGS.map(lambda it: {"allow_anonymous": str(is_open).lower(), **it}),
             users=st.just(names),
-            acl=rarely(acls(filters, names), 2),
+            acl=st.just(acl),
             logins=record(A=login, B=login, C=login, P=login),
             steps=steps(topics, filters, login),
         )

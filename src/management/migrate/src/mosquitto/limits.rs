@@ -20,29 +20,12 @@ fn or_unlimited(number: i64) -> i64 {
     if number > 0 { number } else { i64::MAX }
 }
 
-/// A queue must keep every message that Mosquitto would keep, although it counts more of them.
-fn plan_queues(entries: &[Entry], plan: &mut Plan) {
-    let number = |key| last(entries, key).and_then(|entry| Some((entry, entry.number()?)));
-    plan.set("mqtt.queue_overflow", "drop-newest");
-    let has_acl = entries.iter().any(|entry| entry.key == "acl_file");
-    let inflight = number("max_inflight_messages").map_or(INFLIGHT, |(_, n)| or_unlimited(n));
-    let messages = Limit("mqtt.queue_messages_max", 1..=1_000_000_000, "");
-    let bytes = Limit("mqtt.queue_bytes_max", 1024..=1 << 40, "");
-    for (key, limit, unacknowledged, default) in [
-        ("max_queued_messages", messages, inflight.min(65_535), 100_000),
-        ("max_queued_bytes", bytes, 0, 1 << 30),
-    ] {
-        let Some((entry, number)) = number(key) else { continue };
-        let number = or_unlimited(number).saturating_add(unacknowledged);
-        entry.set_limit(plan, &limit, if has_acl { number.max(default) } else { number });
-        let detail = if has_acl {
-            "but not below its default, because messages that the ACL forbids count too"
-        } else {
-            "which also counts the unacknowledged messages of a disconnected client"
-        };
-        entry.say(Outcome::Changed, format!("becomes {}, {detail}", limit.0));
-    }
-}
+/// Each range begins at the default. A queue counts more messages than Mosquitto's, so a low limit
+/// would drop some that Mosquitto delivers.
+const QUEUE_LIMITS: [(&str, Limit); 2] = [
+    ("max_queued_messages", Limit("mqtt.queue_messages_max", 100_000..=1_000_000_000, "")),
+    ("max_queued_bytes", Limit("mqtt.queue_bytes_max", 1 << 30..=1 << 40, "")),
+];
 
 pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
     let number = |key| last(entries, key).and_then(|entry| Some((entry, entry.number()?)));
@@ -54,7 +37,18 @@ pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
             entry.say(Outcome::Unverified, format!("becomes {}", limit.0));
         }
     }
-    plan_queues(entries, plan);
+    plan.set("mqtt.queue_overflow", "drop-newest");
+    for (key, limit) in &QUEUE_LIMITS {
+        let Some((entry, number)) = number(key) else { continue };
+        let detail = format!(
+            "becomes {}, but at least {}: bursts of QoS 0, forbidden and requeued messages count \
+             too. Lower it to save disk space",
+            limit.0,
+            limit.1.start()
+        );
+        entry.say(Outcome::Changed, detail);
+        entry.set_limit(plan, limit, or_unlimited(number));
+    }
     if let Some((entry, bytes)) = number("message_size_limit") {
         let limit = Limit("limits.message_bytes_max", 1024..=512 << 20, "");
         entry.set_limit(plan, &limit, or_unlimited(bytes).saturating_add(HEADER_BYTES));
