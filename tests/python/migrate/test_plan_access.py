@@ -31,7 +31,7 @@ def test_a_client_id_stands_for_itself_in_an_acl(tmp_path):
 @pytest.mark.parametrize("is_secured", [True, False])
 def test_guest_is_reported_and_only_for_open_brokers(tmp_path, is_secured):
     xml = f"<core><security-enabled>{str(is_secured).lower()}</security-enabled></core>"
-    assert "ISTHMUS_DEFAULT_USER" in plan(tmp_path, {"broker.xml": xml})
+    assert "ISTHMUS_DEFAULT_USER" in plan(tmp_path, {"broker.xml": xml}, 2 if is_secured else 0)
     with planned(tmp_path / "out", tmp_path / "data") as broker:
         manage(broker, "users", status=int(is_secured))
 

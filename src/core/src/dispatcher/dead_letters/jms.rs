@@ -46,10 +46,11 @@ impl DeadLetters<'_> {
         let are_all_jms = batch.encoding == EncodingId::AMQP_1_0 && queue.is_sticky();
         // Copies for non-durable subscribers and MQTT sessions would flood the queue.
         let keeps_copies = queue.is_durable() && !self.clients.is_held(id);
+        let forwarded_to = run.annotations.as_deref().and_then(|it| it.exchange.as_deref());
         (0..run.len).any(|i| {
             let record = &batch.records[(run.record + i) as usize];
             let is_jms = || {
-                (keeps_copies || record.exchange.len == 0)
+                (keeps_copies || forwarded_to.map_or(record.exchange.len == 0, str::is_empty))
                     && (are_all_jms || encoding.is_some_and(|e| e.is_jms(batch.head(record))))
             };
             record.flags.has(RecordFlags::DURABLE)
