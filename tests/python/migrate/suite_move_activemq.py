@@ -158,7 +158,7 @@ def test_a_dead_letter_keeps_its_original_destination(jms, old, new, goes_back):
 def test_every_node_of_the_own_cluster_is_recognised(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
         commands = Commands(cluster.leader().ports)
-        for node in cluster.members.values():
+        for node in cluster.nodes.values():
             itself = f"tcp://guest@127.0.0.1:{node.ports['any']}"
             assert "Isthmus itself" in commands.migrate("move", "q", "--from", itself, status=1)
 
