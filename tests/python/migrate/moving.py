@@ -69,7 +69,7 @@ class NewBroker(Broker, Commands):
 
     def __init__(self, directory, settings=None):
         self.reserved = Ports()
-        names = ("http", "amqp", "any", "mqtt", "aws")
+        names = ("http", "amqp", "any", "mqtt", "aws", "stream")
         ports = zip(names, self.reserved.take(len(names)), strict=True)
         super().__init__(directory, {f"listeners.{n}": f"127.0.0.1:{p}" for n, p in ports})
         self.settings |= settings or {}

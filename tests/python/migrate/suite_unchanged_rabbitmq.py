@@ -113,7 +113,6 @@ def take_mixed(broker: Any, queue: str) -> list[dict[str, Any]]:
         (QUORUM, False),
         (QUORUM | {"x-delivery-limit": -1}, False),
         (SINGLE, False),
-        (QUORUM | SINGLE, False),
     ],
 )
 def test_both_protocols_in_one_queue(
@@ -148,6 +147,24 @@ def test_headers_that_rabbitmq_cannot_convert(
         publish(channel, queue, price=price)
     new.migrate("move", queue, "--detach", *source(old))
     assert [it["headers"]["price"] for it in take(new, queue, 40)] == prices
+
+
+@pytest.mark.parametrize("arguments", [QUORUM, QUORUM | SINGLE])
+def test_redeliveries_keep_their_order(
+    old: RabbitMq, new: NewBroker, arguments: dict[str, Any]
+) -> None:
+    queue, channel = declare(arguments, old, new), channel_of(old)
+    sender = connect(old).create_sender(f"/queues/{queue}")
+    sender.send(proton.Message(body="text", durable=True, properties={"n": 0}))
+    for number in range(1, 100):
+        publish(channel, queue, n=number)
+    channel.basic_qos(prefetch_count=20)
+    deliveries = channel.consume(queue)
+    for _ in range(20):
+        next(deliveries)
+    channel.connection.close()
+    new.migrate("move", queue, "--detach", *source(old))
+    assert [it["headers"]["n"] for it in take(new, queue, 100)] == list(range(100))
 
 
 def test_a_low_delivery_limit_needs_the_protocol(old: RabbitMq, new: NewBroker) -> None:

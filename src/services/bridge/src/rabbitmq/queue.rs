@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_amqp10::codec::ACCEPTED;
+use isthmus_amqp10::codec::{ACCEPTED, Sections};
 use isthmus_amqp091::client::method::Argument::{Name, Short};
 use isthmus_amqp091::client::method::{self, CHANNEL};
 use isthmus_amqp091::codec::deliver;
@@ -34,8 +34,11 @@ use crate::{amqp10, amqp091};
 const ROUND_MAX: usize = 512;
 const ROUND_BYTES: usize = 16 << 20;
 
-/// With a lower limit, one lost connection could use up a message's deliveries.
-const DELIVERY_LIMIT_MIN: u64 = 3;
+/// The largest round of a quorum queue's redeliveries.
+const RETURNED_BYTES_MAX: usize = 256 << 20;
+
+/// With a lower limit, two lost connections could use up a message's deliveries.
+const DELIVERY_LIMIT_MIN: u64 = 5;
 
 /// How often the backlog is counted while nothing moves.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,6 +79,8 @@ struct Rounds {
     skips_link: bool,
     /// Whether the channel may hold messages that are not part of the round.
     has_strays: bool,
+    /// Whether redeliveries did not fit into the round.
+    is_partial: bool,
     last_tag: u64,
     unsettled: HashMap<u64, Delivery>,
     settled: Vec<Id>,
@@ -132,6 +137,7 @@ pub(super) async fn open(
         size_max: ROUND_MAX.min(cx.definition.prefetch.into()),
         skips_link: false,
         has_strays: false,
+        is_partial: false,
         last_tag: 0,
         unsettled: HashMap::new(),
         settled: Vec::new(),
@@ -153,6 +159,13 @@ pub(super) async fn open(
 fn returns(properties: &Properties) -> u64 {
     let counts = DELIVERY_COUNTS.iter().filter_map(|name| properties.headers.get(name)?.as_i64());
     counts.max().map_or(0, i64::unsigned_abs)
+}
+
+/// Whether an AMQP 1.0 delivery is a quorum queue's redelivery.
+fn was_returned(bytes: &[u8]) -> bool {
+    let sections = Sections::read(bytes).unwrap_or_default();
+    let is_counted = |name: &&str| sections.annotations.get(name).as_i64() > Some(0);
+    !sections.header.first_acquirer && DELIVERY_COUNTS.iter().any(is_counted)
 }
 
 /// What both forms of a message have in common.
@@ -260,7 +273,32 @@ impl Rounds {
         self.link.grant(&self.cx, self.size).await?;
         while self.link.arrived.is_empty() && self.step().await? {}
         self.link.drain().await?;
+        // A quorum queue puts a returned message behind those that were returned before. Unless the
+        // round has all of them, the second read would get other messages than the first.
+        self.is_partial = false;
+        while self.reads_twice && self.may_have_more_returned() {
+            let bytes: usize = self.link.arrived.iter().map(|(_, bytes)| bytes.len()).sum();
+            let more = self.size.min(ROUND_MAX as u16);
+            let Some(size) = self.size.checked_add(more).filter(|_| bytes < RETURNED_BYTES_MAX)
+            else {
+                tracing::warn!(
+                    queue = self.queue,
+                    "too many messages await redelivery; some are read over AMQP 0-9-1 only"
+                );
+                self.is_partial = true;
+                break;
+            };
+            self.size = size;
+            self.link.grant(&self.cx, more).await?;
+            self.link.drain().await?;
+        }
         Ok(std::mem::take(&mut self.link.arrived))
+    }
+
+    /// Whether the link has used all its credit, the last of it for a quorum queue's redelivery.
+    fn may_have_more_returned(&self) -> bool {
+        let last = self.link.arrived.get(usize::from(self.size) - 1);
+        last.is_some_and(|(_, bytes)| was_returned(bytes))
     }
 
     /// The message of a delivery over AMQP 1.0, and whether it is moved in this form.
@@ -310,6 +348,7 @@ impl Rounds {
             }
             arrived => arrived?,
         };
+        let has_counts = arrived.iter().any(|(_, bytes)| was_returned(bytes));
         let (mut round, mut returned) = (Vec::new(), Vec::new());
         // Places in the round and redelivery flags, by fingerprint. An invalid message has none.
         let mut awaited: HashMap<Option<Id>, VecDeque<(usize, bool)>> = HashMap::new();
@@ -325,8 +364,14 @@ impl Rounds {
         }
         if self.has_single_consumer && !returned.is_empty() {
             // The channel gets nothing while the link is attached, so a round cannot use both.
+            if has_counts && returned.len() < round.len() {
+                // A quorum queue's redeliveries cannot be taken one by one, so these go ahead.
+                self.hand_over(round.iter_mut().filter_map(Option::take).collect());
+                while !self.unsettled.is_empty() && self.step().await? {}
+                self.link.drain().await?;
+            }
             self.link.detach().await?;
-            if returned.len() < round.len() {
+            if !has_counts && returned.len() < round.len() {
                 (self.size, self.size_max) = (1, 1);
                 return Ok(Vec::new());
             }
@@ -338,7 +383,7 @@ impl Rounds {
             let keys = [Some(fingerprint(&content.routing_key, &content.body)), None];
             match keys.iter().find_map(|key| awaited.get_mut(key)?.pop_front()) {
                 Some((at, redelivered)) => round[at] = Some(self.second_form(content, redelivered)),
-                None if self.is_last_delivery(&to_neutral(&content.head)) => {
+                None if self.is_partial || self.is_last_delivery(&to_neutral(&content.head)) => {
                     round.push(Some(self.second_form(content, true)));
                 }
                 // It has overtaken the awaited ones, or they have expired or gone to another consumer.

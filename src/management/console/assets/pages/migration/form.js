@@ -71,6 +71,7 @@ export async function startMoves() {
     { name: 'prepare', label: 'Prepare', hint: 'Forward to the old broker until you start each move.' },
   ], 'move')
   const owner = picker('Subscription owner', () => 'users', { hint: 'The user that durable subscribers log in as on this broker.' })
+  const [streamPort, streamConsumers] = [input({ type: 'number', min: 1, max: 65_535 }), input({})]
   const options = pairsField('bridge option')
 
   /** @param {(password: string) => string} secret */
@@ -85,6 +86,8 @@ export async function startMoves() {
       ...all ? { all } : { names: names.value.split('\n').map((name) => name.trim()).filter(Boolean) },
       prepare: mode.value() === 'prepare' || undefined,
       owner: owner.value() || undefined,
+      stream_port: Number(streamPort.value) || undefined,
+      stream_consumers: streamConsumers.value.match(/\S+/g) ?? undefined,
       options: pairs.length > 0 ? Object.fromEntries(pairs) : undefined,
     }
   }
@@ -100,6 +103,9 @@ export async function startMoves() {
         row(field('Password', password, 'For the user in the URI.'),
           field('Management password', managementPassword, 'Only if it differs from the password.'))),
       section('What to move', scope.node, namesField, mode.node, row(owner.node, vhost.node)),
+      optional('RabbitMQ streams', false, row(
+        field('Stream port', streamPort, 'Keeps timestamps. By default the one that RabbitMQ reports.'),
+        field('Stream consumers', streamConsumers, 'Their stored offsets are copied. Separate them with spaces.'))),
       optional('Bridge options', false, el('p', { class: 'muted' }, 'More keys for the bridges, such as aws-credentials.'), options.node),
       previewSection(async () => change('POST', path`migrations/${vhost.value()}/preview`, body((text) => text))),
     ],
