@@ -155,8 +155,11 @@ def deleting_needs_permission(run: Outcome) -> None:
 @intended
 def forwarding_creates_targets(run: Outcome) -> None:
     for label in list(run.theirs):
-        if run.theirs.get(label) == NO_TARGET and "<composite" in run.xml and not run.ours[label]:
-            run.end_at(label)
+        if run.theirs.get(label) == NO_TARGET:
+            if run.ours[label]:
+                run.theirs[label] = run.ours[label]
+            else:
+                run.end_at(label)
 
 
 @intended
@@ -257,7 +260,13 @@ def competing_consumers(run: Outcome) -> None:
         return
     for label, theirs, ours in run.lists():
         is_different = "DLQ" not in label and bodies(theirs) != bodies(ours)
-        if run.has_groups and len(clients) > 1 and is_different:
+        latest = {
+            it["client"]: it for at, it in run.subscriptions() if position(at) < position(label)
+        }
+        options = {key for step in latest.values() for key in step}
+        rejoins = "prefetchSize" in options and not options & {"exclusive", "priority"}
+        rejoins &= "receive" in label and len(latest) > 1 and "Exclusive" not in run.xml
+        if (run.has_groups or rejoins) and len(clients) > 1 and is_different:
             run.end_at(label)
 
 

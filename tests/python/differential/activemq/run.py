@@ -13,7 +13,7 @@ ALL = 100
 SHORT_TTL_S = 0.7
 # The client that collects what is left.
 ADMIN = 4
-NO_TARGET = "may not create the target of a composite destination"
+NO_TARGET = "may not create a queue of a composite destination"
 
 
 def reads_several_queues(destination: str) -> bool:
@@ -29,12 +29,13 @@ def unordered(messages: list[Json]) -> list[Json]:
 class Run:
     def __init__(self, side: "ActiveMq | Isthmus", scenario: Json, patience: int) -> None:
         self.side, self.steps, self.patience = side, scenario["steps"], patience
-        login = {"user": "admin"} if "Authentication" in "".join(scenario["xml"]) else {}
+        self.xml = "".join(scenario["xml"])
+        login = {"user": "admin"} if "Authentication" in self.xml else {}
         self.settings = [*scenario["clients"], {"mode": "auto", "redeliveries": -1, **login}]
         self.clients: dict[int, JmsClient | StompClient] = {}
         self.consuming: dict[int, str] = {}
         self.durable: dict[int, Json] = {}
-        self.scans = "expireMessagesPeriod" in "".join(scenario["xml"])
+        self.scans = "expireMessagesPeriod" in self.xml
         self.virtual: set[str] = set()
         self.seen: Json = {}
         self.position = 0
@@ -56,7 +57,7 @@ class Run:
         except Refused as error:
             result = error.args[0]
             created = re.search(r"not authorized to create: queue://([\w.]+)", error.args[1])
-            if do == "send" and created and created[1] not in arguments["destination"].split(","):
+            if created and re.search(f'<composite.*"{created[1]}".*</composite', self.xml):
                 result = NO_TARGET
             if protocol == "stomp":
                 self.close(client)
