@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isthmus_model::federation::Relay;
 use isthmus_model::{
     Batch, DiscardReason, EncodingId, Overflow, PublishException, PublishRefusal, QueueId,
     SessionId,
@@ -110,7 +111,12 @@ impl Ingress<'_> {
         let mut first = 0;
         while first < batch.records.len() {
             routes.clear();
-            let mut route = self.router().route(vhost, batch, first, &mut routes);
+            let mut route = match batch.marks.relay() {
+                Some(relay @ Relay::MeshQueue(_)) => {
+                    self.router().route_relayed(relay, vhost, batch, first, &mut routes)
+                }
+                _ => self.router().route(vhost, batch, first, &mut routes),
+            };
             if route.refusal == Some(PublishRefusal::Unroutable)
                 && self.recreate_for(ledger, session, vhost, batch, &batch.records[first])
             {

@@ -120,7 +120,10 @@ impl OpenWireSource {
         if to.is_some() {
             message.keep_address(&from.exchange, &from.key);
         } else if cx.definition.migration.is_some() && from.is_queue() {
-            message.origin = dispatch.original_destination().filter(|it| *it != from).map(Box::new);
+            message.origin = dispatch
+                .original_destination()
+                .filter(|it| *it != from && !it.kind().is_temporary())
+                .map(Box::new);
         }
         // Several subscriptions of one client may get the same message.
         let subscription = consumer.subscription.as_deref().unwrap_or_default();
