@@ -46,6 +46,8 @@ class Account:
             "secret_key": "test",
             "skip_metadata_api_check": True,
             "s3_use_path_style": True,
+            # The provider prefixes the host of S3 Control with the account id.
+            "http_proxy": self.url,
             "endpoints": dict.fromkeys(("sqs", "sns", "iam", "sts", "s3", "s3control"), self.url),
         }
         required = {"aws": {"source": str(provider.relative_to(PLUGINS))}}
