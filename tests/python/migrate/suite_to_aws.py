@@ -12,6 +12,7 @@ import test_to_aws
 from aws_account import Account
 from helpers import get_all
 from moving import NewBroker
+from test_mqtt import api
 from test_to_aws import BINDINGS, KEY, LARGE, OPTIONS, PLAN, TEMPLATE, client, connect, populate
 
 pytestmark = pytest.mark.timeout(1800)
@@ -133,3 +134,41 @@ def test_both_legs_share_a_queue(new: NewBroker, tmp_path: Path) -> None:
         new.wait_taken("orders", "back", 1)
         assert get_all(producer, "orders") == [b"small"]
         assert "resume it first" in new.migrate("move", "sqs://orders", status=1)
+
+
+@pytest.mark.parametrize("protocol", ["stomp", "jms"])
+def test_a_durable_subscription_moves(new: NewBroker, tmp_path: Path, protocol: str) -> None:
+    options = OPTIONS.copy()
+    if protocol == "stomp":
+        headers = {"activemq.subscriptionName": "large", "selector": "size > 2"}
+        test_to_aws.subscribe(new, "/topic/prices", headers).disconnect()
+        options += ["--option=filter=size > 2", "--option=unselected=drop"]
+    else:
+        name = "jms-subscription-shop:large"
+        api(new, "PUT", "users/shop", {"password": "secret", "tags": ""})
+        api(
+            new,
+            "PUT",
+            "permissions/%2F/shop",
+            dict.fromkeys(("configure", "write", "read"), "^jms-"),
+        )
+        api(new, "PUT", f"queues/%2F/{name}", {"arguments": {"x-jms-user": "shop"}})
+        binding = {"routing_key": "prices", "arguments": {"x-jms-selector": "size > 2"}}
+        api(new, "POST", f"bindings/%2F/e/amq.topic/q/{name}", binding)
+    channel = connect(new)
+    for size in (1, 3):
+        sent = pika.BasicProperties(delivery_mode=2, headers={"size": size})
+        channel.basic_publish("amq.topic", "prices", str(size), sent)
+    report = json.JSONDecoder().raw_decode(new.migrate(*PLAN, "--json", status=2))[0]
+    assert any("selector" in item["detail"] for item in report["items"]), report
+    [(name, queue)] = [it for it in report["resources"]["queues"].items() if it[1]["source"]]
+    with NewBroker(tmp_path / "aws") as aws:
+        sqs = client(aws, "sqs")
+        url = sqs.create_queue(QueueName=name)["QueueUrl"]
+        new.migrate("move", queue["source"], "--to", url, *options)
+        new.wait(f"sqs://{queue['source']}", lambda status: status["here"] == 0)
+        assert drain(sqs, url) == [b"3"]
+        channel.basic_publish("amq.topic", "prices", "4", sent)
+        new.wait_taken(f"sqs://{queue['source']}", "forward", 2)
+        new.migrate("rollback", "--all")
+        new.wait(f"sqs://{queue['source']}", lambda status: status["here"] == 1)

@@ -11,6 +11,7 @@ import pika
 import pytest
 from pika.adapters.blocking_connection import BlockingChannel
 
+import stomp
 from helpers import eventually
 from moving import NewBroker, checksum
 
@@ -44,6 +45,16 @@ def connect(broker: NewBroker) -> BlockingChannel:
     ).channel()
     channel.confirm_delivery()
     return channel
+
+
+def subscribe(broker: NewBroker, destination: str, headers: dict[str, str]) -> stomp.Connection12:
+    connection = stomp.Connection12([("127.0.0.1", broker.ports["any"])])
+    receipt = stomp.listener.WaitingListener("subscribed")
+    connection.set_listener("", receipt)
+    connection.connect("guest", "guest", wait=True, headers={"host": "/", "client-id": "shop"})
+    connection.subscribe(destination, "1", "client", headers, receipt="subscribed")
+    receipt.wait_on_receipt()
+    return connection
 
 
 @pytest.fixture
@@ -88,10 +99,11 @@ def populate(broker: NewBroker) -> None:
 def test_the_plan_says_what_each_object_becomes(new: NewBroker, tmp_path: Path) -> None:
     populate(new)
     channel = connect(new)
-    channel.basic_consume("all", print, arguments={"x-jms-selector": "size > 2"})
+    subscriber = subscribe(new, "/queue/all", {"selector": "size > 2"})
     channel.basic_publish("", "work", b"x", pika.BasicProperties(headers={"x-delay": 1}))
     out = ("--out", str(tmp_path / "aws"))
     report = json.JSONDecoder().raw_decode(new.migrate(*PLAN, *out, "--json", status=2))[0]
+    subscriber.disconnect()
     items = [f"{it['outcome']} {it['subject']}: {it['detail']}" for it in report["items"]]
     for expected in (
         "unsupported queue large: SQS has no priorities",

@@ -134,6 +134,11 @@ impl Planner<'_> {
             let detail = format!("SQS has no selectors, and a consumer uses: {selector}");
             self.note(Unsupported, subject, detail);
         }
+        if details.queue.internal.as_deref() == Some("stomp-subscription") {
+            let detail = "a STOMP subscriber's selector is not stored; if it has one, add it to \
+                          the filter policy, and to the move with the options filter and unselected=drop";
+            self.note(Manual, subject, detail);
+        }
         for (outcome, detail) in &sample.findings {
             self.note(*outcome, subject, *detail);
         }

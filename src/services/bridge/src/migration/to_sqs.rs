@@ -9,7 +9,11 @@ use isthmus_api::migrations::{
 };
 use isthmus_aws_mapping::head::Field;
 use isthmus_broker::{FORMAT_4, Unrestricted};
-use isthmus_model::{CommandError, QueueDescription, Value, json as convert};
+use isthmus_model::{
+    CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, QueueDescription, Value,
+    json as convert,
+};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value as Json, json};
 
 use super::actions::{Acting, value};
@@ -193,6 +197,13 @@ impl Acting<'_> {
             "dest-protocol": "sqs", "dest-uri": url,
         });
         add(&mut keys, ends);
+        // Only its owner may consume from a JMS subscription.
+        let owner = local.arguments.get(JMS_SUBSCRIPTION_OWNER).and_then(Value::as_str);
+        if let Some(owner) = owner.filter(|_| queue.starts_with(JMS_SUBSCRIPTION_PREFIX)) {
+            let user = utf8_percent_encode(owner, NON_ALPHANUMERIC).to_string();
+            let vhost = utf8_percent_encode(self.vhost, NON_ALPHANUMERIC).to_string();
+            keys.insert("src-uri".to_owned(), format!("amqp://{user}@/{vhost}").into());
+        }
         let is_reserved = |key: &&String| {
             keys.contains_key(*key) || ["src-uri", "src-protocol", IS_ROLLBACK].contains(&&***key)
         };
