@@ -19,7 +19,7 @@ import suite_move_rabbitmq
 from chain import PATIENCE_S, QUEUES, Chain
 from chain_aws import continue_to_aws
 from chain_clients import Amqp, Client, Mqtt, Stomp
-from cluster import STABLE_LEADER, Cluster
+from cluster import Cluster
 from moving import Commands
 from old_activemq import OldActiveMq
 from with_rabbitmq import RabbitMq
@@ -37,7 +37,7 @@ activemq, mosquitto, rabbitmq = (
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with Cluster(tmp_path / "cluster", STABLE_LEADER) as nodes:
+    with Cluster(tmp_path / "cluster", {"cluster.election_timeout": "5s"}) as nodes:
         yield nodes
 
 

@@ -134,3 +134,19 @@ def test_retained_messages_move_and_go_back(old, new):
     assert retained(old) == [*values[1:], b"changed"]
     new.wait_idle("#")
     new.migrate("finish", "#")
+
+
+def test_sleeping_devices_and_retained_messages_keep_mosquitto_on(old, new):
+    with subscriber(old) as client:
+        for number in range(100):
+            client.publish(f"state/{number}", b"on", retain=True)
+    new.migrate("move", "plant/#", "--from", f"mqtt://127.0.0.1:{old.ports['mqtt']}")
+    refusal = new.migrate("finish", "--all", status=1)
+    assert "1 offline session" in refusal
+    assert "retained: it has" in refusal
+    assert "connected client" not in refusal
+    new.migrate("finish", "plant/#")
+    start(new, old)
+    new.wait_idle("#")
+    with subscriber(new):
+        assert "not compared" in new.migrate("status", "--switch-off")

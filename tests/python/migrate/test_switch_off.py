@@ -112,4 +112,4 @@ def test_a_drained_bridge_reports_scheduled_messages(new: Member) -> None:
     cli.run("bridges", "set", "onward", json.dumps({"src-queue": "later", "dest-queue": "next"}))
     cli.run("bridges", "drain", "onward")
     until(lambda: new.api("GET", "bridges")[0]["state"] == "drained")
-    assert "scheduled messages remain in its source queue (1)" in cli.run("bridges")
+    assert "scheduled messages may still arrive" in cli.run("bridges")

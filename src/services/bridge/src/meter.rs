@@ -52,8 +52,8 @@ pub(crate) struct Stats {
     pub(crate) request_time: Duration,
     /// Messages that wait at the source.
     pub(crate) backlog: Option<u64>,
-    /// Messages of a local source queue that are not due yet.
-    pub(crate) scheduled: u64,
+    /// Whether the local source of a drained bridge may still get scheduled messages.
+    pub(crate) has_scheduled: bool,
     pub(crate) in_flight: u64,
     /// The bytes that may be in flight to or from SQS, SNS and Kinesis.
     pub(crate) window_bytes: Option<usize>,

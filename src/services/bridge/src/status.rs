@@ -19,6 +19,9 @@ use crate::supervisor::Bridges;
 const NO_OWNER: &str =
     "imported, or stored by an earlier release; resume it to run it with your permissions";
 
+const SCHEDULED: &str =
+    "scheduled messages may still arrive in its source queue; resume it until they are due";
+
 fn seconds(duration: Duration) -> f64 {
     duration.as_millis() as f64 / 1000.0
 }
@@ -144,15 +147,9 @@ impl Bridges {
         stats: &Stats,
     ) -> BridgeStatus {
         let failure = stats.failures.iter().flatten().next();
-        let scheduled = (stats.state == State::Drained && stats.scheduled > 0).then(|| {
-            format!(
-                "scheduled messages remain in its source queue ({}); resume it until they are due",
-                stats.scheduled
-            )
-        });
         let reason = (definition.as_ref().err().map(String::as_str))
             .or(failure.map(|failure| &*failure.text))
-            .or(scheduled.as_deref())
+            .or(stats.has_scheduled.then_some(SCHEDULED))
             .or((plan.owner == Owner::Nobody).then_some(NO_OWNER));
         let last_error = stats.last_error.as_ref().map(|last| BridgeError {
             text: last.failure.text.to_string(),
@@ -214,7 +211,11 @@ impl Bridges {
             }
             false => queue.ready,
         };
-        (stats.backlog, stats.scheduled) = (Some(ready), queue.delayed);
+        stats.backlog = Some(ready);
+        if stats.state == State::Drained {
+            stats.has_scheduled = queue.delayed > 0
+                || local::scheduled::may_arrive(broker, vhost, &from.queue.name).await.ok()?;
+        }
         if ready > 0 && stats.in_flight == 0 {
             let first = local::source::peek(&self.shared, &client, from).await?;
             stats.oldest = Some(Duration::from_millis(first.waited_ms));

@@ -2,6 +2,7 @@
 
 pub(crate) mod dead_letters;
 pub(crate) mod destination;
+pub(crate) mod scheduled;
 pub(crate) mod source;
 pub(crate) mod super_stream;
 

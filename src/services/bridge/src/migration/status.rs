@@ -17,6 +17,7 @@ use super::tally::Tally;
 use super::{Kind, Leg, Move, bridge_name, names, topics};
 use crate::definition::Uri;
 use crate::end::Failure;
+use crate::local::scheduled::may_arrive;
 use crate::meter::{State, Stats};
 use crate::remote::Trust;
 use crate::stored::Key;
@@ -248,6 +249,12 @@ impl Bridges {
             return self.why_unfinished_to_sqs(each, queue).await;
         }
         if each.rollback().is_some() {
+            for queue in each.local_queues() {
+                let scheduled = may_arrive(&self.shared.broker, &each.forward.key.vhost, queue);
+                if scheduled.await.unwrap_or(true) {
+                    return Some("scheduled messages may still arrive here".to_owned());
+                }
+            }
             return match self.messages_here(each).await {
                 Some(here @ 1..) => Some(format!("{here} messages are still here")),
                 None if each.kind() != Kind::Topic => Some("its queue cannot be read".to_owned()),

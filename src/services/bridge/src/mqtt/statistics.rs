@@ -1,5 +1,6 @@
-//! Reads Mosquitto's client counts from `$SYS`.
+//! Reads Mosquitto's statistics from `$SYS`.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use isthmus_mqtt::codec::{
@@ -13,44 +14,47 @@ use crate::end::Failure;
 
 const UPTIME: &str = "$SYS/broker/uptime";
 const CONNECTED: &str = "$SYS/broker/clients/connected";
+const RETAINED: &str = "$SYS/broker/retained messages/count";
 const TOTAL: &str = "$SYS/broker/clients/total";
 
 /// Mosquitto's default `sys_interval` is 10 s.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(crate) struct Clients {
+pub(crate) struct Statistics {
     /// Without the connection that asks.
     pub(crate) connected: u64,
     /// Persistent sessions without a connection.
     pub(crate) offline: u64,
+    /// Retained messages outside `$SYS`.
+    pub(crate) retained: Option<u64>,
 }
 
 /// Waits for the next update, because the retained counts may predate a client's connection.
-pub(crate) async fn clients(cx: &Context, server: &MqttServer) -> Result<Clients, Failure> {
+pub(crate) async fn current(cx: &Context, server: &MqttServer) -> Result<Statistics, Failure> {
     let found = tokio::time::timeout(UPDATE_TIMEOUT, read(cx, server)).await.unwrap_or(Ok(None))?;
     found.ok_or_else(|| {
         Failure::temporary("no statistics arrived; allow the move's user to read $SYS/#, and set sys_interval to 10")
     })
 }
 
-async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Clients>, Failure> {
+async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Statistics>, Failure> {
     let (mut connection, _) = Connection::open(cx, server, Role::Publisher).await?;
     let mut subscriptions = SubscriptionsBuf::default();
-    for filter in [CONNECTED, TOTAL, UPTIME] {
-        subscriptions.push(&Subscription {
-            filter,
-            qos: Qos::AtMostOnce,
-            no_local: false,
-            retain_as_published: false,
-            retain_handling: RetainHandling::Send,
-        })?;
-    }
+    subscriptions.push(&Subscription {
+        filter: "$SYS/#",
+        qos: Qos::AtMostOnce,
+        no_local: false,
+        retain_as_published: false,
+        retain_handling: RetainHandling::Send,
+    })?;
     connection.send(&Packet::Subscribe(Subscribe {
         packet_id: 1,
         properties: Properties::NONE,
         subscriptions: subscriptions.as_subscriptions(),
     }))?;
     let (mut connected, mut total, mut is_updated) = (None, None, false);
+    // Mosquitto counts its own topics among the retained messages.
+    let (mut retained, mut own) = (None, HashSet::new());
     // An update begins with the uptime, and is complete before the response to a later ping.
     let (mut ping, mut pongs) = (None, 0_u64);
     while ping.is_none_or(|ping: u64| pongs < ping) {
@@ -61,8 +65,11 @@ async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Clients>, Fail
                     match publish.topic {
                         CONNECTED => connected = count,
                         TOTAL => total = count,
-                        _ => is_updated |= !publish.retain,
+                        RETAINED => retained = count,
+                        UPTIME => is_updated |= !publish.retain,
+                        _ => {}
                     }
+                    own.insert(publish.topic.to_owned());
                 }
                 Packet::PingResp => pongs += 1,
                 _ => {}
@@ -77,8 +84,9 @@ async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Clients>, Fail
         }
     }
     connection.close().await?;
-    Ok(connected.zip(total).map(|(connected, total)| Clients {
+    Ok(connected.zip(total).map(|(connected, total)| Statistics {
         connected: connected.saturating_sub(1),
         offline: total.saturating_sub(connected),
+        retained: retained.map(|all| all.saturating_sub(own.len() as u64)),
     }))
 }

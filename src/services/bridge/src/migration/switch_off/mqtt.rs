@@ -1,5 +1,8 @@
 //! What is left at Mosquitto.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use isthmus_contract::jms;
 use isthmus_model::BRIDGE_CLIENT_PREFIX;
 
@@ -7,7 +10,7 @@ use super::{Check, Report, counted};
 use crate::definition::Input;
 use crate::end::Failure;
 use crate::migration::{Leg, Move};
-use crate::mqtt::statistics::{self, Clients};
+use crate::mqtt::statistics::{self, Statistics};
 use crate::supervisor::Bridges;
 
 impl Bridges {
@@ -16,14 +19,11 @@ impl Bridges {
         moves: &[Move],
         report: &mut Report,
     ) -> Result<(), String> {
-        let clients = self.old_clients(&moves[0].forward).await;
-        for each in moves.iter().filter(|each| each.forward.is_running()) {
-            self.check_retained(each, report).await;
-        }
-        if !moves.iter().any(|each| each.name == "#") {
-            report.unknown(Check::Retained, "topics outside the filters of the moves");
-        }
-        let Clients { connected, offline } = clients.map_err(|failure| failure.text.to_string())?;
+        report.unreported(Check::Retained, "their topics and payloads are not compared");
+        let statistics = self.old_statistics(&moves[0].forward).await;
+        let Statistics { connected, offline, retained } =
+            statistics.map_err(|failure| failure.text.to_string())?;
+        self.check_retained(moves, retained, report).await;
         let legs = moves.iter().flat_map(|each| each.back.iter().chain([&each.forward]));
         let own = legs.filter(|leg| leg.is_running()).count() as u64;
         if connected > own {
@@ -39,7 +39,7 @@ impl Bridges {
             let here = counted(here, "persistent session");
             report.block(
                 Check::Subscriptions,
-                format!("it has {sessions}, and this broker has {here}; import them"),
+                format!("it has {sessions}, and this broker has {here}"),
             );
         } else if offline > 0 {
             let text = format!(
@@ -50,11 +50,11 @@ impl Bridges {
         Ok(())
     }
 
-    async fn old_clients(&self, leg: &Leg) -> Result<Clients, Failure> {
+    async fn old_statistics(&self, leg: &Leg) -> Result<Statistics, Failure> {
         let mut cx = self.context_of(leg).await?;
         cx.is_test = true;
         match &cx.definition.input {
-            Input::Mqtt(server, _) => statistics::clients(&cx, server).await,
+            Input::Mqtt(server, _) => statistics::current(&cx, server).await,
             _ => Err(Failure::refused("it is not an MQTT broker")),
         }
     }
@@ -72,7 +72,22 @@ impl Bridges {
         sessions.count() as u64
     }
 
-    async fn check_retained(&self, each: &Move, report: &mut Report) {
-        report.unreported(Check::Retained, format!("those of '{}' are not compared", each.name));
+    async fn check_retained(&self, moves: &[Move], there: Option<u64>, report: &mut Report) {
+        let vhosts: BTreeSet<_> =
+            moves.iter().map(|each| Arc::clone(&each.forward.key.vhost)).collect();
+        let here = self.shared.broker.inspect(move |leader| {
+            let count = |vhost: &str| {
+                leader.dispatcher().retained().size_of_exchange(vhost, jms::TOPIC_EXCHANGE).messages
+            };
+            vhosts.iter().map(|vhost| count(vhost)).sum::<u64>()
+        });
+        match there.zip(here.await) {
+            Some((there, here)) if there > here => {
+                report
+                    .block(Check::Retained, format!("it has {there}, and this broker has {here}"));
+            }
+            Some(_) => {}
+            None => report.unknown(Check::Retained, "their number is not available"),
+        }
     }
 }

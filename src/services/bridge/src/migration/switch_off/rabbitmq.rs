@@ -80,6 +80,7 @@ pub(super) async fn check(
     {
         report.connected(&client);
     }
+    report.unreported(Check::Clients, "federation links of Isthmus, and bridges of other clusters");
     for queue in &queues {
         check_queue(queue, moves, report);
     }
