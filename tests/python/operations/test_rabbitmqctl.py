@@ -68,6 +68,8 @@ def test_logins_and_refusals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         tools.run("rabbitmqctl -n rabbit add_user app", stdin="piped\n").check_returncode()
         fails("-n rabbit@elsewhere delete_user app", 64, "--url")
         tools.run("rabbitmqctl authenticate_user app piped").check_returncode()
+        for arguments in ("clear_topic_permissions app ''", "add_vhost ''", "list_queues -p ''"):
+            fails(arguments, 64, "must not be empty")
         fails("join_cluster rabbit@elsewhere", 64, "isthmus cluster")
         partial = {"exchanges": [{"name": "x", "vhost": "/", "type": "unknown"}]}
         fails("import_definitions", 65, "left out", json.dumps(partial))

@@ -7,7 +7,7 @@ use isthmus_api::users::{PutUser, SetUserTags, User};
 use serde_json::{Value, json};
 
 use super::failure::{Code, Failure, found};
-use super::{Context, path};
+use super::{Context, non_empty, path};
 use crate::api_client::{ApiClient, ApiError, password_from_terminal};
 
 #[derive(Subcommand)]
@@ -15,6 +15,7 @@ use crate::api_client::{ApiClient, ApiError, password_from_terminal};
 pub(super) enum Command {
     /// Create a user; an omitted password is read from standard input
     AddUser {
+        #[arg(value_parser = non_empty)]
         user: String,
         password: Option<String>,
         /// The password is one of RabbitMQ's SHA-256 hashes
@@ -36,11 +37,19 @@ pub(super) enum Command {
     /// Set a user's permissions in all virtual hosts
     SetPermissionsGlobally { user: String, configure: String, write: String, read: String },
     /// Remove a user's permissions in a virtual host
-    ClearPermissions { user: String },
+    ClearPermissions {
+        #[arg(value_parser = non_empty)]
+        user: String,
+    },
     /// Set a user's topic permissions on an exchange
     SetTopicPermissions { user: String, exchange: String, write: String, read: String },
     /// Remove a user's topic permissions
-    ClearTopicPermissions { user: String, exchange: Option<String> },
+    ClearTopicPermissions {
+        #[arg(value_parser = non_empty)]
+        user: String,
+        #[arg(value_parser = non_empty)]
+        exchange: Option<String>,
+    },
 }
 
 pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {

@@ -38,7 +38,7 @@ struct Cli {
     #[arg(short = 'l', long = "longnames", global = true)]
     _longnames: bool,
     /// The virtual host
-    #[arg(short = 'p', long, global = true, default_value = "/")]
+    #[arg(short = 'p', long, global = true, default_value = "/", value_parser = non_empty)]
     vhost: String,
     /// The time limit
     #[arg(short, long, value_name = "SECONDS", global = true)]
@@ -174,6 +174,11 @@ impl Context {
             host == self.host || is_machine && (is_loopback || self.address.url.is_none());
         expected == self.node || matches!(name, "rabbit" | "isthmus") && is_host
     }
+}
+
+/// The API ignores a trailing slash, so an empty name would address the whole collection.
+fn non_empty(name: &str) -> Result<String, &'static str> {
+    if name.is_empty() { Err("a name must not be empty") } else { Ok(name.to_owned()) }
 }
 
 /// The API's path of the object with these names.

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::failure::{Code, Failure, found, no_vhost};
-use super::{Context, path};
+use super::{Context, non_empty, path};
 use crate::definitions;
 
 const VHOST_LIMITS: [&str; 2] = ["max-connections", "max-queues"];
@@ -66,6 +66,7 @@ pub(super) enum Command {
 
 #[derive(Args)]
 pub(super) struct VhostArgs {
+    #[arg(value_parser = non_empty)]
     name: String,
     #[arg(long)]
     description: Option<String>,
