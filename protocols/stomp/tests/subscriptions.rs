@@ -1,8 +1,9 @@
 //! What clients subscribe to, get and acknowledge, with a client and a broker in memory.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::common::{Rig, delivery, stomp_batch, subscribed};
+use crate::common::{NOW, Rig, delivery, stomp_batch, subscribed};
 use isthmus_contract::{CommandError, Event, Session};
 use isthmus_model::{
     Annotations, Batch, Candidate, ConsumerId, Death, DeathReason, Encoding, EncodingId, Encodings,
@@ -151,6 +152,21 @@ fn durable_subscriptions_end_without_their_destination() {
     let said = rig.send("UNSUBSCRIBE\nid:1\npersistent:true\nreceipt:r\n\n\0");
     assert_eq!(rig.asked, ["attach q settled", "detach 1"]);
     assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0");
+}
+
+#[test]
+fn wildcards_retry_a_queue_only_after_a_temporary_error() {
+    for (error, attempts) in [
+        (CommandError::Unavailable("the backend is down".to_owned()), 2),
+        (CommandError::Refused("no read access".to_owned()), 1),
+    ] {
+        let mut rig = Rig::accepted("1.2");
+        rig.refuse = Some(error);
+        rig.send("SUBSCRIBE\nid:s\ndestination:/queue/q.*\n\n\0");
+        rig.session.handle_timeout(NOW + Duration::from_secs(2));
+        assert_eq!(rig.pump(), "");
+        assert_eq!(rig.asked, vec!["attach q.a settled"; attempts]);
+    }
 }
 
 #[test]

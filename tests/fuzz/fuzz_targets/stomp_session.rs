@@ -7,7 +7,10 @@
 #[path = "../../../protocols/stomp/tests/common/mod.rs"]
 mod common;
 
+use std::time::Duration;
+
 use common::{NOW, Rig, delivery, stomp_batch};
+use isthmus_contract::jms::Prefixes;
 use isthmus_contract::{CloseReason, CommandError, DetachReason, Event, Session, Shortage};
 use isthmus_model::{ConsumerId, PublishRefusal};
 use libfuzzer_sys::fuzz_target;
@@ -21,7 +24,8 @@ const HEADERS: &str = "destination:/queue/q destination:/topic/a.b destination:/
     receipt:r persistent:true priority:4 expires:1 expiration:5 reply-to:/temp-queue/t \
     selector:a=1 browser:true durable:true auto-delete:false activemq.subscriptionName:n \
     prefetch-count:1 requeue:false content-length:2 AMQ_SCHEDULED_DELAY:5 JMSXGroupID:g \
-    accept-version:1.2 login:u passcode:p client-id:c heart-beat:1,1";
+    accept-version:1.2 login:u passcode:p client-id:c heart-beat:1,1 destination:/queue/q.* \
+    destination:/queue/q.*,b destination:q.a,t.b";
 
 fn pick(words: &str, choice: u8) -> &[u8] {
     words.split_whitespace().cycle().nth(choice.into()).unwrap_or_default().as_bytes()
@@ -51,10 +55,13 @@ fn event(choice: u8) -> Event {
 
 fuzz_target!(|data: &[u8]| {
     let Some((&version, steps)) = data.split_first() else { return };
-    let mut rig = match ["1.0", "1.1", "1.2"].get(usize::from(version % 4)) {
-        Some(version) => Rig::accepted(version),
-        None => Rig::new(),
-    };
+    let mut rig = Rig::with(|config| {
+        config.dialect.splits_at_commas = version & 4 != 0;
+        config.dialect.prefixes = Prefixes::new(&["q.".to_owned()], &["t.".to_owned()]);
+    });
+    if let Some(version) = ["1.0", "1.1", "1.2"].get(usize::from(version % 4)) {
+        rig.connect(version);
+    }
     let mut batch = stomp_batch("1.2", "", "q", "", "m");
     for (step, sequence) in steps.split(|byte| *byte == 0xff).zip(1..) {
         let &[kind, choice, ref rest @ ..] = step else { continue };
@@ -71,6 +78,7 @@ fuzz_target!(|data: &[u8]| {
             4 => written = rig.event(event(choice)),
             5 => rig.refuse = Some(CommandError::Refused("no".to_owned())),
             6 => rig.session.handle_eof(NOW),
+            7 => rig.session.handle_timeout(NOW + Duration::from_secs(sequence)),
             _ => rig.input.extend(&frame(choice, rest)),
         }
         // Sometimes several frames arrive in one read.
@@ -78,7 +86,8 @@ fuzz_target!(|data: &[u8]| {
             written += &rig.pump();
         }
         assert!(
-            written.is_empty() || written.trim_end_matches('\n').ends_with('\0'),
+            written.bytes().all(|byte| byte == b'\n')
+                || written.trim_end_matches('\n').ends_with('\0'),
             "{written:?}"
         );
         assert!(!was_closed || written.is_empty(), "written after the end: {written:?}");

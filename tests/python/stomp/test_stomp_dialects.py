@@ -92,3 +92,21 @@ def test_a_wildcard_leaves_subscriptions_alone(broker: Broker) -> None:
         client.subscribe("/queue/*.tail", id="wildcard")
         client.subscribe("/topic/t.tail", durable="true")
         assert client.read("MESSAGE").headers["subscription"] == "s"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"x-max-length-bytes": 1000, "x-overflow": "reject-publish"},
+        {"x-internal-purpose": "federation"},
+    ],
+)
+def test_a_wildcard_skips_the_buffers_of_links(
+    broker: Broker, name: str, arguments: dict[str, object]
+) -> None:
+    api(broker, "PUT", f"queues/%2F/bridge.{name}", {"durable": True, "arguments": arguments})
+    with Stomp(broker.ports["stomp"]) as client:
+        client.request("SEND", destination=f"/amq/queue/bridge.{name}")
+        client.subscribe("/queue/bridge.>", id="wildcard")
+        client.subscribe(f"/amq/queue/bridge.{name}")
+        assert client.read("MESSAGE").headers["subscription"] == "s"

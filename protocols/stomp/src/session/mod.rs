@@ -233,7 +233,8 @@ impl StompSession {
             }
             // Not an ERROR: the client must not learn the names of queues that it may not read.
             (Some((_, Purpose::Match(consumer))), Err(error)) => {
-                self.drop_match(consumer, matches!(error, CommandError::NotFound(_)));
+                let may_retry = error.is_temporary() || matches!(error, CommandError::NotFound(_));
+                self.drop_match(consumer, may_retry);
                 return self.tell_receipts();
             }
             (Some((frame, Purpose::Ready | Purpose::Pattern(_))), Ok(_))

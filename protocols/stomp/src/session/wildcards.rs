@@ -127,14 +127,14 @@ impl StompSession {
         self.wildcards.active.insert(id, wildcard);
     }
 
-    /// Forgets a consumer whose queue `is_deleted` or has refused it. Returns whether it belonged to a
+    /// Forgets a consumer whose queue was deleted or has refused it. Returns whether it belonged to a
     /// wildcard.
-    pub(super) fn drop_match(&mut self, consumer: ConsumerId, is_deleted: bool) -> bool {
+    pub(super) fn drop_match(&mut self, consumer: ConsumerId, may_retry: bool) -> bool {
         let Some((id, queue)) = self.wildcards.matches.remove(&consumer) else { return false };
         self.subscriptions.remove_consumer(consumer);
         if let Some(wildcard) = self.wildcards.active.get_mut(&id) {
             wildcard.attached.remove(&queue);
-            wildcard.refused.extend((!is_deleted).then_some(queue));
+            wildcard.refused.extend((!may_retry).then_some(queue));
         }
         true
     }

@@ -218,6 +218,8 @@ impl Rig {
             TopologyChange::LookUpQueue { .. } | TopologyChange::LookUpSendTarget(_) => {
                 return Err(CommandError::NotFound("no such queue".to_owned()));
             }
+            TopologyChange::FindQueues { .. } => return Ok(Reply::Names(vec!["q.a".into()])),
+            TopologyChange::Check(_) => return Ok(Reply::Ok),
             TopologyChange::DeclareOwnQueue(def) => format!("own {}", described(def)),
             TopologyChange::DeleteQueue { name, .. } => format!("delete {name}"),
             TopologyChange::LookUpExchange { name } => format!("look up {name}"),

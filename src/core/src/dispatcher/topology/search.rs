@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_model::internal::Internal;
 use isthmus_model::{CommandError, Lifetime, QueueDef, QueueId, Reply, SessionId, Token};
 
 use super::Declarations;
@@ -39,6 +40,11 @@ impl Searches {
 
 fn may_be_found(def: &QueueDef) -> bool {
     !matches!(def.lifetime, Lifetime::Exclusive(_)) && !is_own(def)
+}
+
+/// A wildcard consumer would take messages that a link has yet to forward.
+fn is_link_buffer(def: &QueueDef) -> bool {
+    matches!(Internal::of(def), Some(Internal::Bridge | Internal::Federation | Internal::Mesh))
 }
 
 fn reply(pattern: &str, found: &[Arc<str>]) -> Result<Reply, CommandError> {
@@ -91,6 +97,7 @@ impl Declarations<'_> {
                 && queue.vhost == search.key.0
                 && may_be_found(&queue.def)
                 && search.pattern.matches(&queue.def.name)
+                && (queue.def.name == search.key.1 || !is_link_buffer(&queue.def))
             {
                 search.found.push(Arc::clone(&queue.def.name));
             }
