@@ -141,6 +141,10 @@ impl Policy {
         if has_queues && let Some(key) = self.dead_lettering_key() {
             add(key, Action::Read, Subject::Queues, &matched);
         }
+        // Like a length limit of 0, it discards everything while a queue has no consumer.
+        if definition.delivery.is_selector_aware {
+            add("virtual-topic-selector-aware", Action::Read, Subject::Queues, &matched);
+        }
         needs.extend(Vec::from_iter(needs.iter().filter_map(Need::behind_wildcard)));
         let private = needs.iter().find(|need| {
             (need.action, need.subject) == (Action::Read, Subject::Queues)

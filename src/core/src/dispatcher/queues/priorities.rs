@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU8;
 
+use isthmus_model::internal::Internal;
 use isthmus_model::{QueueDef, Sequence};
 
 use super::Queue;
@@ -63,7 +64,10 @@ impl Queue {
             return self.priorities;
         }
         let max = NonZeroU8::new(JMS_MAX)?;
-        self.policies().delivery().is_prioritized.then_some(Priorities { min: 0, max })
+        // MQTT's packet identifiers, retransmissions and evictions rely on the order of arrival.
+        let applies = self.policies().delivery().is_prioritized
+            && !Internal::of_name(&self.def.name).is_some_and(Internal::is_mqtt);
+        applies.then_some(Priorities { min: 0, max })
     }
 
     /// Its policies have changed. A backlog is reordered before the next delivery.

@@ -84,6 +84,18 @@ fn a_backlog_follows_the_priority_policy() {
 }
 
 #[test]
+fn a_full_mqtt_queue_drops_qos_0_first_despite_the_priority_policy() {
+    let name = "mqtt-subscription-aqos1";
+    let keys = [("prioritized-messages", TRUE), ("max-length", Value::Int(2))];
+    let mut rig = with_policy("", &keys, &[name]);
+    for message in [transient(name, "0"), durable(name, "1"), durable(name, "2").priority(4)] {
+        rig.publish("anna", [message]);
+        rig.run();
+    }
+    assert_eq!(rig.drain(name), ["1", "2"]);
+}
+
+#[test]
 fn a_slow_subscriber_loses_its_oldest_messages_and_the_persistent_ones_are_kept() {
     let mut rig = Rig::new();
     limit_pending(&mut rig);
@@ -140,6 +152,13 @@ fn a_selector_aware_queue_gets_what_its_consumers_select() {
     rig.attach("anna", taking(2, "G.a.t"));
     assert_eq!(publish(&mut rig), ["direct", "1", "2", "3"]);
     assert_eq!(rig.counts("plain"), (12, 0));
+}
+
+#[test]
+fn making_queues_selector_aware_needs_read_access() {
+    let key = "virtual-topic-selector-aware";
+    let policy = Policy::parse(SettingKind::Policy, &policy("^Consumer", &[(key, TRUE)])).unwrap();
+    assert!(policy.policymaker_needs().contains(&Need::read_everything(key)));
 }
 
 #[test]
