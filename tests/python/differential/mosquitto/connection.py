@@ -59,8 +59,9 @@ class Connection:
         values = body.properties() if self.is_v5 else {}
         if alias := values.pop("alias", None):
             topic = self.broker_aliases[alias] = topic or self.broker_aliases[alias]
-        if "message_expiry" in values:
-            values["message_expiry"] = round(values["message_expiry"], -3)
+        # What is left of it depends on timing.
+        if expiry := round(values.pop("message_expiry", 0), -3):
+            values["message_expiry"] = expiry
         payload = body.read().decode()
         if payload == self.will_payload:
             values["own_will"] = True

@@ -43,6 +43,10 @@ class View:
     ours: dict
 
     @property
+    def session(self) -> str:
+        return self.login.get("id") or self.who
+
+    @property
     def sides(self) -> tuple[dict, dict]:
         return self.theirs, self.ours
 

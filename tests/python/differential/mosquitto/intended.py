@@ -92,7 +92,9 @@ def shared_no_local(view: View, _scenario: dict) -> bool:
 
 @rule
 def disconnect_reasons(view: View, _scenario: dict) -> None:
-    if view.theirs.get("closed") in (CLOSED, "0x80", "0x81", "0x82") and "closed" in view.ours:
+    is_generic = view.theirs.get("closed") in (CLOSED, "0x80", "0x81", "0x82")
+    has_two_faults = "alias" in view.step and view.step["topic"] in ("", "t/+")
+    if (is_generic or has_two_faults) and all("closed" in side for side in view.sides):
         view.ours["closed"] = view.theirs["closed"]
 
 
@@ -141,10 +143,15 @@ def changed_options(view: View, _scenario: dict) -> bool:
 
 @whole
 def own_will(scenario: dict, theirs: dict, ours: dict) -> None:
-    sent = defaultdict(set)
+    sent, sessions = defaultdict(set), {}
     for view in views(scenario, theirs, ours):
-        own = sent[view.login.get("id") or view.who]
-        own.update(it["payload"] for it in view.theirs["messages"] if "own_will" in it)
+        if "connack" in view.theirs:
+            sessions[f"{view.number}.will"] = view.session
+        own = sent[view.session]
+        for it in view.theirs["messages"]:
+            is_early = it["dup"] or it["qos"] == 0
+            if "own_will" in it or is_early and sessions.get(it["payload"]) == view.session:
+                own.add(it["payload"])
         for side in view.sides:
             side["messages"] = [it for it in side["messages"] if it["payload"] not in own]
 
@@ -162,6 +169,22 @@ def will_at_takeover(scenario: dict, theirs: dict, ours: dict) -> None:
         if view.is_stalled and any(it["payload"] in extra for it in view.ours["messages"]):
             end_at(view, theirs, ours)
         view.ours["messages"] = [it for it in view.ours["messages"] if it["payload"] not in extra]
+
+
+@whole
+def will_at_session_end(scenario: dict, theirs: dict, ours: dict) -> None:
+    latest, due = {}, set()
+    for view in views(scenario, theirs, ours):
+        if codes(view)[0] == "0x0":
+            if view.login.get("clean"):
+                due.add(latest.get(view.session))
+            latest[view.session] = f"{view.number}.delayed will"
+        if "closed" in view.theirs and (view.login | view.step).get("session_expiry") == 0:
+            due.add(latest.get(view.session))
+    for view in views(scenario, theirs, ours):
+        missed = due - {it["payload"] for it in view.theirs["messages"]}
+        if any(it["payload"] in missed for it in view.ours["messages"]):
+            end_at(view, theirs, ours)
 
 
 @rule
@@ -257,6 +280,12 @@ def anonymous_after_restart(view: View, scenario: dict) -> bool:
     has_restarted = {"do": "restart"} in scenario["steps"][: view.number]
     is_back = "user" not in view.login and "connack" in view.ours
     return "acl" in scenario and has_restarted and is_back and keeps_more(view)
+
+
+@rule
+def oversized_delivery(view: View, scenario: dict) -> bool:
+    largest = max(step.get("size", 0) for step in scenario["steps"][: view.number + 1])
+    return largest > view.login.get("maximum_packet_size", largest) and keeps_more(view)
 
 
 @rule
