@@ -48,8 +48,10 @@ class Migration:
         self.old = partial(client, port)
 
     def new(self, source: str | None) -> Client:
-        # A node that is starting has no ports.
-        return self.client(next(self.nodes).ports.get(self.listener, 0), source)
+        port = next(self.nodes).ports.get(self.listener)
+        if port is None:
+            raise ConnectionError("the node is starting")
+        return self.client(port, source)
 
     def migrate(self, *words: str, **options: object) -> str:
         return Commands(self.cluster.leader(PATIENCE_S).ports).migrate(*words, **options)
