@@ -22,15 +22,15 @@ def login(port: int) -> dict[str, Any]:
 
 
 async def append(port: int, stream: str) -> None:
-    """Six entries, some of them alike."""
+    """The same six entries each time."""
     async with rstream.Producer(**login(port)) as producer:
         subject = rstream.Properties(subject="created")
         await producer.send_wait(stream, rstream.AMQPMessage(body=b"one", properties=subject))
+        await producer.send_wait(stream, b"not AMQP")
         # Chunks that are closer may be delivered as one.
         await asyncio.sleep(0.05)
-        alike = [rstream.AMQPMessage(body=b"alike") for _ in range(4)]
-        await producer.send_sub_entry(stream, alike, compression_type=rstream.CompressionType.Gzip)
-        await producer.send_wait(stream, b"not AMQP")
+        batch = [rstream.AMQPMessage(body=bytes([n])) for n in range(4)]
+        await producer.send_sub_entry(stream, batch, compression_type=rstream.CompressionType.Gzip)
 
 
 async def read(port: int, stream: str, count: int) -> list[tuple[int, int, bytes]]:

@@ -391,6 +391,10 @@ impl Rounds {
             }
         }
         self.has_strays = round.iter().any(Option::is_none);
+        if self.has_strays {
+            // Other consumers could take all of a small round, every time.
+            self.size = (2 * round.len()).min(self.size_max) as u16;
+        }
         Ok(round.into_iter().flatten().collect())
     }
 
