@@ -69,7 +69,7 @@ pub enum Fact {
     },
     /// A virtual host was declared.
     DeclareVhost(Arc<str>),
-    /// A durable exchange was declared.
+    /// An exchange was declared. A non-durable one needs format 5.
     DeclareExchange {
         /// Its virtual host.
         vhost: Arc<str>,

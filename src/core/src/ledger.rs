@@ -441,6 +441,7 @@ impl Ledger {
             }
             Fact::DeclareExchange { vhost, def } => {
                 self.topology.declare_system_exchange(vhost, def.clone())?;
+                self.topology.mark_stored(vhost, &def.name);
             }
             Fact::DeleteVhost(name) => {
                 for queue in self.topology.delete_vhost(name)? {
@@ -471,6 +472,7 @@ impl Ledger {
                     queue: None,
                     bindings: from.chain(to).collect(),
                     exchanges: vec![Arc::clone(self.topology.exchange(vhost, name)?)],
+                    ..Removed::default()
                 };
                 self.topology.retract(vhost, &removed)?;
             }
@@ -505,7 +507,7 @@ impl Ledger {
                 let end = Destination::Queue(Arc::clone(&def.name));
                 let bindings = self.topology.bindings_to(&vhost, &end)?.cloned().collect();
                 let queue = Some(QueueEntry { id: *id, def });
-                let removed = Removed { queue, bindings, exchanges: Vec::new() };
+                let removed = Removed { queue, bindings, ..Removed::default() };
                 self.topology.retract(&vhost, &removed)?;
             }
             Fact::Bind { vhost, def } => {

@@ -22,6 +22,8 @@ pub enum Behaviour {
     LinkDiversion,
     /// Offline MQTT sessions collect no QoS 0 messages.
     MqttOfflineQos0,
+    /// Non-durable exchanges survive restarts and failovers, as in RabbitMQ 4.2.
+    NonDurableExchanges,
     /// The author of a policy that redirects messages needs permissions on both ends.
     PolicyPermissions,
     /// A policy skips the queues whose type does not support one of its keys, as in RabbitMQ.
@@ -64,6 +66,7 @@ impl Behaviour {
         Behaviour::LinkBufferPolicies,
         Behaviour::LinkDiversion,
         Behaviour::MqttOfflineQos0,
+        Behaviour::NonDurableExchanges,
         Behaviour::PolicyPermissions,
         Behaviour::PolicyQueueTypes,
         Behaviour::PolicyTtlBacklog,
@@ -91,6 +94,7 @@ impl Behaviour {
             Behaviour::LinkBufferPolicies => "link-buffer-policies",
             Behaviour::LinkDiversion => "link-diversion",
             Behaviour::MqttOfflineQos0 => "mqtt-offline-qos0",
+            Behaviour::NonDurableExchanges => "non-durable-exchanges",
             Behaviour::PolicyPermissions => "policy-permissions",
             Behaviour::PolicyQueueTypes => "policy-queue-types",
             Behaviour::PolicyTtlBacklog => "policy-ttl-backlog",
@@ -132,6 +136,9 @@ impl Behaviour {
             }
             Behaviour::MqttOfflineQos0 => {
                 "Offline MQTT sessions collect no QoS 0 messages, unless mqtt.queue_qos0_messages is true"
+            }
+            Behaviour::NonDurableExchanges => {
+                "New non-durable exchanges and their bindings survive restarts and failovers, as in RabbitMQ 4.2"
             }
             Behaviour::PolicyPermissions => {
                 "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"
@@ -188,6 +195,7 @@ impl Behaviour {
             | Behaviour::LinkBufferPolicies
             | Behaviour::LinkDiversion
             | Behaviour::MqttOfflineQos0
+            | Behaviour::NonDurableExchanges
             | Behaviour::PolicyPermissions
             | Behaviour::PolicyQueueTypes
             | Behaviour::PolicyTtlBacklog

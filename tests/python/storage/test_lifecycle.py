@@ -35,6 +35,7 @@ def test_durable_things_survive_a_clean_restart_and_others_do_not(own_isthmus):
     channel.queue_declare("transient", durable=False)
     channel.queue_declare("exclusive", durable=True, exclusive=True)
     channel.queue_bind("durable", "durable", "a.#")
+    channel.queue_bind("durable", "transient", "a.#")
     channel.confirm_delivery()
     for number in range(10):
         channel.basic_publish("durable", "a.b", b"%d" % number, PERSISTENT)
@@ -50,7 +51,8 @@ def test_durable_things_survive_a_clean_restart_and_others_do_not(own_isthmus):
     channel = connection.channel()
     channel.queue_declare("durable", durable=True, arguments={"x-max-length": 100})
     channel.exchange_declare("durable", "topic", durable=True)
-    assert not exchange_exists(connection, "transient")
+    assert exchange_exists(connection, "transient")
+    channel.exchange_declare("transient", "topic", durable=False)
     assert not queue_exists(connection, "transient")
     assert not queue_exists(connection, "exclusive")
     got = channel.basic_get("durable", auto_ack=True)
@@ -58,8 +60,14 @@ def test_durable_things_survive_a_clean_restart_and_others_do_not(own_isthmus):
     assert get_all(channel, "durable") == [b"%d" % number for number in range(2, 10)]
     channel.confirm_delivery()
     channel.basic_publish("durable", "a.c", b"still bound", PERSISTENT)
-    assert get_all(channel, "durable") == [b"still bound"]
+    channel.basic_publish("transient", "a.c", b"also bound", PERSISTENT)
+    assert get_all(channel, "durable") == [b"still bound", b"also bound"]
+    channel.exchange_delete("transient")
     connection.close()
+
+    own_isthmus.restart()
+    with connect(own_isthmus) as connection:
+        assert not exchange_exists(connection, "transient")
 
 
 def test_deleted_and_purged_things_stay_gone(own_isthmus):

@@ -8,9 +8,12 @@ use isthmus_model::{
 use super::value::{put_table, table};
 use super::wire::{DecodeError, Reader, put_bytes, put_opt_str, put_opt_uint};
 
+/// Set in the type byte of an exchange that was declared non-durable. Format 5.
+const NON_DURABLE: u8 = 0x80;
+
 pub(super) fn put_exchange(out: &mut Vec<u8>, def: &ExchangeDef) {
     put_bytes(out, def.name.as_bytes());
-    out.push(match def.kind {
+    let kind: u8 = match def.kind {
         ExchangeKind::Direct => 0,
         ExchangeKind::Fanout => 1,
         ExchangeKind::Topic => 2,
@@ -21,15 +24,18 @@ pub(super) fn put_exchange(out: &mut Vec<u8>, def: &ExchangeDef) {
         ExchangeKind::ModulusHash => 7,
         ExchangeKind::Random => 8,
         ExchangeKind::LocalRandom => 9,
-    });
+    };
+    out.push(if def.durable { kind } else { kind | NON_DURABLE });
     out.extend([u8::from(def.auto_delete), u8::from(def.internal), u8::from(def.delayed)]);
     put_table(out, &def.arguments);
 }
 
 pub(super) fn exchange(r: &mut Reader<'_>) -> Result<ExchangeDef, DecodeError> {
+    let name = r.arc_str()?;
+    let kind = r.u8()?;
     Ok(ExchangeDef {
-        name: r.arc_str()?,
-        kind: match r.u8()? {
+        name,
+        kind: match kind & !NON_DURABLE {
             0 => ExchangeKind::Direct,
             1 => ExchangeKind::Fanout,
             2 => ExchangeKind::Topic,
@@ -42,8 +48,7 @@ pub(super) fn exchange(r: &mut Reader<'_>) -> Result<ExchangeDef, DecodeError> {
             9 => ExchangeKind::LocalRandom,
             _ => return Err(r.error("an unknown kind of exchange")),
         },
-        // The log holds durable exchanges only.
-        durable: true,
+        durable: kind & NON_DURABLE == 0,
         auto_delete: r.bool()?,
         internal: r.bool()?,
         delayed: r.bool()?,

@@ -187,6 +187,8 @@ impl Dispatcher {
         self.turn.logs_attributes = has_attributes(ledger);
         self.turn.jms_dead_letters = has_jms_dead_letters(ledger);
         self.turn.sqs_queue_settings = ledger.settings().is_enabled(Behaviour::SqsQueueSettings);
+        self.turn.non_durable_exchanges =
+            ledger.settings().is_enabled(Behaviour::NonDurableExchanges);
         self.turn.policy_ttl_backlog = ledger.settings().is_enabled(Behaviour::PolicyTtlBacklog);
         self.turn.quorum_priorities = ledger.settings().is_enabled(Behaviour::QuorumPriorities);
         self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);

@@ -7,7 +7,7 @@ use crate::Fact;
 use crate::retained::{Retained, RetainedMessage};
 
 impl Ledger {
-    /// Retained messages of durable exchanges.
+    /// Retained messages of stored exchanges.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }

@@ -35,6 +35,8 @@ pub(super) struct Exchange {
     pub(super) inbound: Bindings,
     /// Whether only the broker itself sends through it.
     pub(super) is_own: bool,
+    /// Whether it is in the log. A non-durable exchange can be, too.
+    pub(super) is_stored: bool,
     routes: Routes,
 }
 
@@ -87,6 +89,7 @@ impl Exchange {
                 .and_then(|value| value.as_str())
                 .map(Arc::from),
             is_own: isthmus_model::presence::carries_events(&def.name),
+            is_stored: def.durable,
             def: Arc::new(def),
             outbound: Bindings::default(),
             inbound: Bindings::default(),

@@ -163,6 +163,8 @@ pub struct Removed {
     pub bindings: Vec<BindingDef>,
     /// The exchanges: the deleted one, and those that went with their last binding.
     pub exchanges: Vec<Arc<ExchangeDef>>,
+    /// Those of the exchanges that are in the log.
+    pub stored_exchanges: Vec<Arc<ExchangeDef>>,
 }
 
 impl Removed {
@@ -489,6 +491,18 @@ impl Topology {
         if let Some(vhost) = self.vhosts.get_mut(vhost) {
             vhost.set_policy_alternate(exchange, alternate);
         }
+    }
+
+    /// Records that an exchange is in the log, even if it is not durable.
+    pub(crate) fn mark_stored(&mut self, vhost: &str, exchange: &str) {
+        if let Some(vhost) = self.vhosts.get_mut(vhost) {
+            vhost.mark_stored(exchange);
+        }
+    }
+
+    /// Whether an exchange is in the log, and so survives a restart.
+    pub(crate) fn is_stored(&self, vhost: &str, exchange: &str) -> bool {
+        self.vhost(vhost).is_ok_and(|vhost| vhost.exchange(exchange).is_ok_and(|e| e.is_stored))
     }
 
     /// Lets a direct exchange route partition keys to these shards.

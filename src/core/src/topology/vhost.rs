@@ -130,6 +130,12 @@ impl VirtualHost {
         }
     }
 
+    pub(super) fn mark_stored(&mut self, exchange: &str) {
+        if let Some(exchange) = self.exchanges.get_mut(exchange) {
+            exchange.is_stored = true;
+        }
+    }
+
     pub(super) fn set_shard_routes(&mut self, exchange: &str, routes: ShardRoutes) {
         if let Some(exchange) = self.exchanges.get_mut(exchange) {
             exchange.shards = Some(Arc::new(routes));
@@ -298,10 +304,10 @@ impl VirtualHost {
 
     /// Whether both ends of `def` outlive a restart.
     pub(super) fn is_durable(&self, def: &BindingDef) -> Result<bool, TopologyError> {
-        let source = self.exchange(&def.source)?.def.durable;
+        let source = self.exchange(&def.source)?.is_stored;
         let destination = match &def.destination {
             Destination::Queue(name) => self.queue(name)?.entry.def.lifetime == Lifetime::Durable,
-            Destination::Exchange(name) => self.exchange(name)?.def.durable,
+            Destination::Exchange(name) => self.exchange(name)?.is_stored,
         };
         Ok(source && destination)
     }
@@ -371,6 +377,9 @@ impl VirtualHost {
             self.detach(binding, removed);
         }
         self.exchanges.remove_mut(name);
+        if exchange.is_stored {
+            removed.stored_exchanges.push(Arc::clone(&exchange.def));
+        }
         removed.exchanges.push(exchange.def);
     }
 

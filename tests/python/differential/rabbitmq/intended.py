@@ -410,11 +410,6 @@ def offline_qos0_subscription(at: Moment) -> bool:
 
 
 @divergence
-def transient_exchange(at: Moment) -> bool:
-    return {"do": "restart"} in at.steps[:-1] and bool(at.did(do="exchange", durable=False))
-
-
-@divergence
 def classic_delivery_limit(at: Moment) -> bool:
     policies = at.did(do="policy", apply_to="classic_queues") if at.queues(CLASSIC) else []
     return any(

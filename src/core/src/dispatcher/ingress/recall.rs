@@ -145,7 +145,7 @@ impl Ingress<'_> {
             found.len() < len_max && bytes < RECALLED_BYTES_ENOUGH
         });
         self.turn.budget.add_steps(found.len() as u64);
-        if def.durable && !found.is_empty() {
+        if !found.is_empty() && self.catalog.topology().is_stored(&vhost, &def.name) {
             // Some may not be committed yet, and nobody may see them before they are. A message that
             // is retained later waits for its own entry, so it does not overtake these.
             self.sessions.follow_newest_entry(self.turn, session);

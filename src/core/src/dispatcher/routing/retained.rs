@@ -2,7 +2,7 @@
 //!
 //! The dispatcher's view includes uncommitted changes. So a message published before a recall is
 //! either in the queue already or among the recalled ones, and a later one follows them. The
-//! retained messages of non-durable exchanges exist only in the dispatcher.
+//! retained messages of exchanges outside the log exist only in the dispatcher.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use super::{Router, Routing};
 use crate::dispatcher::stats::Warning;
 use crate::dispatcher::turn::Turn;
 use crate::retained::{Retained, RetainedMessage};
+use crate::topology::Topology;
 use crate::{Fact, Ledger, MessageRun};
 
 /// Announcements are retained under no virtual host and no exchange.
@@ -60,12 +61,14 @@ impl Timer {
 pub(crate) struct RetainTarget {
     vhost: Arc<str>,
     exchange: Arc<ExchangeDef>,
+    is_stored: bool,
     key: Arc<str>,
 }
 
 impl RetainTarget {
     /// `None` if the exchange does not retain a message with such a key and flags.
     pub(crate) fn of(
+        topology: &Topology,
         vhost: &Arc<str>,
         exchange: &Arc<ExchangeDef>,
         key: &str,
@@ -73,6 +76,7 @@ impl RetainTarget {
     ) -> Option<RetainTarget> {
         (flags.has(RecordFlags::RETAIN) && exchange.kind == ExchangeKind::Topic).then(|| {
             RetainTarget {
+                is_stored: exchange.durable || topology.is_stored(vhost, &exchange.name),
                 vhost: Arc::clone(vhost),
                 exchange: Arc::clone(exchange),
                 key: key.into(),
@@ -94,7 +98,7 @@ impl RetainedView {
     }
 
     fn retain(&mut self, target: &RetainTarget, message: RetainedMessage) {
-        let RetainTarget { vhost, exchange, key } = target;
+        let RetainTarget { vhost, exchange, key, .. } = target;
         let exchange = &exchange.name;
         let expires_at = message.expires_at();
         let before = self.messages.insert(vhost, exchange, key, message);
@@ -204,7 +208,7 @@ impl Routing {
         if record.body.len == 0 {
             return true;
         }
-        let RetainTarget { vhost, exchange, key } = target;
+        let RetainTarget { vhost, exchange, key, .. } = target;
         let messages = &self.retained.messages;
         let before = messages.get(vhost, &exchange.name, key).map_or(0, |m| m.bytes_under(key));
         let bytes = RetainedMessage::bytes_of(record, key);
@@ -225,7 +229,7 @@ impl Routing {
         let (vhost, exchange) = (Arc::clone(&target.vhost), Arc::clone(&target.exchange.name));
         let key = Arc::clone(&target.key);
         if batch.records[record as usize].body.len == 0 {
-            let is_news = self.retained.remove(&vhost, &exchange, &key) && target.exchange.durable;
+            let is_news = self.retained.remove(&vhost, &exchange, &key) && target.is_stored;
             return is_news.then_some(Fact::RemoveRetained { vhost, exchange, key });
         }
         let now = turn.clock.log;
@@ -233,7 +237,7 @@ impl Routing {
         let batch = Arc::clone(&message.batch);
         let annotations = message.annotations.clone();
         self.retained.retain(target, message);
-        target.exchange.durable.then_some(Fact::Retain {
+        target.is_stored.then_some(Fact::Retain {
             vhost,
             exchange,
             key,
@@ -258,7 +262,9 @@ impl Router<'_> {
     ) {
         let flags = run.batch.records[run.record as usize].flags;
         let Ok(def) = self.catalog.topology().exchange(vhost, exchange) else { return };
-        let Some(target) = RetainTarget::of(vhost, def, key, flags) else { return };
+        let Some(target) = RetainTarget::of(self.catalog.topology(), vhost, def, key, flags) else {
+            return;
+        };
         if !self.routing.has_room_to_retain(self.turn, &target, &run.batch, run.record) {
             self.routing.retained.refused += 1;
             self.stats.count_discards(DiscardReason::RetainedLimit, 1);
@@ -290,7 +296,7 @@ impl Router<'_> {
             self.turn.budget.add_steps(1);
             self.stats.count_discards(DiscardReason::Expired, 1);
             self.routing.retained.remove(&vhost, &exchange, &key);
-            if self.catalog.topology().exchange(&vhost, &exchange).is_ok_and(|def| def.durable) {
+            if self.catalog.topology().is_stored(&vhost, &exchange) {
                 self.turn.log_retained(Fact::RemoveRetained { vhost, exchange, key });
             }
         }

@@ -160,15 +160,18 @@ impl Router<'_> {
                 }
                 Ok(entrance) => entrance,
             };
-            route.retain_at = RetainTarget::of(vhost, def, batch.routing_key(record), record.flags);
+            let topology = self.catalog.topology();
+            route.retain_at =
+                RetainTarget::of(topology, vhost, def, batch.routing_key(record), record.flags);
             if route.retain_at.is_some() || dedup.is_some() {
                 message.route_individually();
             }
             delays = def.delayed;
             if let Some(options) = dedup {
                 let (vhost, name) = (Arc::clone(vhost), Arc::clone(&def.name));
+                let is_logged = (def.durable || topology.is_stored(&vhost, &name))
+                    && record.flags.has(RecordFlags::DURABLE);
                 let window = DedupScope::Exchange { vhost, name };
-                let is_logged = def.durable && record.flags.has(RecordFlags::DURABLE);
                 route.dedup = dedup_entry(self.turn, window, options, is_logged, batch, record);
                 if route.dedup.as_ref().is_some_and(|entry| self.routing.has_seen(self.turn, entry))
                 {

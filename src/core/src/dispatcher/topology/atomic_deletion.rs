@@ -20,7 +20,7 @@ impl TopologyEditor<'_> {
     /// Logs that an exchange or a virtual host is partly deleted, unless it is gone or transient.
     pub(crate) fn log_deleting(&mut self, vhost: &Arc<str>, exchange: Option<Arc<str>>) {
         let is_logged = match &exchange {
-            Some(name) => self.catalog.topology.exchange(vhost, name).is_ok_and(|def| def.durable),
+            Some(name) => self.catalog.topology.is_stored(vhost, name),
             None => self.catalog.has_vhost(vhost),
         };
         if is_logged {

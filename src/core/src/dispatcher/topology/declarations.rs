@@ -151,9 +151,14 @@ impl Declarations<'_> {
         let declared = self.catalog.topology.declare_exchange(vhost, def.clone())?;
         if declared == Declared::New {
             self.catalog.apply_exchange_policy(vhost, &def.name);
+            // The mesh's reply routes must not outlive their leader.
+            if self.turn.non_durable_exchanges && purpose(&def.arguments) != Some(MESH) {
+                self.catalog.topology.mark_stored(vhost, &def.name);
+            }
         }
-        let holding = def.delayed.then(|| holding_queue_of(&def.name, def.durable));
-        if declared == Declared::New && def.durable {
+        let is_stored = self.catalog.topology.is_stored(vhost, &def.name);
+        let holding = def.delayed.then(|| holding_queue_of(&def.name, is_stored));
+        if declared == Declared::New && is_stored {
             let vhost = Arc::clone(vhost);
             self.turn.proposals.add(Fact::DeclareExchange { vhost, def }, DECLARATION_BYTES);
         }

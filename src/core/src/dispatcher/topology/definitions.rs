@@ -81,8 +81,9 @@ impl DefinitionChange {
 
     /// Adds what was removed from `vhost`, as far as it was durable.
     fn add_removed(&mut self, vhost: &Arc<str>, removed: &Removed, attributes: Option<Arc<Table>>) {
-        let exchanges = removed.exchanges.iter().filter(|exchange| exchange.durable);
-        let exchanges = exchanges
+        let exchanges = removed
+            .stored_exchanges
+            .iter()
             .map(|def| Definition::Exchange { vhost: Arc::clone(vhost), def: Arc::clone(def) });
         self.removed.extend(exchanges);
         if let Some(queue) = &removed.queue {

@@ -62,7 +62,7 @@ impl TopologyEditor<'_> {
             self.routing.forget_exchange(vhost, &exchange.name);
             self.stats.forget_exchange(vhost, &exchange.name);
         }
-        for exchange in removed.exchanges.iter().filter(|e| e.durable) {
+        for exchange in &removed.stored_exchanges {
             let (vhost, name) = (Arc::clone(vhost), Arc::clone(&exchange.name));
             self.turn.proposals.add(Fact::DeleteExchange { vhost, name }, DECLARATION_BYTES);
         }

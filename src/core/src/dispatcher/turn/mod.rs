@@ -43,6 +43,8 @@ pub(crate) struct Turn {
     pub(crate) jms_dead_letters: bool,
     /// Whether [`Behaviour::SqsQueueSettings`] is enabled.
     pub(crate) sqs_queue_settings: bool,
+    /// Whether [`Behaviour::NonDurableExchanges`] is enabled.
+    pub(crate) non_durable_exchanges: bool,
     /// Whether [`Behaviour::PolicyTtlBacklog`] is enabled.
     pub(crate) policy_ttl_backlog: bool,
     /// Whether [`Behaviour::QuorumPriorities`] is enabled.
@@ -77,6 +79,7 @@ impl Turn {
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
             sqs_queue_settings: ledger.settings().is_enabled(Behaviour::SqsQueueSettings),
+            non_durable_exchanges: ledger.settings().is_enabled(Behaviour::NonDurableExchanges),
             policy_ttl_backlog: ledger.settings().is_enabled(Behaviour::PolicyTtlBacklog),
             quorum_priorities: ledger.settings().is_enabled(Behaviour::QuorumPriorities),
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),

@@ -135,11 +135,6 @@ fn classify(object: &mut Object) {
             object.leave_out(Manual, "it belongs to a subscription; let its client empty it, and subscribe again on Isthmus");
         }
         "queues" => queues::classify(object),
-        "exchanges" if object.value["durable"] == false => {
-            let detail = "is not durable, so a restart or failover deletes it with its bindings; \
-                          RabbitMQ keeps it if it uses Khepri";
-            object.note(Changed, detail);
-        }
         "exchanges" if object.text("type") == "x-consistent-hash" => {
             object.note(Changed, "a key may go to a different queue")
         }
