@@ -216,7 +216,10 @@ impl Dispatcher {
                 event => self.sessions.tell(session, event),
             },
             Effect::Resume { session } => self.resume(ledger, session),
-            Effect::ApplyPolicy { key } => self.catalog.policy_changed(ledger, &key),
+            Effect::ApplyPolicy { key } => {
+                self.catalog.match_backlogs(&self.turn, &mut self.queues);
+                self.catalog.policy_changed(ledger, &key);
+            }
             Effect::ForgetPolicies { vhost } => self.catalog.forget_policies(&vhost),
             Effect::ShiftDelays { change } => self.queues.shift_delays(&mut self.turn, &change),
             Effect::Report { change } => {

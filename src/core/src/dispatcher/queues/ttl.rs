@@ -24,6 +24,12 @@ impl EarlierTtls {
 }
 
 impl Queue {
+    /// Whether a shorter TTL could expire anything in it.
+    pub(crate) fn may_hold_messages(&self) -> bool {
+        self.waiting().0 + self.unacked() + self.held_dead_letters().0 != 0
+            || self.leased().is_some()
+    }
+
     /// The queue's TTL for messages that entered it at this time.
     #[inline]
     pub(crate) fn ttl_ms_at(&self, enqueued_at: Time) -> Option<u64> {
@@ -42,9 +48,9 @@ impl Queues {
     pub(crate) fn keep_ttl(&mut self, turn: &mut Turn, id: QueueId, before: Option<u64>) {
         let Some(queue) = self.get(id) else { return };
         let before = before.unwrap_or(UNLIMITED);
-        let is_empty = queue.waiting().0 + queue.unacked() + queue.held_dead_letters().0 == 0
-            && queue.leased().is_none();
-        if is_empty || queue.options().message_ttl_ms.is_none_or(|ms| ms >= before) {
+        if !queue.may_hold_messages()
+            || queue.options().message_ttl_ms.is_none_or(|ms| ms >= before)
+        {
             return;
         }
         let earlier = queue.rare().into_iter().flat_map(|rare| &rare.earlier_ttls.0).copied();

@@ -1,6 +1,8 @@
 //! What policies, operator policies and declarations come to together.
 
-use isthmus_model::{Overflow, QueueDef, QueueOptions, SettingKind, Table, Value};
+use isthmus_model::{
+    Behaviour, ManageOp, Overflow, QueueDef, QueueOptions, SettingKind, Table, Value,
+};
 
 use super::rig::*;
 
@@ -177,4 +179,27 @@ fn a_new_leader_matches_queues_over_several_turns_and_each_before_its_use() {
     rig.run();
     assert_eq!(rig.heard("anna"), [format!("done {token} save 1 Full")]);
     assert_eq!(limited(&rig), 3000);
+}
+
+#[test]
+fn a_new_ttl_spares_the_backlog_of_a_queue_that_a_new_leader_has_not_matched() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    let (key, value) = (Behaviour::PolicyTtlBacklog.key(), Some(Table::default().into()));
+    rig.manage("anna", ManageOp::Set { key, value });
+    for n in 0..3000 {
+        rig.declare("anna", queue(&format!("q{n}")));
+    }
+    let ttl = |ms| Some(policy("^q", table(&[("message-ttl", Value::Int(ms))])));
+    rig.set("anna", SettingKind::Policy, "p", ttl(60_000));
+    rig.run();
+    rig.publish("anna", numbered("q2999", 1));
+    rig.run();
+    rig.crash();
+    rig.open("anna");
+    rig.set("anna", SettingKind::Policy, "p", ttl(10));
+    assert!(rig.propose() && rig.commit());
+    rig.advance_ms(1000);
+    rig.run();
+    assert_eq!(rig.counts("q2999"), (1, 0));
 }

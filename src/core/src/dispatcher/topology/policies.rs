@@ -173,6 +173,19 @@ impl Catalog {
         }
     }
 
+    /// Matches the queues with a backlog before a policy changes, so that their old TTL is known.
+    pub(crate) fn match_backlogs(&mut self, turn: &Turn, queues: &mut Queues) {
+        if !turn.policy_ttl_backlog {
+            return;
+        }
+        let unmatched = self.policy_round.unmatched.iter().copied();
+        let ids: Vec<QueueId> =
+            unmatched.filter(|id| queues.get(*id).is_some_and(|q| q.may_hold_messages())).collect();
+        for id in ids {
+            self.ensure_policies(turn, queues, id);
+        }
+    }
+
     /// A policy was changed or removed, and that is committed: it applies from this turn on.
     pub(crate) fn policy_changed(&mut self, ledger: &Ledger, key: &SettingKey) {
         if MeshScope::is_key(key) {
