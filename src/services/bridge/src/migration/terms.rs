@@ -121,7 +121,6 @@ impl Starting<'_> {
         }
         // Looking at a message counts as a delivery.
         let may_look = !self.request.preview
-            && !self.request.preview
             && queue.options.delivery_limit.is_none_or(|it| it >= rabbitmq::DEFAULT_DELIVERY_LIMIT);
         if queue.options.message_ttl_ms.is_some() || !self.request.all || !may_look {
             return Ok(queue.options.message_ttl_ms.is_some());
