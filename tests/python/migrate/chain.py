@@ -26,7 +26,9 @@ def message(queue: str, number: int) -> Message:
 class Ledger:
     """What was confirmed to publishers, and what consumers have received."""
 
-    def __init__(self) -> None:
+    def __init__(self, backlog_max: float) -> None:
+        # Keeps the producer from outrunning the services on a slow machine.
+        self.backlog_max = backlog_max
         self.confirmed: dict[str, set[int]] = defaultdict(set)
         self.received: dict[str, set[int]] = defaultdict(set)
         self.is_recovering = False
@@ -78,7 +80,9 @@ class Application:
 
     def step(self, client: Client) -> None:
         if self.source is None:
-            self.publish(client, len(self.ledger.confirmed[QUEUES[0]]))
+            number = len(self.ledger.confirmed[QUEUES[0]])
+            if number - len(self.ledger.received[QUEUES[-1]]) < self.ledger.backlog_max:
+                self.publish(client, number)
             time.sleep(1 / self.rate)
         elif delivery := client.receive():
             got, acknowledge = delivery
@@ -94,7 +98,7 @@ class Application:
 
 class Chain:
     def __init__(self, rate: float) -> None:
-        self.ledger, self.rate = Ledger(), rate
+        self.ledger, self.rate = Ledger(5 * rate), rate
         self.producer = Application(self.ledger, None, QUEUES[0], rate)
         self.consumers = {
             source: Application(self.ledger, source, target, rate)
@@ -108,7 +112,9 @@ class Chain:
     def produce(self, seconds: float) -> None:
         """Waits for so many seconds' worth of new messages."""
         goal = self.produced + seconds * self.rate
+        self.ledger.backlog_max += seconds * self.rate
         eventually(lambda: self.produced >= goal, PATIENCE_S)
+        self.ledger.backlog_max -= seconds * self.rate
 
     def settle(self) -> None:
         """Waits until everything that has been produced has passed through the whole chain."""
@@ -120,6 +126,7 @@ class Chain:
         assert not self.ledger.faults, self.ledger.faults[:10]
 
     def flow(self) -> None:
+        self.settle()
         self.produce(2)
         self.settle()
 
