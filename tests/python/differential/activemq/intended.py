@@ -65,6 +65,9 @@ class Outcome:
             forget(later, self.theirs, self.ours)
 
     def is_prioritized(self, message: Json) -> bool:
+        name = re.escape(message["destination"].rpartition("/")[2])
+        if exact := re.search(f'policyEntry queue="{name}"[^>]*', self.xml):
+            return "prioritizedMessages" in exact[0]
         names = ",".join(re.findall('queue="([^"]*)"[^>]*prioritizedMessages', self.xml))
         patterns = names.replace("&gt;", "*").split(",")
         return any(fnmatch(message["destination"], f"*/{pattern}") for pattern in patterns)
@@ -142,6 +145,8 @@ def wildcard_permissions(run: Outcome) -> None:
             run.end_at(label)
         elif is_wildcard and is_restricted and step["destination"] in ("a.>", "*.x"):
             run.ours[label] = run.theirs[label]
+            if (last := f"last {label.split()[1]} receive") in run.ours:
+                run.theirs.setdefault(last, [])
 
 
 @intended
@@ -173,13 +178,20 @@ def several_routes(run: Outcome) -> None:
 
 @intended
 def changed_subscription(run: Outcome) -> None:
-    topics: dict[int, str] = {}
+    first: dict[int, list] = {}
+    is_affected = run.has("restart") or "virtual" in f"{run.xml}{run.steps}".lower()
     for label, step in run.subscriptions():
-        if "durable" in step:
-            has_changed = (
-                topics.setdefault(step["client"], step["destination"]) != step["destination"]
-            )
-            if has_changed and run.has("restart", after=position(label)):
+        wanted = [step.get(key) for key in ("destination", "selector", "no_local")]
+        if "durable" in step and first.setdefault(step["client"], wanted) != wanted and is_affected:
+            run.end_at(label)
+
+
+@intended
+def deleted_in_transaction(run: Outcome) -> None:
+    for label, theirs, ours in run.lists():
+        for it in ours:
+            is_extra = "uncommitted" in run.sent(it) and it["body"] not in bodies(theirs)
+            if is_extra and run.has("remove", after=sent_at(it), before=position(label)):
                 run.end_at(label)
 
 
@@ -207,6 +219,26 @@ def offline_subscriber(run: Outcome) -> None:
             is_extra = "topic" in it["destination"] and it["body"] not in bodies(theirs)
             if is_extra and not it["persistent"] and run.has("restart", before=sent_at(it)):
                 run.end_at(label)
+
+
+@intended
+def competing_consumers(run: Outcome) -> None:
+    clients = {it["client"] for _, it in run.subscriptions() if "://" not in it["destination"]}
+    missing = {body for _, theirs, _ in run.lists() for body in bodies(theirs)}
+    missing -= {body for _, _, ours in run.lists() for body in bodies(ours)}
+    # A STOMP client with automatic acknowledgement loses what it does not read.
+    if missing and not any(run.clients[at].get("stomp") for at in clients):
+        return
+    for label, theirs, ours in run.lists():
+        is_different = "DLQ" not in label and bodies(theirs) != bodies(ours)
+        latest = {
+            it["client"]: it for at, it in run.subscriptions() if position(at) < position(label)
+        }
+        options = {key for step in latest.values() for key in step}
+        rejoins = "prefetchSize" in options and not options & {"exclusive", "priority"}
+        rejoins &= "receive" in label and len(latest) > 1 and "Exclusive" not in run.xml
+        if (run.has_groups or rejoins) and len(clients) > 1 and is_different:
+            run.end_at(label)
 
 
 @intended
@@ -251,23 +283,22 @@ def priorities_in_transaction(run: Outcome) -> None:
 
 
 @intended
-def competing_consumers(run: Outcome) -> None:
-    clients = {it["client"] for _, it in run.subscriptions() if "://" not in it["destination"]}
-    missing = {body for _, theirs, _ in run.lists() for body in bodies(theirs)}
-    missing -= {body for _, _, ours in run.lists() for body in bodies(ours)}
-    # A STOMP client with automatic acknowledgement loses what it does not read.
-    if missing and not any(run.clients[at].get("stomp") for at in clients):
-        return
-    for label, theirs, ours in run.lists():
-        is_different = "DLQ" not in label and bodies(theirs) != bodies(ours)
-        latest = {
-            it["client"]: it for at, it in run.subscriptions() if position(at) < position(label)
-        }
-        options = {key for step in latest.values() for key in step}
-        rejoins = "prefetchSize" in options and not options & {"exclusive", "priority"}
-        rejoins &= "receive" in label and len(latest) > 1 and "Exclusive" not in run.xml
-        if (run.has_groups or rejoins) and len(clients) > 1 and is_different:
+def priorities_for_subscribers(run: Outcome) -> None:
+    for label, their, our in run.mismatches():
+        is_ordered = "topic" in our["destination"] and our["priority"] > their["priority"]
+        if is_ordered and "durable" not in label and re.search("topic=[^>]*prioritized", run.xml):
+            run.accept_order(label)
+
+
+@intended
+def failed_send(run: Outcome) -> None:
+    failed = set()
+    for label, result in list(run.ours.items()):
+        client = label.split()[1]
+        if client in failed and result == "TransactionRolledBackException":
             run.end_at(label)
+        if label.endswith("send") and result:
+            failed.add(client)
 
 
 @intended
