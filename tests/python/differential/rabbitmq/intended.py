@@ -164,6 +164,14 @@ def dead_letter_ttl(_at: Moment, _client: str, theirs: Message, _ours: Message) 
 
 
 @fields
+def death_reason(_at: Moment, _client: str, theirs: Message, ours: Message) -> list[str]:
+    names = ["x-first-death-reason", "x-last-death-reason"]
+    their, our = (each["headers"] | each.get("annotations", {}) for each in (theirs, ours))
+    applies = any((their.get(name), our.get(name)) == ("maxlen", "expired") for name in names)
+    return [*names, "x-death", "x-opt-deaths"] * applies
+
+
+@fields
 def repeated_death(_at: Moment, client: str, _theirs: Message, ours: Message) -> list[str]:
     history = ours["headers"].get("x-death") or ours.get("annotations", {}).get("x-opt-deaths", [])
     # STOMP does not show the count.
@@ -180,15 +188,18 @@ def redelivered_after_restart(
     return ["redelivered", "first_acquirer"] * was_stored
 
 
-def cancelled_consumers(scenario: dict[str, Any], theirs: Observations, ours: Observations) -> None:
+def consumer_count(scenario: dict[str, Any], theirs: Observations, ours: Observations) -> None:
     for at in moments(scenario, theirs, ours):
-        for name in at.queues(QUORUM) if at.did(do="cancel") else []:
+        for name in at.queues(QUORUM):
             their, our = at.theirs["queues"][name], at.ours["queues"].get(name)
             if isinstance(their, dict) and isinstance(our, dict):
-                their["consumers"] = min(their["consumers"], our["consumers"])
+                if at.did(do="cancel"):
+                    their["consumers"] = min(their["consumers"], our["consumers"])
+                if their["consumers"] == 1 and name in at.queues("single-active-consumer"):
+                    our["consumers"] = min(our["consumers"], 1)
 
 
-register(cancelled_consumers, cancelled_consumers)
+register(consumer_count, consumer_count)
 
 
 @result
@@ -216,6 +227,11 @@ def error_precedence(at: Moment, theirs: Any, ours: Any) -> bool:
         "properties", {}
     ).get("user_id")
     return theirs in errors and ours in errors and bool(is_forbidden)
+
+
+@result
+def rolled_back_error(_at: Moment, theirs: Any, ours: Any) -> bool:
+    return (theirs, ours) == ("channel 404", "Tx.RollbackOk")
 
 
 @result
