@@ -5,7 +5,6 @@
 //! memory.
 
 mod notes;
-mod small_map;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

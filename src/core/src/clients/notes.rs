@@ -6,8 +6,6 @@ use std::sync::Arc;
 use isthmus_model::stream::OFFSET_NOTE;
 use isthmus_model::{CommandError, Note};
 
-use super::small_map::SmallMap;
-
 /// The most notes that one session may have.
 pub const NOTES_MAX: usize = 200_000;
 
@@ -31,7 +29,7 @@ fn bytes_of(key: &[u8], value: &[u8]) -> u64 {
 /// Notes of one session, in the order of their keys. Clones share them until one is changed.
 #[derive(Clone, Debug, Default)]
 pub struct Notes {
-    map: Arc<SmallMap<Key, Arc<[u8]>>>,
+    map: Arc<BTreeMap<Key, Arc<[u8]>>>,
     bytes: u64,
 }
 
@@ -43,18 +41,18 @@ impl Notes {
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.map.is_empty()
     }
 
     /// Every note.
     pub fn iter(&self) -> impl Iterator<Item = Note> + '_ {
-        let notes = self.map.iter_from(Key::default());
+        let notes = self.map.iter();
         notes.map(|((_, key), value)| Note { key: Arc::clone(key), value: Some(Arc::clone(value)) })
     }
 
     /// The stored offsets that end with the session: the names of stream and offset.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.map.iter_from(key_of(&OFFSET_NOTE.into())).filter_map(|((_, key), stream)| {
+        self.map.range(key_of(&OFFSET_NOTE.into())..).filter_map(|((_, key), stream)| {
             let name = key.strip_prefix(OFFSET_NOTE)?;
             str::from_utf8(stream).ok().zip(str::from_utf8(name).ok())
         })
