@@ -109,6 +109,7 @@ fn stomp_settings_are_read() {
         host_is_vhost: false,
         body_bytes_max: ByteSize::kib(64),
         subscriptions_max: 5,
+        ..Config::default().stomp
     };
     assert_eq!(stomp, expected);
     assert_eq!(
