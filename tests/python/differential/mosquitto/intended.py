@@ -216,7 +216,7 @@ def shared_retained(view: View, _scenario: dict) -> None:
 
 
 @rule
-def offline_qos0(view: View, scenario: dict) -> None:
+def offline_qos0(view: View, scenario: dict) -> bool:
     def is_not_kept(message: dict) -> bool:
         has_qos0 = any(it.step["qos"] == 0 for it in view.matching(message))
         return has_qos0 or spans_restart(view, scenario, message)
@@ -224,6 +224,10 @@ def offline_qos0(view: View, scenario: dict) -> None:
     if scenario["settings"].get("queue_qos0_messages") == "true" and "connack" in view.ours:
         for side in view.sides:
             remove(side, lambda it: it["qos"] == 0 and is_not_kept(it))
+        window = scenario["settings"].get("max_inflight_messages", 20)
+        window = min(window, view.login.get("receive_maximum", window))
+        return len(view.ours["messages"]) > window and keeps_more(view)
+    return False
 
 
 @whole
