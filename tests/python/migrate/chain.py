@@ -75,7 +75,7 @@ class Application:
                         self.step(client)
             except LOST as error:
                 if not self.ledger.is_recovering:
-                    print(f"the consumer of {self.source} reconnects: {error!r}")
+                    self.ledger.faults.append(f"{self.source}: {error!r} without a kill")
                 self.stopping.wait(1)
 
     def step(self, client: Client) -> None:

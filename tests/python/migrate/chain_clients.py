@@ -66,19 +66,19 @@ class Threaded:
     def __init__(self) -> None:
         self.deliveries: queue.Queue[Delivery] = queue.Queue()
         self.responses: queue.Queue[bool] = queue.Queue()
-        self.is_lost = False
+        self.loss: str | None = None
 
-    def lose(self, *_: object) -> None:
-        self.is_lost = True
+    def lose(self, *details: object) -> None:
+        self.loss = self.loss or " ".join(map(str, ("disconnected", *details)))
         self.responses.put(False)
 
     def confirm(self) -> None:
         if not self.responses.get(timeout=RESPONSE_S):
-            raise ConnectionError("no confirmation")
+            raise ConnectionError(self.loss or "refused")
 
     def receive(self) -> Delivery | None:
-        if self.is_lost:
-            raise ConnectionError("disconnected")
+        if self.loss:
+            raise ConnectionError(self.loss)
         with contextlib.suppress(queue.Empty):
             return self.deliveries.get(timeout=POLL_S)
         return None
