@@ -345,6 +345,13 @@ def original_destination(run: Outcome) -> None:
 
 @intended
 def redelivered_after_restart(run: Outcome) -> None:
+    dead = {body for _, ours in run.dead_letters() for body in bodies(ours)}
+    seen_at: dict[str, float] = {}
+    for label, theirs, ours in run.lists():
+        for body in dead & seen_at.keys() & set(bodies(theirs)) - set(bodies(ours)):
+            if run.has("restart", after=seen_at[body], before=position(label)):
+                run.end_at(label)
+        seen_at = dict.fromkeys(bodies(ours), position(label)) | seen_at
     for label, their, our in run.pairs():
         if run.has("restart", after=sent_at(their), before=position(label)):
             forget("redeliveries", their, our)
