@@ -61,6 +61,7 @@ export type HealthCheck = {
     }
   | {
       protocol: string
+      protocols: string[]
     }
   | {
       missing: string
@@ -82,11 +83,19 @@ export type LeftOutCode =
   'unsupported' | 'exists' | 'reserved' | 'not_found' | 'invalid' | 'forbidden' | 'limit' | 'not_yet'
 export type JobState = 'running' | 'stopping' | 'stopped' | 'done' | 'failed'
 export type KeyRingState = 'missing' | 'locked' | 'open'
+/** `rss` is the resident memory; `erlang` and `allocated` are 0. */
+export type MemoryTotal =
+  | {
+      allocated: number
+      erlang: number
+      rss: number
+    }
+  | number
 export type MessageEventKind = 'publish' | 'refuse' | 'deliver' | 'ack' | 'requeue' | 'reject' | 'dead_letter'
 export type MoveDirection = 'forward' | 'back'
 /** What a move transfers. */
 export type MoveKind = 'queue' | 'stream' | 'topic' | 'subscriptions' | 'scheduled'
-export type MoveState = 'moving' | 'forwarding' | 'paused' | 'failing' | 'rolling back' | 'rolled back'
+export type MoveState = 'moving' | 'forwarding' | 'prepared' | 'paused' | 'failing' | 'rolling back' | 'rolled back'
 export type OldClientRole = ('consumer' | 'producer') | 'publisher'
 export type NodeClusterRole = 'leader' | 'standby' | 'replica' | 'joining'
 export type PermissionRule = 'none' | 'permission' | 'topic_permission'
@@ -122,6 +131,9 @@ export type SearchKind =
   | 'vhost'
   | 'policy'
 export type ShovelRemaining = 'unlimited' | number
+/** It is `unknown` if nothing was found, but a check has failed or lacks its input. */
+export type SwitchOffAnswer = 'yes' | 'no' | 'unknown'
+export type SwitchOffCheck = 'clients' | 'backlogs' | 'scheduled' | 'subscriptions' | 'retained' | 'moves'
 export type TraceEnd = 'count' | 'time' | 'stopped' | 'not_leader' | 'not_allowed'
 /** One line of a trace, which is sent as `application/x-ndjson`. */
 export type TraceLine =
@@ -410,6 +422,8 @@ export interface Channel {
   confirm: boolean
   connection_details: ConnectionRef
   consumer_count: number
+  /** Absent in lists. */
+  consumer_details?: Consumer[] | null
   global_prefetch_count: number
   messages_unacknowledged: number
   messages_unconfirmed: number
@@ -428,15 +442,77 @@ export interface ConnectionRef {
   peer_host: string
   peer_port: number
 }
-/** Counters, although RabbitMQ calls them rates. */
+export interface Consumer {
+  ack_required: boolean
+  active: boolean
+  activity_status: ConsumerActivity
+  arguments: Record<string, unknown>
+  channel_details: ConsumerChannel
+  /** Streams only: the name that its offset is stored under. */
+  consumer_name?: string | null
+  consumer_tag: string
+  /** The acknowledgement timeout in milliseconds; 0 for none. */
+  consumer_timeout: number
+  exclusive: boolean
+  /** Streams only. */
+  lag?: number | null
+  messages_unacknowledged: number
+  /** Streams only. */
+  next_offset?: number | null
+  prefetch_count: number
+  queue: QueueRef
+  selector?: string | null
+}
+/** The channel of a consumer; empty if the consumer has no connection. */
+export interface ConsumerChannel {
+  connection_name?: string
+  name?: string
+  node?: string
+  number?: number
+  peer_host?: string
+  peer_port?: number
+  protocol?: string
+  user?: string | null
+  user_provided_name?: string | null
+}
+/** A queue as other objects refer to it. */
+export interface QueueRef {
+  name: string
+  vhost: string
+}
+/** Counters, with their rates. */
 export interface ChurnRates {
   channel_closed: number
+  channel_closed_details: RateDetails
   channel_created: number
+  channel_created_details: RateDetails
   connection_closed: number
+  connection_closed_details: RateDetails
   connection_created: number
+  connection_created_details: RateDetails
   queue_created: number
+  queue_created_details: RateDetails
   queue_declared: number
+  queue_declared_details: RateDetails
   queue_deleted: number
+  queue_deleted_details: RateDetails
+}
+/**
+ * The rate of a value. The parameters `lengths_age` and `lengths_incr`, or `msg_rates_age` and
+ * `msg_rates_incr`, add samples.
+ */
+export interface RateDetails {
+  avg?: number | null
+  avg_rate?: number | null
+  /** Per second. */
+  rate: number
+  /** Newest first. */
+  samples?: RateSample[] | null
+}
+export interface RateSample {
+  sample: number
+  /** In milliseconds since 1970. */
+  timestamp: number
 }
 /** The session of an MQTT or JMS client, or of a bridge. */
 export interface ClientSession {
@@ -487,6 +563,7 @@ export interface Connection {
   host?: string | null
   name: string
   node: string
+  peer_cert_issuer: string | null
   peer_cert_subject: string | null
   peer_host: string
   peer_port: number
@@ -510,23 +587,6 @@ export interface Connection {
   user_provided_name?: string | null
   vhost: string
 }
-/**
- * The rate of a value. The parameters `lengths_age` and `lengths_incr`, or `msg_rates_age` and
- * `msg_rates_incr`, add samples.
- */
-export interface RateDetails {
-  avg?: number | null
-  avg_rate?: number | null
-  /** Per second. */
-  rate: number
-  /** Newest first. */
-  samples?: RateSample[] | null
-}
-export interface RateSample {
-  sample: number
-  /** In milliseconds since 1970. */
-  timestamp: number
-}
 export interface ConnectionGroup {
   connections: number
   name: string
@@ -537,44 +597,6 @@ export interface ConnectionGroups {
   groups: number
   /** At most 200, largest first. */
   largest: ConnectionGroup[]
-}
-export interface Consumer {
-  ack_required: boolean
-  active: boolean
-  activity_status: ConsumerActivity
-  arguments: Record<string, unknown>
-  channel_details: ConsumerChannel
-  /** Streams only: the name that its offset is stored under. */
-  consumer_name?: string | null
-  consumer_tag: string
-  /** Always 0: acknowledgements do not time out. */
-  consumer_timeout: number
-  exclusive: boolean
-  /** Streams only. */
-  lag?: number | null
-  messages_unacknowledged: number
-  /** Streams only. */
-  next_offset?: number | null
-  prefetch_count: number
-  queue: QueueRef
-  selector?: string | null
-}
-/** The channel of a consumer; empty if the consumer has no connection. */
-export interface ConsumerChannel {
-  connection_name?: string
-  name?: string
-  node?: string
-  number?: number
-  peer_host?: string
-  peer_port?: number
-  protocol?: string
-  user?: string | null
-  user_provided_name?: string | null
-}
-/** A queue as other objects refer to it. */
-export interface QueueRef {
-  name: string
-  vhost: string
 }
 export interface CreateAccessKey {
   /** With `secret`: import an existing key. */
@@ -640,6 +662,8 @@ export interface CreatedArn {
   arn: string
 }
 export interface CurrentUser {
+  /** False for a user of another login backend. */
+  is_internal_user: boolean
   name: string
   tags: string[]
 }
@@ -875,6 +899,14 @@ export interface DeliveryStreamStatus {
   /** The bucket, URL, index or table, without secrets. */
   target: string
   vhost: string
+}
+export interface DeprecatedFeature {
+  deprecation_phase: string
+  desc: string
+  doc_url: string
+  name: string
+  provided_by: string
+  state: string
 }
 export interface EncryptionReport {
   nodes: NodeEncryption[]
@@ -1364,8 +1396,13 @@ export interface LoginMethods {
   provider_name?: string
 }
 export interface MemoryBreakdown {
-  /** Always `not_available`. */
-  memory: string
+  memory: NodeMemory
+}
+export interface NodeMemory {
+  /** All resident memory. */
+  other_system: number
+  strategy: string
+  total: MemoryTotal
 }
 export interface MergeShards {
   /** Its neighbour, by its id or number. */
@@ -1464,6 +1501,7 @@ export interface MessageTotals {
   ack: number
   ack_details?: RateDetails | null
   confirm: number
+  confirm_details: RateDetails
   dead_letter?: number | null
   dead_letter_details?: RateDetails | null
   deliver?: number | null
@@ -1480,6 +1518,8 @@ export interface MessageTotals {
   expire_details?: RateDetails | null
   get?: number | null
   get_details?: RateDetails | null
+  get_empty: number
+  get_empty_details: RateDetails
   get_no_ack?: number | null
   get_no_ack_details?: RateDetails | null
   publish: number
@@ -1487,6 +1527,7 @@ export interface MessageTotals {
   redeliver: number
   redeliver_details?: RateDetails | null
   return_unroutable: number
+  return_unroutable_details: RateDetails
 }
 export interface MoveActionOptions {
   /** Skip the checks of the action. */
@@ -1523,8 +1564,18 @@ export interface MoveStatus {
   /** Whether an operator must fix the failure. */
   refused: boolean
   state: MoveState
+  /**
+   * The first of the queues without a move whose messages wait here, while their consumers are
+   * at the old broker.
+   */
+  stranded: string[]
   /** Why the old broker's management API could not be read. */
   survey_error: string | null
+  /**
+   * The queue URL of a move to SQS. Its `left` is the backlog in SQS during a rollback, and its
+   * `client_count` the consumers at this broker.
+   */
+  to: string | null
   vhost: string
 }
 /** One direction of a move. The counts are absent until its bridge has loaded them. */
@@ -1615,9 +1666,17 @@ export interface NodeDetails {
   enabled_plugins: string[]
   /** Null until the node has read its status; absent in releases without encryption. */
   encryption?: EncryptionSummary | null
+  /** Always `0.0.0`. */
+  erlang_full_version: string
+  /** Always `0.0.0`. */
+  erlang_version: string
   exchange_types: ExchangeTypeInfo[]
   fd_total: number
   fd_used?: number | null
+  /** Their mean duration since the start, in milliseconds. */
+  io_sync_avg_time?: number | null
+  /** Syncs of the log. */
+  io_sync_count?: number | null
   /** Only for a replica; null until it is known. */
   lag_bytes?: number | null
   /** Only for a replica; null until it is known. */
@@ -1629,6 +1688,8 @@ export interface NodeDetails {
   mem_calculation_strategy?: string
   mem_limit: number | null
   mem_used?: number | null
+  /** Only with `?memory=true`. */
+  memory?: NodeMemory | null
   name: string
   os_pid: string
   /** Always empty. */
@@ -1695,18 +1756,28 @@ export interface OldSubscription {
 export interface Overview {
   churn_rates: ChurnRates
   cluster_name: string
+  /** The global parameter `cluster_tags`. */
+  cluster_tags: Record<string, unknown>
   /** Always empty. Requires the tag `monitoring`. */
   contexts?:
     | Record<string, unknown>[]
     | null
+  default_queue_type: string
   disable_stats: boolean
   enable_queue_totals: boolean
+  /** Always `0.0.0`. */
+  erlang_full_version: string
+  /** Always `0.0.0`. */
+  erlang_version: string
   exchange_types: ExchangeTypeInfo[]
+  is_op_policy_updating_enabled: boolean
   /** Requires the tag `monitoring`. */
   listeners?: Listener[] | null
   management_version: string
   message_stats: MessageTotals
   node: string
+  /** Always empty. */
+  node_tags: Record<string, unknown>
   object_totals: ObjectTotals
   /** Whether a restore or promotion has paused bridges and outgoing deliveries. */
   paused_after_restore: boolean
@@ -1933,7 +2004,7 @@ export interface PutUser {
 }
 /** A property that is absent or null is unchanged. */
 export interface PutVhost {
-  /** The type of queues that are declared without one: classic or quorum. */
+  /** The type of queues that are declared without one: classic, quorum or stream. */
   default_queue_type?: string | null
   description?: string | null
   protected_from_deletion?: boolean | null
@@ -2087,26 +2158,38 @@ export interface Queue {
   effective_policy_definition: Record<string, unknown>
   exclusive: boolean
   fifo: boolean
+  /** The `timestamp` property of the next message; null if it has none. */
+  head_message_timestamp?: number | null
   /** In RFC 3339 format. */
   idle_since?: string | null
   /** The purpose of a queue that a protocol or service uses internally, such as `mqtt-session`. */
   internal: string | null
-  /** Streams only. */
+  /** Quorum queues and streams only. */
   leader?: string | null
-  /** Streams only: the nodes that have a copy. */
+  /** Quorum queues and streams only: the nodes that have a copy. */
   members?: string[] | null
+  message_bytes: number
+  message_bytes_paged_out?: number | null
+  message_bytes_persistent?: number | null
+  message_bytes_ram?: number | null
   message_bytes_ready: number
+  message_bytes_unacknowledged: number
   /** Absent until the first message. */
   message_stats?: MessageStats | null
   messages: number
   messages_details: RateDetails
+  /** Absent for streams. */
+  messages_paged_out?: number | null
+  messages_persistent: number
+  /** Absent for streams. */
+  messages_ram?: number | null
   messages_ready: number
   messages_ready_details: RateDetails
   messages_unacknowledged: number
   messages_unacknowledged_details: RateDetails
   name: string
   node: string
-  /** Streams only: the members that are running. */
+  /** Quorum queues and streams only: the members that are running. */
   online?: string[] | null
   operator_policy: string | null
   policy: string | null
@@ -2150,17 +2233,27 @@ export interface QueueDetails {
   idle_since?: string | null
   /** The purpose of a queue that a protocol or service uses internally, such as `mqtt-session`. */
   internal: string | null
-  /** Streams only. */
+  /** Quorum queues and streams only. */
   leader?: string | null
-  /** Streams only: the nodes that have a copy. */
+  /** Quorum queues and streams only: the nodes that have a copy. */
   members?: string[] | null
+  message_bytes: number
+  message_bytes_paged_out?: number | null
+  message_bytes_persistent?: number | null
+  message_bytes_ram?: number | null
   message_bytes_ready: number
+  message_bytes_unacknowledged: number
   /** Absent until the first message. */
   message_stats?: MessageStats | null
   messages: number
   /** Absent for exclusive queues. */
   messages_delayed?: number | null
   messages_details: RateDetails
+  /** Absent for streams. */
+  messages_paged_out?: number | null
+  messages_persistent: number
+  /** Absent for streams. */
+  messages_ram?: number | null
   messages_ready: number
   messages_ready_details: RateDetails
   messages_unacknowledged: number
@@ -2169,7 +2262,7 @@ export interface QueueDetails {
   node: string
   /** Absent for streams. */
   oldest_message_age_seconds?: number | null
-  /** Streams only: the members that are running. */
+  /** Quorum queues and streams only: the members that are running. */
   online?: string[] | null
   operator_policy: string | null
   owner_pid_details?: QueueOwner | null
@@ -2180,6 +2273,7 @@ export interface QueueDetails {
   readers?: Record<string, number> | null
   /** Streams only. */
   segments?: number | null
+  single_active_consumer_tag: string | null
   /** Absent for streams and exclusive queues. */
   sqs?: SqsQueue | null
   state: string
@@ -2517,15 +2611,23 @@ export interface SqsSettings {
   tags?: Record<string, string | null>
 }
 export interface StartMoveResult {
+  /** Its clients at the old broker, if known. */
+  clients: number | null
   /** Why the move was refused. */
   error: string | null
+  /** Its messages at the old broker, if known. */
+  messages: number | null
   name: string
+  /** Why it was left out. */
+  skipped: string | null
+  /** What the move does not keep. */
+  warning: string | null
 }
 export interface StartMoves {
   /** Move everything that the old broker has. */
   all?: boolean
   /** The old broker's URI, or those of a failover pair. */
-  from: string[]
+  from?: string[]
   /** The URI of its management API or Jolokia. */
   management?: string | null
   /** By default the same password. */
@@ -2538,8 +2640,16 @@ export interface StartMoves {
   owner?: string | null
   /** For URIs with a user and no password. */
   password?: string | null
+  /** Move nothing yet, and forward to the old broker until each move is resumed. */
+  prepare?: boolean
+  /** The consumer names whose stored offsets in the named streams are copied. */
+  stream_consumers?: string[]
+  /** The port of RabbitMQ's stream protocol; by default the one that its management API reports. */
+  stream_port?: number | null
   /** Durable subscriptions, if there is no management API. */
   subscriptions?: OldSubscription[]
+  /** Instead of `from`: the URL of the SQS queue that the one queue in `names` moves to. */
+  to?: string | null
 }
 /** Statistics over time, as columns. */
 export interface StatsHistory {
@@ -2686,6 +2796,24 @@ export interface SuperStream {
 export interface SuperStreamPartition {
   binding_key: string
   name: string
+}
+/** Whether an old broker can be switched off. */
+export interface SwitchOff {
+  answer: SwitchOffAnswer
+  /** What still depends on it. */
+  blockers: SwitchOffItem[]
+  /** Its scheme, host and port. */
+  broker: string
+  /** Whether all its moves are rolled back, so that it is meant to stay. */
+  rolled_back: boolean
+  /** What could not be checked. */
+  unchecked: SwitchOffItem[]
+  /** The virtual hosts of this broker that have moves from it. */
+  vhosts: string[]
+}
+export interface SwitchOffItem {
+  check: SwitchOffCheck
+  text: string
 }
 export interface TagDeliveryStream {
   /** Tags to set; null removes one. */
@@ -2876,10 +3004,13 @@ export interface Vhost {
   default_queue_type: string
   description: string
   messages: number
+  messages_details: RateDetails
   messages_ready: number
+  messages_ready_details: RateDetails
   /** Without the messages of streams. */
   messages_ready_in_queues: number
   messages_unacknowledged: number
+  messages_unacknowledged_details: RateDetails
   metadata: VhostMetadata
   name: string
   protected_from_deletion: boolean
