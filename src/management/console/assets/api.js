@@ -65,7 +65,7 @@ export function path(parts, ...names) {
  * Logs in and returns who that is.
  * @param {string} name
  * @param {string} password
- * @returns {Promise<Api.CurrentUser>}
+ * @returns {Promise<Api.LoggedInUser>}
  */
 export async function logIn(name, password) {
   /** @type {Api.LoggedInUser} */
@@ -88,7 +88,7 @@ export async function startSingleSignOn(redirectUri) {
     /** @satisfies {Api.OidcLogin} */ ({ redirect_uri: redirectUri, reauthenticate }))).url
 }
 
-/** @param {Record<string, string>} response the provider's @returns {Promise<Api.CurrentUser>} */
+/** @param {Record<string, string>} response the provider's @returns {Promise<Api.LoggedInUser>} */
 export async function finishSingleSignOn(response) {
   localStorage.setItem(REAUTHENTICATE, 'yes')
   /** @type {Api.OidcSession} */
@@ -131,11 +131,11 @@ export async function logOut() {
   if (next) await new Promise(() => location.assign(next))
 }
 
-/** Who is logged in; `null` if nobody is. @returns {Promise<Api.CurrentUser | null>} */
+/** Who is logged in; `null` if nobody is. @returns {Promise<Api.LoggedInUser | null>} */
 export async function whoIs() {
   if (!localStorage.getItem(HAS_LOGIN)) return null
   await refreshIfDue()
-  return /** @type {Promise<Api.CurrentUser>} */ (send('GET', 'whoami')).catch((error) => {
+  return /** @type {Promise<Api.LoggedInUser>} */ (send('GET', 'whoami')).catch((error) => {
     if (error.status === 401) localStorage.removeItem(HAS_LOGIN)
     return null
   })

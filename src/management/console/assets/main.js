@@ -26,7 +26,7 @@ function open() {
   show(page.refresh ?? null)
 }
 
-/** @param {Api.CurrentUser} user */
+/** @param {Api.LoggedInUser} user */
 function enter(user) {
   setUser(user)
   showFrame()

@@ -2,10 +2,10 @@
 
 /** @typedef {'management' | 'policymaker' | 'monitoring' | 'administrator'} Tag */
 
-/** @type {Api.CurrentUser} */
+/** @type {Api.LoggedInUser} */
 let user = { name: '', tags: [] }
 
-/** @param {Api.CurrentUser} next */
+/** @param {Api.LoggedInUser} next */
 export function setUser(next) {
   user = next
 }

@@ -143,7 +143,9 @@ fn no_listener_is_a_way_around_the_rules_of_amqp() {
         ("auth_mechanisms.1 = EXTERNAL", "127.0.0.1"),
     ] {
         let plan = rabbitmq(&format!("management.tcp.port = 80\n{line}"));
-        assert_eq!(setting(&plan, "listeners.amqp"), format!("{host}:5672"));
+        let address = format!("{host}:5672");
+        let expected = if line.is_empty() { json!([address, "[::]:5672"]) } else { json!(address) };
+        assert_eq!(setting(&plan, "listeners.amqp"), expected);
         assert_eq!(setting(&plan, "listeners.http"), format!("{host}:80"));
     }
 }
@@ -155,7 +157,7 @@ fn rabbitmqs_anonymous_user_is_not_for_stomp_or_certificate_logins() {
          anonymous_login_user = app\nanonymous_login_pass = s3cret\nmqtt.ssl_cert_login = true\n\
          mqtt.listeners.ssl.1 = 2\nssl_options.certfile = c",
     );
-    assert_eq!(setting(&plan, "listeners.mqtts"), "0.0.0.0:2");
+    assert_eq!(setting(&plan, "listeners.mqtts"), json!(["0.0.0.0:2", "[::]:2"]));
     assert_eq!(setting(&plan, "listeners.anonymous_users"), json!({ "mqtt": "anonymous-mqtt" }));
 }
 

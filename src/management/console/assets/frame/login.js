@@ -6,7 +6,7 @@ import { notice } from '../ui/card.js'
 import { icon, logo } from '../ui/icons.js'
 import { goToProvider } from './single-sign-on.js'
 
-/** @typedef {(user: Api.CurrentUser) => void} OnLogin */
+/** @typedef {(user: Api.LoggedInUser) => void} OnLogin */
 /** @typedef {import('../dom.js').Child} Child */
 
 const isOnThisMachine = /^(localhost|127(\.\d+){3}|\[::1\])$/i.test(location.hostname)

@@ -17,7 +17,7 @@ export async function goToProvider() {
 
 /**
  * Completes the login if the provider has just redirected here.
- * @returns {Promise<Api.CurrentUser | null>}
+ * @returns {Promise<Api.LoggedInUser | null>}
  */
 export async function returnFromProvider() {
   const response = new URLSearchParams(location.search)

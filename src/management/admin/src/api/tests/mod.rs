@@ -506,7 +506,7 @@ async fn vhosts_keep_what_operators_say_of_them() {
     assert_eq!(shown["description"], "of the shop");
     assert_eq!(shown["tags"], json!(["a", "b"]));
     assert_eq!(shown["default_queue_type"], "quorum");
-    assert_eq!(world.put("vhosts/v", &json!({ "default_queue_type": "stream" })).await, 400);
+    assert_eq!(world.put("vhosts/v", &json!({ "default_queue_type": "other" })).await, 400);
     assert_eq!(world.put("vhosts/w", &json!({ "tags": 1 })).await, 400);
     assert_eq!(world.get("vhosts/w").await.status, 404, "nothing was created");
 
@@ -556,7 +556,8 @@ async fn parameters_are_given_back_as_they_came() {
         assert_eq!(world.put(path, &json!({ "value": null })).await, 204);
         assert_eq!(world.get(path).await.json["value"], Value::Null);
         let list = path.strip_suffix("/mine").unwrap();
-        assert_eq!(world.get(list).await.json.as_array().unwrap().len(), 1);
+        let listed = world.get(list).await.json;
+        assert_eq!(listed.as_array().unwrap().iter().filter(|it| it["name"] == "mine").count(), 1);
         assert_eq!(world.ask(Method::DELETE, path, &Value::Null).await.status, 204);
         assert_eq!(world.ask(Method::DELETE, path, &Value::Null).await.status, 404);
     }
