@@ -18,9 +18,10 @@ def new(tmp_path: Path) -> Iterator[NewBroker]:
         yield broker
 
 
-def test_a_stream_keeps_timestamps_and_positions(isthmus: Broker, new: NewBroker) -> None:
-    source, port = f"amqp://guest@127.0.0.1:{isthmus.ports['amqp']}", isthmus.ports["stream"]
-    check_stream_move(isthmus, port, new, "--from", source, "--stream-port", str(port))
+def test_a_stream_keeps_timestamps_and_positions(tmp_path: Path, new: NewBroker) -> None:
+    with Broker(tmp_path / "old", {"listeners.stream": "127.0.0.1:0"}) as old:
+        source, port = f"amqp://guest@127.0.0.1:{old.ports['amqp']}", old.ports["stream"]
+        check_stream_move(old, port, new, "--from", source, "--stream-port", str(port))
 
 
 def test_a_moved_message_is_not_forwarded_again(isthmus: Broker, new: NewBroker) -> None:
