@@ -112,7 +112,7 @@ impl Operations {
         if let Some(own) = self.forming.identity()
             && let Err(error) = takeover::audit(&**self.forming.storage(), own, &self.api)
         {
-            tracing::warn!(%error, "cannot move a promotion or recovery to the audit log");
+            tracing::warn!(%error, "the audit log may lack the last promotion or recovery; check the file `takeover` in the data directory");
         }
         // Set once, when the broker has started.
         self.broker.set(broker).ok();
