@@ -1,33 +1,43 @@
 # syntax=docker/dockerfile:1
-# docker build -t isthmus .
+# docker build --build-arg ISTHMUS_COMMIT=$(git rev-parse --short=8 HEAD) -t isthmus .
 # See docs/guides/containers.md.
 FROM rust:1-slim-trixie AS build
-# The compiler and cmake are for the libraries of cryptography and allocation.
+# The compiler and cmake build the cryptography and allocator libraries. Python collects the licences.
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends build-essential ca-certificates cmake \
+ && apt-get install --yes --no-install-recommends build-essential ca-certificates cmake python3 \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --package isthmus
-RUN cargo build --release --locked --manifest-path src/services/queries/worker/Cargo.toml --target-dir target
+# For `isthmus --version`: the build context has no .git.
+ARG ISTHMUS_COMMIT
+# The cache keeps the dependencies between builds. Cargo compares modification times, so without
+# `touch` an older checkout would get the cached binaries of a newer one.
+ENV CARGO_HOME=/cache/cargo CARGO_TARGET_DIR=/cache/target
+RUN --mount=type=cache,id=isthmus,target=/cache,sharing=locked \
+    find . -type f -exec touch {} + \
+ && cargo build --release --locked --package isthmus \
+ && cargo build --release --locked --manifest-path src/services/queries/worker/Cargo.toml \
+ && install -D --target-directory=/out /cache/target/release/isthmus /cache/target/release/isthmus-sql \
+ && python3 tools/build/notices.py /out/THIRD-PARTY-NOTICES
 
 FROM debian:trixie-slim
 LABEL org.opencontainers.image.title="Isthmus" \
       org.opencontainers.image.licenses="Apache-2.0 OR MIT"
-COPY --from=build /src/target/release/isthmus /usr/bin/isthmus
-COPY --from=build /src/target/release/isthmus-sql /usr/bin/isthmus-sql
+COPY --from=build /out/isthmus /usr/bin/isthmus
+COPY --from=build /out/isthmus-sql /usr/bin/isthmus-sql
 RUN ln -s isthmus /usr/bin/rabbitmqctl
 RUN ln -s isthmus /usr/bin/rabbitmq-diagnostics
 # Also as defaults, which still apply when another configuration file is mounted.
 COPY --from=build /src/config/container.toml /usr/share/isthmus/defaults.toml
 COPY --from=build /src/config/container.toml /etc/isthmus/isthmus.toml
 COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/packaging/LICENSE-LUCIDE /usr/share/doc/isthmus/
+COPY --from=build /out/THIRD-PARTY-NOTICES /usr/share/doc/isthmus/
 # The CAs for outgoing connections, which slim images lack.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-# Created here, so that a new volume gets this owner and mode. Not copied: builders differ in the mode
-# that they give the target directory of a copy.
-RUN install --directory --owner=10001 --group=10001 --mode=0700 /var/lib/isthmus
-RUN install --directory --owner=10001 --group=10001 --mode=0700 /var/backups/isthmus
+# A new volume gets this owner and mode, so that any `--user` can write to it. The broker's files are
+# private. Not copied: builders differ in the mode that they give the target directory of a copy.
+RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/lib/isthmus
+RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/backups/isthmus
 USER 10001:10001
 # The health check and `docker exec` commands read the same configuration as the broker. The listeners
 # are set here, so that published ports also work with a mounted configuration file.

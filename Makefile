@@ -3,15 +3,21 @@
 # make sql-release  isthmus-sql, the worker for SQL queries, beside the release broker
 # make check        read-only gate: format, clippy (fuzz targets too), licences, tsc for the console,
 #                   ruff, mypy and the links of the manual
-# make generate     the example configuration, its reference and the console's types; `check` verifies them
+# make generate     the example configuration, the manual's references and the console's types;
+#                   `check` verifies them
+# make docs         the manual as a searchable site in target/site
 # make fix          fixes what a tool can fix of that
 # make check-macos  clippy for macOS on Apple silicon; tools/build/check-macos says what it needs
 # make audit        known vulnerabilities in dependencies; needs the network
 # make optimised    a faster broker in target/optimised, by profile-guided optimisation; needs
 #                   llvm-profdata and takes about 25 minutes on two cores
-# make dist         a tarball and a Debian package in target/dist: of `make optimised` where
-#                   llvm-profdata is present, else of the release build
+# make dist         a tarball, a Debian package, a wheel, an SBOM and checksums in target/dist: of
+#                   `make optimised` where llvm-profdata is present, else of the release build
 # make deb          the same of the release build
+# make test-dist    tests the packages in target/dist
+# make dist-arm64   cross-builds the packages in target/dist-arm64, and smoke-tests them under QEMU
+# make check-workflows
+#                   actionlint for .github/workflows; needs micromamba
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
 #                   RabbitMQ 4.2 from conda-forge; LDAP against slapd; pages in chromium; MQTT with
 #                   mosquitto_pub, mosquitto_sub and bridges of mosquitto; rabbitmqadmin and the
@@ -21,13 +27,16 @@
 #                   all AMQP tests against RabbitMQ 4.2, and a note that these have passed
 # make tools        the client libraries and linters, which are also fetched when they are missing
 # make pictures     takes the pictures of the manual; needs Debian's chromium
-# make bench, soak, sim, fuzz
+# make bench        the tables of docs/performance.md; needs an idle machine
+# make bench-timing the client tests that have time limits, with those enforced; needs an idle machine
+# make soak, sim, fuzz
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := test
 
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/isthmus
 VENV := $(CACHE)/venv
+DOCS_VENV := $(CACHE)/docs-venv
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 RESULTS := $(TARGET)/test-results
 PYTHON_TESTS := $(abspath tests/python)
@@ -35,11 +44,12 @@ PYTEST = cd $(PYTHON_TESTS) && $(VENV)/bin/pytest -p no:cacheprovider
 NAMESPACE = $(VENV)/bin/python $(PYTHON_TESTS)/support/namespace.py
 PYTEST_AWS = cd $(PYTHON_TESTS)/aws && $(NAMESPACE) $(VENV)/bin/pytest
 PYTEST_BRIDGES = cd $(PYTHON_TESTS)/bridges && $(NAMESPACE) $(VENV)/bin/pytest
+PYTEST_SENDERS = cd $(PYTHON_TESTS)/senders && $(NAMESPACE) $(VENV)/bin/pytest
 NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 # The markers of tests that need Debian's packages.
 PEER_MARKERS := browser or devices or jms or mosquitto or qpid or tools or reference
-PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench \
-  --sql $(TARGET)/release/isthmus-sql
+PACKAGE = rm -rf $(TARGET)/dist; python3 tools/build/dist.py --out $(TARGET)/dist \
+  --bench $(TARGET)/release/isthmus-bench --sql $(TARGET)/release/isthmus-sql
 RABBITMQ_4 = $${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}
 FUZZ_SECONDS ?= 60
 # isthmus-sql is a workspace of its own.
@@ -52,9 +62,9 @@ test-rust test-quick check generate: build-debug
 endif
 export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
 
-TEST_REST := $(addprefix test-,rust-slow doc sql clients aws bridges)
+TEST_REST := $(addprefix test-,rust-slow doc sql clients aws bridges senders)
 .PHONY: test test-all test-rest test-rust test-quick $(TEST_REST)
-.PHONY: build build-debug sql sql-release tools check generate fix audit pictures
+.PHONY: build build-debug sql sql-release tools check generate docs fix audit pictures
 .PHONY: check-macos bench soak sim fuzz optimised dist deb
 
 test: test-rust test-quick
@@ -107,6 +117,7 @@ test-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 
 # The last run has an older botocore, which speaks SQS's query protocol instead of JSON.
 test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+	tools/build/apt-install jq
 	status=0; \
 	( $(PYTEST_AWS) -n 5 -m 'not quick' --ignore sqs/suite_program.py \
 	  --junitxml $(RESULTS)/aws.xml ) || status=$$?; \
@@ -120,6 +131,10 @@ test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	$(PYTEST_BRIDGES) -n 6 --dist=loadfile -m 'not quick' \
 	  --ignore=suite_{peers,tinyproxy,minio,prometheus,alerts}.py --junitxml $(RESULTS)/bridges.xml
+
+# One process: the suite runs all senders at once.
+test-senders: build $(VENV)/requirements.txt | $(RESULTS)
+	$(PYTEST_SENDERS) --junitxml $(RESULTS)/senders.xml
 
 TEST_PEERS := $(addprefix peers-,rabbitmq ldap bridges browser go devices clients)
 .PHONY: test-peers peers-rabbitmq-all $(TEST_PEERS)
@@ -188,6 +203,15 @@ peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 generate: $(NODE_MODULES)
 	tools/build/generate $(ISTHMUS_BIN)
 
+docs: $(DOCS_VENV)/requirements.txt
+	$(DOCS_VENV)/bin/mkdocs build --strict --config-file tools/site/mkdocs.yml --site-dir $(TARGET)/site
+	@echo "To read it: python3 -m http.server --bind 127.0.0.1 --directory $(TARGET)/site"
+
+$(DOCS_VENV)/requirements.txt: tools/site/requirements.txt
+	python3 -m venv $(DOCS_VENV)
+	$(DOCS_VENV)/bin/pip install --quiet --disable-pip-version-check --requirement $<
+	cp $< $@
+
 check: tools
 	tools/build/generate $(ISTHMUS_BIN) --check
 	cargo fmt --all --check
@@ -232,52 +256,95 @@ dist: build sql-release $(VENV)/requirements.txt
 deb: build sql-release
 	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
-# It fails if a load fails, for example by losing a message. Missed targets are only reported, except
-# by bench-timing. Each part is a target. These install or build their peers, and isolate them from
-# the network themselves:
-BENCH_INSTALLING := $(addprefix bench-,peers kinesis sql)
-BENCH_LOADS := $(BENCH_INSTALLING) $(addprefix bench-,cluster streams federation bridges encryption \
-  rotation backlog growth syncs sqs sns sns_scale scheduler console import lists)
-.PHONY: bench-micro bench-devices bench-timing $(BENCH_LOADS)
+.PHONY: test-dist dist-arm64 arm64-toolchain check-workflows
+test-dist: export ISTHMUS_TEST_PACKAGES := $(TARGET)/dist
+test-dist: $(VENV)/requirements.txt
+	tools/build/apt-install curl man-db mosquitto-clients
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_packages.py
+
+ARM64 := aarch64-unknown-linux-gnu
+# `make dist-arm64 ARM64_SQL=` leaves out the SQL worker.
+ARM64_SQL ?= yes
+arm64-toolchain:
+	@test -d "$$($${RUSTC:-rustc} --print target-libdir --target $(ARM64))" || { \
+	  echo "Rust's standard library for ARM64 is missing. Run: rustup target add $(ARM64)" >&2; exit 1; }
+	tools/build/apt-install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user curl mosquitto-clients
+
+dist-arm64: export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER := aarch64-linux-gnu-gcc
+dist-arm64: arm64-toolchain
+	cargo build --release --locked --target $(ARM64) --package isthmus --package isthmus-bench
+	$(if $(ARM64_SQL),cargo build $(SQL) --release --target $(ARM64))
+	rm -rf $(TARGET)/$@
+	python3 tools/build/dist.py --arm64 --build release --out $(TARGET)/$@ \
+	  --broker $(TARGET)/$(ARM64)/release/isthmus --bench $(TARGET)/$(ARM64)/release/isthmus-bench \
+	  $(if $(ARM64_SQL),--sql $(TARGET)/sql/$(ARM64)/release/isthmus-sql)
+	python3 $(PYTHON_TESTS)/support/namespace.py python3 $(PYTHON_TESTS)/deploy/smoke.py \
+	  $(TARGET)/$@/*.tar.gz "$$(command -v qemu-aarch64)" -L /usr/aarch64-linux-gnu
+
+check-workflows:
+	prefix=$$(tools/build/conda-install actionlint); $$prefix/bin/actionlint .github/workflows/*.yml
+
+# Prints the tables of docs/performance.md and docs/guides/sizing.md, in about 20 minutes. It fails if
+# a load does, for example by losing a message. Each part is a target, and BENCH holds its options.
+BENCH_RABBITMQ := $(addprefix bench-,peers cluster streams neighbours)
+BENCH_ALONE := $(addprefix bench-,protocols memory backlog encryption startup leader)
+.PHONY: $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql bench-timing soak-scale
 bench:
-	$(MAKE) --jobs=1 --keep-going $(BENCH_LOADS) bench-devices bench-timing bench-micro
+	$(MAKE) --jobs=1 --keep-going $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql
+
+$(BENCH_RABBITMQ): bench-%: build $(VENV)/requirements.txt
+	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \
+	$(NAMESPACE) tools/python tools/load/load_$*.py $(BENCH)
+
+$(BENCH_ALONE): bench-%: build $(VENV)/requirements.txt
+	$(if $(filter $*,protocols),tools/build/apt-install default-jdk-headless libactivemq-java)
+	$(NAMESPACE) tools/python tools/load/load_$*.py $(BENCH)
+
+# The script downloads Flink, and then isolates it from the network.
+bench-sql: export ISTHMUS_SQL_BIN := $(TARGET)/release/isthmus-sql
+bench-sql: build sql-release $(VENV)/requirements.txt
+	tools/build/apt-install default-jdk-headless
+	tools/python tools/load/load_sql.py $(BENCH)
+
+# Checks that costs stay flat as backlogs, streams, fleets and definitions grow. It fails if a load
+# does, but only reports a missed bound, which a busy host can cause.
+SCALE := $(addsuffix _scale,backlog devices mesh rotation scheduler sns streams) \
+  $(addprefix load_,console growth import sns sqs)
+soak: soak-scale
+soak-scale: build $(VENV)/requirements.txt
+	status=0; \
+	for script in $(SCALE); do $(NAMESPACE) tools/python tools/load/$$script.py || status=$$?; done; \
+	exit $$status
 
 # The client tests that have upper bounds on elapsed time, one at a time and with the bounds enforced.
 bench-timing: export ISTHMUS_TIMING := 1
 bench-timing: build $(VENV)/requirements.txt $(NODE_MODULES)
 	$(PYTEST) -m 'not ($(PEER_MARKERS))' $$(grep -lE '(time_limit|allowed_p99_s)\(' */test_*.py)
 
-bench-devices: build $(VENV)/requirements.txt
-	tools/build/apt-install mosquitto
-	$(NAMESPACE) tools/python tools/load/load_devices.py $(DEVICES)
-
-bench-micro:
-	cargo bench --workspace --bench '*'
-
-bench-sql: sql-release
-bench-sql: export ISTHMUS_SQL_BIN := $(TARGET)/release/isthmus-sql
-$(BENCH_LOADS): bench-%: build $(VENV)/requirements.txt
-	$(if $(filter $*,peers cluster),$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py dfe51ce2)
-	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \
-	$(if $(filter $@,$(BENCH_INSTALLING)),,$(NAMESPACE)) tools/python $(wildcard tools/load/load_$*.py tools/load/$*.py)
-
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way. Each part
 # is a target, and `make --keep-going soak` runs the others after one has failed.
 SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis \
-  migrate upgrade whole)
+  senders migrate upgrade whole)
 .PHONY: $(SOAK)
 soak: peers-rabbitmq-all peers-reference $(SOAK)
 soak $(SOAK): export ISTHMUS_SOAK := 1
-soak-clients: export ISTHMUS_TIMING := 1
+soak-clients soak-deploy: export ISTHMUS_TIMING := 1
 
 soak-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES)
 	tools/build/apt-install chromium
 	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py
 	$(PYTEST) -m soak --timeout=3600 -rP
 
+# The image's tests switch users, so they need root or a range in /etc/subuid.
+AS_ROOT = $(if $(filter 0,$(shell id -u)),,buildah unshare)
+DEPLOY_TOOLS := kubernetes-helm kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose
 soak-deploy: build sql $(VENV)/requirements.txt
-	PATH=$$(tools/build/conda-install kubernetes-helm docker-compose | sed 's|$$|/bin:|' | tr -d '\n')$$PATH; \
-	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
+	tools/build/apt-install buildah curl man-db mosquitto-clients python3 systemd uidmap
+	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py b81cc1e0
+	PATH=$$(tools/build/conda-install $(DEPLOY_TOOLS) | sed 's|$$|/bin:|' | tr -d '\n')$$PATH; \
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600 -rP
+	cd $(PYTHON_TESTS) && $(AS_ROOT) unshare --net --mount $(VENV)/bin/python support/loopback.py \
+	  $(VENV)/bin/pytest -p no:cacheprovider deploy/soak_image.py --timeout=900
 
 # Generated scenarios on Isthmus and on each peer, an hour each. DIFFERENTIAL holds further options, such
 # as `--seconds 300`.
@@ -292,7 +359,7 @@ soak-differential: build $(VENV)/requirements.txt
 	exit $$status
 
 soak-flink: build sql $(VENV)/requirements.txt
-	$(PYTEST) queries/suite_flink.py --timeout=900
+	$(PYTEST) queries/suite_flink.py queries/suite_flink_syntax.py --timeout=900
 
 # SQS and SNS through kills, and AWS's SDK for Rust.
 soak-aws: build $(VENV)/requirements.txt
@@ -303,8 +370,13 @@ soak-aws: build $(VENV)/requirements.txt
 	$(PYTEST_AWS) sqs/suite_program.py
 
 soak-firehose: build $(VENV)/requirements.txt
+	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py b81cc1e0
 	tools/build/conda-install opentofu terraform-provider-aws minio-server opensearch=3.5.0 postgresql
 	$(PYTEST_AWS) firehose/soak_*.py --timeout=3600 -rP
+
+soak-senders: build $(VENV)/requirements.txt
+	tools/build/conda-install minio-server opensearch=3.5.0 postgresql
+	$(PYTEST_SENDERS) --timeout=1800
 
 soak-vault: build $(VENV)/requirements.txt
 	command -v vault || tools/build/conda-install vault
@@ -334,19 +406,24 @@ soak-migrate: build $(VENV)/requirements.txt
 	RABBITMQ_PREFIX=$(RABBITMQ_4); export RABBITMQ_PREFIX; \
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider \
 	  migrate/suite_unchanged_rabbitmq.py migrate/suite_move_rabbitmq.py \
-	  migrate/suite_chain.py::test_from_rabbitmq -rP
+	  migrate/suite_plan_rabbitmq.py \
+	  migrate/suite_rehearse.py migrate/suite_chain.py::test_from_rabbitmq_to_aws -rP
 
 # All features on three encrypted nodes with a replica and a mesh peer, through 30 minutes of faults.
 # Needs user namespaces. ISTHMUS_SOAK_SECONDS sets another duration, and ISTHMUS_SEED the seed.
+# Clients wait as long as the simulation allows a failing leader to hold up confirms.
+soak-whole: export ISTHMUS_TEST_PATIENCE_S ?= 30
 soak-whole: build sql $(VENV)/requirements.txt
 	tools/build/conda-install minio-server
 	cd $(PYTHON_TESTS)/whole && $(NAMESPACE) $(VENV)/bin/pytest --capture=no
 
 # Upgrades from the real binaries of earlier releases, which are built from git on first use.
-soak-upgrade: build $(VENV)/requirements.txt
+soak-upgrade: build sql $(VENV)/requirements.txt
 	tools/build/apt-install libactivemq-java default-jdk-headless
 	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py
 	cd $(PYTHON_TESTS)/upgrade && $(NAMESPACE) $(VENV)/bin/pytest -rP
+	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py --worker b81cc1e0
+	$(PYTEST) queries/suite_upgrade.py --timeout=600
 
 # Amazon's KCL on three nodes, and the lifetimes and memory of readers. Needs Java and a network
 # namespace. The jars come from LocalStack's package of KCL, and are used only by this test.
@@ -357,12 +434,10 @@ soak-kinesis: build $(VENV)/requirements.txt
 	$(PYTEST_AWS) kinesis/soak_kcl.py kinesis/soak_reading.py kinesis/soak_upgrade.py --timeout=900
 	$(PYTEST_AWS) kinesis/suite_memory.py --timeout=3600 -rP
 
-# The seeded suites on the simulated disk, with many seeds; a failing one names itself.
-sim: export ISTHMUS_SEEDS ?= 20000
-sim: export ISTHMUS_CASES ?= 50
+# The seeded suites with new seeds, for about SIM_SECONDS after the build.
+SIM_SECONDS ?= 3600
 sim:
-	cargo test --profile sim --no-fail-fast --package isthmus-storage --package isthmus-core \
-	  --package isthmus-broker --package isthmus-sim
+	tools/build/sim $(SIM_SECONDS)
 
 # libFuzzer needs unstable compiler flags; the bootstrap switch lends them to a stable toolchain.
 fuzz: export RUSTC_BOOTSTRAP := 1
@@ -374,6 +449,8 @@ fuzz:
 	mkdir -p src/services/queries/worker/fuzz/corpus/queries
 	cd src/services/queries/worker && cargo fuzz run --dev --sanitizer none queries fuzz/corpus/queries fuzz/seeds -- \
 	  -max_total_time=$(FUZZ_SECONDS)
+	cd src/services/queries/worker && cargo fuzz run --dev --sanitizer none expressions -- \
+	  -dict=fuzz/expressions.dict -len_control=0 -max_len=64 -max_total_time=$(FUZZ_SECONDS)
 
 $(RESULTS):
 	mkdir -p $@

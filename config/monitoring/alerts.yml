@@ -309,7 +309,7 @@ groups:
         expr: isthmus_findings{kind="delivery_stream_errors", severity!="note"} > 0
         labels: *by_severity
         annotations:
-          summary: "Delivery streams that write error records: {{ $value }}"
+          summary: "Delivery streams with error records: {{ $value }}"
           description: *details
       - alert: IsthmusQueryMissed
         expr: isthmus_findings{kind="query_missed", severity!="note"} > 0
@@ -392,6 +392,13 @@ groups:
         annotations:
           summary: "Queue metrics are missing in CloudWatch"
           description: *details
+      - alert: IsthmusAuditLogIncomplete
+        expr: increase(isthmus_audit_log_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Audit log entries were not stored"
+          description: "Keep the log of {{ $labels.instance }}, which has these changes."
       - alert: IsthmusKeyRingLocked
         expr: isthmus_findings{kind="key_ring_locked", severity!="note"} > 0
         for: 1m

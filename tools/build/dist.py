@@ -1,6 +1,8 @@
-"""Packages existing binaries, with the manual and the examples, as a tarball and a Debian package."""
+"""Packages existing binaries as a tarball, a Debian package and a wheel, with SBOM and checksums."""
 
 import argparse
+import gzip
+import hashlib
 import os
 import platform
 import re
@@ -8,17 +10,44 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
+from dataclasses import dataclass
 from pathlib import Path
 from string import Template
 
-from notices import third_party_notices
+from notices import SQL_WORKSPACE, third_party_notices
+from python_wheel import wheel
+from sbom import bill_of_materials
 
 ROOT = Path(__file__).resolve().parents[2]
 # They keep their paths, so that relative links between them work.
-DOCUMENTS = ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "docs", "examples",
-             "config", "deploy", "packaging/isthmus.service", "packaging/isthmus-sql.service",
-             "packaging/LICENSE-LUCIDE"]  # fmt: skip
+DOCUMENTS = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE-APACHE",
+             "LICENSE-MIT", "docs", "examples", "config", "deploy",
+             "packaging/isthmus.service", "packaging/isthmus-sql.service",
+             "packaging/privileged-ports.conf", "packaging/LICENSE-LUCIDE"]  # fmt: skip
+COMPLETIONS = {
+    "bash": "bash-completion/completions/isthmus",
+    "fish": "fish/vendor_completions.d/isthmus.fish",
+    "zsh": "zsh/site-functions/_isthmus",
+}
 RELATIVE_LINK = re.compile(r"\[((?:[^\[\]]|\[[^\]]*\])*)\]\((?![a-z]+:)([^)#\s]+)[^)]*\)")
+
+
+@dataclass(frozen=True)
+class Target:
+    """The platform of the binaries. The defaults describe this machine."""
+
+    machine: str = platform.machine()
+    rust: str = "host-tuple"
+    debian: str | None = None
+    sysroot: str | None = None
+
+
+ARM64 = Target(
+    machine="aarch64",
+    rust="aarch64-unknown-linux-gnu",
+    debian="arm64",
+    sysroot="/usr/aarch64-linux-gnu",
+)
 
 
 def output(*command: str | Path, cwd: Path = ROOT) -> str:
@@ -57,9 +86,18 @@ def install_documents(top: Path) -> None:
         remove_source_links(page, top)
 
 
-def tarball(documents: Path, programs: dict[str, Path], version: str, out: Path) -> Path:
-    name = f"isthmus-{version}-{platform.system().lower()}-{platform.machine()}"
+def install_help(broker: list[str], share: Path) -> None:
+    """Generates the man pages and shell completions."""
+    output(*broker, "generate", "man-pages", share / "man/man1")
+    for page in list(share.glob("man/man1/*.1")):
+        page.with_suffix(".1.gz").write_bytes(gzip.compress(page.read_bytes(), mtime=0))
+        page.unlink()
+    for shell, path in COMPLETIONS.items():
+        (share / path).parent.mkdir(parents=True)
+        (share / path).write_text(output(*broker, "completions", shell), "utf-8")
 
+
+def tarball(documents: Path, programs: dict[str, Path], name: str, out: Path) -> Path:
     def owned_by_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         return entry.replace(uid=0, gid=0, uname="root", gname="root", deep=False)
 
@@ -71,20 +109,29 @@ def tarball(documents: Path, programs: dict[str, Path], version: str, out: Path)
     return path
 
 
-def shared_libraries(programs: dict[str, Path], scratch: Path) -> str:
+def shared_libraries(programs: dict[str, Path], target: Target, scratch: Path) -> str:
     """The Debian packages that the programs link to."""
     # dpkg-shlibdeps insists on a source package.
     (scratch / "debian").mkdir()
     (scratch / "debian/control").write_text("Source: isthmus\n")
-    found = output("dpkg-shlibdeps", "-O", "--warnings=0", *programs.values(), cwd=scratch)
+    command = ["dpkg-shlibdeps", "-O", "--warnings=0"]
+    if target.sysroot:
+        command = ["env", f"DEB_HOST_ARCH={target.debian}", *command, f"-l{target.sysroot}/lib"]
+    found = output(*command, *programs.values(), cwd=scratch)
+    # The cross compiler's copies of the libraries have other package names.
+    found = re.sub(f":{target.debian}|-{target.debian}-cross", "", found)
     return found.strip().removeprefix("shlibs:Depends=")
 
 
 def debian_package(
-    documents: Path, programs: dict[str, Path], version: str, build: str, out: Path
+    documents: Path, programs: dict[str, Path], version: str, build: str, target: Target, out: Path
 ) -> Path:
     top = documents.with_name("package")
-    manual = shutil.copytree(documents, top / "usr/share/doc/isthmus")
+    share = shutil.copytree(documents / "share", top / "usr/share")
+    # Debian's zsh searches site-functions only below /usr/local.
+    (share / "zsh/site-functions").rename(share / "zsh/vendor-completions")
+    manual = shutil.copytree(documents, share / "doc/isthmus")
+    shutil.rmtree(manual / "share")
     for program, source in programs.items():
         install(source, top / "usr/bin" / program)
     # Not on the PATH: RabbitMQ's package may be installed too during a migration.
@@ -95,14 +142,14 @@ def debian_package(
     install(ROOT / "config/production.toml", top / "etc/isthmus/isthmus.toml")
     for unit in (f"{name}.service" for name in ("isthmus", "isthmus-sql") if name in programs):
         install(ROOT / "packaging" / unit, top / "usr/lib/systemd/system" / unit)
-    architecture = output("dpkg", "--print-architecture").strip()
+    architecture = target.debian or output("dpkg", "--print-architecture").strip()
     # Debian sorts a version with a tilde before the release.
     version = version.replace("-", "~") + "-1"
     control = Template((ROOT / "packaging/deb/control").read_text()).substitute(
         version=version,
         architecture=architecture,
         size_kib=sum(path.lstat().st_size for path in top.rglob("*")) // 1024,
-        libraries=shared_libraries(programs, documents.parent),
+        libraries=shared_libraries(programs, target, documents.parent),
         maintainer=os.environ.get("DEB_MAINTAINER") or "The Isthmus developers",
         build=build,
     )
@@ -115,6 +162,11 @@ def debian_package(
     return path
 
 
+def checksum_line(path: Path) -> str:
+    with path.open("rb") as file:
+        return f"{hashlib.file_digest(file, 'sha256').hexdigest()}  {path.name}\n"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", type=Path, required=True, help="the isthmus binary")
@@ -122,24 +174,38 @@ def main() -> None:
     parser.add_argument("--sql", type=Path, help="the isthmus-sql binary")
     parser.add_argument("--build", required=True, help="the kind of build, such as 'release'")
     parser.add_argument("--out", type=Path, required=True, help="the directory for the packages")
+    parser.add_argument("--arm64", action="store_true", help="the binaries are cross-compiled")
     args = parser.parse_args()
     os.umask(0o022)
     given = {"isthmus": args.broker, "isthmus-bench": args.bench, "isthmus-sql": args.sql}
     programs = {name: path.resolve() for name, path in given.items() if path}
-    version = output(programs["isthmus"], "--version").split()[1]
+    target = ARM64 if args.arm64 else Target()
+    emulator = [f"qemu-{target.machine}", "-L", target.sysroot] if target.sysroot else []
+    broker = [*emulator, str(programs["isthmus"])]
+    version = output(*broker, "--version").split()[1]
+    name = f"isthmus-{version}-{platform.system().lower()}-{target.machine}"
     out = args.out.resolve()
     out.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=out) as scratch:
         documents = Path(scratch, "documents")
         install_documents(documents)
-        notices = third_party_notices(ROOT, [ROOT, ROOT / "src/services/queries/worker"] if args.sql else [ROOT])
+        install_help(broker, documents / "share")
+        workspaces = [ROOT, ROOT / SQL_WORKSPACE] if args.sql else [ROOT]
+        notices = third_party_notices(ROOT, workspaces, target.rust)
         (documents / "THIRD-PARTY-NOTICES").write_text(notices, "utf-8")
-        print(f"{tarball(documents, programs, version, out)}: the {args.build} build")
+        sbom = out / f"{name}.cdx.json"
+        sbom.write_text(bill_of_materials(ROOT, list(programs), version, target.rust))
+        files = [sbom, tarball(documents, programs, name, out)]
         if shutil.which("dpkg-shlibdeps"):
-            package = debian_package(documents, programs, version, args.build, out)
-            print(f"{package}: the {args.build} build")
+            files.append(debian_package(documents, programs, version, args.build, target, out))
         else:
             print("no Debian package was built: that needs dpkg-dev")
+        if platform.system() == "Linux":
+            files.append(wheel(documents, programs["isthmus"], version, target.machine, out))
+        else:
+            print("no wheel was built: that needs Linux")
+    (out / "SHA256SUMS").write_text("".join(map(checksum_line, files)))
+    print(f"Packaged the {args.build} build:", *files, out / "SHA256SUMS", sep="\n  ")
 
 
 if __name__ == "__main__":

@@ -1,20 +1,22 @@
-"""Collects the licences of what the binaries contain."""
+"""Collects the licences of what the binaries contain. As a program: notices.py OUTPUT_FILE"""
 
 import json
 import os
 import subprocess
+import sys
 from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
 PROGRAMS = ("isthmus", "isthmus-bench", "isthmus-sql")
+SQL_WORKSPACE = "src/services/queries/worker"
 LICENCE_FILES = ("LICENSE", "LICENCE", "COPYING", "NOTICE")
 
 
-def dependencies(root: Path) -> list[dict[str, Any]]:
+def dependencies(root: Path, target: str) -> list[dict[str, Any]]:
     """The crates of others that the programs depend on, without those for tests and build scripts."""
     command = [os.environ.get("CARGO", "cargo"), "metadata", "--locked", "--format-version=1",
-               "--filter-platform=host-tuple"]  # fmt: skip
+               f"--filter-platform={target}"]  # fmt: skip
     metadata = json.loads(subprocess.check_output(command, cwd=root))
     packages = {package["id"]: package for package in metadata["packages"]}
     edges = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
@@ -26,11 +28,11 @@ def dependencies(root: Path) -> list[dict[str, Any]]:
     return [packages[key] for key in sorted(used) if packages[key]["source"]]
 
 
-def third_party_notices(root: Path, workspaces: list[Path]) -> str:
+def third_party_notices(root: Path, workspaces: list[Path], target: str = "host-tuple") -> str:
     """Each licence text once, below the names of those that use it."""
     users = defaultdict(list)
     users[(root / "packaging/LICENSE-LUCIDE").read_text("utf-8")].append("Lucide (the icons)")
-    crates = {crate["id"]: crate for each in workspaces for crate in dependencies(each)}
+    crates = {crate["id"]: crate for each in workspaces for crate in dependencies(each, target)}
     for _, crate in sorted(crates.items()):
         # Crates that bundle C code have its licence in a subdirectory.
         files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
@@ -42,3 +44,8 @@ def third_party_notices(root: Path, workspaces: list[Path]) -> str:
     return "".join(
         f"{rule}\n{', '.join(names)}\n{rule}\n\n{text.strip()}\n\n" for text, names in users.items()
     )
+
+
+if __name__ == "__main__":
+    top = Path(__file__).resolve().parents[2]
+    Path(sys.argv[1]).write_text(third_party_notices(top, [top, top / SQL_WORKSPACE]), "utf-8")

@@ -8,6 +8,7 @@ pub mod forward;
 pub mod head;
 pub mod json;
 mod properties;
+pub mod sequence;
 pub mod text;
 
 pub use attribute::{ATTRIBUTES_MAX, Attribute, NAME_BYTES_MAX, is_name, is_sns_name};

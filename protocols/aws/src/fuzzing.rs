@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use isthmus_aws_mapping::sequence::Position;
 use isthmus_broker::{Closing, Stream};
 use tokio::sync::Semaphore;
 
@@ -20,7 +21,6 @@ use crate::common::transport::{
 use crate::common::value::Fields;
 use crate::common::{attributes, batch, cbor, http, http2};
 use crate::kinesis::records::ShardIterator;
-use crate::kinesis::sequence::Position;
 use crate::services;
 
 /// Reads `input` as an HTTP request.

@@ -12,6 +12,7 @@ use crate::common::answer::{Answer, refusal, refusal_to_form};
 use crate::common::budget::{Budgets, Reservation, SMALL_BODY_BYTES_MAX, STEP_BYTES};
 use crate::common::call::Call;
 use crate::common::connection::{Connection, is_of_other_site};
+use crate::common::cors::AllowedOrigin;
 use crate::common::error::{Code, Error};
 use crate::common::http::{self, Ended, Wire};
 use crate::common::protocol::{JSON_TO_FORM, Protocol, TARGET, wants_json};
@@ -82,6 +83,10 @@ async fn handle(connection: &Connection, head: &Head<'_>, body: &mut impl Exchan
     if let Some(pem) = links::certificate(shared, head.path) {
         return Response::new(200, "text/plain", pem.into());
     }
+    let origin = AllowedOrigin::of(&shared.options, head);
+    if let Some(origin) = origin.filter(|_| head.method == "OPTIONS") {
+        return origin.preflight();
+    }
     let id = shared.request_id();
     let requests = requests_of(&shared.counts, protocol, head);
     add(&requests.all, 1);
@@ -92,6 +97,9 @@ async fn handle(connection: &Connection, head: &Head<'_>, body: &mut impl Exchan
             let (content_type, reservation) = (answer.content_type(), answer.take_reservation());
             let mut response = Response::new(200, content_type, Bytes::new());
             response.body = Payload::new(answer.finish(&id), reservation);
+            // A batch reports its failures with this status too, and a session that has ended while
+            // it was throttled stays throttled.
+            response.must_close = connection.was_ended();
             response
         }
         Err(error) => {
@@ -115,6 +123,9 @@ async fn handle(connection: &Connection, head: &Head<'_>, body: &mut impl Exchan
         }
     };
     response.request_id = Some(id);
+    if let Some(origin) = origin {
+        origin.share(&mut response);
+    }
     response
 }
 
@@ -164,13 +175,13 @@ fn refuse(
     };
     if protocol == Protocol::Json {
         let who = error.fault();
-        response.error_headers.push(("x-amzn-query-error", format!("{};{who}", row.query)));
+        response.extra_headers.push(("x-amzn-query-error", format!("{};{who}", row.query)));
     }
     if protocol.is_strict() {
-        response.error_headers.push(("x-amzn-errortype", row.shape.to_owned()));
+        response.extra_headers.push(("x-amzn-errortype", row.shape.to_owned()));
     }
     if let Some(ms) = error.retry_after_ms() {
-        response.error_headers.push(("x-amz-retry-after", ms.to_string()));
+        response.extra_headers.push(("x-amz-retry-after", ms.to_string()));
     }
     response
 }
@@ -189,7 +200,8 @@ async fn serve(
         *service = Some(&sns::SERVICE);
         return Box::pin(links::follow(&connection.shared, head.query)).await;
     }
-    let claim = match claim_of(head) {
+    let origin = AllowedOrigin::of(&connection.shared.options, head);
+    let claim = match claim_of(head, origin) {
         Err(error) if error.code == Code::MissingAuthenticationToken => {
             return match Box::pin(serve_unsigned(connection, head, body, protocol, service)).await {
                 Err(_) if body.announces_more_than(max) => Err(too_large(max)),
@@ -219,7 +231,7 @@ async fn serve(
     }
     let call = Call::new(connection, &caller, claim.region(), head, &request);
     if request.operation.is_event_stream {
-        return Box::pin(stream_events(call, &request, body, request_id)).await;
+        return Box::pin(stream_events(call, &request, body, request_id, origin)).await;
     }
     execute(&call, &request, body).await
 }
@@ -246,6 +258,7 @@ async fn stream_events(
     request: &Request<'_>,
     exchange: &mut impl Exchange,
     request_id: &str,
+    origin: Option<AllowedOrigin<'_>>,
 ) -> Result<Answer, Error> {
     let (sender, frames) = mpsc::channel(1);
     let call = Call { events: Some(&sender), ..call };
@@ -260,7 +273,7 @@ async fn stream_events(
         };
         sender.send(None).await.map(|()| result).map_err(|_| Gone)
     };
-    let forwarding = events::forward(frames, exchange, call.connection, request_id);
+    let forwarding = events::forward(frames, exchange, call.connection, request_id, origin);
     match tokio::try_join!(producing, forwarding) {
         Ok((result, ())) => result,
         Err(Gone) => Ok(call.answer(0)),
@@ -308,9 +321,9 @@ async fn serve_unsigned(
 ///
 /// # Errors
 /// If it says nothing, or must not be served whoever has signed it.
-fn claim_of<'r>(head: &Head<'r>) -> Result<Claim<'r>, Error> {
-    if is_of_other_site(head.headers) {
-        let text = "Requests of pages of other sites are refused.";
+fn claim_of<'r>(head: &Head<'r>, origin: Option<AllowedOrigin<'_>>) -> Result<Claim<'r>, Error> {
+    if origin.is_none() && is_of_other_site(head.headers) {
+        let text = "Requests of pages of other sites are refused, unless aws.cors_origins lists their origin.";
         return Err(Error::new(Code::AccessDenied, text));
     }
     // Pages can make others than these, such as HEAD, without telling where they come from.
@@ -353,7 +366,8 @@ async fn read_large_body(
             }
         }
     };
-    let read = tokio::time::timeout(BODY_TIMEOUT, reading).await;
+    let read =
+        tokio::time::timeout(BODY_TIMEOUT + isthmus_outbound::transfer_time(len), reading).await;
     read.unwrap_or_else(|_| Err(unreadable(BodyError::TimedOut, max)))?;
     Ok(reservation)
 }
@@ -389,7 +403,7 @@ mod tests {
     fn other_methods_and_pages_of_other_sites_are_refused() {
         let refused = |method: &str, headers: &[(&str, &str)]| {
             let head = Head { method, path: "/", query: "", headers: &Headers::of(headers) };
-            claim_of(&head).expect_err("it is not signed").code
+            claim_of(&head, None).expect_err("it is not signed").code
         };
         for method in ["GET", "POST"] {
             assert_eq!(refused(method, &[]), Code::MissingAuthenticationToken);

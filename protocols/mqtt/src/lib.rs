@@ -15,6 +15,7 @@
 pub mod codec;
 pub mod convert;
 mod fault;
+pub mod mosquitto_db;
 mod reason;
 mod session;
 
@@ -22,5 +23,6 @@ pub use convert::MqttEncoding;
 pub use fault::{Fault, Problem, TooLong};
 pub use reason::ReasonCode;
 pub use session::{
-    MqttSession, OwnConfig, SessionConfig, own_queues, shared_queue, stored_subscription,
+    MqttSession, OwnConfig, SessionConfig, SessionImport, own_queues, shared_queue,
+    stored_subscription,
 };

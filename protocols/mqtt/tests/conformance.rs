@@ -134,8 +134,7 @@ fn listed(document: &str) -> [BTreeSet<String>; 2] {
 #[test]
 fn every_statement_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document =
-        fs::read_to_string(here.join("../../docs/reference/conformance/mqtt.md")).unwrap();
+    let document = fs::read_to_string(here.join("tests/conformance.md")).unwrap();
     for (version, sections, listed) in ["5.0", "3.1.1"]
         .iter()
         .zip([V5, V3_1_1])
@@ -157,14 +156,13 @@ fn every_statement_is_listed() {
 
 #[test]
 fn every_named_test_exists() {
-    conformance::every_named_test_exists(env!("CARGO_MANIFEST_DIR"), "mqtt.md", 150);
+    conformance::every_named_test_exists(env!("CARGO_MANIFEST_DIR"), 150);
 }
 
 #[test]
 fn every_statement_test_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document =
-        fs::read_to_string(here.join("../../docs/reference/conformance/mqtt.md")).unwrap();
+    let document = fs::read_to_string(here.join("tests/conformance.md")).unwrap();
     let tables = ["refused_v5", "refused_v3"];
     let sessions =
         ["session", "subscriptions", "exactly_once", "persistent", "flow", "losses", "statements"];

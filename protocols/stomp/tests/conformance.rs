@@ -7,14 +7,13 @@ use isthmus_test_support::conformance;
 
 #[test]
 fn every_named_test_exists() {
-    conformance::every_named_test_exists(env!("CARGO_MANIFEST_DIR"), "stomp.md", 60);
+    conformance::every_named_test_exists(env!("CARGO_MANIFEST_DIR"), 60);
 }
 
 #[test]
 fn every_test_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document =
-        fs::read_to_string(here.join("../../docs/reference/conformance/stomp.md")).unwrap();
+    let document = fs::read_to_string(here.join("tests/conformance.md")).unwrap();
     for file in ["session", "sending", "subscriptions", "codec"] {
         let source = fs::read_to_string(here.join(format!("tests/{file}.rs"))).unwrap();
         for line in source.lines() {

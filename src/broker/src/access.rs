@@ -19,7 +19,7 @@ use isthmus_model::{Action, CommandError, Resource};
 pub use self::at_delivery::DeliveryChecks;
 pub(crate) use self::at_delivery::with_delivery_checks;
 pub(crate) use self::check::{Checked, Refused, check};
-pub(crate) use self::needs::check_later;
+pub(crate) use self::needs::{binds_beyond_topics, check_later};
 pub(crate) use self::revocation::watch_permissions;
 use crate::peer::Peer;
 

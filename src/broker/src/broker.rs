@@ -106,6 +106,8 @@ pub struct BrokerOptions {
     pub event_vhost: Option<&'static str>,
     /// Whether offline MQTT sessions always collect QoS 0 messages.
     pub queues_offline_qos0: bool,
+    /// The stored copies that a fan-out places per turn: [`crate::FAN_OUT_SLICE`], except in tests.
+    pub fan_out_slice: u32,
     /// Whether a full MQTT queue drops its newest messages instead of its oldest.
     pub mqtt_drops_newest: bool,
     /// Called when the log has failed, on its thread, or when a checkpoint shows that the disk
@@ -151,8 +153,12 @@ pub struct Stats {
     pub longest_look: Duration,
     /// How long the engine's turns took.
     pub turn_times: Durations,
+    /// How long publishers were held.
+    pub held_times: crate::HeldTimes,
     /// How long the syncs of all files took.
     pub sync_times: Durations,
+    /// How long deleting, renaming and preallocating files took.
+    pub housekeeping_times: Durations,
     /// How long entries took from their proposal until they were applied.
     pub commit_times: Durations,
     /// The age of the oldest disk operation that has not returned.
@@ -706,6 +712,7 @@ impl Broker {
                 sessions_kept: dispatcher.kept_clients(),
                 log_entries: engine.entries_proposed(),
                 turn_times: engine.turn_times(),
+                held_times: engine.held_times(),
                 ..Stats::default()
             })
         });
@@ -716,6 +723,7 @@ impl Broker {
             log_syncs,
             longest_look,
             sync_times: disk.sync_durations(),
+            housekeeping_times: disk.housekeeping_durations(),
             commit_times: commits.durations(),
             disk_pending: disk.oldest_pending(),
             ..stats.flatten().unwrap_or_default()

@@ -2,19 +2,20 @@
 //! to the pages, and purges the log before it.
 //!
 //! The steps of a round, each durable before the next:
-//! 1. older messages are collected, one page per turn, and written to a page file; those of streams
+//! 1. older messages are collected, a few pages per turn, and written to a page file; those of streams
 //!    are written to segments;
-//! 2. the ledger replaces their bodies with references to the pages, again one page per turn;
+//! 2. the ledger replaces their bodies with references to the pages, again a few pages per turn;
 //! 3. a copy of the ledger is written as the checkpoint. It refers to the pages, and to the log
 //!    entries that still hold the bodies of recent messages;
 //! 4. earlier log entries are purged, and unreferenced page files are deleted.
 //!
 //! A round that only has to free memory ends after step 2 until the log has grown by twice the cost
-//! of a checkpoint. So checkpoints take a bounded share of the work, however large the ledger is.
+//! of a checkpoint, and by several rounds. So checkpoints take a bounded share of the work.
 //!
 //! A round blocks on turns and on the disk, so it runs outside the async runtime, on a thread that
 //! can be simulated.
 
+mod pages;
 mod round;
 mod segments;
 
@@ -67,6 +68,9 @@ pub(crate) const ENTRY_BYTES: u64 = 1 << 20;
 
 /// Visiting a run of messages for a checkpoint costs about as much as writing this many bytes.
 const RUN_COST_BYTES: u64 = 128;
+
+/// While paging keeps up, a sync of the log waits for at most this much of a round.
+const GENTLE: Pace = Pace { sync_bytes: 256 << 10, rest_percent: 100 };
 
 /// When rounds are due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,6 +162,8 @@ impl Checkpointer {
         let mut last = Instant::now();
         let mut paged_len = 0;
         let mut tidied_upto = 0;
+        let mut urgent_at = 0;
+        let mut busy_until = last;
         let mut purge_wanted = None;
         let mut failures = Failures::default();
         loop {
@@ -166,7 +172,7 @@ impl Checkpointer {
                 biased;
                 () = tokio::time::sleep(LOOK_EVERY) => {}
                 _ = self.stop.wait_for(|stop| *stop) => return,
-                () = self.pressure.paging_is_behind.notified() => {}
+                () = self.pressure.paging_is_due.notified() => {}
             }
             if failures.is_pausing() {
                 continue;
@@ -189,9 +195,13 @@ impl Checkpointer {
             let Some(logged_upto) = self.upto(due, is_tidy) else { continue };
             let logged_upto = logged_upto.max(purge.unwrap_or(0));
             let is_urgent = due.unpaged_bytes >= self.options.unpaged_bytes_max;
+            let began = Instant::now();
+            let is_behind = is_urgent
+                && (began < busy_until || due.unpaged_bytes / 2 >= self.options.unpaged_bytes_max);
+            let spacing = self.options.unpaged_bytes_max.saturating_mul(4).max(2 * cost_bytes);
             let with_checkpoint = !is_tidy
                 || failures.are_any()
-                || due.log_bytes >= self.checkpoint_after_bytes().min(2 * cost_bytes);
+                || due.log_bytes >= self.checkpoint_after_bytes().min(spacing);
             if with_checkpoint {
                 last = Instant::now();
             }
@@ -207,12 +217,9 @@ impl Checkpointer {
                 options,
                 numbers: Arc::clone(&self.numbers),
                 sparse: std::mem::take(&mut sparse),
+                is_urgent,
                 purge_upto: purge.unwrap_or(0),
-                pace: if is_urgent {
-                    Pace { rest_percent: 0, ..Pace::default() }
-                } else {
-                    Pace::default()
-                },
+                pace: if is_behind { Pace { rest_percent: 0, ..Pace::default() } } else { GENTLE },
                 stop: self.stop.clone(),
                 checkpoint: Arc::clone(&self.checkpoint),
                 durable: self.durable.clone(),
@@ -234,6 +241,15 @@ impl Checkpointer {
                 result
             });
             let Some(result) = outcome.await else { return };
+            // A round that is due before then has no time for the gentle pace.
+            busy_until = Instant::now() + began.elapsed() * if is_behind { 4 } else { 1 };
+            if is_urgent
+                && result.is_ok()
+                && std::mem::replace(&mut urgent_at, due.applied) != due.applied
+            {
+                // As much may have arrived meanwhile.
+                self.pressure.paging_is_due.notify_one();
+            }
             match result {
                 Ok(None) => {}
                 Ok(Some(outcome)) => {

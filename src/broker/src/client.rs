@@ -168,7 +168,7 @@ impl Client {
 
     /// What the node is short of. While that is anything, [`Client::publish`] waits.
     pub fn shortage(&self) -> Shortage {
-        self.0.common.pressure.shortage()
+        self.0.shortage()
     }
 
     /// Asks, and waits for the answer.

@@ -23,9 +23,10 @@ use std::time::Duration;
 use isthmus_contract::{
     CloseReason, Command, Event, Input as Bytes, OUTBOX_BYTES_MAX, Session, Shortage,
 };
+use isthmus_core::Settings;
 use isthmus_model::advisory::REPORTS;
 use isthmus_model::presence::Disconnect;
-use isthmus_model::{CommandError, Encodings, SessionId, Time, Token};
+use isthmus_model::{Behaviour, CommandError, Encodings, SessionId, Time, Token};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
 use tokio::sync::watch;
@@ -37,7 +38,9 @@ use self::rare::Rare;
 use self::recheck::RECHECK;
 use self::requests::SERVICE;
 pub(crate) use self::requests::{Requester, check_now};
-use crate::access::{Access, Authenticate, DeliveryChecks, PendingCheck, Refused, User, check};
+use crate::access::{
+    Access, Authenticate, DeliveryChecks, PendingCheck, Refused, User, binds_beyond_topics, check,
+};
 use crate::changes::Changes;
 use crate::clock::monotonic;
 use crate::closing::Requested;
@@ -84,6 +87,7 @@ pub(crate) struct Common {
     pub(crate) authenticate: Arc<dyn Authenticate>,
     pub(crate) delivery_checks: Option<Arc<DeliveryChecks>>,
     pub(crate) checks_subscriptions: bool,
+    pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) registry: Arc<Registry>,
     /// Bytes published and not confirmed at which a connection is read no further.
     pub(crate) publish_bytes_max: u64,
@@ -253,7 +257,7 @@ impl Connection {
             moved = true;
             self.login_done(result);
         }
-        let shortage = self.common.pressure.shortage();
+        let shortage = self.common.pressure.shortage_for(&self.registered.connection.mailbox);
         if shortage != self.shortage {
             self.shortage = shortage;
             moved = true;
@@ -291,6 +295,8 @@ impl Connection {
                         self.entry_done(result.as_ref().err());
                     } else if let Err(error @ CommandError::Limit(_)) = result {
                         self.request_refused(*token, RefusalKind::Limit, error);
+                    } else if let Err(error) = result {
+                        self.request_failed(error);
                     }
                     self.answered(*token);
                     self.owned.answered(*token, result.is_ok());
@@ -559,6 +565,11 @@ impl Connection {
             }
         }
         let Common { encodings, checks_subscriptions, .. } = *self.common;
+        // Topics follow Mosquitto and ActiveMQ. Only RabbitMQ has other exchanges.
+        let checks_subscriptions = checks_subscriptions
+            || binds_beyond_topics(&command)
+                && self.session.topic_subscriber().is_none()
+                && self.common.settings.borrow().is_enabled(Behaviour::ExchangeSubscriptions);
         let checked =
             check(&mut **access, &mut self.owned, encodings, checks_subscriptions, command);
         self.held = checked.waiting.map(Box::new);

@@ -13,6 +13,7 @@
 //! While its lease does not hold, a leading engine holds the input of sessions, and delivers and answers
 //! nothing.
 
+mod backpressure;
 mod checkpoints;
 mod input;
 mod leading;
@@ -38,6 +39,7 @@ use isthmus_storage::threads::{Sender, Threads};
 use tokio::sync::{mpsc as async_mpsc, watch};
 use tokio::time::Instant;
 
+use self::backpressure::Backpressure;
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::state_machine::{Applied, StateMachine};
 use crate::clock::{Clocks, monotonic};
@@ -50,6 +52,7 @@ use crate::progress::CommitMonitor;
 use crate::stream_reads::StreamReads;
 use crate::trace::Feed;
 
+pub use self::backpressure::HeldTimes;
 pub(crate) use self::checkpoints::{Due, Snapshot};
 pub use self::input::Input;
 pub(crate) use self::input::{Election, MailboxHandle};
@@ -92,8 +95,8 @@ pub(crate) struct EngineContext {
     pub(crate) leads: watch::Sender<bool>,
     /// Told in which format the log is.
     pub(crate) formats: watch::Sender<Formats>,
-    /// Bytes in memory and in no page at which publishers are held until paging has caught up.
-    pub(crate) unpaged_bytes_held: u64,
+    /// Bytes in memory and in no page at which paging starts.
+    pub(crate) unpaged_bytes_max: u64,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) prefilter: Arc<Prefilter>,
     pub(crate) commits: Arc<CommitMonitor>,
@@ -150,14 +153,7 @@ pub struct Engine {
     stream_reads: StreamReads,
     checkpoints: Option<async_mpsc::UnboundedSender<Checkpointed>>,
     leads: watch::Sender<bool>,
-    unpaged_bytes_held: u64,
-    /// Whether publishers are held until paging has caught up.
-    is_held: bool,
-    /// Whether dead letters and the like are, which comes first.
-    are_moves_held: bool,
-    /// Whether paging is failing, for example on a full disk. Waiting for memory could then take
-    /// forever, so moves continue as long as the log accepts them.
-    paging_fails: bool,
+    backpressure: Backpressure,
     turn_times: Durations,
     commits: Arc<CommitMonitor>,
     pressure: Arc<Pressure>,
@@ -239,10 +235,7 @@ impl Engine {
             stream_reads: context.stream_reads,
             checkpoints,
             leads,
-            unpaged_bytes_held: context.unpaged_bytes_held,
-            is_held: false,
-            are_moves_held: false,
-            paging_fails: false,
+            backpressure: Backpressure::new(context.unpaged_bytes_max),
             turn_times: Durations::default(),
             commits: context.commits,
             pressure: context.pressure,
@@ -294,12 +287,8 @@ impl Engine {
         self.state_machine.report_formats();
         self.notices.follow_vhosts(&self.state_machine.ledger);
         let mut timeout = Time::NEVER;
-        let unpaged_bytes = self.state_machine.ledger.unpaged_bytes();
-        let moves_bound = self.unpaged_bytes_held / 4 * 3;
-        self.are_moves_held =
-            !self.paging_fails && is_beyond(unpaged_bytes, moves_bound, self.are_moves_held);
+        self.check_memory();
         if !is_frozen && let Role::Leading(leading) = &mut self.role {
-            leading.dispatcher.hold_moves(self.are_moves_held);
             leading.dispatcher.set_alarm(self.pressure.shortage().is_persistent());
             leading.dispatcher.publish_events(&self.state_machine.ledger, &*self.author_of);
             leading.dispatcher.dispatch(&self.state_machine.ledger);
@@ -328,7 +317,7 @@ impl Engine {
             }
             leading.log_warnings();
         }
-        self.hold_publishers();
+        self.hold_publishers(began, wakes);
         // A timer that is set too early stays so, and costs one needless turn. Under load the time
         // changes with nearly every turn, and each change would wake the timer's task.
         self.timer.send_if_modified(|armed| {
@@ -346,19 +335,6 @@ impl Engine {
 
     fn is_frozen(&self) -> bool {
         matches!(&self.role, Role::Leading(leading) if leading.is_frozen())
-    }
-
-    /// Holds publishers while messages come in faster than they are paged, or more are in flight than
-    /// a nearly full follower could store.
-    fn hold_publishers(&mut self) {
-        let unpaged_bytes = self.state_machine.ledger.unpaged_bytes();
-        let mut is_held = is_beyond(unpaged_bytes, self.unpaged_bytes_held, self.is_held);
-        if let (Some(window), Role::Leading(leading)) = (self.pressure.window(), &self.role) {
-            is_held |= is_beyond(leading.uncommitted_bytes(), window, self.is_held);
-        }
-        if std::mem::replace(&mut self.is_held, is_held) != is_held {
-            self.pressure.set_paging(is_held);
-        }
     }
 
     fn handle(&mut self, input: Input, is_frozen: bool) {
@@ -388,7 +364,12 @@ impl Engine {
                     if let Some(notes) = &mut leading.notes {
                         notes.command(session, &command);
                     }
-                    leading.dispatcher.execute(&self.state_machine.ledger, session, command);
+                    leading.execute(
+                        &self.state_machine.ledger,
+                        &self.backpressure,
+                        session,
+                        command,
+                    );
                     // One read may bring many commands, and the size of log entries is limited.
                     self.propose_enough();
                 }
@@ -601,6 +582,7 @@ impl Engine {
             Role::Leading(leading) => {
                 leading.in_flight.is_empty()
                     && !leading.dispatcher.has_gathered()
+                    && !leading.dispatcher.has_fan_outs()
                     && leading.dispatcher.pages_awaited() == 0
             }
             Role::Standby(_) => true,
@@ -647,12 +629,6 @@ impl Engine {
             Role::Standby(_) => None,
         }
     }
-}
-
-/// Whether something is to be held that has reached `bytes`: from the bound until an eighth of it is free
-/// again, so that it does not stop and start with every page.
-fn is_beyond(bytes: u64, bound: u64, is_held: bool) -> bool {
-    bytes > if is_held { bound - bound / 8 } else { bound }
 }
 
 impl Drop for Engine {

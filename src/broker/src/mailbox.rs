@@ -1,5 +1,6 @@
 //! The queue of events from the engine to a connection's task.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
 use atomic_waker::AtomicWaker;
@@ -16,6 +17,8 @@ use parking_lot::Mutex;
 pub(crate) struct Mailbox {
     contents: Mutex<Contents>,
     waker: AtomicWaker,
+    /// Whether the engine takes no more publishes from this session for now.
+    is_held: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +72,20 @@ impl Mailbox {
     /// Wakes the task though there may be no event: something else has changed.
     pub(crate) fn wake(&self) {
         self.waker.wake();
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn hold(&self) {
+        self.is_held.store(true, Ordering::Release);
+    }
+
+    /// Returns the waker to call, outside of any lock.
+    pub(crate) fn release(&self) -> Option<Waker> {
+        self.is_held.store(false, Ordering::Release);
+        self.waker.take()
     }
 
     /// Sets whom to wake. To be called before looking into the mailbox.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use isthmus_cluster::{SingleOptions, Started};
-use isthmus_core::paging::{self, PageContent, PageKey, PagedRun};
+use isthmus_core::paging::{PageContent, PageKey, PageReader, PagedRun};
 use isthmus_core::stream::ReadError;
 use isthmus_core::{Ledger, Part, QueueLedger};
 use isthmus_model::{QueueId, Sequence};
@@ -152,6 +152,7 @@ pub(crate) fn check_pages(
     runs.sort_by_key(|(_, run)| run.page.key);
     let mut file: Option<Arc<PageFile>> = None;
     let mut is_whole: Option<bool> = None;
+    let mut reader = PageReader::default();
     for of_page in runs.chunk_by(|(_, a), (_, b)| a.page.key == b.page.key) {
         let Some((_, first)) = of_page.first() else { continue };
         let key = first.page.key;
@@ -161,7 +162,7 @@ pub(crate) fn check_pages(
         }
         let Some(file) = &file else { continue };
         let bad = |what| BadPage { file: key.file, offset: key.offset, what };
-        match read(file, key) {
+        match read(&mut reader, file, key) {
             Read::Failed => {}
             // Nobody tells of a page that is not there in a file that has no damage.
             Read::NotThere => {
@@ -216,14 +217,17 @@ enum Read {
     Failed,
 }
 
-fn read(file: &PageFile, key: PageKey) -> Read {
-    let address = PageAddress { file: key.file, offset: key.offset, len: key.len };
-    match file.read(address) {
-        Ok(bytes) => match paging::read(&Bytes::from(bytes)) {
-            Ok(content) => Read::Page(content),
-            Err(error) => Read::Nonsense(format!("its content is invalid: {error}")),
-        },
-        Err(Error::Corrupt { .. }) => Read::NotThere,
+fn read(reader: &mut PageReader, file: &PageFile, key: PageKey) -> Read {
+    let mut fetch = |key: PageKey| {
+        let address = PageAddress { file: key.file, offset: key.offset, len: key.len };
+        file.read(address).map(Bytes::from).map_err(ReadError::Storage)
+    };
+    match reader.read(key, &mut fetch) {
+        Ok(content) => Read::Page(content),
+        Err(ReadError::Invalid(_, what)) => {
+            Read::Nonsense(format!("its content is invalid: {what}"))
+        }
+        Err(ReadError::Storage(Error::Corrupt { .. })) => Read::NotThere,
         Err(_) => Read::Failed,
     }
 }

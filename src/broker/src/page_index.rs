@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use isthmus_core::paging::{
-    IndexRef, IndexSlot, Page, PageKey, UnwrittenPage, WrittenRun, encode_index,
+    IndexRef, IndexSlot, Originals, Page, PageKey, UnwrittenPage, WrittenRun, encode_index,
 };
 use isthmus_core::{FORMAT_4, Fact};
 use isthmus_storage::fs::Pace;
 use isthmus_storage::pages::{PageAddress, PageFile, PageOptions, PageWriter};
 use isthmus_storage::{Error, SharedStorage, Storage};
+
+/// A file with shared bodies may be this much larger, because the next one has to repeat them.
+const SHARING_FILE_FACTOR: u64 = 8;
 
 /// The pages of a file, which the ledger does not refer to yet.
 type Placed = Vec<(Arc<Page>, Vec<WrittenRun>)>;
@@ -17,16 +20,30 @@ type Placed = Vec<(Arc<Page>, Vec<WrittenRun>)>;
 pub(crate) struct IndexingWriter {
     writer: PageWriter,
     placed: Placed,
+    /// Set if later pages may refer to the bodies of earlier ones.
+    originals: Option<Originals>,
 }
 
 impl IndexingWriter {
     pub(crate) fn create(storage: &SharedStorage, number: u64, pace: Pace) -> Result<Self, Error> {
         let writer = PageWriter::create(storage, number, PageOptions { pace })?;
-        Ok(IndexingWriter { writer, placed: Placed::new() })
+        Ok(IndexingWriter { writer, placed: Placed::new(), originals: None })
     }
 
-    pub(crate) fn append(&mut self, page: UnwrittenPage) -> Result<(), Error> {
+    /// Writes each body once from now on. It needs format 5.
+    pub(crate) fn share_bodies(&mut self) {
+        self.originals.get_or_insert_default();
+    }
+
+    pub(crate) fn originals(&self) -> Option<&Originals> {
+        self.originals.as_ref()
+    }
+
+    pub(crate) fn append(&mut self, mut page: UnwrittenPage) -> Result<(), Error> {
         let key = self.write(&page.content)?;
+        if let Some(originals) = &mut self.originals {
+            page.share(key, originals);
+        }
         self.placed.push(page.stored_at(key));
         Ok(())
     }
@@ -36,9 +53,10 @@ impl IndexingWriter {
         Ok(PageKey { file, offset, len })
     }
 
-    /// The size of the file so far.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.writer.bytes()
+    /// Whether to begin another file, given the usual size.
+    pub(crate) fn is_full(&self, file_bytes: u64) -> bool {
+        let factor = if self.originals.is_some() { SHARING_FILE_FACTOR } else { 1 };
+        self.writer.bytes() >= file_bytes.saturating_mul(factor)
     }
 
     /// Makes the file durable. Its pages come from a ledger in `format` that had applied no entry

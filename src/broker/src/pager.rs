@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_core::paging::{self, PageContent, PageKey};
+use isthmus_core::paging::{PageContent, PageKey, PageReader};
 use isthmus_core::stream::ReadError;
 use isthmus_storage::pages::{self, PageAddress, PageFile};
 use isthmus_storage::threads::{Receiver, Threads};
@@ -99,19 +100,19 @@ impl Pager {
     ///
     /// # Errors
     /// If it is damaged, with file and offset, and what the operating system says.
-    pub(crate) fn read(&self, key: PageKey) -> Result<Option<PageContent>, Error> {
-        let file = self.files.lock().get(&key.file).cloned();
-        let Some(file) = file else { return Ok(None) };
-        let address = PageAddress { file: key.file, offset: key.offset, len: key.len };
-        let content = Bytes::from(file.read(address)?);
-        paging::read(&content).map(Some).map_err(|error| Error::Corrupt {
-            file: file.name().to_owned(),
-            offset: key.offset,
-            reason: format!("the page is invalid: {error}"),
-        })
+    pub(crate) fn read(
+        &self,
+        reader: &mut PageReader,
+        key: PageKey,
+    ) -> Result<Option<PageContent>, Error> {
+        match reader.read(key, &mut |key| self.content(key)) {
+            Ok(content) => Ok(Some(content)),
+            Err(ReadError::Gone(_)) => Ok(None),
+            Err(error) => Err(read_failure(error)),
+        }
     }
 
-    /// Reads a page of a stream's segment.
+    /// Reads a page without decoding it.
     pub(crate) fn content(&self, key: PageKey) -> Result<Bytes, ReadError<Error>> {
         let file = self.files.lock().get(&key.file).cloned();
         let address = PageAddress { file: key.file, offset: key.offset, len: key.len };
@@ -132,8 +133,10 @@ impl Pager {
     ) -> std::io::Result<()> {
         let pager = Arc::clone(self);
         let serve = move || {
-            while let Ok(key) = asked.recv() {
-                let read = pager.read(key);
+            let mut reader = PageReader::default();
+            while let Some(key) = next_request(&asked, &mut reader) {
+                let read =
+                    pager.read(&mut reader, key).map(|page| page.map(PageContent::compacted));
                 let Some(driver) = driver.upgrade() else { return };
                 let answer: Box<dyn FnOnce(&mut Engine) + Send> = match read {
                     Ok(Some(content)) => Box::new(move |engine| engine.page_read(key, content)),
@@ -152,12 +155,23 @@ impl Pager {
     }
 }
 
+/// Waits for a request, and frees the reader's cache if none comes soon.
+fn next_request(asked: &Receiver<PageKey>, reader: &mut PageReader) -> Option<PageKey> {
+    if !reader.is_empty()
+        && let Ok(key) = asked.recv_timeout(Duration::from_secs(1))
+    {
+        return Some(key);
+    }
+    *reader = PageReader::default();
+    asked.recv().ok()
+}
+
 /// The error for a segment that the ledger needs and that cannot be read.
 pub(crate) fn read_failure(error: ReadError<Error>) -> Error {
     let (key, reason) = match error {
         ReadError::Storage(error) => return error,
         ReadError::Gone(key) => (key, "the file of a stream's segment is missing".to_owned()),
-        ReadError::Invalid(key, what) => (key, format!("a page of a stream is invalid: {what}")),
+        ReadError::Invalid(key, what) => (key, format!("the page is invalid: {what}")),
     };
     Error::Corrupt { file: pages::file_name(key.file), offset: key.offset, reason }
 }

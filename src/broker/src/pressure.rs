@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use isthmus_contract::Shortage;
 use tokio::sync::Notify;
 
+use crate::mailbox::Mailbox;
 use crate::registry::Registry;
 
 const MEMORY: u8 = 1;
@@ -24,8 +25,8 @@ pub(crate) struct Pressure {
     /// The cluster's disk space for log entries; `u64::MAX` if there is plenty.
     log_space: AtomicU64,
     registry: Arc<Registry>,
-    /// Wakes the checkpointer, for which publishers are waiting.
-    pub(crate) paging_is_behind: Notify,
+    /// Wakes the checkpointer.
+    pub(crate) paging_is_due: Notify,
 }
 
 impl Pressure {
@@ -36,7 +37,7 @@ impl Pressure {
             window: AtomicU64::new(0),
             log_space: AtomicU64::new(u64::MAX),
             registry,
-            paging_is_behind: Notify::new(),
+            paging_is_due: Notify::new(),
         }
     }
 
@@ -45,6 +46,12 @@ impl Pressure {
         let bits = self.shortage.load(Ordering::Acquire);
         let disk = bits & (DISK | DISK_FULL | PEER_DISKS) != 0;
         Shortage { memory: bits & MEMORY != 0, disk, paging: bits & PAGING != 0 }
+    }
+
+    /// The same for one session, which the engine may hold by itself.
+    pub(crate) fn shortage_for(&self, mailbox: &Mailbox) -> Shortage {
+        let shortage = self.shortage();
+        Shortage { paging: shortage.paging || mailbox.is_held(), ..shortage }
     }
 
     /// Whether this node's own disk is short of space.
@@ -86,9 +93,6 @@ impl Pressure {
     /// that is news.
     pub(crate) fn set_paging(&self, is_behind: bool) {
         self.change(PAGING, u8::from(is_behind) * PAGING);
-        if is_behind {
-            self.paging_is_behind.notify_one();
-        }
     }
 
     /// Changes only the bits in `mask`.

@@ -5,9 +5,11 @@
 //! are counted, and the count is logged at the first refusal or disconnect after that interval.
 
 mod recent;
+mod watch;
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ use tokio::time::Instant;
 
 use self::recent::Recent;
 pub use self::recent::RecentRefusal;
+pub use self::watch::RefusalWatch;
 
 /// Refusals of one kind that are logged in a span.
 const IN_FULL: u64 = 10;
@@ -246,6 +249,7 @@ pub struct RefusalLog {
     /// Whether there may be refusals whose number is still to be logged.
     has_unlogged: AtomicBool,
     recent: Recent,
+    watches: Mutex<Vec<Weak<RefusalWatch>>>,
 }
 
 impl RefusalLog {
@@ -264,6 +268,10 @@ impl RefusalLog {
         let now = Instant::now();
         self.log_unlogged_at(now);
         self.recent.add(refusal, now);
+        // Port scans and shutdowns say nothing about an application.
+        if !matches!(refusal.kind, RefusalKind::UnknownProtocol | RefusalKind::Disconnected) {
+            self.notify_watches(refusal.vhost, refusal.user, refusal.protocol, refusal.reason);
+        }
         self.count(refusal.kind, now)
     }
 

@@ -188,7 +188,13 @@ fn rewrite(
     let mut file = None;
     for id in queues {
         let mut from = 0;
-        while let Some(page) = salvage.next_page((id, &mut from), &scope, encodings, pages) {
+        while let Some(page) = salvage.next_page(
+            (id, &mut from),
+            &scope,
+            file.as_ref().and_then(IndexingWriter::originals),
+            encodings,
+            pages,
+        ) {
             let mut writer = match file.take() {
                 Some(writer) => writer,
                 None => {
@@ -196,11 +202,14 @@ fn rewrite(
                     IndexingWriter::create(target, number, Pace::default())?
                 }
             };
+            if salvage.has_copies() {
+                writer.share_bodies();
+            }
             writer.append(page)?;
-            if writer.bytes() < FILE_BYTES {
-                file = Some(writer);
-            } else {
+            if writer.is_full(FILE_BYTES) {
                 finish(salvage, writer)?;
+            } else {
+                file = Some(writer);
             }
         }
     }

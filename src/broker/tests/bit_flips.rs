@@ -70,6 +70,8 @@ fn lived_in(seed: u64, end: End) -> SimStorage {
         drop(node);
         disk
     });
+    // Spares are created on demand, so there may be none.
+    disk.create("spare-00000000ffffffff.seg").unwrap().preallocate(8 << 10).unwrap();
     let needed = Offline::read(Arc::new(disk.clone())).unwrap().page_files();
     let file = pages::file_name(*needed.last().unwrap());
     let reason = "it was met, and has been mended since".to_owned();

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use isthmus_broker::storage::SimStorage;
+use isthmus_test_simulation::simulated_on;
 use tokio::io::AsyncReadExt;
+use tokio::runtime::Builder;
 use tokio::task::{unconstrained, yield_now};
 use tokio::time::{advance, sleep};
 
 use crate::common::client::{Client, Manners};
-use crate::common::{Node, Stopwatch, in_jumping_time};
+use crate::common::{Node, Stopwatch};
 use crate::connections::roomy;
 
 const MIB: usize = 1 << 20;
@@ -20,6 +22,11 @@ const EACH_BYTES: usize = 16 * MIB;
 
 /// How a socket is read directly, and by TLS.
 const PIECES: [usize; 2] = [MIB, 4096];
+
+/// Runs in virtual time. The simulation's own scheduler would resume a test only after the flood.
+fn with_default_scheduler(test: impl Future<Output = ()>) {
+    simulated_on(&mut Builder::new_current_thread(), 0, |_| test).unwrap();
+}
 
 /// Waits without a timer, so that a paused clock stands still.
 async fn until(is_so: impl Fn() -> bool) {
@@ -67,7 +74,7 @@ async fn busy_clients_are_read_in_turns() {
 
 #[test]
 fn other_tasks_run_between_busy_clients() {
-    in_jumping_time(async {
+    with_default_scheduler(async {
         for piece_bytes in PIECES {
             let (_node, clients) = flooded(Manners::default(), piece_bytes).await;
             let before = left(&clients);
@@ -91,7 +98,7 @@ async fn clients_that_leave_while_they_wait_hold_nobody_up() {
 
 #[test]
 fn client_that_waits_is_not_taken_for_silent() {
-    in_jumping_time(async {
+    with_default_scheduler(async {
         // So short that the line does not call everybody when it has passed.
         let limit = Duration::from_millis(5);
         let manners = Manners { silence_max: Some(limit), ..Manners::default() };

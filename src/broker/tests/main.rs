@@ -2,6 +2,7 @@
 //! `waiting.rs` needs another allocator.
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod backpressure;
 mod backup;
 mod bit_flips;
 mod busy;

@@ -1,5 +1,6 @@
 //! The contents of the log: facts (state changes), grouped into entries.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use isthmus_model::{
@@ -11,8 +12,9 @@ use crate::answers::Answer;
 use crate::branches::Branch;
 use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
+use crate::fan_out::{FanOut, FanOutId};
 use crate::leases::Lease;
-use crate::paging::{IndexRef, Over, Page, PageKey};
+use crate::paging::{CopiedRun, IndexRef, Over, Page, PageKey};
 use crate::stream::StreamChange;
 
 /// One log entry's contents: atomic, the facts in order.
@@ -121,6 +123,21 @@ pub enum Fact {
         /// queue.
         annotations: Option<Arc<Annotations>>,
     },
+    /// Messages were published to many queues. If the leader fails, the next one places the
+    /// remaining copies. From format 5 on.
+    FanOut(Arc<FanOut>),
+    /// Some targets of a fan-out are done. From format 5 on.
+    Place {
+        /// The fan-out.
+        id: FanOutId,
+        /// The indexes of the targets.
+        targets: Range<u32>,
+        /// Those of their copies that are stored.
+        placements: Vec<Placement>,
+    },
+    /// Messages whose bodies an earlier [`Fact::Restore`] of the same checkpoint or page file has.
+    /// From format 5 on.
+    Copy(Box<CopiedRun>),
     /// Messages left a queue for good: accepted, expired, dropped, purged.
     Settle {
         /// The queue.
@@ -404,4 +421,10 @@ pub struct Placement {
     pub record: u32,
     /// How many.
     pub len: u32,
+}
+
+impl Placement {
+    pub(crate) fn has_same_messages(&self, other: &Placement) -> bool {
+        (self.record, self.len) == (other.record, other.len)
+    }
 }

@@ -292,6 +292,18 @@ impl QueueAnnotations {
         self.0.binary_search_by_key(&queue, |(queue, _)| *queue).ok().map(|at| &self.0[at].1)
     }
 
+    /// [`QueueAnnotations::of`] each queue. It needs no search while they are in the same order.
+    pub(crate) fn of_each(
+        &self,
+        queues: &[QueueId],
+    ) -> impl Iterator<Item = (QueueId, Option<&Arc<Annotations>>)> {
+        let mut marks = self.0.iter().peekable();
+        queues.iter().map(move |id| {
+            let next = marks.next_if(|(queue, _)| queue == id).map(|(_, mark)| mark);
+            (*id, next.or_else(|| self.of(*id)))
+        })
+    }
+
     /// Gives forwarded copies the exchange and routing key of their targets.
     pub(crate) fn readdress(&mut self, addresses: &[(QueueId, Arc<Annotations>)]) {
         let marked = self.0.len();

@@ -3,8 +3,10 @@
 mod behaviours;
 mod catch_up;
 mod clients;
+mod fan_outs;
 mod formats;
 mod invisible;
+mod memory;
 mod restore;
 mod retained;
 mod salts;
@@ -29,6 +31,7 @@ use crate::branches::Branches;
 use crate::by_sequence::BySequence;
 use crate::clients::Clients;
 use crate::dedup::{DedupScope, DedupWindow};
+use crate::fan_out::{FanOutId, Progress};
 use crate::leases::Leases;
 use crate::paging::Moved;
 use crate::retained::Retained;
@@ -39,6 +42,7 @@ use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, R
 pub use self::catch_up::Omitted;
 pub(crate) use self::clients::client_bytes;
 pub use self::formats::{FORMAT_4, FORMAT_5, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
+use self::memory::{Sharing, Unpaged};
 use self::restore::Restoring;
 pub use self::salvage::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};
 pub use self::settings::Settings;
@@ -65,6 +69,7 @@ pub struct Ledger {
     answers: BTreeMap<DedupScope, Arc<Answers>>,
     clients: Clients,
     branches: Branches,
+    fan_outs: BTreeMap<FanOutId, Progress>,
     retained: Retained,
     next_queue: QueueId,
     term: u64,
@@ -81,8 +86,7 @@ pub struct Ledger {
     calendar: Arc<Calendar>,
     /// The index of the entry that is being applied; 0 if it is not in the log.
     index: u64,
-    /// About how many bytes of its messages are in memory and in no page.
-    unpaged_bytes: u64,
+    unpaged: Unpaged,
     /// How many of its messages are in pages.
     paged_len: u64,
     /// State of a checkpoint that is being read.
@@ -103,6 +107,8 @@ pub struct QueueLedger {
     pub def: Arc<QueueDef>,
     /// Unsettled messages; of a stream, its tail.
     pub runs: RunMap,
+    /// Whether other queues may have the bodies of its unpaged messages.
+    shares_bodies: bool,
     /// The sequence that the next message gets at least.
     pub next: Sequence,
     /// Messages below may have been delivered in an earlier term.
@@ -137,6 +143,7 @@ impl Ledger {
             answers: BTreeMap::new(),
             clients: Clients::default(),
             branches: Branches::default(),
+            fan_outs: BTreeMap::new(),
             retained: Retained::default(),
             next_queue: QueueId(1),
             term: 0,
@@ -148,7 +155,7 @@ impl Ledger {
             time: Time(0),
             calendar: Arc::default(),
             index: 0,
-            unpaged_bytes: 0,
+            unpaged: Unpaged::default(),
             paged_len: 0,
             restoring: Restoring::default(),
             deleted: Vec::new(),
@@ -189,11 +196,6 @@ impl Ledger {
     /// The ledger of a durable queue.
     pub fn queue(&self, id: QueueId) -> Option<&QueueLedger> {
         self.queues.get(id).map(|queue| &**queue)
-    }
-
-    /// About how many bytes of its messages are in memory and in no page.
-    pub fn unpaged_bytes(&self) -> u64 {
-        self.unpaged_bytes
     }
 
     /// The id that the next queue gets at least.
@@ -299,10 +301,12 @@ impl Ledger {
                 self.deleting.insert((Arc::clone(vhost), exchange.clone()));
             }
             Fact::Enqueue { batch, placements, annotations } => {
-                for placement in placements {
-                    self.enqueue(batch, *placement, annotations.as_ref());
+                for (placement, sharing) in Sharing::of_placements(placements) {
+                    self.enqueue(batch, placement, annotations.as_ref(), sharing);
                 }
             }
+            Fact::FanOut(fan_out) => self.begin_fan_out(fan_out),
+            Fact::Place { id, targets, placements } => self.place(*id, targets.clone(), placements),
             Fact::Settle { queue, first, len } => {
                 self.change(*queue, |queue| {
                     queue.runs.remove(*first, *len, drop);
@@ -340,9 +344,11 @@ impl Ledger {
                 };
                 self.change(*queue, |queue| queue.insert(Part::Here(run)));
             }
-            Fact::Logged { .. } | Fact::Page(_) | Fact::PageIndex(_) | Fact::Paged { .. } => {
-                self.restore(fact)
-            }
+            Fact::Logged { .. }
+            | Fact::Copy(_)
+            | Fact::Page(_)
+            | Fact::PageIndex(_)
+            | Fact::Paged { .. } => self.restore(fact),
             Fact::Remember { window, keys } => {
                 // Its exchange or queue may have been deleted before this was committed.
                 if self.has_window(window) {
@@ -406,16 +412,32 @@ impl Ledger {
 
     /// Changes a queue, if it is there.
     fn change(&mut self, id: QueueId, change: impl FnOnce(&mut QueueLedger)) {
+        self.change_shared(id, None, change);
+    }
+
+    /// The same. If the queue shares bodies afterwards, `counted` is set to the added bytes that
+    /// another queue has too.
+    fn change_shared(
+        &mut self,
+        id: QueueId,
+        counted: Option<u64>,
+        change: impl FnOnce(&mut QueueLedger),
+    ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
-        let before = (queue.runs.unpaged_bytes(), queue.paged_len());
+        let mut before = (queue.runs.unpaged_bytes(), queue.paged_len());
+        if counted.is_some() && !std::mem::replace(&mut queue.shares_bodies, true) {
+            self.unpaged.update(false, std::mem::take(&mut before.0), 0, 0);
+        }
         change(queue);
-        self.unpaged_bytes = self.unpaged_bytes - before.0 + queue.runs.unpaged_bytes();
+        let after = queue.runs.unpaged_bytes();
+        self.unpaged.update(queue.shares_bodies, before.0, after, counted.unwrap_or(0));
+        queue.shares_bodies &= after > 0;
         self.paged_len = self.paged_len - before.1 + queue.paged_len();
     }
 
     fn forget(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.remove(id) {
-            self.unpaged_bytes -= queue.runs.unpaged_bytes();
+            self.unpaged.update(queue.shares_bodies, queue.runs.unpaged_bytes(), 0, 0);
             self.paged_len -= queue.paged_len();
             if queue.runs.count() >= LARGE_RUNS {
                 self.deleted.push(queue);
@@ -483,6 +505,7 @@ impl Ledger {
                     vhost: Arc::clone(vhost),
                     def: Arc::clone(def),
                     runs: RunMap::default(),
+                    shares_bodies: false,
                     next: 1,
                     redelivered_below: 0,
                     earlier_salts: Vec::new(),
@@ -527,6 +550,7 @@ impl Ledger {
         batch: &Arc<Batch>,
         placement: Placement,
         annotations: Option<&Arc<Annotations>>,
+        sharing: Sharing,
     ) {
         let run = MessageRun {
             first: placement.first,
@@ -540,7 +564,7 @@ impl Ledger {
         };
         let timeline = self.timeline();
         // Nothing happens if the queue was deleted before its messages were committed.
-        self.change(placement.queue, |queue| {
+        self.change_shared(placement.queue, sharing.counted(&run), |queue| {
             let mut run = run;
             while let Some(part) = queue.take_backdated(&mut run) {
                 queue.note_appended(&part, timeline);
@@ -570,7 +594,7 @@ impl Ledger {
             queue.first_taken.end(sequence, 1);
         });
         let Some(part) = moved else { return };
-        for (queue, sequence) in to {
+        for (number, (queue, sequence)) in to.iter().enumerate() {
             let part = match part.clone() {
                 // The log has the body as a message of the other queue only.
                 Part::Here(run) => Part::Here(MessageRun {
@@ -586,7 +610,10 @@ impl Ledger {
                     Part::Paged(run.moved(*sequence, moved).with_count(delivery_count))
                 }
             };
-            self.change(*queue, |queue| queue.insert(part));
+            match part {
+                Part::Here(run) => self.insert_run(*queue, run, Sharing::of(number, to.len())),
+                part => self.change(*queue, |queue| queue.insert(part)),
+            }
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - [`leases`]: messages that are invisible until a deadline; [`groups`]: ordered message groups.
 //! - [`dedup`]: duplicate detection; [`answers`]: stored responses for duplicates.
 //! - [`branches`]: prepared two-phase transactions.
+//! - [`fan_out`]: publishes whose copies are placed over several turns.
 //! - [`paging`]: messages that are on disk and no longer in memory.
 //! - [`stream`]: the segments of streams.
 //! - [`retained`]: the latest message of each routing key, which topic exchanges retain.
@@ -23,6 +24,7 @@ pub mod codec;
 pub mod dedup;
 mod dispatcher;
 mod fact;
+pub mod fan_out;
 mod few;
 pub mod filtering;
 pub mod groups;

@@ -7,6 +7,7 @@ static IGNORES_POSITIONS: AtomicBool = AtomicBool::new(false);
 static FORGETS_THE_ABSENT: AtomicBool = AtomicBool::new(false);
 static FORGETS_LEASES: AtomicBool = AtomicBool::new(false);
 static OPENS_GROUPS_TWICE: AtomicBool = AtomicBool::new(false);
+static ABANDONS_FAN_OUTS: AtomicBool = AtomicBool::new(false);
 static FORGETS_FAILURES: AtomicBool = AtomicBool::new(false);
 
 /// Whether dispatchers of this process answer when an entry is proposed instead of when it is
@@ -54,6 +55,15 @@ pub fn open_groups_twice(is_planted: bool) {
 
 pub(crate) fn opens_groups_twice() -> bool {
     OPENS_GROUPS_TWICE.load(Ordering::SeqCst)
+}
+
+/// Makes the leaders in this process ignore the unfinished fan-outs of earlier terms.
+pub fn abandon_fan_outs(is_planted: bool) {
+    ABANDONS_FAN_OUTS.store(is_planted, Ordering::SeqCst);
+}
+
+pub(crate) fn abandons_fan_outs() -> bool {
+    ABANDONS_FAN_OUTS.load(Ordering::SeqCst)
 }
 
 /// Whether ledgers of this process do not count failed deliveries.

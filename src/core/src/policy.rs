@@ -324,7 +324,7 @@ impl Policy {
             needs_format_4: false,
             needs_format_5: false,
             is_of_operator: kind == SettingKind::OperatorPolicy,
-            skipped_types: SkippedTypes::of(definition, apply_to),
+            skipped_types: SkippedTypes::of(definition),
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
         // Every publish to a topic is matched with it.

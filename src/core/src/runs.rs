@@ -82,6 +82,16 @@ impl MessageRun {
         self.payload_bytes() + u64::from(self.len) * RECORD_BYTES + RUN_BYTES + self.mark_bytes()
     }
 
+    /// The part of its footprint that its copies in other queues share.
+    pub(crate) fn shared_bytes(&self) -> u64 {
+        self.footprint() - RUN_BYTES
+    }
+
+    /// The footprint of its copies in so many queues.
+    pub(crate) fn footprint_in(&self, queues: usize) -> u64 {
+        self.shared_bytes() + queues as u64 * RUN_BYTES
+    }
+
     /// A mark can hold an SNS envelope. It counts per message, so that splitting a run changes nothing.
     fn mark_bytes(&self) -> u64 {
         let mark = self.annotations.as_ref().and_then(|annotations| annotations.mark.as_ref());

@@ -2,9 +2,29 @@
 
 export as namespace Api
 
+export type AccessKind =
+  | (
+      | 'configure_queue'
+      | 'write_queue'
+      | 'read_queue'
+      | 'configure_exchange'
+      | 'write_exchange'
+      | 'read_exchange'
+      | 'write_mqtt_topic'
+      | 'change_bridge'
+      | 'change_upstream'
+      | 'change_upstream_set'
+      | 'define_upstream_set'
+      | 'sms'
+      | 'push'
+      | 'captured_messages'
+    )
+  | 'send_to_queue'
+  | 'manage_vhost'
 /** `return` sends dead letters back to their source queues. */
 export type MessageAction = 'delete' | 'move' | 'copy' | 'return'
 export type AuditAction = 'created' | 'changed' | 'deleted' | 'restarted'
+export type BodyFormat = 'gzip' | 'cbor' | 'message_pack' | 'kpl'
 export type BridgeSourceType = 'stream'
 export type BridgeState =
   | 'starting'
@@ -21,19 +41,21 @@ export type BridgeState =
   | 'draining'
   | 'drained'
 export type BridgeType = 'static' | 'dynamic'
+export type PayloadEncoding = 'string' | 'base64'
 export type LossyKind =
   | ('binary' | 'timestamp' | 'decimal' | 'float' | 'not_finite' | 'duplicate' | 'milliseconds')
   | 'double'
   | 'integer'
   | 'unsigned'
   | 'id'
-export type PayloadEncoding = 'string' | 'base64'
 export type ConsumerActivity = 'up' | 'single_active' | 'waiting'
 export type DataStreamConsumerKind = 'connected' | 'delivery_stream' | 'fan_out' | 'polling' | 'stored_offset'
 export type DeliveryLimit = 'unlimited' | number
 /** What a delivery stream is doing. */
 export type DeliveryState = 'idle' | 'buffering' | 'delivering' | 'retrying' | 'failed' | 'paused'
 export type EncryptionState = 'plain' | 'encrypting' | 'encrypted' | 're-encrypting' | 'decrypting' | 'unreachable'
+/** How the data of a record is encoded. */
+export type RecordEncoding = 'string' | 'base64'
 /** What a link is doing, from the least to the most serious. */
 export type LinkState = 'running' | 'starting' | 'paused' | 'blocked' | 'full' | 'retrying' | 'refused'
 /** What a link federates. */
@@ -99,8 +121,8 @@ export type MoveState = 'moving' | 'forwarding' | 'prepared' | 'paused' | 'faili
 export type OldClientRole = ('consumer' | 'producer') | 'publisher'
 export type NodeClusterRole = 'leader' | 'standby' | 'replica' | 'joining'
 export type PermissionRule = 'none' | 'permission' | 'topic_permission'
-/** How the data of a record is encoded. */
-export type RecordEncoding = 'string' | 'base64'
+/** How SQL is evaluated. */
+export type QuerySemantics = 'legacy' | 'flink'
 /** A list, or one string separated by commas. */
 export type TagList = string[] | string
 export type QueryConnector = 'stream' | 'topic' | 'exchange' | 'queue' | 'firehose'
@@ -111,6 +133,9 @@ export type QueryStart =
       timestamp: number
     }
 export type QueryState = 'waiting' | 'running' | 'paused' | 'failed' | 'finished'
+/** Only a finished rehearsal has `go`. */
+export type RehearsalVerdict = 'go' | 'no-go' | 'not observed'
+export type RehearsalState = 'starting' | 'observing' | 'finished' | 'failed'
 /** How well a text matches, best first. */
 export type SearchRank = ('exact' | 'prefix' | 'substring') | 'related'
 export type SearchKind =
@@ -155,6 +180,20 @@ export interface AcceptedMessage {
   /** In FIFO queues and topics. */
   sequence_number: string | null
 }
+/** A permission that the caller may have. */
+export interface AccessCheck {
+  access: AccessKind
+  /** The queue, exchange or other object. Without it, access is allowed unless no name can match. */
+  name?: string | null
+  /** For the topic permissions of an exchange. */
+  routing_key?: string | null
+  /** By default any virtual host. */
+  vhost?: string | null
+}
+export interface AccessChecks {
+  /** At most 100. */
+  checks: AccessCheck[]
+}
 export interface AccessKey {
   active: boolean
   /** In milliseconds since 1970; null for the default key. */
@@ -166,6 +205,11 @@ export interface AccessKey {
   /** Whether the broker accepts it now. */
   usable: boolean
   user: string
+}
+export interface AccessResult {
+  allowed: boolean
+  /** Why access is denied. */
+  reason: string | null
 }
 export interface ActOnMessages {
   /** Selects all messages, unless another selection is given. */
@@ -202,6 +246,19 @@ export interface AuditEntry {
   /** In milliseconds since 1970. */
   timestamp: number
   user: string
+}
+/** The size and limits of the audit log. The counters start at zero with the node's process. */
+export interface AuditLogStatus {
+  bytes: number
+  bytes_max: number
+  /** Entries that were discarded before they were known to be stored. */
+  dropped: number
+  entries: number
+  /** Stored entries that the size limit has removed. */
+  evicted: number
+  /** Entries that are waiting to be stored. */
+  pending: number
+  retention_seconds: number
 }
 export interface BackupSummary {
   bytes: number
@@ -348,6 +405,8 @@ export interface BridgeTestResult {
 export interface BrowsedMessage {
   /** Its dead-letter history, most recent first. */
   deaths: MessageDeath[]
+  /** Only with `decode=true`, and if the body has a supported format. */
+  decoded?: DecodedBody | null
   deduplication_id?: string | null
   delivery_count: number
   exchange: string
@@ -375,6 +434,17 @@ export interface MessageDeath {
   queue: string
   reason: string
   routing_keys: string[]
+}
+/** A decompressed body. CBOR, MessagePack and KPL aggregates are converted to JSON. */
+export interface DecodedBody {
+  /** Outermost first. */
+  formats: BodyFormat[]
+  /** Whether decoding stopped at its limit of 1 MiB. */
+  partial: boolean
+  payload: string
+  /** The decoded size before truncation. */
+  payload_bytes: number
+  payload_encoding: PayloadEncoding
 }
 /** A value whose type or precision JSON does not keep. */
 export interface LossyValue {
@@ -845,8 +915,13 @@ export interface DeleteSqsMessage {
 export interface DeleteUsers {
   users: string[]
 }
-/** The counters of a delivery stream. */
+/**
+ * The counters of a delivery stream. `received + deaggregated + redriven` equals
+ * `delivered + error_records + dropped + lost + skipped`, plus the lag.
+ */
 export interface DeliveryCounts {
+  /** Records that deaggregation has added. */
+  deaggregated: number
   /** Records delivered. */
   delivered: number
   /** Their bytes. */
@@ -861,8 +936,14 @@ export interface DeliveryCounts {
   failed_attempts: number
   /** Records that retention removed before they were delivered. */
   lost: number
+  /** Error records that were purged from the error queue. */
+  purged: number
   /** Records that have arrived. */
   received: number
+  /** Records that were sent again from the error queue. */
+  redriven: number
+  /** Records that were skipped because the stored offset was moved, or the source was deleted. */
+  skipped: number
 }
 /** A delivery stream at one moment. Times are in Unix milliseconds. */
 export interface DeliveryStreamStatus {
@@ -875,6 +956,7 @@ export interface DeliveryStreamStatus {
   deliver_rate: number
   /** The kind of destination, such as `s3`. */
   destination: string
+  error_queue: ErrorQueueStatus
   /** Since when every attempt has failed. */
   failing_since: number | null
   /** Records that are not delivered yet. */
@@ -899,6 +981,19 @@ export interface DeliveryStreamStatus {
   /** The bucket, URL, index or table, without secrets. */
   target: string
   vhost: string
+  /** What the running delivery is waiting for, such as `the Lambda function`. */
+  waiting_for: string | null
+}
+/** The error records that are stored in the broker. */
+export interface ErrorQueueStatus {
+  bytes: number
+  /** The size at which deliveries pause. */
+  bytes_max: number
+  /** Why they cannot be written under the error prefix, if the destination has one. */
+  prefix_error: string | null
+  records: number
+  /** How many of the records the running redrive has yet to send. */
+  redriving: number
 }
 export interface DeprecatedFeature {
   deprecation_phase: string
@@ -966,6 +1061,28 @@ export interface EncryptionSummary {
   percent_done: number
   remaining_bytes: number
   state: EncryptionState
+}
+export interface ErrorRecordCount {
+  records: number
+}
+export interface ErrorRecordPage {
+  records: FirehoseErrorRecord[]
+  /** All records in the error queue. */
+  total: number
+}
+/** A record in the error queue. Times are in Unix milliseconds. */
+export interface FirehoseErrorRecord {
+  arrived_at: number
+  attempts: number
+  /** The record as that step received it. */
+  data: string
+  encoding: RecordEncoding
+  error_code: string
+  error_message: string
+  /** The step that failed, such as `processing-failed`. */
+  error_type: string
+  failed_at: number
+  size: number
 }
 /** Why a request was refused or has failed. */
 export interface ErrorResponse {
@@ -1056,6 +1173,8 @@ export interface FederationLinkDetails {
   queue?: string | null
   /** Forwarded messages per second. */
   rate: number
+  /** Messages that it has moved to `federation.dead-letters`, because they cannot be stored here. */
+  rejected: number
   /** Those of them that are marked as possible duplicates. */
   repeated: number
   /** Since when it is running, or not running, in milliseconds since 1970. */
@@ -1286,6 +1405,53 @@ export interface LeftOut {
   /** The section of the document, such as `queues`. */
   section: string
 }
+export interface ImportedDelivery {
+  message: ImportedMessage
+  packet_id: number
+}
+export interface ImportedMessage {
+  /** Unix time in seconds. */
+  expires_at?: number | null
+  /** Base64; null if it is too large for a request. */
+  payload?: string | null
+  /** Base64 of the properties as in an MQTT 5.0 PUBLISH, with their length. */
+  properties?: string
+  qos?: number
+  retain?: boolean
+  topic?: string
+}
+export interface ImportedSession {
+  /** Identifies its subscriptions and messages. */
+  checksum?: number
+  client_id?: string
+  /** Unix time in seconds; null for never. */
+  expires_at?: number | null
+  messages?: ImportedMessage[]
+  /** The position of `messages` in the list of its queued messages, followed by the received ones. */
+  offset?: number
+  /** The number of its queued messages in all parts. */
+  queued?: number
+  /** The size of their payloads. */
+  queued_bytes?: number
+  /** The packet identifiers of the client's QoS 2 publishes whose PUBREL is due. */
+  received?: number[]
+  /** Those of QoS 2 deliveries whose PUBCOMP is due. */
+  released?: number[]
+  /** Delete an earlier import first, unless its client has connected since. */
+  replace?: boolean
+  /** QoS 2 deliveries whose PUBREC is due. */
+  sent?: ImportedDelivery[]
+  subscriptions?: ImportedSubscription[]
+  /** The user name that its client sends; empty if it is anonymous, and null if that is unknown. */
+  user?: string | null
+}
+export interface ImportedSubscription {
+  filter?: string
+  id?: number | null
+  no_local?: boolean
+  qos?: number
+  retain_as_published?: boolean
+}
 export interface JmsSubscription {
   /** Null if all clients share it. */
   client_id: string | null
@@ -1362,6 +1528,13 @@ export interface Listener {
   /** As RabbitMQ names it, such as `amqp` or `amqp/ssl`. */
   protocol: string
   tls: boolean
+}
+export interface LogLevelStatus {
+  /** The setting `log.level`. */
+  configured: string
+  /** When the configured level applies again, in milliseconds since 1970. */
+  expires_at: number | null
+  level: string
 }
 export interface LoggedInUser {
   name: string
@@ -1577,6 +1750,11 @@ export interface MoveStatus {
    */
   to: string | null
   vhost: string
+  /**
+   * What consumers at the old broker do not receive, or receive changed, which is the same for all
+   * moves from that broker into this virtual host; and what this move may change.
+   */
+  warnings: string[]
 }
 /** One direction of a move. The counts are absent until its bridge has loaded them. */
 export interface MoveTotals {
@@ -1627,6 +1805,25 @@ export interface MqttClientQueue {
 export interface MqttWill {
   delay_ms: number
   topic: string
+}
+/** One part of an import. Repeating it changes nothing, unless it has `replace`. */
+export interface MqttImport {
+  retained?: ImportedMessage[]
+  sessions?: ImportedSession[]
+}
+export interface MqttImportResult {
+  /** Sessions and messages that have expired. */
+  expired: number
+  /** Queued and in-flight messages. */
+  messages: number
+  /** What was not imported, and why. */
+  problems: string[]
+  retained: number
+  /** Sessions that were created. */
+  sessions: number
+  subscriptions: number
+  /** Sessions and retained messages that were already here, or have been changed here. */
+  unchanged: number
 }
 export interface MqttShareGroup {
   group: string
@@ -1711,6 +1908,12 @@ export interface NodeDetails {
   uptime: number
   /** Absent if the node does not respond. */
   version?: string | null
+}
+export interface NodeLogLevel {
+  error: string | null
+  /** Absent if the node did not respond. */
+  log: LogLevelStatus | null
+  name: string
 }
 export interface ObjectTotals {
   channels: number
@@ -1956,7 +2159,9 @@ export interface PutPolicy {
 }
 /** Creates or replaces a query. Omitted settings of an existing query are kept. */
 export interface PutQuery {
-  /** Allow changed SQL to discard open windows and joins. */
+  /** Allow the change to discard unread messages and unwritten results. */
+  discard_backlog?: boolean
+  /** Allow the change to discard open windows and joins, or the position in a stream. */
   discard_state?: boolean
   /** By default `sql.memory_limit`. */
   memory_limit_bytes?: number | null
@@ -1964,6 +2169,8 @@ export interface PutQuery {
   owner?: string | null
   /** Do not run it. */
   paused?: boolean | null
+  /** For a new query, by default `flink` if the behaviour flag `sql-semantics` is enabled. */
+  semantics?: QuerySemantics | null
   /** CREATE TABLE and INSERT INTO statements; at most 64 KiB. */
   sql: string
 }
@@ -2016,7 +2223,7 @@ export interface QueryCheck {
   /** Whether it has windows or joins. */
   is_stateful: boolean
   outputs: QueryOutput[]
-  /** Set if a table is missing, or the user may not use it. */
+  /** Set if a table is missing, the user may not use it, or the SQL reads its own results. */
   warning?: string | null
 }
 export interface QueryInput {
@@ -2047,7 +2254,7 @@ export interface QueryColumn {
 }
 /** Numbers of records. */
 export interface QueryCounts {
-  /** Rejected, because an expression failed on them or the result is too large. */
+  /** Rejected, because an expression failed on them or the result cannot be written. */
   failed: number
   /** Rejected, because they came after their window had closed. */
   late: number
@@ -2094,6 +2301,8 @@ export interface QueryPreviewRow {
 }
 /** SQL to check or preview. */
 export interface QuerySql {
+  /** By default those of a new query. */
+  semantics?: QuerySemantics | null
   /** The statements of a query, which may end in a SELECT. */
   sql: string
 }
@@ -2103,7 +2312,7 @@ export interface QueryStatus {
   error: QueryProblem | null
   /** Empty until an imported query has started. */
   inputs: QueryInputStatus[]
-  /** Records of all inputs that are not committed. */
+  /** Records of all inputs that are not committed, and results that wait for room in a target. */
   lag: number
   last_commit_ms: number | null
   /** The memory of its process at the last commit. */
@@ -2120,6 +2329,7 @@ export interface QueryStatus {
   rejected_stream: string
   /** Jobs that have failed or lost their worker under this leader. */
   restarts: number
+  semantics: QuerySemantics
   sql: string
   state: QueryState
   /** The size of the stored state. */
@@ -2129,6 +2339,10 @@ export interface QueryStatus {
   watermark_ms: number | null
   /** The name of its worker. */
   worker: string | null
+}
+/** The query was created, but cannot run yet. */
+export interface QueryWarning {
+  warning: string
 }
 export interface QueryWorker {
   /** Whether the broker has started it. */
@@ -2320,6 +2534,47 @@ export interface RefusedClient {
   remedy: string | null
   user: string | null
 }
+export interface Rehearsal {
+  elapsed_seconds: number
+  /** Why it has failed. */
+  error: string | null
+  /** The old broker's URI, without credentials. */
+  from: string
+  id: string
+  /** What no verdict covers. */
+  not_compared: string[]
+  /** The protocol in which messages were compared. */
+  protocol: string
+  queues: RehearsedQueue[]
+  /** The logins and requests that this broker refused meanwhile. */
+  refusals: string[]
+  /** Only for an MQTT broker, at the end. */
+  retained: RehearsedRetained | null
+  seconds: number
+  /** In milliseconds since 1970. */
+  started_ms: number
+  state: RehearsalState
+  vhost: string
+}
+/** A queue of the old broker, or an MQTT topic filter. */
+export interface RehearsedQueue {
+  /** Those that this broker would route to the same queue, unchanged. */
+  matched: number
+  name: string
+  /** The first differences, and what could not be observed. */
+  reasons: string[]
+  /** Messages that were copied from the old broker. */
+  sampled: number
+  verdict: RehearsalVerdict
+}
+/** The old broker's retained messages that match the filters. */
+export interface RehearsedRetained {
+  /** Published or deleted here. A move does not overwrite them. */
+  conflicting: number
+  /** Missing or outdated here. A move copies them. */
+  to_copy: number
+  total: number
+}
 export interface ResetOffset {
   /** first, last, next, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. */
   to: string | number
@@ -2488,6 +2743,12 @@ export interface SetLimit {
   /** Negative for no limit. */
   value: number
 }
+export interface SetLogLevel {
+  /** If absent, the level applies until it is reset or the node restarts. */
+  duration_seconds?: number | null
+  /** In the syntax of the setting `log.level`. */
+  level: string
+}
 export interface SetParameter {
   /** Any JSON; for the component `shovel`, the definition of a bridge. */
   value: unknown
@@ -2651,6 +2912,20 @@ export interface StartMoves {
   /** Instead of `from`: the URL of the SQS queue that the one queue in `names` moves to. */
   to?: string | null
 }
+export interface StartRehearsal {
+  /** The old broker's URI, or those of a failover pair. */
+  from: string[]
+  /** The URI of its management API or Jolokia. RabbitMQ and ActiveMQ need it. */
+  management?: string | null
+  /** By default the same password. */
+  management_password?: string | null
+  /** Queues or MQTT topic filters; all by default. */
+  names?: string[]
+  /** For URIs with a user and no password. */
+  password?: string | null
+  /** How long traffic is observed: 1 to 3600. */
+  seconds: number
+}
 /** Statistics over time, as columns. */
 export interface StatsHistory {
   interval_s: number
@@ -2724,6 +2999,8 @@ export interface StreamMessage {
   appended_at: number | null
   /** Its dead-letter history, most recent first. */
   deaths: MessageDeath[]
+  /** Only with `decode=true`, and if the body has a supported format. */
+  decoded?: DecodedBody | null
   deduplication_id?: string | null
   delivery_count: number
   exchange: string
@@ -2746,9 +3023,13 @@ export interface StreamMessage {
   waited_ms: number
 }
 export interface StreamMessagePage {
+  /** The number of messages that were scanned. */
+  looked_at: number
   messages: StreamMessage[]
   /** The parameter `from` of the next page. */
   next: number | null
+  /** The number of offsets from `next` to `until`, or to the end of the stream. */
+  remaining: number
 }
 /** A publisher of the stream protocol. */
 export interface StreamPublisher {
@@ -2796,6 +3077,14 @@ export interface SuperStream {
 export interface SuperStreamPartition {
   binding_key: string
   name: string
+}
+/** Diagnostics without secrets or messages. */
+export interface SupportBundle {
+  /** In milliseconds since 1970. */
+  created_at: number
+  /** The parts that could not be collected, with the reason. */
+  missing: Record<string, string>
+  parts: Record<string, unknown>
 }
 /** Whether an old broker can be switched off. */
 export interface SwitchOff {

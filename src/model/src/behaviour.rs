@@ -12,6 +12,10 @@ pub enum Behaviour {
     BridgeEnvelopes,
     /// Bridges to AWS keep the deduplication id of an SQS or SNS client, and all its attributes.
     BridgePassthrough,
+    /// A subscriber of `/exchange/NAME` needs permissions on its temporary queue, as in RabbitMQ.
+    ExchangeSubscriptions,
+    /// An empty `aws.firehose.s3_endpoint` does not turn Firehose off.
+    FirehoseWithoutS3,
     /// Topic permissions also apply to dead-letter exchanges, alternates and exchange bindings.
     ForwardingPermissions,
     /// JMS queues dead-letter what ActiveMQ dead-letters.
@@ -24,6 +28,8 @@ pub enum Behaviour {
     MqttOfflineQos0,
     /// Non-durable exchanges survive restarts and failovers, as in RabbitMQ 4.2.
     NonDurableExchanges,
+    /// An OAuth 2.0 scope without a routing key grants no key at topic exchanges, as in RabbitMQ.
+    OauthRoutingKeys,
     /// The author of a policy that redirects messages needs permissions on both ends.
     PolicyPermissions,
     /// A policy skips the queues whose type does not support one of its keys, as in RabbitMQ.
@@ -38,12 +44,18 @@ pub enum Behaviour {
     QuorumPriorities,
     /// A deleted user's name cannot be reused while it owns something that holds messages.
     ReservedUserNames,
+    /// A consumer that has read all of a closed shard is cancelled.
+    ShardEnd,
     /// SNS signs the envelopes that queues get.
     SignedEnvelopes,
+    /// New SQL queries compute as Flink does, and their watermarks never pass the arrival time.
+    SqlSemantics,
     /// A queue's `DelaySeconds` and `MaximumMessageSize` apply to the publishers of every protocol.
     SqsQueueSettings,
     /// Ordinary queues refuse the consumer arguments of streams, and names can carry them.
     StreamArguments,
+    /// Filters of the stream protocol select chunks, as in RabbitMQ.
+    StreamChunkFilters,
     /// A policy's retention overrides a stream's arguments, as in RabbitMQ.
     StreamPolicyRetention,
     /// A listener that is configured at its default address must get its port.
@@ -61,12 +73,15 @@ impl Behaviour {
     pub const ALL: &[Behaviour] = &[
         Behaviour::BridgeEnvelopes,
         Behaviour::BridgePassthrough,
+        Behaviour::ExchangeSubscriptions,
+        Behaviour::FirehoseWithoutS3,
         Behaviour::ForwardingPermissions,
         Behaviour::JmsDeadLetters,
         Behaviour::LinkBufferPolicies,
         Behaviour::LinkDiversion,
         Behaviour::MqttOfflineQos0,
         Behaviour::NonDurableExchanges,
+        Behaviour::OauthRoutingKeys,
         Behaviour::PolicyPermissions,
         Behaviour::PolicyQueueTypes,
         Behaviour::PolicyTtlBacklog,
@@ -74,9 +89,12 @@ impl Behaviour {
         Behaviour::ProxyVariables,
         Behaviour::QuorumPriorities,
         Behaviour::ReservedUserNames,
+        Behaviour::ShardEnd,
         Behaviour::SignedEnvelopes,
+        Behaviour::SqlSemantics,
         Behaviour::SqsQueueSettings,
         Behaviour::StreamArguments,
+        Behaviour::StreamChunkFilters,
         Behaviour::StreamPolicyRetention,
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
@@ -89,12 +107,15 @@ impl Behaviour {
         match self {
             Behaviour::BridgeEnvelopes => "bridge-envelopes",
             Behaviour::BridgePassthrough => "bridge-passthrough",
+            Behaviour::ExchangeSubscriptions => "exchange-subscriptions",
+            Behaviour::FirehoseWithoutS3 => "firehose-without-s3",
             Behaviour::ForwardingPermissions => "forwarding-permissions",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::LinkBufferPolicies => "link-buffer-policies",
             Behaviour::LinkDiversion => "link-diversion",
             Behaviour::MqttOfflineQos0 => "mqtt-offline-qos0",
             Behaviour::NonDurableExchanges => "non-durable-exchanges",
+            Behaviour::OauthRoutingKeys => "oauth-routing-keys",
             Behaviour::PolicyPermissions => "policy-permissions",
             Behaviour::PolicyQueueTypes => "policy-queue-types",
             Behaviour::PolicyTtlBacklog => "policy-ttl-backlog",
@@ -102,9 +123,12 @@ impl Behaviour {
             Behaviour::ProxyVariables => "proxy-variables",
             Behaviour::QuorumPriorities => "quorum-priorities",
             Behaviour::ReservedUserNames => "reserved-user-names",
+            Behaviour::ShardEnd => "shard-end",
             Behaviour::SignedEnvelopes => "signed-envelopes",
+            Behaviour::SqlSemantics => "sql-semantics",
             Behaviour::SqsQueueSettings => "sqs-queue-settings",
             Behaviour::StreamArguments => "stream-arguments",
+            Behaviour::StreamChunkFilters => "stream-chunk-filters",
             Behaviour::StreamPolicyRetention => "stream-policy-retention",
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
@@ -121,6 +145,12 @@ impl Behaviour {
             }
             Behaviour::BridgePassthrough => {
                 "Bridges to AWS keep the sender's deduplication id, and more than ten attributes of an SNS client"
+            }
+            Behaviour::ExchangeSubscriptions => {
+                "A subscriber of /exchange/NAME needs permissions on its temporary queue, as in RabbitMQ"
+            }
+            Behaviour::FirehoseWithoutS3 => {
+                "Users can create Firehose destinations that need no bucket while aws.firehose.s3_endpoint is empty"
             }
             Behaviour::ForwardingPermissions => {
                 "Topic permissions also apply to dead-letter exchanges, alternate exchanges and exchange-to-exchange bindings"
@@ -139,6 +169,9 @@ impl Behaviour {
             }
             Behaviour::NonDurableExchanges => {
                 "New non-durable exchanges and their bindings survive restarts and failovers, as in RabbitMQ 4.2"
+            }
+            Behaviour::OauthRoutingKeys => {
+                "An OAuth 2.0 scope without a routing key grants no key at topic exchanges, as in RabbitMQ"
             }
             Behaviour::PolicyPermissions => {
                 "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"
@@ -161,14 +194,23 @@ impl Behaviour {
             Behaviour::ReservedUserNames => {
                 "A deleted user's name is reserved while it has persistent sessions, JMS subscriptions or XA transactions"
             }
+            Behaviour::ShardEnd => {
+                "A consumer that has read all of a closed Kinesis shard is notified and cancelled"
+            }
             Behaviour::SignedEnvelopes => {
                 "SNS signs the envelopes that queues get, unless aws.sns.sign_for_queues is false"
+            }
+            Behaviour::SqlSemantics => {
+                "New SQL queries compute as Flink does, and their watermarks never pass the arrival time"
             }
             Behaviour::SqsQueueSettings => {
                 "A queue's DelaySeconds and MaximumMessageSize also apply to AMQP, MQTT, STOMP and JMS publishers"
             }
             Behaviour::StreamArguments => {
                 "JMS queue names with ;offset= and MQTT filters with $replay/ read streams, and other queues refuse x-stream-offset"
+            }
+            Behaviour::StreamChunkFilters => {
+                "Filters of the stream protocol select chunks, and clients drop the other messages, as in RabbitMQ"
             }
             Behaviour::StreamPolicyRetention => {
                 "A policy's max-age and max-length-bytes override a stream's arguments, as in RabbitMQ"
@@ -191,16 +233,22 @@ impl Behaviour {
     /// The data format from which on every member of a cluster knows the flag.
     pub fn format(self) -> u32 {
         match self {
-            Behaviour::ForwardingPermissions
+            Behaviour::ExchangeSubscriptions
+            | Behaviour::FirehoseWithoutS3
+            | Behaviour::ForwardingPermissions
             | Behaviour::LinkBufferPolicies
             | Behaviour::LinkDiversion
             | Behaviour::MqttOfflineQos0
             | Behaviour::NonDurableExchanges
+            | Behaviour::OauthRoutingKeys
             | Behaviour::PolicyPermissions
             | Behaviour::PolicyQueueTypes
             | Behaviour::PolicyTtlBacklog
             | Behaviour::QuorumPriorities
             | Behaviour::ReservedUserNames
+            | Behaviour::ShardEnd
+            | Behaviour::SqlSemantics
+            | Behaviour::StreamChunkFilters
             | Behaviour::StreamPolicyRetention
             | Behaviour::VirtualTopicWildcards => 5,
             _ => 4,

@@ -32,6 +32,9 @@ pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
 /// of SQL queries. The default exchange does not route to them.
 pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
 
+/// The streams of SQL queries among them. They record the [publisher](crate::publisher) of a message.
+pub const QUERY_STREAM_PREFIX: &str = "amq.stream.query.";
+
 /// The prefix of the queues and exchanges that mesh links declare.
 pub const MESH_PREFIX: &str = "mesh: ";
 

@@ -33,6 +33,7 @@ pub mod mqtt;
 mod outcome;
 pub mod presence;
 mod properties;
+pub mod publisher;
 mod reply;
 mod request;
 mod schedule;

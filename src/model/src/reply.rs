@@ -136,6 +136,8 @@ pub enum DetachReason {
     Reclaimed,
     /// It has held a message for longer than its queue allows. The message is in its queue again.
     TimedOut,
+    /// It has read and settled all messages of a closed shard.
+    ShardEnded,
 }
 
 /// What a refusal ends with where the log of a cluster does not have the format yet that a command

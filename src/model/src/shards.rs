@@ -21,6 +21,9 @@ pub const OPEN_SHARDS_MAX: usize = 1000;
 /// The most shards of a super stream, including closed ones.
 pub const SHARDS_MAX: usize = 10_000;
 
+/// What a consumer is told at the end of a closed shard.
+pub const SHARD_ENDED: &str = "the shard has ended after resharding: read its child shards";
+
 /// The hash key of a partition key or routing key: its MD5, as in Kinesis.
 pub fn hash_key(key: &str) -> u128 {
     u128::from_be_bytes(Md5::digest(key).into())
@@ -107,7 +110,7 @@ pub struct Shard {
     pub parents: Vec<u32>,
     /// When it was opened, in Unix milliseconds; 0 if that is not known.
     pub opened_ms: u64,
-    /// When it was closed. A closed shard refuses messages from every protocol.
+    /// When it was closed. Its [successor](ShardRoutes::successors) then gets its messages.
     pub closed_ms: Option<u64>,
 }
 
@@ -273,6 +276,13 @@ impl ShardRoutes {
     pub fn owner(&self, hash_key: u128) -> Option<&Shard> {
         let at = self.open.partition_point(|(first, _)| *first <= hash_key).checked_sub(1)?;
         self.map.shards.get(self.open[at].1)
+    }
+
+    /// Each closed shard, and the open one that gets the messages addressed to it: the owner of its
+    /// first hash key. A later successor descends from the earlier one, so they keep their order.
+    pub fn successors(&self) -> impl Iterator<Item = (QueueId, QueueId)> {
+        let closed = self.map.shards.iter().filter(|shard| !shard.is_open());
+        closed.filter_map(|shard| Some((shard.id, self.owner(*shard.range.start())?.id)))
     }
 
     /// Whether this stream is one of the shards.

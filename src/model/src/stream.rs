@@ -23,6 +23,11 @@ pub const CONSUMER_NAME: &str = "x-stream-consumer-name";
 /// A consumer argument, true if a stream must refuse the consumer unless it acknowledges and has its
 /// own prefetch limit, as RabbitMQ does for AMQP 0-9-1.
 pub const NEEDS_PREFETCH: &str = "x-stream-needs-prefetch";
+/// A consumer argument, true if its session compares the filter values. The broker then only skips
+/// the stored chunks that have no wanted value.
+pub const FILTERS_CHUNKS: &str = "x-stream-filters-chunks";
+/// A consumer argument, true to stay attached at the end of a closed shard.
+pub const STAYS_AT_END: &str = "x-stream-stays-at-end";
 
 /// The consumer arguments that mean nothing to an ordinary queue.
 pub const CONSUMER_ARGUMENTS: [&str; 4] = [OFFSET, FILTER, MATCH_UNFILTERED, CONSUMER_NAME];
@@ -253,6 +258,7 @@ pub struct StreamCommand {
 pub enum StreamOp {
     /// Append messages without routing them. Needs write permission on the stream. Answer:
     /// [`Reply::Number`](crate::Reply::Number), the first offset unless all were duplicates.
+    /// A closed shard deduplicates them, and appends them to its successor.
     Append {
         /// The messages.
         batch: Arc<Batch>,
@@ -285,6 +291,9 @@ pub enum StreamOp {
     /// Replace the `x-max-age` of a stream, in milliseconds; `None` restores it. Needs configure
     /// permission.
     SetMaxAge(Option<u64>),
+    /// Let retention remove the messages before this offset, about a second later. A new leader does
+    /// not know of it. Needs configure permission.
+    Release(Offset),
     /// Create a super stream, or nothing. Needs configure and read permission on the exchange, and
     /// configure and write permission on the partitions. Refused with
     /// [`Locked`](crate::CommandError::Locked) if the exchange or one of the queues exists.

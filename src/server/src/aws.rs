@@ -97,6 +97,7 @@ pub(crate) fn options(config: &Config) -> Options {
     Options {
         default_vhost: config.amqp.default_vhost.as_str().into(),
         url: Some(config.aws.url.0.clone()).filter(|url| !url.is_empty()),
+        cors_origins: config.aws.cors_origins.0.clone(),
         accounts: accounts.map(|(id, vhost)| (id.clone(), vhost.as_str().into())).collect(),
         deployment: isthmus_aws::Deployment {
             organization: config.aws.organization.0.clone(),

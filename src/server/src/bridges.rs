@@ -6,15 +6,25 @@ use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeSource};
 use isthmus_api::bridges::{BridgeReading, BridgeStatus, BridgeTestResult};
 use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
-use isthmus_bridge::{Action, Bridges};
+use isthmus_api::mqtt_import::{MqttImport, MqttImportResult};
+use isthmus_api::rehearsals::{Rehearsal, StartRehearsal};
+use isthmus_bridge::{Action, Bridges, MqttRules};
 use isthmus_broker::{Broker, Client, User};
 use isthmus_model::{CommandError, Value};
 
 use crate::config::Config;
+use crate::protocols::mqtt_settings;
+use crate::session_owners::SessionOwners;
 use crate::users::Users;
 
 /// The bridges of `broker`, which `api` manages from now on. They do not run yet.
 pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api) -> Arc<Bridges> {
+    let owners = SessionOwners::new(config, users);
+    let mqtt = MqttRules {
+        sessions: mqtt_settings(config, broker.encodings()),
+        authorizes_deliveries: config.mqtt.authorize_deliveries,
+        owners: Box::new(move |name| owners.find(name)),
+    };
     let directory = Arc::clone(&users.directory);
     let users = Box::new(move |name: &str| isthmus_auth::Internal::without_login(&directory, name));
     let bytes_max = config.limits.message_bytes_max.0;
@@ -26,12 +36,12 @@ pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api
         users,
         bytes_max,
     ));
-    api.set_bridges(Arc::new(Managed(Arc::clone(&bridges))));
+    api.set_bridges(Arc::new(Managed(Arc::clone(&bridges), mqtt)));
     bridges
 }
 
 /// Joins the two crates, so that neither waits for the other in a build.
-struct Managed(Arc<Bridges>);
+struct Managed(Arc<Bridges>, MqttRules);
 
 impl BridgeSource for Managed {
     fn readings(&self) -> Vec<BridgeReading> {
@@ -50,6 +60,10 @@ impl isthmus_admin::Bridges for Managed {
         name: Option<&'a str>,
     ) -> BoxFuture<'a, Vec<BridgeStatus>> {
         self.0.list(vhost, name)
+    }
+
+    fn check_change(&self, user: &dyn User, bridge: (&str, &str)) -> Result<(), CommandError> {
+        self.0.check_change(user, bridge)
     }
 
     fn summaries(&self) -> Vec<BridgeStatus> {
@@ -90,6 +104,23 @@ impl isthmus_admin::Bridges for Managed {
         self.0.switch_off()
     }
 
+    fn start_rehearsal<'a>(
+        &'a self,
+        user: &'a dyn User,
+        vhost: &'a str,
+        request: StartRehearsal,
+    ) -> BoxFuture<'a, Result<Rehearsal, CommandError>> {
+        self.0.start_rehearsal(user, vhost, request)
+    }
+
+    fn rehearsals(&self) -> Vec<Rehearsal> {
+        self.0.rehearsals()
+    }
+
+    fn renew_rehearsal(&self, vhost: &str) -> Option<Rehearsal> {
+        self.0.renew_rehearsal(vhost)
+    }
+
     fn start_moves<'a>(
         &'a self,
         user: &'a dyn User,
@@ -98,6 +129,15 @@ impl isthmus_admin::Bridges for Managed {
         request: StartMoves,
     ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>> {
         self.0.start_moves(user, operator, vhost, request)
+    }
+
+    fn import_mqtt<'a>(
+        &'a self,
+        user: &'a dyn User,
+        vhost: &'a str,
+        request: MqttImport,
+    ) -> BoxFuture<'a, Result<MqttImportResult, CommandError>> {
+        self.0.import_mqtt(&self.1, user, vhost, request)
     }
 
     fn act_on_move<'a>(

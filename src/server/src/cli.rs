@@ -1,12 +1,22 @@
 //! The command line.
 
+mod connection;
+mod help;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
 use std::fmt::Display;
+use std::fs::Permissions;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use isthmus_broker::storage::FORMAT_VERSION;
 use isthmus_cli::cluster::{self, ClusterArgs};
 use isthmus_cli::rabbitmqctl::{self, LocalNode};
 use isthmus_cli::{Host, ManageCommand, ManageError, complain};
@@ -23,9 +33,14 @@ use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
 use crate::{logging, plan_check, run};
 
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("ISTHMUS_BUILD_COMMIT"));
+    format!("{version} (commit {commit}, data format {})", FORMAT_VERSION)
+});
+
 /// The Isthmus message broker. Without a command it runs the broker, as `serve` does
 #[derive(Debug, Parser)]
-#[command(name = "isthmus", version)]
+#[command(name = "isthmus", version = VERSION.as_str())]
 struct Cli {
     #[command(flatten)]
     config: ConfigArgs,
@@ -37,6 +52,10 @@ struct Cli {
 
 #[derive(Debug, Default, Args)]
 struct ServeArgs {
+    /// For tests: use free ports and temporary data, print the endpoints as JSON, and stop when the
+    /// parent process exits
+    #[arg(long, conflicts_with_all = ["resume_outgoing", "force_standalone"])]
+    ephemeral: bool,
     /// After a restore from a backup: resume bridges and outgoing deliveries
     #[arg(long)]
     resume_outgoing: bool,
@@ -103,30 +122,25 @@ pub(crate) fn main() -> ExitCode {
     if rabbitmqctl::is_invoked() {
         return run_rabbitmqctl();
     }
-    let Cli { config, serve, command } = match Cli::try_parse() {
+    let Cli { config, serve, command } = match parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
-        Err(error) => return usage_error(&error),
+        Err(code) => return code,
     };
     match command.unwrap_or(Command::Serve(ServeArgs::default())) {
         Command::Serve(args) => {
-            let resume_outgoing = serve.resume_outgoing || args.resume_outgoing;
-            let force_standalone = serve.force_standalone || args.force_standalone;
+            let args = ServeArgs {
+                ephemeral: serve.ephemeral || args.ephemeral,
+                resume_outgoing: serve.resume_outgoing || args.resume_outgoing,
+                force_standalone: serve.force_standalone || args.force_standalone,
+            };
             let sources = config.sources();
-            with_config(&sources, |config| {
-                if force_standalone && config.cluster.is_on() {
-                    return Err(
-                        "--force-standalone needs a configuration without [cluster]".to_owned()
-                    );
-                }
-                logging::init(&config.log).map_err(|error| error.to_string())?;
-                for warning in config.warnings(&sources) {
-                    tracing::warn!("{warning}");
-                }
-                let default_user = DefaultUser::read(&config, &sources.environment)?;
-                let config = Config { resume_outgoing, force_standalone, default_user, ..config };
-                run::run(config).map_err(|error| error.to_string())
+            exit_code(if args.ephemeral {
+                run_ephemeral_broker(&args, sources)
+            } else {
+                run_broker(&args, &sources)
             })
         }
+        _ if serve.ephemeral => exit_code(Err("--ephemeral is an option of `serve`")),
         _ if serve.resume_outgoing => {
             complain(&"isthmus: --resume-outgoing is an option of `serve`");
             ExitCode::FAILURE
@@ -143,7 +157,7 @@ pub(crate) fn main() -> ExitCode {
             with_config(&config.sources(), |config| health_cli::run(&args, &config))
         }
         Command::Certs { command } => exit_code(certs_cli::run(&command)),
-        Command::Generate(command) => exit_code(generate::run(command)),
+        Command::Generate(command) => exit_code(generate::run(command, command_tree())),
         Command::Cluster(args) => with_config(&config.sources(), |config| {
             cluster::run(&args, &config).map_err(|error| error.to_string())
         }),
@@ -155,10 +169,54 @@ pub(crate) fn main() -> ExitCode {
         }
         Command::Manage(command) => manage(&command, &config.sources()),
         Command::Completions { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "isthmus", &mut io::stdout());
+            clap_complete::generate(shell, &mut command_tree(), "isthmus", &mut io::stdout());
             ExitCode::SUCCESS
         }
     }
+}
+
+fn run_broker(args: &ServeArgs, sources: &Sources) -> Result<(), String> {
+    let ServeArgs { resume_outgoing, force_standalone, .. } = *args;
+    let config =
+        Config::load(sources, Protocols::default()).map_err(|problems| summary(&problems))?;
+    if force_standalone && config.cluster.is_on() {
+        return Err("--force-standalone needs a configuration without [cluster]".to_owned());
+    }
+    logging::init(&config.log).map_err(|error| error.to_string())?;
+    for warning in config.warnings(sources) {
+        tracing::warn!("{warning}");
+    }
+    let default_user = DefaultUser::read(&config, &sources.environment)?;
+    let config = Config { resume_outgoing, force_standalone, default_user, ..config };
+    run::run(config).map_err(|error| error.to_string())
+}
+
+fn run_ephemeral_broker(args: &ServeArgs, sources: Sources) -> Result<(), String> {
+    let directory = tempfile::Builder::new()
+        .prefix("isthmus-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .map_err(|error| format!("cannot create a temporary directory: {error}; check TMPDIR"))?;
+    run_broker(args, &Sources { ephemeral_dir: Some(directory.path().to_owned()), ..sources })?;
+    directory.close().map_err(|error| format!("cannot delete the temporary data: {error}"))
+}
+
+fn command_tree() -> clap::Command {
+    help::add(connection::add_context_option(Cli::command()))
+}
+
+/// Prints the error, if there is one.
+fn parse(words: Vec<OsString>) -> Result<Cli, ExitCode> {
+    let mut tree = command_tree();
+    let mut line = connection::Line::new(words);
+    let mut matches =
+        tree.try_get_matches_from_mut(&line.words).map_err(|error| usage_error(&error, &line))?;
+    if line.apply_context(&tree, &matches).map_err(|error| exit_code(Err(error)))? {
+        matches = tree
+            .try_get_matches_from_mut(&line.words)
+            .map_err(|error| usage_error(&error, &line))?;
+    }
+    Cli::from_arg_matches(&matches).map_err(|error| usage_error(&error, &line))
 }
 
 fn run_rabbitmqctl() -> ExitCode {
@@ -174,9 +232,8 @@ fn run_rabbitmqctl() -> ExitCode {
 }
 
 /// Clap exits with 2, which for `migrate` means a plan with manual items.
-fn usage_error(error: &clap::Error) -> ExitCode {
-    let matches = Cli::command().ignore_errors(true).try_get_matches();
-    if error.use_stderr() && matches.is_ok_and(|found| found.subcommand_name() == Some("migrate")) {
+fn usage_error(error: &clap::Error, line: &connection::Line) -> ExitCode {
+    if error.use_stderr() && line.noun() == Some("migrate") {
         error.print().ok();
         return ExitCode::FAILURE;
     }
@@ -201,6 +258,7 @@ impl ConfigArgs {
             file: self.config,
             environment: std::env::vars_os().collect(),
             data_dir: self.data_dir,
+            ephemeral_dir: None,
             set: self.set,
         }
     }
@@ -249,30 +307,15 @@ impl Host for Config {
         self.cluster.token.0.reveal()
     }
 
+    fn redacted_settings(&self) -> serde_json::Value {
+        self.redacted.clone().into()
+    }
+
     fn network(&self) -> Result<Network, isthmus_outbound::Error> {
         self.outgoing.network_with_variables()
     }
 
     fn check_plan(&self, plan: &mut Plan, source: &str) -> Result<(), ManageError> {
         plan_check::verify(plan, source)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn command_line_is_consistent() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn options_may_come_before_or_after_the_command() {
-        for args in [["isthmus", "--set", "a=b", "serve"], ["isthmus", "serve", "--set", "a=b"]] {
-            let cli = Cli::try_parse_from(args).expect("parses");
-            assert_eq!(cli.config.set, ["a=b"]);
-        }
-        assert!(Cli::try_parse_from(["isthmus"]).expect("parses").command.is_none());
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use isthmus_broker::storage::RealStorage;
 use isthmus_broker::storage::fs::create_directory;
 use isthmus_broker::storage::verify::has_data;
-use rustix::process::{Pid, test_kill_process};
+use rustix::process::{Pid, geteuid, test_kill_process};
 
 /// The lock file. It contains the id of the process that holds the lock.
 const LOCK_FILE: &str = "isthmus.lock";
@@ -17,7 +17,7 @@ const LOCK_FILE: &str = "isthmus.lock";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DataDirError {
     /// The file system refuses.
-    #[error("data directory {path}: {doing} failed: {source}")]
+    #[error("data directory {path}: {doing} failed: {source}{}", advice(.source))]
     Io {
         /// The directory.
         path: PathBuf,
@@ -52,6 +52,14 @@ pub(crate) enum DataDirError {
     },
 }
 
+fn advice(error: &io::Error) -> String {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return String::new();
+    }
+    let user = geteuid().as_raw();
+    format!(". Run as the directory's owner, or give it to user {user} with `chown -R`")
+}
+
 /// The data directory, locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DataDir {
@@ -60,13 +68,14 @@ pub(crate) struct DataDir {
     path: PathBuf,
 }
 
-/// Creates the directory and its missing parents with mode 0700.
+/// Creates the directory and its missing parents with mode 0700, and checks that it is readable.
 ///
 /// # Errors
 ///
 /// [`DataDirError::Io`]
 pub(crate) fn create(path: &Path) -> Result<(), DataDirError> {
-    create_directory(path).map_err(io_error(path, "creating it"))
+    create_directory(path).map_err(io_error(path, "creating it"))?;
+    std::fs::read_dir(path).map(drop).map_err(io_error(path, "reading it"))
 }
 
 impl DataDir {

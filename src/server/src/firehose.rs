@@ -63,7 +63,11 @@ pub(crate) fn options(
         functions: own.functions.clone(),
         domains: own.domains.0.clone(),
     })?;
-    Ok(FirehoseOptions { sinks, memory_bytes: own.memory_bytes.0 })
+    Ok(FirehoseOptions {
+        sinks,
+        memory_bytes: own.memory_bytes.0,
+        error_queue_bytes: own.error_queue_bytes.0,
+    })
 }
 
 /// The same for checks, which connect to nothing.

@@ -16,6 +16,7 @@ use x509_parser::extensions::GeneralName;
 use crate::config::{Config, HTTP, ListenAddr};
 use isthmus_cli::Address;
 use isthmus_cli::api_client::{TlsFiles, http_client};
+use isthmus_cli::units::seconds_in;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
@@ -24,8 +25,8 @@ pub(crate) struct HealthArgs {
     /// Check only that the process responds, also while it recovers its data or has no leader
     #[arg(long)]
     live: bool,
-    /// How many seconds to wait for the response
-    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// How long to wait for the response
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = seconds_in::<u64>(1..=3600))]
     timeout: u64,
     #[command(flatten)]
     address: Address,

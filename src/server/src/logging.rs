@@ -33,7 +33,7 @@ pub(crate) fn init(log: &Log) -> Result<(), TryInitError> {
         }
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
     };
-    registry().with(layer.with_filter(log.level.0.clone())).try_init()
+    registry().with(layer.with_filter(crate::log_filter::reloadable(&log.level))).try_init()
 }
 
 /// Counts the events that are logged.

@@ -21,11 +21,19 @@ const SHORTAGE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why an address cannot be listened on.
 #[derive(Debug, thiserror::Error)]
-#[error("listeners.{name}: cannot listen on {addr}: {source}")]
+#[error("listeners.{name}: cannot listen on {addr}: {source}{}", advice(.source))]
 pub(crate) struct ListenError {
     name: &'static str,
     addr: String,
     source: io::Error,
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return "";
+    }
+    ". Ports below 1024 need the capability CAP_NET_BIND_SERVICE, and under systemd also \
+     PrivateUsers=no: see \"Port 443\" in docs/guides/install.md"
 }
 
 impl ListenError {

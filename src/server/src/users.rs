@@ -12,7 +12,7 @@ use isthmus_auth::{
     StartError,
 };
 use isthmus_broker::OnSettings;
-use isthmus_contract::model::SettingKey;
+use isthmus_contract::model::{SettingKey, SettingKind};
 use isthmus_oauth2::oidc;
 use tokio::sync::{Mutex, mpsc};
 
@@ -24,6 +24,15 @@ const LOGIN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Replacements for imported password hashes that may wait to be stored.
 const REHASHED_MAX: usize = 4096;
+
+pub(crate) fn devices(config: &Config, directory: &SharedDirectory) -> Devices {
+    Devices {
+        directory: Arc::clone(directory),
+        certificate_name: config.auth.certificate_user.0,
+        has_templates: !config.auth.certificate_templates.0.is_empty(),
+        allows_any_client_id: config.auth.any_device_client_id,
+    }
+}
 
 /// What logins need.
 #[derive(Clone)]
@@ -154,12 +163,7 @@ impl Users {
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let logins = logins.with_anonymous_fallback(auth.anonymous_fallback);
-        let logins = logins.with_devices(Devices {
-            directory: Arc::clone(&directory),
-            certificate_name: auth.certificate_user.0,
-            has_templates: !auth.certificate_templates.0.is_empty(),
-            allows_any_client_id: auth.any_device_client_id,
-        });
+        let logins = logins.with_devices(devices(config, &directory));
         let key_ring = ring_secret::key_ring(config)?;
         let single_sign_on = single_sign_on(config, &key_ring, &directory)?;
         // A user who may not log in with a password may not use a key either.
@@ -187,6 +191,16 @@ impl Users {
         }
     }
 
+    /// Tells the backends that need it which exchanges are topic exchanges.
+    pub(crate) fn follow_exchanges(&self, config: &Config, broker: &isthmus_broker::Broker) {
+        if let Some(http) = &self.http {
+            http.set_exchanges(broker.exchange_kinds());
+        }
+        if self.single_sign_on.is_some() || config.auth.backends.0.contains(&Backend::OAuth2) {
+            self.directory.load().set_exchanges(broker.exchange_kinds());
+        }
+    }
+
     /// Updates the directory and the key ring whenever the broker's settings change.
     pub(crate) fn follow(&self) -> OnSettings {
         let (shared, key_ring) = (Arc::clone(&self.directory), self.access_keys.ring().clone());
@@ -199,11 +213,13 @@ impl Users {
             key_ring.follow(now.get(&KeyRing::setting()));
             let before = last.replace(now.clone());
             let directory = match before.as_ref().and_then(|before| now.changed_since(before)) {
+                // Such as the audit log. A new directory makes every session reload its permissions.
+                Some(keys) if keys.iter().all(|key| key.kind == SettingKind::Parameter) => return,
                 Some(keys) => {
                     let changes = keys.into_iter().map(|key| (key, now.get(key)));
                     shared.load().changed(changes, unreadable)
                 }
-                None => Directory::new(now.iter(), unreadable),
+                None => Directory::new(now.iter(), unreadable).succeeding(&shared.load()),
             };
             shared.store(Arc::new(directory));
         })

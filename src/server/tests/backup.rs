@@ -67,7 +67,7 @@ fn unusable_backup_directory_is_refused_with_the_reason() {
     for (password, dir, expected) in [
         ("guest", full.path(), "is not empty; choose another"),
         ("guest", Path::new("relative"), "must be an absolute path"),
-        ("wrong", full.path(), "(401): Login failed"),
+        ("wrong", full.path(), "Login failed; check the password"),
     ] {
         let refused = back_up(&program, "guest", password, dir);
         let said = String::from_utf8_lossy(&refused.stderr);

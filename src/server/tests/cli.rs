@@ -201,7 +201,11 @@ fn configuration_error_is_one_line() {
 #[test]
 fn version_and_unknown_options() {
     let output = isthmus().arg("--version").output().expect("runs");
-    let version = concat!("isthmus ", env!("CARGO_PKG_VERSION"), "\n");
+    let version = format!(
+        "isthmus {} (commit {}, data format 5)\n",
+        env!("CARGO_PKG_VERSION"),
+        env!("ISTHMUS_BUILD_COMMIT")
+    );
     assert_eq!(String::from_utf8_lossy(&output.stdout), version);
     let output = isthmus().arg("serv").output().expect("runs");
     assert_eq!(output.status.code(), Some(2));

@@ -65,7 +65,10 @@ fn queues_users_and_policies_are_managed() {
     ok(&as_anna(&["users", "delete", "guest"]));
     let refused = command(&program, &["queues"]).output().expect("it runs");
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("(401)"), "{said}");
+    assert!(
+        !refused.status.success() && said.contains("Login failed; check the password"),
+        "{said}"
+    );
     ok(&as_anna(&["queues", "delete", "jobs/a", "--if-empty"]));
 }
 

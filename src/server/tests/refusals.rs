@@ -35,7 +35,16 @@ fn connections_beyond_the_limit_are_logged() {
 
 #[test]
 fn refused_websocket_origins_are_logged() {
-    let program = Program::start(&[], &[]);
+    refuses_other_origin(&Program::start(&[], &[]));
+}
+
+#[test]
+fn allowed_origins_can_exclude_the_http_listener() {
+    let set = ["--set", r#"websocket.origins=["*"]"#, "--set", "websocket.origins_at_http=false"];
+    refuses_other_origin(&Program::start(&set, &[]));
+}
+
+fn refuses_other_origin(program: &Program) {
     let answer = program.get_with(
         "/ws",
         "upgrade: websocket\r\nconnection: upgrade\r\nsec-websocket-version: 13\r\n\

@@ -35,7 +35,7 @@ use crate::{
         tampered,
     },
     error::{Error, Result},
-    fs::{self, File, Storage},
+    fs::{self, File, Pace, PacedWriter, Storage},
 };
 
 const MAGIC: [u8; 8] = *b"ISTHCKP\0";
@@ -96,6 +96,20 @@ pub fn write(
     term: u64,
     content: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<CheckpointMeta> {
+    write_paced(storage, index, term, Pace { rest_percent: 0, ..Pace::default() }, content)
+}
+
+/// As [`write()`], at `pace`.
+///
+/// # Errors
+/// Those of [`write()`].
+pub fn write_paced(
+    storage: &dyn Storage,
+    index: u64,
+    term: u64,
+    pace: Pace,
+    content: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<CheckpointMeta> {
     let older = checkpoints(storage)?;
     if let Some((newest, _)) = older.last().filter(|(newest, _)| *newest > index) {
         let reason = format!("a checkpoint at {index} is older than the one at {newest}");
@@ -104,7 +118,8 @@ pub fn write(
     let name = name_of(index);
     let temporary = format!("{name}.tmp");
     let file = fs::create_temporary(storage, &temporary)?;
-    let written = write_file(storage, &*file, &temporary, index, term, content);
+    let file = PacedWriter::new(file, temporary.clone(), pace);
+    let written = write_file(storage, file, index, term, content);
     // The data key must count as in use until the file has its name.
     let (bytes, _key) = match written {
         Ok(written) => written,
@@ -127,8 +142,7 @@ pub fn write(
 
 fn write_file(
     storage: &dyn Storage,
-    file: &dyn File,
-    name: &str,
+    mut file: PacedWriter,
     index: u64,
     term: u64,
     content: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -145,14 +159,12 @@ fn write_file(
     header[12..16].copy_from_slice(&seed.to_le_bytes());
     let (stamp, key) = key.map(|key| key.stamp(FileKind::Checkpoint, &header)).unzip();
     let head = [&header[..], &stamp.map(|stamp| stamp.encode()).unwrap_or_default()].concat();
-    fs::write_all_at(file, name, &head, 0)?;
+    file.append(&head)?;
     let mut writer = BlockWriter {
         file,
-        name,
         seed,
         index,
         key,
-        offset: head.len() as u64,
         number: 0,
         bytes: 0,
         buffer: vec![0; BLOCK_HEADER_BYTES],
@@ -163,12 +175,12 @@ fn write_file(
     if let Some(e) = writer.error.take() {
         return Err(e);
     }
-    result.map_err(|e| Error::io("write the content of", name, e))?;
+    result.map_err(|e| Error::io("write the content of", writer.file.name(), e))?;
     if writer.buffer.len() > BLOCK_HEADER_BYTES {
         writer.block()?;
     }
     writer.block()?;
-    file.sync_data().map_err(|e| Error::io("sync", name, e))?;
+    writer.file.sync()?;
     Ok((writer.bytes, writer.key))
 }
 
@@ -176,13 +188,11 @@ fn header_crc(header: &[u8; HEADER_BYTES]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &header[16..])
 }
 
-struct BlockWriter<'a> {
-    file: &'a dyn File,
-    name: &'a str,
+struct BlockWriter {
+    file: PacedWriter,
     seed: u32,
     index: u64,
     key: Option<FileKey>,
-    offset: u64,
     number: u64,
     bytes: u64,
     /// Space for a block header, then content.
@@ -190,7 +200,7 @@ struct BlockWriter<'a> {
     error: Option<Error>,
 }
 
-impl BlockWriter<'_> {
+impl BlockWriter {
     /// Writes the buffer as a block.
     fn block(&mut self) -> Result<()> {
         let len = self.buffer.len() - BLOCK_HEADER_BYTES;
@@ -206,8 +216,7 @@ impl BlockWriter<'_> {
         }
         let crc = crc32c::crc32c_append(self.seed, &self.buffer[4..]);
         self.buffer[..4].copy_from_slice(&crc.to_le_bytes());
-        fs::write_all_at(self.file, self.name, &self.buffer, self.offset)?;
-        self.offset += self.buffer.len() as u64;
+        self.file.append(&self.buffer)?;
         self.number += 1;
         self.bytes += len as u64;
         self.buffer.truncate(BLOCK_HEADER_BYTES);
@@ -215,7 +224,7 @@ impl BlockWriter<'_> {
     }
 }
 
-impl Write for BlockWriter<'_> {
+impl Write for BlockWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(e) = &self.error {
             return Err(io::Error::other(e.clone()));

@@ -22,7 +22,7 @@ use std::{fmt::Debug, io, sync::Arc};
 
 pub use overlay::OverlayStorage;
 pub use paced::Pace;
-pub(crate) use paced::PacedWriter;
+pub(crate) use paced::{PacedWriter, pace_deletion};
 pub use pooled::PooledStorage;
 pub use real::{RealStorage, create_directory};
 pub use recording::{Op, Recording, RecordingStorage};

@@ -69,7 +69,8 @@
 //!
 //! A truncation appends a record that voids the entries from an index on, so a crash cannot do more
 //! harm to it than to any append. A purge first saves the purged id in the state file, and then
-//! turns segments without live entries into spares.
+//! turns segments without live entries into spares. The [writer](crate::LogWriter) leaves both to
+//! another thread.
 
 mod entry;
 mod examine;
@@ -86,7 +87,7 @@ mod segment;
 mod spare;
 mod state;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::RwLock;
 
@@ -94,12 +95,15 @@ use self::{
     index::{Index, Placed},
     mark::EndMark,
     record::{ENCRYPTION_BYTES, HEADER_BYTES, HeaderBytes, RecordHeader, checksum, record_bytes},
+    rollover::SyncPattern,
     segment::SEGMENT_HEADER_BYTES,
-    state::StateFile,
+    spare::Spare,
+    state::{DeferredSave, StateFile},
 };
 use crate::{
     error::{Error, Result},
     fs::{self, Lock, SharedStorage},
+    threads::{Stopwatch, Threads},
 };
 
 pub use self::{
@@ -124,8 +128,18 @@ pub(crate) use self::{
 const WRITE_BYTES: usize = 1 << 20;
 /// The block size of common file systems, in bytes.
 const BLOCK_BYTES: u64 = 4096;
-/// A buffer that grew beyond this for a large entry is freed afterwards, in bytes.
+/// A buffer up to this size is always kept, in bytes.
 const BUFFER_KEPT_BYTES: usize = 8 << 20;
+/// One up to this size is kept while large entries keep coming: the page faults of a new buffer
+/// would delay everybody's confirms.
+const LARGE_BUFFER_KEPT_BYTES: usize = 64 << 20;
+const LARGE_BUFFER_KEPT_FOR: Duration = Duration::from_secs(5);
+
+/// The disk work of a purge. The save must be durable before the segments are recycled.
+pub(crate) struct Purge {
+    pub(crate) save: DeferredSave,
+    pub(crate) retired: Vec<(Spare, bool)>,
+}
 
 /// The log of one node, open for writing. It holds the lock of the data directory.
 ///
@@ -142,6 +156,11 @@ pub struct Log {
     written: u64,
     /// How often the current segment was synced, if it grows with its records.
     growing_syncs: Option<u64>,
+    /// The synced size of the current segment's file.
+    size: u64,
+    syncs: SyncPattern,
+    /// Time since the last write that needed a large buffer.
+    large_write: Option<Stopwatch>,
     /// Records not yet written.
     buffer: Vec<u8>,
     /// Where the unfinished entry begins in the buffer.
@@ -211,10 +230,6 @@ impl Log {
     /// Errors of the operating system; the log is unchanged.
     pub fn prepare_spare(&self) -> Result<bool> {
         self.spares.prepare()
-    }
-
-    pub(crate) fn spares_wanted(&self) -> bool {
-        self.spares.ready() < self.options.spares
     }
 
     /// The last entry, even if it is still in the buffer.
@@ -328,7 +343,9 @@ impl Log {
     /// The write or sync failed, which ends the log.
     pub fn seal(&mut self) -> Result<()> {
         self.alive()?;
+        self.large_write = None;
         let result = self.write_seal(RecordKind::IdleSeal);
+        self.trim_buffer();
         self.guard(result)
     }
 
@@ -366,6 +383,21 @@ impl Log {
         }
         let result = self.purge(id);
         self.guard(result)
+    }
+
+    /// As [`Log::purge_to`], but returns the disk work if appends do not depend on it. Until that is
+    /// done, a crash brings the entries back.
+    pub(crate) fn begin_purge(&mut self, id: LogId, threads: &Threads) -> Result<Option<Purge>> {
+        self.alive()?;
+        let is_own_entry = self.index.read().term_of(id.index) == Some(id.term);
+        if !is_own_entry || id.index > self.durable_index || id.index <= self.last_purged().index {
+            return self.purge_to(id).map(|()| None);
+        }
+        self.note_committed(id.index);
+        let save = self.state.defer_save(self.state_with(id), threads);
+        let save = self.guard(save)?;
+        self.index.write().purge(id);
+        Ok(Some(Purge { save, retired: self.take_retired() }))
     }
 
     /// Saves the hard state. Vote and term are durable when this returns. If they are not new, this
@@ -414,7 +446,7 @@ impl Log {
     }
 
     /// Ends the log after a failed operation: the state of its files is unknown then.
-    fn guard(&mut self, result: Result<()>) -> Result<()> {
+    fn guard<T>(&mut self, result: Result<T>) -> Result<T> {
         if let Err(e) = &result
             && !e.is_harmless()
         {
@@ -437,8 +469,11 @@ impl Log {
         let end = self.written + (start + record_bytes(stored_len(&self.current))) as u64;
         let is_first = self.written + start as u64 == SEGMENT_HEADER_BYTES as u64;
         if end > self.options.segment_bytes && !is_first {
-            let record_so_far = self.buffer.split_off(start);
+            // Writes the records before this one, which stays in the buffer.
+            self.open_at = Some(start);
             self.sync_all()?;
+            self.open_at = None;
+            let record_so_far = std::mem::take(&mut self.buffer);
             self.open_segment(self.last)?;
             self.buffer = record_so_far;
             start = 0;
@@ -510,10 +545,21 @@ impl Log {
         self.buffer.drain(..end + padding);
         if self.open_at.is_some() {
             self.open_at = Some(0);
-        } else if self.buffer.capacity() > BUFFER_KEPT_BYTES {
+        }
+        self.syncs.add_write(end as u64);
+        if end > BUFFER_KEPT_BYTES / 2 {
+            self.large_write = Some(Stopwatch::start());
+        }
+        self.trim_buffer();
+        Ok(())
+    }
+
+    fn trim_buffer(&mut self) {
+        self.large_write.take_if(|since| since.elapsed() > LARGE_BUFFER_KEPT_FOR);
+        let kept = self.large_write.map_or(BUFFER_KEPT_BYTES, |_| LARGE_BUFFER_KEPT_BYTES);
+        if self.buffer.is_empty() && self.buffer.capacity() > kept {
             self.buffer = Vec::new();
         }
-        Ok(())
     }
 
     /// How many zeros follow the buffer, so that its write ends with a whole block. The next
@@ -522,14 +568,13 @@ impl Log {
     /// Before the kernel changes a part of a block that is not in the page cache, it reads that
     /// block from the disk. Spares are not in the cache after a reboot, or if memory is short.
     fn padding_bytes(&self) -> usize {
-        // A growing file has nothing to read after its end. An unfinished entry is in the place
-        // that the zeros would take.
-        if self.growing_syncs.is_some() || self.open_at.is_some() {
+        // An unfinished entry is in the place that the zeros would take.
+        if self.open_at.is_some() {
             return 0;
         }
         let end = self.written + self.buffer.len() as u64;
-        // A file of another size would not be reused.
-        let padded = end.next_multiple_of(BLOCK_BYTES).min(self.options.segment_bytes);
+        // There is nothing to read after the end of the file.
+        let padded = end.next_multiple_of(BLOCK_BYTES).min(self.size);
         usize::try_from(padded.saturating_sub(end)).expect("it is less than a block")
     }
 
@@ -537,14 +582,18 @@ impl Log {
         self.write_buffer()?;
         if self.dirty {
             let segment = &self.current;
+            let begun = Stopwatch::start();
             segment.file.sync_data().map_err(|e| Error::io("sync", &segment.name, e))?;
             self.dirty = false;
             self.growing_syncs = self.growing_syncs.map(|syncs| syncs + 1);
-            if self.written > self.state.saved.mark.bytes {
-                // The file has grown. Syncing the mark too would double the commit latency.
-                let incarnation = segment.header.incarnation;
-                self.state.write_mark(EndMark { incarnation, bytes: self.written })?;
-            }
+            self.size = self.size.max(self.written);
+            self.syncs.add_sync();
+            self.spares.note_log_sync(begun.elapsed());
+        }
+        if self.size > self.state.saved.mark.bytes && !self.state.is_busy()? {
+            // The file has grown. Syncing the mark too would double the commit latency.
+            let incarnation = self.current.header.incarnation;
+            self.state.write_mark(EndMark { incarnation, bytes: self.size })?;
         }
         self.durable = self.sequence;
         self.durable_index = self.last.index;
@@ -552,6 +601,8 @@ impl Log {
     }
 
     fn write_seal(&mut self, kind: RecordKind) -> Result<()> {
+        // The end mark must not stay behind in an idle log.
+        self.state.wait()?;
         self.sync_all()?;
         // The header of an empty segment already says what a seal would. With a seal in it, every
         // restart of an idle node would leave another segment.

@@ -51,7 +51,8 @@ pub use self::{
 };
 use crate::{
     error::{Error, Result},
-    fs::{Pace, Storage},
+    fs::{Pace, Storage, pace_deletion},
+    threads::rest,
 };
 
 /// Where a page is.
@@ -106,6 +107,22 @@ pub fn list(storage: &dyn Storage) -> Result<Vec<u64>> {
     let mut numbers: Vec<_> = names.iter().filter_map(|name| parse_file_name(name)).collect();
     numbers.sort_unstable();
     Ok(numbers)
+}
+
+/// As [`remove`], with pauses between the files until `is_urgent` returns true.
+///
+/// # Errors
+/// Errors of the operating system. After one from a sync the process should stop.
+pub fn remove_paced(
+    storage: &dyn Storage,
+    files: Vec<u64>,
+    is_urgent: impl Fn() -> bool,
+) -> Result<()> {
+    let mut files = files.into_iter();
+    while files.len() > 1 && !is_urgent() {
+        rest(pace_deletion(storage, || remove(storage, files.next()))?);
+    }
+    remove(storage, files)
 }
 
 /// Removes page files and ignores missing ones. Pages of open files can still be read. The removal

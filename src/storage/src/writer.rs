@@ -8,6 +8,7 @@
 //! The first failure ends the writer: all pending and all later jobs complete with that error.
 
 mod grouping;
+mod purger;
 mod submitters;
 
 use std::{
@@ -21,6 +22,7 @@ use std::{
 use parking_lot::Mutex;
 
 use self::grouping::{Group, Grouping};
+use self::purger::Purger;
 pub use self::submitters::Submitters;
 use crate::{
     error::{Error, Result},
@@ -116,6 +118,8 @@ struct Queue<P> {
     committed: u64,
     stopping: bool,
     failed: Option<Error>,
+    /// The error that ended the purger. It ends the writer too.
+    purge_error: Option<Error>,
     /// The writer waits, and must be woken when this many jobs are queued.
     wake_at: Option<usize>,
     /// It must also be woken when a submitter is idle.
@@ -153,7 +157,7 @@ struct SpareState {
     stopping: bool,
 }
 
-/// Runs the log on its own thread; another thread makes spare segments.
+/// Runs the log on its own thread; two other threads purge it and make spare segments.
 ///
 /// The queue is unbounded. The caller limits how many jobs are incomplete. Dropping the writer
 /// shuts it down; [`LogWriter::shutdown`] also returns the result.
@@ -189,6 +193,7 @@ impl<P: EncodeEntry> LogWriter<P> {
                 committed: 0,
                 stopping: false,
                 failed: None,
+                purge_error: None,
                 wake_at: None,
                 wakes_at_idle: false,
                 was_idle: false,
@@ -208,11 +213,19 @@ impl<P: EncodeEntry> LogWriter<P> {
             writer: None,
             spare_maker: None,
         };
+        let failing = Arc::clone(&shared);
+        let purger = Purger::start(&threads, spares.clone(), move |error| {
+            let mut queue = failing.queue.lock();
+            (queue.purge_error, queue.stopping) = (Some(error.clone()), true);
+            drop(queue);
+            failing.wake.notify_one();
+        })?;
         let maker = Arc::clone(&shared);
         let make = move || maker.spares.make(&spares);
         writer.spare_maker = Some(threads.spawn("log-spares", make)?);
         let worker = Worker {
             log,
+            purger,
             options,
             shared,
             pending: Vec::new(),
@@ -234,7 +247,8 @@ impl<P: EncodeEntry> LogWriter<P> {
         self.submit(Work::Truncate(index), done);
     }
 
-    /// Removes the entries up to `id`; see [`Log::purge_to`].
+    /// Removes the entries up to `id`; see [`Log::purge_to`]. If the log has that entry, `done` does
+    /// not wait until the purge is durable, and a crash may bring the entries back.
     pub fn purge_to(&self, id: LogId, done: Completion) {
         self.submit(Work::Purge(id), done);
     }
@@ -323,8 +337,8 @@ impl SpareSignal {
     }
 
     fn make(&self, spares: &Spares) {
+        let mut made = Ok(false);
         loop {
-            let made = spares.prepare();
             let again = matches!(made, Ok(true));
             let mut state = self.state.lock();
             while !again && !state.asked && !state.stopping {
@@ -338,6 +352,8 @@ impl SpareSignal {
                 return;
             }
             state.asked = false;
+            drop(state);
+            made = spares.prepare();
         }
     }
 }
@@ -351,6 +367,7 @@ enum Taken<P> {
 
 struct Worker<P, F> {
     log: Log,
+    purger: Purger,
     options: WriterOptions,
     shared: Arc<Shared<P>>,
     /// Completions of the group being written.
@@ -365,8 +382,9 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
     fn run(mut self) -> Result<()> {
         // After a panic in an encoder or a completion the other jobs must still complete.
         let result = catch_unwind(AssertUnwindSafe(|| self.work())).unwrap_or(Err(Error::Stopped));
+        let result = self.check_purger().and(result);
         let Err(error) = result else {
-            let result = self.log.close();
+            let result = self.purger.finish().and_then(|()| self.log.close());
             if let Err(error) = &result {
                 (self.on_event)(WriterEvent::Failed(error.clone()));
             }
@@ -378,7 +396,13 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
             done(Err(error.clone()));
         }
         fail_queue(&self.shared, &error);
+        // The directory stays locked until nothing changes it any more.
+        drop(self.purger.finish());
         Err(error)
+    }
+
+    fn check_purger(&self) -> Result<()> {
+        self.shared.queue.lock().purge_error.clone().map_or(Ok(()), Err)
     }
 
     fn work(&mut self) -> Result<()> {
@@ -512,7 +536,10 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
                 self.log.finish(*meta)
             }),
             Work::Truncate(index) => self.log.truncate_from(index),
-            Work::Purge(id) => self.log.purge_to(id),
+            Work::Purge(id) => {
+                let purge = self.log.begin_purge(id, &self.options.threads)?;
+                purge.map_or(Ok(()), |purge| self.purger.submit(purge))
+            }
             Work::SaveHardState(hard) => self.log.save_hard_state(hard),
         }
     }
@@ -520,6 +547,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
     /// Syncs the group and reports it.
     fn commit(&mut self) -> Result<()> {
         let durable = Durable { index: self.log.sync()? };
+        self.check_purger()?;
         // Before anybody is told, and can come back.
         self.group.queued = self.shared.queue.lock().jobs.len();
         (self.on_event)(WriterEvent::Durable(durable));
@@ -528,6 +556,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         }
         self.log.follow_key()?;
         self.log.leave_growing_segment()?;
+        self.log.extend_growing_segment()?;
         if self.log.spares_wanted() {
             self.shared.spares.ask();
         }

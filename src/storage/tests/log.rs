@@ -103,6 +103,32 @@ fn small_syncs_leave_a_growing_segment() {
     }
 }
 
+#[test]
+fn a_fault_while_a_segment_is_extended_loses_nothing() {
+    let options = LogOptions { segment_bytes: 24 << 10, ..tiny() };
+    for fault in [Fault::PowerCut, Fault::Eio, Fault::Enospc] {
+        for at in 0..10 {
+            let sim = SimStorage::new(at);
+            let (mut log, _) = Log::open(shared(&sim), options.clone()).unwrap();
+            for index in 1..=64 {
+                fill(&mut log, 1, index..=index, 20);
+                log.sync().unwrap();
+            }
+            sim.inject(sim.operations() + at, fault);
+            let extended = log.extend_growing_segment();
+            if at == 9 {
+                extended.unwrap();
+                assert_eq!(sizes(&sim.crash(1), "log-"), [24 << 10]);
+            }
+            for disk in [sim.crash(at), sim.fork()] {
+                drop(Log::open(shared(&disk), options.clone()).unwrap());
+                let (log, _) = Log::open(shared(&disk.crash(at)), options.clone()).unwrap();
+                assert_eq!(contents(&log.reader()).len(), 64, "{fault:?} at {at}");
+            }
+        }
+    }
+}
+
 /// Appends small entries until the log has left its first segment for a spare.
 fn enter_a_spare(log: &mut Log) {
     assert!(log.prepare_spare().unwrap());

@@ -8,7 +8,9 @@ use std::{
 
 use crate::common::{contents, payload, shared, tiny};
 use isthmus_storage::{
-    EncodeEntry, EntryMeta, Log, LogWriter, SimStorage, Threads, WriterEvent, WriterOptions,
+    EncodeEntry, EntryMeta, HardState, Log, LogId, LogOptions, LogWriter, SimStorage, Storage,
+    Threads, WriterEvent, WriterOptions,
+    fs::Fault,
     threads::{Host, Next, Simulation, pause},
 };
 use parking_lot::Mutex;
@@ -241,5 +243,77 @@ fn clients_that_wait_for_confirms_share_one_sync() {
         assert!(shared <= ENTRIES + 2, "{clients} clients: {shared}");
         let in_turns = groups(clients, SYNC * 3 / 4);
         assert!(in_turns > ENTRIES * 3 / 2, "{clients} clients that come back late: {in_turns}");
+    }
+}
+
+fn entry(index: u64, len: usize) -> Vec<(EntryMeta, Vec<u8>)> {
+    vec![(EntryMeta { group: 0, term: 1, index, kind: 7 }, payload(index, 1, len))]
+}
+
+#[test]
+fn only_many_small_syncs_cause_zero_filling() {
+    // Entries, their size, and the space that the log may take in KiB.
+    for (count, len, kib) in [(100, 100, 256..320), (12, 70_000, 800..860), (40, 8_000, 1300..1400)]
+    {
+        let (world, sim) = (World::new(1), SimStorage::new(1));
+        let options = LogOptions { segment_bytes: 1 << 20, ..tiny() };
+        let (log, _) = Log::open(shared(&sim), options).unwrap();
+        let options = WriterOptions { threads: world.threads.clone(), ..WriterOptions::default() };
+        let writer = LogWriter::start(log, options, |_| {}).unwrap();
+        for index in 1..=count {
+            writer.append(entry(index, len), Box::new(drop));
+            world.run_until(world.clock.now() + Duration::from_millis(50));
+        }
+        world.run_until(LONG);
+        let used = sim.used() >> 10;
+        world.threads.spawn("stop", move || writer.shutdown()).unwrap();
+        world.run_until(LONG);
+        world.simulation.finish().unwrap();
+        assert!(kib.contains(&used), "{used} KiB for {count} entries of {len} bytes");
+    }
+}
+
+#[test]
+fn purges_beside_appends_and_votes_survive_any_fault() {
+    for seed in 0..400 {
+        let (world, sim) = (World::new(seed), SimStorage::new(seed));
+        let options = LogOptions { spares_max: 1, ..tiny() };
+        let (log, _) = Log::open(shared(&sim), options).unwrap();
+        let (threads, disk) = (world.threads.clone(), sim.clone());
+        let client = move || {
+            let options = WriterOptions { threads: threads.clone(), ..WriterOptions::default() };
+            let writer = LogWriter::start(log, options, |_| {}).unwrap();
+            if seed > 0 {
+                let fault = if seed % 2 == 0 { Fault::PowerCut } else { Fault::Eio };
+                disk.inject(disk.operations() + seed / 2, fault);
+            }
+            let (mut confirmed, mut term) = (0, 0);
+            for index in 1..=24 {
+                if index % 10 == 0 {
+                    writer.purge_to(LogId { term: 1, index: index - 1 }, Box::new(drop));
+                }
+                let vote = HardState { term: index / 7, ..HardState::default() };
+                writer.save_hard_state(vote, Box::new(drop));
+                let (done, result) = threads.channel();
+                writer.append(entry(index, 900), Box::new(move |r| drop(done.send(r))));
+                if result.recv().unwrap().is_ok() {
+                    (confirmed, term) = (index, vote.term);
+                }
+            }
+            (confirmed, term, writer.shutdown())
+        };
+        let client = world.threads.spawn("client", client).unwrap();
+        world.run_until(LONG);
+        let (confirmed, term, outcome) = client.join().unwrap();
+        world.simulation.finish().unwrap();
+        assert!(seed > 0 || outcome.is_ok());
+        for disk in [sim.crash(seed), sim.fork()] {
+            let segments = disk.list().unwrap().iter().filter(|n| n.starts_with("log-")).count();
+            let (log, found) =
+                Log::open(shared(&disk), tiny()).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+            assert!(found.last.index >= confirmed && found.hard_state.term >= term, "seed {seed}");
+            assert_eq!(contents(&log.reader()).len() as u64, found.last.index - found.purged.index);
+            assert!(outcome.is_err() || (found.purged.index == 19 && segments <= 3), "seed {seed}");
+        }
     }
 }

@@ -117,12 +117,15 @@ fn shutdown_gives_up_an_unfinished_spare() {
     let storage = Arc::new(RealStorage::open(directory.path()).unwrap());
     let options = LogOptions { segment_bytes: 4 << 30, ..tiny() };
     let (log, _) = Log::open(Arc::clone(&storage) as _, options).unwrap();
+    let spares = log.spares();
     let writer = LogWriter::<Vec<u8>>::start(log, WriterOptions::default(), |_| {}).unwrap();
+    let maker = std::thread::spawn(move || spares.prepare());
     let has_spare = || storage.list().unwrap().iter().any(|name| name.starts_with("spare-"));
     while !has_spare() {
         std::thread::yield_now();
     }
     writer.shutdown().unwrap();
+    assert!(!maker.join().unwrap().unwrap());
     assert!(!has_spare());
 }
 

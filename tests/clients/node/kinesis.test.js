@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes, randomUUID } from 'node:crypto'
 import { after, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 import {
   CreateStreamCommand, DescribeStreamSummaryCommand, GetRecordsCommand, GetShardIteratorCommand,
@@ -78,6 +79,8 @@ test('a subscription gets old and new records, and ends with its shard', async (
       texts.push(Buffer.from(Data).toString())
       await (texts.length === 1 ? put(StreamARN, 'new') : kinesis.send(new SplitShardCommand(
         { StreamARN, ShardToSplit: ShardId, NewStartingHashKey: '1000' })))
+      // The response ends while the application is still busy.
+      await sleep(300)
     }
   }
   assert.deepEqual(texts, ['old', 'new'])

@@ -1,4 +1,4 @@
-"""The tests that docs/reference/conformance names exist."""
+"""The tests that the CONFORMANCE.md pages name exist."""
 
 import re
 from pathlib import Path
@@ -7,10 +7,10 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 FILES = {path.name: path for path in HERE.parent.glob("*/test_*.py")}
-PAGES = sorted((HERE.parents[2] / "docs" / "reference" / "conformance").glob("amqp*.md"))
+PAGES = [HERE.parent / protocol / "CONFORMANCE.md" for protocol in ("amqp091", "amqp10")]
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.parent.name)
 def test_every_test_that_a_page_names_exists(page):
     named = re.findall(r"`(\w+\.py)::(\w+)`", page.read_text())
     assert len(named) > 10, "the page names its tests as `file::test`"
@@ -19,7 +19,7 @@ def test_every_test_that_a_page_names_exists(page):
     assert missing == []
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.parent.name)
 def test_every_row_of_a_page_names_a_test(page):
     rows = [line for line in page.read_text().splitlines() if line.startswith("| ")]
     assert [row for row in rows if "::" not in row and "| test |" not in row] == []

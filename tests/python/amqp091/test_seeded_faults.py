@@ -14,7 +14,7 @@ from amqp091.faults import FAULTS
 from test_conformance import FILES
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parents[2] / "docs" / "reference" / "conformance" / "amqp091.md"
+PAGE = HERE / "CONFORMANCE.md"
 # A fault is mostly noticed by something that does not come. Without one everything comes, and tests
 # wait as long as ever: a machine that stands still for so long is no fault.
 PATIENCE_S = "1.5"

@@ -101,7 +101,9 @@ class Keda:
 def set_up_keda(site: Site, directory: Path) -> Keda:
     fill_orders(site)
     [script] = examples(PAGE, "KEDA", "sh")
-    script = replaced(script, "access-keys add keda", "access-keys add keda --json > key.json")
+    script = replaced(
+        script, "access-keys create keda", "access-keys create keda --json > key.json"
+    )
     run_isthmus(script, site, directory)
     key = json.loads((directory / "key.json").read_text())
     secret = {"username": "keda", "password": PASSWORD}

@@ -1,4 +1,4 @@
-"""Requests that take longer than `aws-timeout` because of their size. `load_link.py` measures rates."""
+"""Requests that take longer than `aws-timeout` because of their size."""
 
 import json
 import time

@@ -102,17 +102,17 @@ def test_any_node_may_be_asked_for_what_is_the_leaders_to_do(cluster):
     other = cluster.standby(other_than=(standby,))
     # Refusals are the leader's.
     code, printed = standby.cli("transfer", 77)
-    assert code != 0 and "409" in printed and "no such member" in printed, printed
+    assert code == 1 and "no such member" in printed, printed
     code, printed = standby.cli("remove", 77)
-    assert code != 0 and "409" in printed and "no member 77" in printed, printed
+    assert code == 1 and "no member 77" in printed, printed
     assert cluster.transfer(standby.number, by=other) is standby
     # To itself, by way of the node that leads.
     assert cluster.transfer(leader.number, by=leader) is leader
     cluster.wait_whole()
     cluster.kill(leader.number, other.number)
-    eventually(lambda: standby.status()["leader"] is None or "503" in standby.cli("transfer")[1])
+    eventually(lambda: standby.status()["leader"] is None or "unavailable" in standby.cli("transfer")[1])
     code, printed = standby.cli("transfer")
-    assert code != 0 and "503" in printed, printed
+    assert code != 0 and "unavailable" in printed, printed
     assert "has no leader" in printed or "does not respond" in printed, printed
 
 
@@ -420,7 +420,7 @@ def test_a_node_with_another_token_is_refused(tmp_path):
         assert refusal(lambda: leader.api("/api/cluster"))[0] == 401
         code, printed = leader.cli("transfer")
         leader.settings["cluster.token"] = token
-        assert code != 0 and "401" in printed, printed
+        assert code != 0 and "access denied" in printed, printed
 
 
 def test_a_node_of_another_cluster_is_refused(cluster, tmp_path):
@@ -504,3 +504,19 @@ def test_a_directory_of_another_node_is_refused(cluster):
     assert failed.value.exit_code not in (0, None)
     assert f"belongs to node {standby.number}" in failed.value.output
     cluster.heal()
+
+
+def test_a_non_durable_exchange_survives_a_failover(cluster, queue):
+    leader = cluster.leader()
+    with leader.connect() as connection:
+        channel = connection.channel()
+        channel.exchange_declare(queue, "fanout", durable=False)
+        channel.queue_bind(queue, queue)
+    cluster.kill(leader.number)
+    with cluster.leader().connect() as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.basic_publish(queue, "", b"routed", PERSISTENT, mandatory=True)
+        assert channel.basic_get(queue, auto_ack=True)[2] == b"routed"
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="406"):
+            channel.exchange_declare(queue, "fanout", durable=True)

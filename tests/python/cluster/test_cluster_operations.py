@@ -142,7 +142,7 @@ def test_both_tokens_are_valid_during_a_rotation(tmp_path: Path) -> None:
         primary.settings["cluster.token"] = old
         succeeds(primary, "status")
         primary.settings["cluster.token"] = "neither of the two"
-        assert "401" in fails(primary, "status")
+        assert "access denied" in fails(primary, "status")
 
 
 @pytest.mark.soak
@@ -228,13 +228,16 @@ def test_a_promotion_fences_the_old_primary_but_a_drill_does_not(tmp_path: Path)
 
         primary.kill()
         succeeds(replica, "promote", "--yes")
+        eventually(
+            lambda: ask(replica, "GET", "activity/status").json.get("pending") == 0, WITHIN_S
+        )
         replica.settings["cluster.token"] = "the token of another deployment"
         replica.restart()
         wait_serving(primary.start())
         publish(primary, [], 1)
         replica.settings |= TOKEN
         wait_serving(replica.restart())
-        assert audited(replica) == []
+        assert audited(replica) == [("replica_promotion", "node 9")]
         wait_fenced(primary, by=replica)
         words(primary, "the fence is stored")
         assert "the cluster is fenced" in succeeds(primary, "status")

@@ -7,6 +7,7 @@ import random
 import threading
 import time
 
+import pika
 import pytest
 
 from cluster import Cluster
@@ -123,6 +124,14 @@ def test_a_half_without_majority_confirms_nothing(cluster):
     partition(cluster, "halves", lambda: cluster.divide(others, [standby]), {standby},
               set(others))
     assert cluster.leader().status()["term"] == term, "who came back has deposed the leader"
+
+
+def test_a_standby_that_loses_the_leader_disconnects_its_clients(cluster):
+    leader, standby = cluster.leader(), cluster.standby()
+    connection = standby.connect(heartbeat=0)
+    cluster.cut((leader.number, standby.number), (standby.number, leader.number))
+    with pytest.raises(pika.exceptions.AMQPConnectionError):
+        connection.sleep(40)
 
 
 def test_a_bridge_keeps_one_leader(cluster):

@@ -1,4 +1,4 @@
-"""The recipe of docs/guides/edge.md, over TLS and through a relay."""
+"""The edge broker of docs/guides/federation.md, over TLS and through a relay."""
 
 import os
 import re
@@ -14,7 +14,8 @@ from broker import binary
 from members import DUPLICATE, Member, Mesh, numbers, until
 from relay import Relay
 
-GUIDE = (Path(__file__).resolve().parents[3] / "docs" / "guides" / "edge.md").read_text()
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides" / "federation.md"
+GUIDE = PAGE.read_text().split("\n## Edge brokers\n")[1]
 AT_HUB, AT_EDGE = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.MULTILINE | re.DOTALL)
 CONFIG, SET_HEADERS = re.findall(r"^```toml\n(.*?)^```", GUIDE, re.MULTILINE | re.DOTALL)
 PASSWORD = "from-the-manual"

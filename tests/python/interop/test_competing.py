@@ -72,7 +72,8 @@ class Queue:
         definition |= {"dead-letter-exchange": "", "dead-letter-routing-key": self.dead}
         pattern = "^" + self.queue.replace(".", "\\.") + "$"
         api(self.broker, "PUT", f"policies/%2F/{self.name}",
-            {"pattern": pattern, "definition": definition, "apply-to": "classic_queues"})
+            {"pattern": pattern, "definition": {"delayed-retry-type": "disabled"} | definition,
+             "apply-to": "queues"})
 
     def count(self):
         """Messages ready."""

@@ -1,5 +1,5 @@
 """What becomes of a message on its way between protocols, measured with clients of each, and held
-against the tables in docs/reference/interop.md. ISTHMUS_REWRITE_DOCS=1 writes what was measured there.
+against the tables in CONVERSIONS.md. ISTHMUS_REWRITE_DOCS=1 writes what was measured there.
 """
 
 import collections
@@ -19,7 +19,7 @@ from broker import Broker
 from helpers import Consumer
 from interop import USER_PROPERTY, Amqp, Amqp10, Mqtt, speaker, speakers, told
 
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "reference" / "interop.md"
+DOCUMENT = Path(__file__).with_name("CONVERSIONS.md")
 BEGIN, END = "<!-- measured: begin -->\n", "<!-- measured: end -->\n"
 
 KIB = 1024

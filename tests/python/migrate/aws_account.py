@@ -1,6 +1,7 @@
 """moto as an AWS account, to which OpenTofu applies the files of `isthmus migrate plan-aws`."""
 
 import json
+import logging
 import os
 import subprocess
 from pathlib import Path
@@ -8,7 +9,10 @@ from typing import Any
 from urllib.request import urlopen
 
 import boto3
+import pytest
 from moto.server import ThreadedMotoServer
+
+import moto_fixes
 
 REGION = "eu-west-1"
 KEYS = ("--option", "aws-access-key-id=test", "--option", "aws-secret-access-key=test")
@@ -19,7 +23,10 @@ PLUGINS = PACKAGES / "terraform-provider-aws" / "plugins"
 class Account:
     def __init__(self, folder: Path) -> None:
         self.folder, self.moves = folder, str(folder / "moves.json")
+        self.patches = pytest.MonkeyPatch()
+        moto_fixes.apply(self.patches)
         self.server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
+        logging.getLogger("werkzeug").setLevel(logging.WARNING)
         self.server.start()
         self.url = f"http://127.0.0.1:{self.server.get_host_and_port()[1]}"
         session = boto3.Session("test", "test", region_name=REGION)
@@ -31,6 +38,7 @@ class Account:
     def close(self) -> None:
         urlopen(f"{self.url}/moto-api/reset", data=b"").close()
         self.server.stop()
+        self.patches.undo()
 
     def tofu(self, command: str, *words: str, status: int = 0) -> str:
         program = [PACKAGES / "opentofu" / "bin" / "tofu", command, "-no-color", *words]

@@ -121,7 +121,9 @@ class Chain:
         expected, deadline = set(range(self.produced)), time.monotonic() + PATIENCE_S
         for queue in QUEUES:
             while lost := expected - self.ledger.received[queue]:
-                assert time.monotonic() < deadline, f"lost in {queue}: {sorted(lost)[:20]}"
+                assert time.monotonic() < deadline, (
+                    f"missing in {queue}: {sorted(lost)[:20]}; faults: {self.ledger.faults[:3]}"
+                )
                 time.sleep(0.2)
         assert not self.ledger.faults, self.ledger.faults[:10]
 

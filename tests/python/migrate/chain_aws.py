@@ -79,6 +79,7 @@ def continue_to_aws(migration: "Migration", folder: Path) -> None:
         account.apply()
         # Each message takes twelve requests, and moto serves about 100 per second.
         chain.rate = chain.producer.rate = chain.rate / 10
+        chain.ledger.backlog_max /= 10
         for each in (*chain.consumers.values(), chain.producer):
             each.start(migration.new)
         migrate("prepare", "--all", "--to", account.moves, *KEYS)
@@ -88,7 +89,7 @@ def continue_to_aws(migration: "Migration", folder: Path) -> None:
             chain.flow()
             cluster.heal()
             # What the killed leader had received becomes visible again after 30 s.
-            chain.produce(35)
+            time.sleep(35)
         relocate("receipts", "move")
         relocate("payments", "rollback")
         for queue in ("orders", "shipments", "payments"):

@@ -132,6 +132,16 @@ def crash(old):
     old.start()
 
 
+def test_all_leaves_out_the_queues_of_federation_links(old, new):
+    link = "federation: shop -> downstream"
+    for broker in (old, new):
+        declare(broker, "classic")
+    with connect(old) as connection:
+        connection.channel().queue_declare(link, durable=True, arguments={"x-internal-purpose": "federation"})
+    output = start(new, old, "--all")
+    assert "orders" in output and link not in output
+
+
 # A quorum queue that was killed delivers what was in flight last.
 KINDS = [("classic", True, 1), ("classic", False, 1), ("quorum", True, 4)]
 

@@ -280,11 +280,43 @@ def test_elasticmq_forwards_and_dead_letters_between_queue_types(tmp_path):
         assert got == [["copied"], [], ["copied", "moved"]]
 
 
+# Starts the bridges of the guide for the other direction, and checks both routes.
+CHECK_FORWARDING = r"""
+<!-- test: until ready -->
+```sh
+cat to-aws.toml >> plan/isthmus.toml
+isthmus --config plan/isthmus.toml
+```
+```sh
+isthmus topics unsubscribe orders "$(isthmus topics subscriptions orders --json | jq -r '.[0].id')"
+```
+```sh
+isthmus bridges test billing-to-aws
+isthmus queues publish billing 'from the queue'
+isthmus topics publish orders 'from the topic'
+for _ in 1 2; do
+  aws sqs receive-message --queue-url https://sqs.eu-west-1.amazonaws.com/123456789012/billing \
+    --region eu-west-1 --wait-time-seconds 20 --query 'Messages[0].Body' --output text
+done | sort
+```
+```text
+from the queue
+from the topic
+```
+```sh
+isthmus bridges drain billing-to-aws
+isthmus bridges drain orders-to-aws
+```
+"""
+
+
 def test_the_guide(tmp_path):
     """Follows the guide in a network namespace, with moto's address in place of AWS's."""
     moto = "http://127.0.0.1:5000"
     aws = f"aws --endpoint-url {moto} --region {REGION}"
     page = (ROOT / "docs/guides/migrate-aws.md").read_text()
+    to_aws = (ROOT / "docs/guides/migrate-to-aws.md").read_text()
+    page += to_aws.split("## Forward a topic")[1] + CHECK_FORWARDING
     for old, new in {
         f"aws://{REGION} ": f"aws://{REGION} --endpoint-url {moto} ",
         f"https://sqs.{REGION}.amazonaws.com": moto,

@@ -15,7 +15,7 @@ from helpers import eventually, get_all, message_count
 from migrate.from_plan import Plan
 from rawmqtt import Mqtt
 from rawstomp import Stomp
-from with_rabbitmq import RabbitMq
+from with_rabbitmq import PREFIX, RabbitMq
 
 PASSWORD = "open-sesame"
 PLUGINS = ("rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_shovel", "rabbitmq_stomp",
@@ -186,6 +186,8 @@ def old(tmp_path_factory):
     """RabbitMQ after it has stopped, with what it allowed and the plan of it while it ran."""
     folder = tmp_path_factory.mktemp("rabbitmq")
     config = CONFIG.replace("FOLDER", str(folder)).replace("PASSWORD", PASSWORD)
+    if PREFIX:
+        config = config.replace("mqtt.default_", "anonymous_login_")
     (folder / "definitions.json").write_text(json.dumps(definitions(), indent=1))
     (folder / "advanced.config").write_text(ADVANCED)
     server = RabbitMq(folder, config=config, plugins=PLUGINS, more_ports=3)

@@ -12,6 +12,7 @@ import test_to_aws
 from aws_account import Account
 from helpers import get_all
 from moving import NewBroker
+from rawstomp import Stomp
 from test_mqtt import api
 from test_to_aws import BINDINGS, KEY, LARGE, OPTIONS, PLAN, TEMPLATE, client, connect, populate
 
@@ -134,6 +135,34 @@ def test_both_legs_share_a_queue(new: NewBroker, tmp_path: Path) -> None:
         new.wait_taken("orders", "back", 1)
         assert get_all(producer, "orders") == [b"small"]
         assert "resume it first" in new.migrate("move", "sqs://orders", status=1)
+
+
+def test_finish_waits_for_messages_that_are_not_due(new: NewBroker, tmp_path: Path) -> None:
+    with NewBroker(tmp_path / "aws") as aws, Stomp(new.ports["any"]) as producer:
+        sqs = client(aws, "sqs")
+        to, source = (sqs.create_queue(QueueName=name)["QueueUrl"] for name in ("out", "in"))
+        for name in ("out", "in"):
+            connect(new).queue_declare(name, durable=True)
+        producer.write(
+            b"SEND\ndestination:/queue/out\nAMQ_SCHEDULED_CRON:0 0 1 1 *\nreceipt:r\n\n\0"
+        )
+        producer.read("RECEIPT")
+        new.migrate("move", "out", "--to", to, *OPTIONS)
+        assert "scheduled messages" in new.migrate("finish", "sqs://out", status=1)
+        sqs.send_message(QueueUrl=source, MessageBody="later", DelaySeconds=900)
+        new.migrate("move", "in", "--from", source.removesuffix("/in"), *OPTIONS)
+        assert "still in SQS" in new.migrate("finish", "in", status=1)
+
+
+def test_finish_names_the_direction_of_a_prepared_move(new: NewBroker, tmp_path: Path) -> None:
+    with NewBroker(tmp_path / "old") as old:
+        for channel in (connect(old), here := connect(new)):
+            channel.queue_declare("orders", durable=True)
+        new.migrate("prepare", "orders", "--from", f"amqp://guest@127.0.0.1:{old.ports['amqp']}")
+        here.basic_consume("orders", print)
+        assert "has consumers here" in new.migrate("finish", "orders", status=1)
+        here.close()
+        assert "stays at the old broker" in new.migrate("finish", "orders")
 
 
 @pytest.mark.parametrize("protocol", ["stomp", "jms"])

@@ -19,6 +19,7 @@ def test_the_migration_page(tmp_path):
         for broker in (old, new):
             broker.declare(MARKUP)
             broker.declare("invoices")
+        old.declare("undeclared")
         old.publish(MARKUP, [b"order"] * 7)
         channel.basic_consume("invoices", lambda *_: None)
         environment = {

@@ -5,7 +5,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pika
+import proton
 import pytest
+from proton.reactor import Filter
+from proton.utils import BlockingConnection
 
 from broker import Broker
 from moved_streams import channel_of, check_stream_move
@@ -22,6 +25,29 @@ def test_a_stream_keeps_timestamps_and_positions(tmp_path: Path, new: NewBroker)
     with Broker(tmp_path / "old", {"listeners.stream": "127.0.0.1:0"}) as old:
         source, port = f"amqp://guest@127.0.0.1:{old.ports['amqp']}", old.ports["stream"]
         check_stream_move(old, port, new, "--from", source, "--stream-port", str(port))
+
+
+def test_an_ambiguous_message_keeps_both_forms(tmp_path: Path, new: NewBroker) -> None:
+    def connect(broker: Broker) -> BlockingConnection:
+        url = f"amqp://guest:guest@127.0.0.1:{broker.ports['amqp']}"
+        return BlockingConnection(url, allowed_mechs="PLAIN", allow_insecure_mechs=True)
+
+    with Broker(tmp_path / "old", {"listeners.stream": "127.0.0.1:0"}) as old:
+        for broker in (old, new):
+            channel = channel_of(broker)
+            channel.queue_declare("s", durable=True, arguments={"x-queue-type": "stream"})
+        sent = proton.Message(body=b"", inferred=True, properties={"n": proton.short(1)})
+        sent.annotations = {"x-routing-key": "s", "x-basic-type": "order"}
+        connect(old).create_sender("/queues/s").send(sent)
+        source, port = f"amqp://guest@127.0.0.1:{old.ports['amqp']}", str(old.ports["stream"])
+        new.migrate("move", "s", "--from", source, "--stream-port", port, "--detach")
+        channel.basic_qos(prefetch_count=1)
+        _, got, _ = next(channel.consume("s", arguments={"x-stream-offset": "first"}))
+    assert (got.type, got.headers) == ("order", {"n": 1, "x-stream-offset": 0})
+    name = proton.symbol("rabbitmq:stream-offset-spec")
+    first = Filter({name: proton.Described(name, "first")})
+    got = connect(new).create_receiver("/queues/s", options=first).receive(60)
+    assert (got.subject, type(got.properties["n"])) == (None, proton.short)
 
 
 def test_a_moved_message_is_not_forwarded_again(isthmus: Broker, new: NewBroker) -> None:

@@ -1,6 +1,8 @@
 """A broker that starts from a plan admits no more than its source."""
 
+import http.client
 import json
+from contextlib import closing
 
 import pytest
 
@@ -20,7 +22,7 @@ def plan(tmp_path, files, status=2):
 
 
 def test_a_client_id_stands_for_itself_in_an_acl(tmp_path):
-    plan(tmp_path, {"mosquitto.conf": ANONYMOUS + "acl_file acl", "acl": "pattern write %c/up"})
+    plan(tmp_path, {"mosquitto.conf": ANONYMOUS + "acl_file acl", "acl": "pattern write %c/up"}, 0)
     ids = ["10.0.0.7", "10/0/0/7", "*"]
     with planned(tmp_path / "out", tmp_path / "data") as broker:
         for own in ids:
@@ -93,3 +95,25 @@ def test_no_default_listener_replaces_withheld_ones(tmp_path):
     conf = ["listeners.tcp = none", "listeners.ssl.1 = 5671", *(f"ssl_options.{o}" for o in options)]
     assert "does not start" in plan(tmp_path, {"rabbitmq.conf": "\n".join(conf)})
     assert 'amqp = "off"' in (tmp_path / "out/isthmus.toml").read_text()
+
+
+def test_one_file_is_not_both_acl_and_passwords(tmp_path):
+    conf = ANONYMOUS + "acl_file /acl/default\npassword_file /passwd/default"
+    report = plan(tmp_path, {"mosquitto.conf": conf, "default": "topic readwrite #"})
+    assert "two files have one name" in report
+    assert "NAME:HASH" not in report
+
+
+def test_a_websocket_connector_does_not_open_the_openwire_port_to_web_pages(tmp_path):
+    uris = "tcp://127.0.0.1:61616", "ws://127.0.0.1:61614"
+    connectors = "".join(f'<transportConnector uri="{uri}"/>' for uri in uris)
+    xml = f"""<beans><broker xmlns="http://activemq.apache.org/schema/core">
+      <transportConnectors>{connectors}</transportConnectors></broker></beans>"""
+    assert "websocket.origins" in plan(tmp_path, {"activemq.xml": xml})
+    headers = {"Origin": "https://app.example", "Connection": "Upgrade", "Upgrade": "websocket",
+               "Sec-WebSocket-Key": "A" * 22 + "==", "Sec-WebSocket-Version": "13",
+               "Sec-WebSocket-Protocol": "v12.stomp"}
+    with (planned(tmp_path / "out", tmp_path / "data") as broker,
+          closing(http.client.HTTPConnection("127.0.0.1", broker.ports["any"])) as browser):
+        browser.request("GET", "/", headers=headers)
+        assert browser.getresponse().status == 403

@@ -40,6 +40,9 @@ def test_a_service_moves_before_its_consumer(old: Member, new: Member) -> None:
         channel.basic_consume("invoices", lambda *_: None)
         new.publish("invoices", [b"1"])
         cli.wait("orders", lambda move: move["stranded"] == ["invoices"])
+        channel.queue_declare("replies", auto_delete=True)
+        channel.basic_consume("replies", lambda *_: None)
+        until(lambda: "invoices, replies: consumers at the old broker" in cli.migrate("status"))
     old.publish("invoices", [b"0"])
     cli.migrate("prepare", "--all", *source)
     assert old.bodies("invoices", 2) == [b"0", b"1"]
@@ -63,6 +66,8 @@ def test_finishing_everything_waits_for_the_whole_broker(old: Member, new: Membe
     cli.migrate("move", "orders", "--from", old.uri())
     assert answer()["answer"] == "unknown"
     assert "--management" in cli.migrate("finish", "--all", status=1)
+    cli.migrate("move", "orders", "--from", old.uri(), "--management", management(new), "--detach")
+    assert "no connection of a move" in cli.migrate("status", "--switch-off", status=1)
     cli.migrate("move", "orders", "--from", old.uri(), "--management", management(old), "--detach")
     old.api("PUT", "vhosts/shop", {})
     old.api("PUT", "permissions/shop/guest", {"configure": ".*", "write": ".*", "read": ".*"})

@@ -186,4 +186,4 @@ def test_a_queue_moves_to_sqs_and_back(new: NewBroker, tmp_path: Path) -> None:
             "eu.1",
             "eu.2",
         }
-        assert "6 taken, 6 stored" in new.migrate("finish", "--all")
+        assert "6 read, 6 written" in new.migrate("finish", "--all")

@@ -11,7 +11,7 @@ from broker import Broker
 
 NODE_TESTS = Path(__file__).resolve().parents[2] / "clients" / "node"
 AREAS = sorted((NODE_TESTS / "browser" / "areas").glob("*.test.js"))
-# Delivery streams can be created; the tests give them no records.
+# Delivery streams can be created; the tests deliver no records.
 FIREHOSE = {
     "aws.firehose.s3_endpoint": "http://127.0.0.1:1",
     "aws.firehose.region": "us-east-1",

@@ -95,6 +95,7 @@ def test_the_examples_pin_the_libraries_that_are_tested():
 def test_the_commands_and_clients_in_the_guides(follow, tmp_path):
     pages = [(ROOT / "docs" / "guides" / "queues.md").read_text()]
     for name, output in [("reference/mqtt.md", "sensors/freezer -18.5"),
+                         ("reference/amqp091.md", "Hello"),
                          ("reference/stomp.md", "Hello")]:
         program = (ROOT / "docs" / name).read_text().split("```python\n")[1].split("```")[0]
         pages.append(f"```sh\npython3 - <<'END'\n{program}END\n```\n```text\n{output}\n```")

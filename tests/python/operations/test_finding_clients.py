@@ -13,6 +13,7 @@ import rawamqp10
 from broker import Broker, binary
 from helpers import eventually
 from mqttclient import Client
+from rawopenwire import OpenWire
 from rawstomp import Stomp
 from test_management import ask
 
@@ -227,3 +228,10 @@ def test_retained_messages_under_their_topics(broker):
     assert column(broker, "mqtt/retained", "payload", user=user, system="false") == [None, "/wA="]
     for method in "GET", "DELETE":
         assert ask(broker, method, path, user=user).status in (401, 403)
+
+
+def test_jms_subscriptions_are_sorted(own_isthmus):
+    for name in "dbfeac":
+        with OpenWire(own_isthmus.ports["any"]).login(client_id=name) as client:
+            client.consume("topic://prices", durable=name)
+    assert column(own_isthmus, "jms/subscriptions", "name") == list("abcdef")

@@ -81,8 +81,8 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # It needs a master key; test_encryption_management.py sends it.
                     sent.add(name)
                     continue
-                if path.startswith("/migrations/"):
-                    # They need an old broker; test_moves.py sends them.
+                if path.startswith(("/migrations/", "/rehearsals/")):
+                    # They need an old broker; the tests in migrate/ send them.
                     sent.add(name)
                     continue
                 if path.startswith("/quer"):

@@ -6,6 +6,7 @@ import time
 import tomllib
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
+from pathlib import Path
 from urllib.parse import quote
 
 import pika
@@ -13,9 +14,10 @@ import pytest
 
 from broker import Broker
 from helpers import eventually
-from rabbitmq_api import DIFFERENCES, RECORDING
+from rabbitmq_api import DIFFERENCES, RECORDING, WRITE_DIFFERENCES
 from rabbitmq_api.events import connect
 from rabbitmq_api.survey import KINDS, Ports, api, observe, populated, request
+from rabbitmq_api.writes import observe_writes
 
 RECORDED = json.loads(RECORDING.read_text())
 LISTED = tomllib.loads(DIFFERENCES.read_text()).values()
@@ -61,6 +63,22 @@ def test_every_route_has_the_recorded_fields(ports: Ports) -> None:
                 if (rest := missing(fields, observe(ports, names, route)))
             }
     assert not lacking, "\n".join(f"{route}: {fields}" for route, fields in lacking.items())
+
+
+def test_writes_get_the_recorded_responses(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data") as broker:
+        seen = observe_writes(broker.ports)
+        for path in "user-limits/guest/none", "user-limits/none/max-channels":
+            assert request(broker.ports["http"], "DELETE", f"/api/{path}")[0] == 404
+    assert seen.keys() == RECORDED["writes"].keys()
+    different = {}
+    for line, recorded in RECORDED["writes"].items():
+        expected = re.sub(r"reason\S+", "reason:string", recorded)
+        expected = expected.replace("properties:array", "properties:object")
+        if missing(expected.split(), set(seen[line].split())):
+            different[line] = seen[line].split()[0]
+    listed = tomllib.loads(WRITE_DIFFERENCES.read_text()).values()
+    assert different == {line: f"HTTP:{status}" for it in listed for line, status in it.items()}
 
 
 def test_message_bytes_include_unacknowledged_and_leased_messages(ports: Ports) -> None:

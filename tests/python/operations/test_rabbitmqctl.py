@@ -70,6 +70,7 @@ def test_logins_and_refusals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         tools.run("rabbitmqctl authenticate_user app piped").check_returncode()
         for arguments in ("clear_topic_permissions app ''", "add_vhost ''", "list_queues -p ''"):
             fails(arguments, 64, "must not be empty")
+        fails("clear_permissions -p typo app", 0, "nothing was cleared")
         fails("join_cluster rabbit@elsewhere", 64, "isthmus cluster")
         partial = {"exchanges": [{"name": "x", "vhost": "/", "type": "unknown"}]}
         fails("import_definitions", 65, "left out", json.dumps(partial))

@@ -1,4 +1,4 @@
-"""What differs between the SQL of Isthmus, Flink and DuckDB. A query is written once for all."""
+"""Where DuckDB's SQL differs from that of Isthmus and Flink. A query is written once for all."""
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -47,7 +47,7 @@ class Isthmus:
         return f"({left} / {right})"
 
     def average(self, integer: str) -> str:
-        return f"AVG({integer})"
+        return f"AVG(CAST({integer} AS DOUBLE))"
 
     def split_index(self, text: str, separator: str, index: int) -> str:
         return f"SPLIT_INDEX({text}, '{separator}', {index})"
@@ -57,11 +57,6 @@ class Isthmus:
 
     def quote(self, name: str) -> str:
         return f"`{name}`"
-
-
-class Flink(Isthmus):
-    def average(self, integer: str) -> str:
-        return f"AVG(CAST({integer} AS DOUBLE))"
 
 
 class DuckDb(Isthmus):
@@ -104,4 +99,4 @@ class DuckDb(Isthmus):
         return f'"{name}"'
 
 
-ISTHMUS, FLINK, DUCKDB = Isthmus(), Flink(), DuckDb()
+ISTHMUS, DUCKDB = Isthmus(), DuckDb()

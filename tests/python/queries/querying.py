@@ -28,7 +28,8 @@ def sql_binary() -> Path:
     if path := os.environ.get("ISTHMUS_SQL_BIN"):
         return Path(path)
     root = Path(__file__).resolve().parents[3]
-    return Path(os.environ.get("CARGO_TARGET_DIR", root / "sql/target")) / "debug/isthmus-sql"
+    target = os.environ.get("CARGO_TARGET_DIR", root / "src/services/queries/worker/target")
+    return Path(target) / "debug/isthmus-sql"
 
 
 def sql_settings(**settings: object) -> dict[str, object]:

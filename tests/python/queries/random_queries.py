@@ -193,7 +193,7 @@ class _Generator:
     def top_groups(self) -> tuple[Selected, str]:
         groups = (f"(SELECT {WINDOW}, k, f, SUM(n) AS total FROM {self._windows()(self._table())} "
                   f"GROUP BY {WINDOW}, k, f)")
-        numbered = "(SELECT *, COALESCE(k, '') || COALESCE(CAST(f AS STRING), '') AS tie FROM {})"
+        numbered = "(SELECT *, COALESCE(k, '') || COALESCE(LOWER(CAST(f AS STRING)), '') AS tie FROM {})"
         return ([*BOUNDS, ("k", "STRING"), ("total", "BIGINT"), ("rn", "BIGINT")],
                 self._top(numbered.format(groups), "total", "tie"))
 

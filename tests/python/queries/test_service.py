@@ -11,6 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from broker import Broker, binary
+from endpoints import copy, topic
 from helpers import eventually
 from querying import WAIT_S, Client, sql_settings, table
 from sql_workers import children
@@ -76,8 +77,13 @@ def test_topic_permissions_apply_to_filters_and_to_each_result(sql):
     bob.create("topics", text.format("site/+"))
     sql.publish("site.a", [{"t": "alerts/ok"}], "amq.topic")
     sql.wait("topics", lambda query: query["counts"]["written"] == 1)
-    sql.publish("site.a", [{"t": "alerts/other"}], "amq.topic")
-    assert "write access to topic 'alerts.other'" in wait_error(sql, "topics")
+    sql.publish("site.a", [{"t": "alerts/other"}, {"t": "alerts/ok"}], "amq.topic")
+    assert sql.wait_caught_up("topics")["counts"]["written"] == 2
+    rejected, = sql.read("topics.rejected")
+    assert "write access to topic 'alerts.other'" in rejected["error"]
+    fixed = copy(topic("site/+"), topic("alerts/other"))
+    status, answer = bob.request("PUT", "queries/%2F/fixed", {"sql": fixed})
+    assert (status, "alerts.other" in answer["reason"]) == (403, True)
 
 
 def test_only_reserved_dollar_topics_are_refused(sql: Client) -> None:
@@ -228,6 +234,7 @@ def test_definitions_are_imported_without_a_worker_and_the_error_says_how_to_get
         assert (query["state"], query["error"]["message"]) == ("waiting", answer["reason"])
         assert (query["owner"], query["memory_limit_bytes"]) == ("guest", 64 << 20)
         assert client.query("ownerless")["state"] == "paused"
+        assert (query["semantics"], client.query("ownerless")["semantics"]) == ("flink", "legacy")
 
         program.symlink_to(sql_settings()["sql.program"])
         client.resume("ownerless")

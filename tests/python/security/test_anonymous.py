@@ -188,7 +188,7 @@ def test_the_cli_presents_a_certificate_and_hides_credentials(
     assert code == 0 and "visitor" in said, said
     for (code, said), why in [
         (users(url), "Certificate"),
-        (users(url.replace("%40", ""), *identity), "401"),
+        (users(url.replace("%40", ""), *identity), "Login failed"),
         (users(url, *identity[:2]), "--client-cert"),
         (users("http://ops:hush@[::1]:1"), "[::1]:1: "),
     ]:

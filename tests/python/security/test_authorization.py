@@ -218,7 +218,8 @@ STOMP = {
         {CONFIGURE, WRITE, READ}),
     "subscribe to a topic": (stomp_command(subscribe("/topic/{}.key")), {READ, TOPIC_READ}),
     "subscribe to all topics": (stomp_command(subscribe("/topic/#")), {READ, TOPIC_READ}),
-    "subscribe to an exchange": (stomp_command(subscribe("/exchange/{}-x/key")), {READ}),
+    "subscribe to an exchange": (
+        stomp_command(subscribe("/exchange/{}-x/key")), {CONFIGURE, WRITE, READ}),
     "subscribe durably": (
         stomp_command(subscribe("/topic/{}.key", **DURABLE)),
         {CONFIGURE, WRITE, READ, TOPIC_READ}),

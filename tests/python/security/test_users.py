@@ -13,9 +13,10 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from broker import Broker
 from helpers import channel_closes, connection_closes, eventually, message_count
+from rawstomp import Stomp
 from timing import time_limit
 
-ALL = "isthmus.configure:*/* isthmus.write:*/* isthmus.read:*/*"
+ALL = "isthmus.configure:*/* isthmus.write:*/* isthmus.read:*/*/*"
 
 
 class Provider:
@@ -107,7 +108,7 @@ def test_a_token_logs_in_and_a_wrong_one_does_not(broker, provider, tmp_path):
 
 
 def test_scopes_are_permissions(broker, provider, name):
-    own = f"isthmus.configure:%2F/{name}* isthmus.read:%2F/{name}* isthmus.write:%2F/{name}*"
+    own = f"isthmus.configure:%2F/{name}* isthmus.read:%2F/{name}*/* isthmus.write:%2F/{name}*/*"
     with with_token(broker, provider.token(own)) as connection:
         channel = connection.channel()
         channel.queue_declare(name, exclusive=True)
@@ -136,6 +137,68 @@ def test_a_scope_may_name_routing_keys(broker, provider, name):
         assert message_count(channel, name) == 1
         with channel_closes(403, "topic 'old.eu' in exchange 'amq.topic'"):
             channel.basic_publish("amq.topic", "old.eu", b"2")
+
+
+@pytest.fixture
+def disable(broker):
+    """Disables a behaviour flag until the test ends."""
+    flags = []
+
+    def disable_flag(flag):
+        flags.append(flag)
+        assert api(broker, "PUT", f"behaviours/{flag}", {"enabled": False})[0] < 300
+
+    yield disable_flag
+    for flag in flags:
+        assert api(broker, "PUT", f"behaviours/{flag}", {"enabled": True})[0] < 300
+
+
+def test_topic_exchanges_need_a_scope_with_a_routing_key(broker, provider, name, disable):
+    token = provider.token("isthmus.configure:*/* isthmus.write:*/* isthmus.read:*/*")
+    with with_token(broker, token) as connection:
+        channel = connection.channel()
+        channel.queue_declare(name, arguments={"x-dead-letter-exchange": "later"})
+        with channel_closes(404):
+            connection.channel().queue_bind(name, name, "key")
+        # Without a callback, pika sends `nowait`.
+        channel._impl.exchange_declare(name, "direct")
+        channel.queue_bind(name, name, "key")
+        channel.confirm_delivery()
+        channel.basic_publish(name, "key", b"", mandatory=True)
+        channel.exchange_delete(name)
+        channel._impl.exchange_declare(name, "topic")
+        for exchange in (name, "amq.topic"):
+            with channel_closes(403, "read access to topic '#'"):
+                channel.queue_bind(name, exchange, "#")
+            channel = connection.channel()
+            channel.tx_select()
+            with channel_closes(403, "write access to topic 'key'"):
+                channel.basic_publish(exchange, "key", b"")
+                channel.tx_rollback()
+            channel = connection.channel()
+    disable("oauth-routing-keys")
+    with with_token(broker, token) as connection:
+        channel = connection.channel()
+        channel.queue_bind(name, name, "#")
+        channel.confirm_delivery()
+        channel.basic_publish(name, "key", b"", mandatory=True)
+
+
+def test_a_subscriber_of_an_exchange_needs_permissions_on_its_queue(broker, provider, disable):
+    def client(more=""):
+        token = provider.token(f"isthmus.read:*/amq.*/* {more}")
+        return Stomp(broker.ports["stomp"], login="ann", passcode=token)
+
+    exchange = {"destination": "/exchange/amq.fanout/key", "id": "exchange"}
+    with client() as reader:
+        reader.request("SUBSCRIBE", destination="/topic/news", id="topic")
+        assert "stomp-subscription-" in reader.refused("SUBSCRIBE", **exchange)
+    scopes = [f"isthmus.{it}:*/stomp-subscription-*" for it in ("configure", "write", "read")]
+    with client(" ".join(scopes)) as reader:
+        reader.request("SUBSCRIBE", **exchange)
+    disable("exchange-subscriptions")
+    with client() as reader:
+        reader.request("SUBSCRIBE", **exchange)
 
 
 def test_a_token_is_renewed_or_the_connection_ends(broker, provider, name):

@@ -15,8 +15,15 @@ WARNING = "last administrator"
 
 def users(broker, *words, password="next", stdin=subprocess.DEVNULL):
     url = f"http://127.0.0.1:{broker.ports['http']}"
-    return subprocess.run([binary(), "users", *words, "--url", url], stdin=stdin, text=True, timeout=30,
-                          env=os.environ | {"ISTHMUS_NEW_PASSWORD": password}, capture_output=True, check=False)
+    return subprocess.run(
+        [binary(), "users", *words, "--url", url],
+        stdin=stdin,
+        text=True,
+        timeout=30,
+        env=os.environ | {"ISTHMUS_NEW_PASSWORD": password},
+        capture_output=True,
+        check=False,
+    )
 
 
 def on_terminal(broker, answer, *words):
@@ -38,7 +45,9 @@ def test_a_new_password_keeps_the_rest(isthmus, name, how):
     else:
         assert users(isthmus, how, name).returncode == 0
     assert kept.items() <= api(isthmus, "GET", f"users/{name}")[1].items()
-    assert [ask(isthmus, "GET", "whoami", user=f"{name}:{each}").status for each in ("next", "old")] == [200, 401]
+    assert [
+        ask(isthmus, "GET", "whoami", user=f"{name}:{each}").status for each in ("next", "old")
+    ] == [200, 401]
 
 
 def test_set_password_needs_a_user_and_a_password(isthmus, name):
@@ -52,7 +61,12 @@ def test_set_password_needs_a_user_and_a_password(isthmus, name):
 def test_a_terminal_asks_before_the_last_administrator_is_removed(own_isthmus):
     broker = own_isthmus
     api(broker, "PUT", "users/no-login", {"password_hash": "", "tags": "administrator"})
-    for words in ("delete guest", "set-tags guest monitoring", "add guest --tags=", "add guest --certificate"):
+    for words in (
+        "delete guest",
+        "set-tags guest monitoring",
+        "add guest --tags=",
+        "add guest --certificate",
+    ):
         result = on_terminal(broker, b"\n", *words.split())
         assert (result.returncode, WARNING in result.stderr) == (1, True), words
     users(broker, "add", "second", "--tags=administrator")
@@ -66,3 +80,24 @@ def test_a_terminal_asks_before_the_last_administrator_is_removed(own_isthmus):
 def test_a_script_is_warned_and_continues(own_isthmus):
     result = users(own_isthmus, "delete", "guest")
     assert (result.returncode, WARNING in result.stderr) == (0, True)
+
+
+def test_unknown_tags_get_a_warning(isthmus, name):
+    assert (
+        users(isthmus, "create", name, "--tags=monitoring,sql-worker,certificate:devices").stderr
+        == ""
+    )
+    for words in (
+        ["set-tags", name],
+        ["create", name, "--tags"],
+        ["update", name, "--new-password", "--tags"],
+    ):
+        result = users(isthmus, *words, "management,monitor", password=words[0])
+        assert (result.returncode, "the tag 'monitor' grants no access" in result.stderr) == (
+            0,
+            True,
+        )
+    assert ask(isthmus, "GET", "whoami", user=f"{name}:update").json["tags"] == [
+        "management",
+        "monitor",
+    ]

@@ -34,3 +34,17 @@ def test_a_lost_end_is_reported(tmp_path: Path, count: int, loss: str) -> None:
             broker.start()
         code, printed = run("storage", "salvage", broker.data_dir, tmp_path / "new")
         assert code == 1 and "entries at the end of the log may be lost" in printed
+
+
+def test_a_new_broker_preallocates_little_and_detects_its_truncation(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data", {"storage.segment_bytes": "64 MiB"}) as broker:
+        with channel_of(broker) as channel:
+            channel.queue_declare("orders", durable=True)
+        publish(broker, "orders", range(100), 100)
+        broker.kill()
+        [segment] = broker.data_dir.glob("*.seg*")
+        assert 256 << 10 <= segment.stat().st_size < 1 << 20
+        assert run("storage", "verify", broker.data_dir)[0] == 0
+        os.truncate(segment, segment.read_bytes().index(label("orders", 99)))
+        with pytest.raises(DidNotStart, match="segment is truncated"):
+            broker.start()

@@ -40,3 +40,21 @@ def test_a_new_ttl_spares_the_backlog(tmp_path: Path, enabled: bool, left: list[
         broker.start()
         with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
             assert get_all(connection.channel(), "q") == left
+
+
+def test_a_policys_ttl_applies_to_a_new_queue_after_a_restart(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data") as broker:
+        api(broker, "PUT", "policies/%2F/ttl", {"pattern": "", "definition": {"message-ttl": 0}})
+        with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.queue_declare("q", durable=True, arguments={"x-queue-type": "quorum"})
+            channel.basic_qos(prefetch_count=1)
+            channel.basic_consume("q", lambda *_: None)
+            channel.basic_publish("", "q", b"held")
+            broker.kill()
+            with pytest.raises(pika.exceptions.AMQPError):
+                channel.queue_declare("q", passive=True)
+        broker.start()
+        with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
+            assert get_all(connection.channel(), "q") == []

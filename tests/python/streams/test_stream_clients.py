@@ -100,9 +100,10 @@ def test_the_broker_filters(stream_peer, address, stream):
         return message.body.decode()
 
     async def run():
-        # RabbitMQ filters whole chunks.
+        # Filters select whole chunks, and a chunk of Isthmus spans up to 10 ms.
         for value in (b"red", b"green"):
             await send(address, stream, [AMQPMessage(body=value)], filter_value_extractor=value_of)
+            await asyncio.sleep(0.02)
         await send(address, stream, [AMQPMessage(body=b"none")])
         with stream_peer.connect() as connection:
             properties = pika.BasicProperties(headers={"x-stream-filter-value": "green"})

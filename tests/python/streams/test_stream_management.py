@@ -242,7 +242,7 @@ def test_a_stream_is_listed_with_its_retention_and_lag(stream_peer):
 def test_messages_are_browsed_by_offset_and_time(stream_peer):
     peer, stream = stream_peer, stream_peer.declare("api-browsed")
     path = f"streams/%2F/{stream}/messages"
-    assert get(peer, path) == {"messages": [], "next": None}
+    assert get(peer, path) == {"messages": [], "next": None, "looked_at": 0, "remaining": 0}
     publish(peer, stream, [number.ljust(250_000) for number in numbers(30)])
     eventually(lambda: get(peer, f"streams/%2F/{stream}")["segments"])
     time.sleep(0.01)

@@ -10,7 +10,6 @@ from glob import glob
 from pathlib import Path
 
 from broker import DEFAULT_PASSWORDS, Broker, binary
-from releases import release_binary
 from with_rabbitmq import PREFIX, RabbitMq, free_ports
 
 READY_WITHIN_S = 60
@@ -102,21 +101,6 @@ class Mosquitto(Peer):
         return [self._path(), "-c", str(config)]
 
 
-class Nats(Peer):
-    """NATS, by way of its MQTT."""
-
-    program, package = "nats-server", "nats-server"
-
-    def command(self):
-        client, self.ports["mqtt"] = free_ports(2)
-        config = self.directory / "nats.conf"
-        config.write_text(
-            f"listen: 127.0.0.1:{client}\nserver_name: bench\n"
-            f"jetstream {{ store_dir: \"{self.directory}/js\" }}\n"
-            f"mqtt {{ host: 127.0.0.1, port: {self.ports['mqtt']} }}\n")
-        return ["nats-server", "-c", str(config)]
-
-
 ACTIVEMQ = """<beans xmlns="http://www.springframework.org/schema/beans"
   xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
   xsi:schemaLocation="http://www.springframework.org/schema/beans
@@ -199,9 +183,6 @@ class Rabbit(Peer):
 class Isthmus(Peer):
     """The release build, with its defaults."""
 
-    # The commit of an earlier release, whose binary runs instead.
-    release = None
-
     @classmethod
     def is_installed(cls):
         return True
@@ -211,7 +192,6 @@ class Isthmus(Peer):
                "tls.certificate": self.certificates() / "server.pem",
                "tls.key": self.certificates() / "server.key"}
         self.broker = Broker(self.directory / "data", DEFAULT_PASSWORDS | tls)
-        self.broker.program = self.release and release_binary(self.release)
         self.ports = self.broker.start().ports
         return self
 
@@ -220,11 +200,3 @@ class Isthmus(Peer):
 
     def stop(self):
         self.broker.stop()
-
-
-class LastRelease(Isthmus):
-    release = "dfe51ce2"
-
-
-PEERS = {"isthmus": Isthmus, "rabbitmq": Rabbit, "mosquitto": Mosquitto, "nats": Nats,
-         "activemq": ActiveMq, LastRelease.release: LastRelease}

@@ -1,6 +1,7 @@
 """The binaries of earlier releases, for upgrade tests and benchmarks.
 
     releases.py [COMMIT…]
+    releases.py --worker COMMIT
 
 prints their paths, and builds those that are missing. A build downloads crates, so run this before
 tests that have no network.
@@ -27,8 +28,7 @@ class Release(NamedTuple):
 
 RELEASES = {
     "6153206": Release(2, "ISTHMUS_OLD_BIN", is_optimised=False),
-    # The benchmarks compare with this one.
-    "dfe51ce2": Release(3, "ISTHMUS_OLD_BIN_3", is_optimised=True),
+    "dfe51ce2": Release(3, "ISTHMUS_OLD_BIN_3", is_optimised=False),
     "b81cc1e0": Release(4, "ISTHMUS_OLD_BIN_4", is_optimised=True),
 }
 
@@ -37,13 +37,24 @@ def release_binary(commit: str) -> Path:
     """The release's binary, which is built from git if the cache does not have it."""
     if named := os.environ.get(RELEASES[commit].variable):
         return Path(named)
-    binary = CACHE / commit / "isthmus"
+    return _cached(commit, "isthmus", "Cargo.toml", is_optimised=RELEASES[commit].is_optimised)
+
+
+def release_worker(commit: str) -> Path:
+    """The same for its SQL worker."""
+    if named := os.environ.get("ISTHMUS_OLD_SQL_BIN"):
+        return Path(named)
+    return _cached(commit, "isthmus-sql", "sql/Cargo.toml", is_optimised=False)
+
+
+def _cached(commit: str, name: str, manifest: str, *, is_optimised: bool) -> Path:
+    binary = CACHE / commit / name
     if not binary.exists():
         binary.parent.mkdir(parents=True, exist_ok=True)
         with (binary.parent / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not binary.exists():
-                _build(commit, binary)
+                _build(commit, binary, manifest, is_optimised=is_optimised)
     return binary
 
 
@@ -63,19 +74,22 @@ def release_file(commit: str, path: str) -> str:
     return subprocess.check_output(["git", "show", f"{commit}:{path}"], cwd=ROOT, text=True)
 
 
-def _build(commit: str, binary: Path) -> None:
-    is_optimised = RELEASES[commit].is_optimised
+def _build(commit: str, binary: Path, manifest: str, *, is_optimised: bool) -> None:
     with tempfile.TemporaryDirectory(dir=binary.parent) as source:
         archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
         subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
-        build = ["cargo", "build", "--locked", "--bin", "isthmus", "--target-dir", "target"]
+        build = ["cargo", "build", "--locked", "--bin", binary.name, "--target-dir", "target"]
+        build += ["--manifest-path", manifest]
         if is_optimised:
             build.append("--release")
         environment = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "false"}
         subprocess.run(build, cwd=source, env=environment, check=True)
-        Path(source, "target", "release" if is_optimised else "debug", "isthmus").replace(binary)
+        Path(source, "target", "release" if is_optimised else "debug", binary.name).replace(binary)
 
 
 if __name__ == "__main__":
-    for each in sys.argv[1:] or RELEASES:
-        print(release_binary(each))
+    if sys.argv[1:2] == ["--worker"]:
+        print(release_worker(sys.argv[2]))
+    else:
+        for each in sys.argv[1:] or RELEASES:
+            print(release_binary(each))

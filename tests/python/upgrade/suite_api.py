@@ -205,6 +205,9 @@ def answers(site, asked):
             if route == "openapi.json":
                 # Its schemas are generated, and named after Rust types.
                 del answer["components"]
+            if route == "nodes/{name}/memory" and answer["memory"] == "not_available":
+                # RabbitMQ's placeholder for the breakdown, which 0.4 supplies.
+                answer["memory"] = None
             found[f"{method} {route}"] = {"status": status, "fields": shape(answer)}
     return found
 

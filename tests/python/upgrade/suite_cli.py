@@ -12,13 +12,22 @@ from releases import RELEASES, release_binary
 from versions import assert_kept, old_site, shape
 
 OPTION = re.compile(
-    r"^ +(?:(-\w), )?(--[\w-]+)( <)?(.*?)(?=^ +(?:-\w, )?--[\w-]+(?: <|\.\.\.|  |$)|\Z)",
+    r"^ +(?:(-\w), )?(--[\w-]+)( <)?(.*?)(?=^ +(?:-\w, )?--[\w-]+(?: <| ?\[|\.\.\.|  |$)|\Z)",
     re.MULTILINE | re.DOTALL,
 )
 
 
-def commands(program, *words):
-    """The options and required arguments of a command and its subcommands, from their help."""
+# The old names are hidden aliases.
+RENAMED = {
+    "--days": "--validity",
+    "--max-age": "--retention",
+    "--remove-tag": "--untag",
+    "--seconds": "--duration",
+}
+
+
+def command(program, *words):
+    """The options, required arguments and subcommands of a command, from its help."""
     text = subprocess.check_output([program, *words, "-h"], text=True)
     options = {}
     for short, name, has_value, description in OPTION.findall(text):
@@ -26,6 +35,11 @@ def commands(program, *words):
         if name in ("--url", "--user"):
             # These depend on the environment now; the script below relies on the default user.
             notes.pop("default", None)
+        if words[:1] == ("permissions",) and name == "--vhost":
+            # Lists default to all virtual hosts; the script below relies on "/" for changes.
+            notes.pop("default", None)
+        if description.startswith(("DAYS>", "SECONDS>")) and "default" in notes:
+            notes["default"] += description[0].lower()
         if (*words, name) == ("users", "add", "--tags"):
             # Its empty default removed the tags of an existing user.
             notes.pop("default", None)
@@ -34,9 +48,16 @@ def commands(program, *words):
             {"short": short} if short else {}
         )
     usage = re.search(r"^Usage: (.*)", text, re.MULTILINE)[1]
-    found = {" ".join(words): {"options": options, "required": len(re.findall(r"<\w+>", usage))}}
     listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
-    for name in re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []:
+    names = re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []
+    names += re.findall(r"\[alias(?:es)?: ([\w-]+)]", listed[1]) if listed else []
+    return {"options": options, "required": len(re.findall(r"<\w+>", usage))}, names
+
+
+def commands(program, *words):
+    own, names = command(program, *words)
+    found = {" ".join(words): own}
+    for name in names:
         if name != "help":
             found |= commands(program, *words, name)
     return found
@@ -44,10 +65,15 @@ def commands(program, *words):
 
 @pytest.mark.parametrize("commit", RELEASES)
 def test_commands_and_options_remain(commit):
-    old, new = commands(release_binary(commit)), commands(binary())
+    old = commands(release_binary(commit))
+    new = {name: command(binary(), *name.split())[0] for name in old}
     assert "--data-dir" in old["serve"]["options"] and "storage verify" in old
     print(f"{len(old)} commands, {sum(len(each['options']) for each in old.values())} options")
-    for name in old.keys() & new.keys():
+    for name in old:
+        for option in old[name]["options"].keys() & RENAMED.keys():
+            value = "7D" if option == "--max-age" else "7"
+            subprocess.check_output([binary(), *name.split(), f"{option}={value}", "-h"])
+            new[name]["options"][option] = new[name]["options"][RENAMED[option]]
         new[name]["required"] = max(old[name]["required"], new[name]["required"])
     assert_kept(old, new)
 

@@ -31,6 +31,7 @@ NEW_DEFAULTS = {
     "limits.outbox_bytes_max",
     "listeners.aws",
     "listeners.awss",
+    "tls.handshake_timeout",
 }
 
 

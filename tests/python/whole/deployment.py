@@ -10,7 +10,7 @@ from distant import replica_of, wait_caught_up
 from encrypted import key_file, new_key
 from faults import Shim, SmallDisk
 from firehose.objects import settings as firehose_settings
-from firehose.soak_kills import KEY, Minio
+from firehose.programs import KEY, Minio
 from members import Member, until
 from querying import Client, sql_settings
 from relay import Relay

@@ -80,7 +80,9 @@ class Workload:
             channel.exchange_declare("orders", "fanout", durable=True)
             channel.queue_bind(ORDERS_STREAM, "orders")
             for name in ("orders.work", "orders.backlog", "orders.out"):
-                channel.queue_declare(name, durable=True)
+                # During a partition, a reconnected reader would compete with its old connection.
+                in_order = {"x-single-active-consumer": True} if name == "orders.work" else None
+                channel.queue_declare(name, durable=True, arguments=in_order)
                 channel.queue_bind(name, "orders")
         self.peer.declare("orders.in")
         self._bridge("out", {"src-queue": "orders.out", "dest-uri": self.deployment.peer_uri,

@@ -17,6 +17,7 @@
 //! - Repeating jobs fire exactly as often as they were scheduled to.
 //! - Each queue keeps the order of each publisher. A message is delivered again only with the
 //!   redelivered flag, and never with QoS 2.
+//! - A fan-out reaches all of its queues or none, all if it was confirmed, and in the same order.
 //! - Settled messages do not return.
 //! - A message that was taken by a lease is with nobody else. In a queue with strict groups, nobody gets a
 //!   message before an earlier one of its group is deleted. Counts of deliveries do not go back.
@@ -45,6 +46,7 @@ mod cluster;
 mod degraded;
 mod disk;
 mod encryption;
+mod fan_out;
 mod faults;
 mod groups;
 mod mesh;

@@ -204,6 +204,7 @@ fn broker_options(
         cron_zone: Default::default(),
         own_exchange: None,
         event_vhost: None,
+        fan_out_slice: 1,
         queues_offline_qos0: false,
         mqtt_drops_newest: false,
         name_seed: [1; 32],
@@ -443,6 +444,7 @@ impl Held {
         let rest =
             ledger.entries(u64::MAX).flat_map(|entry| entry.facts).filter(|fact| match fact {
                 Fact::Restore { .. }
+                | Fact::Copy(_)
                 | Fact::Logged { .. }
                 | Fact::Page(_)
                 | Fact::PageIndex(_)

@@ -13,6 +13,7 @@ use crate::bridge::Feeder;
 use crate::cluster::{Cluster, add_members, watch_leaders};
 use crate::degraded::LastingFault;
 use crate::encryption::{self, Backlog, Encryption};
+use crate::fan_out::Broadcasts;
 use crate::faults::inject_faults;
 use crate::groups::{self, Groups};
 use crate::node::{Held, Node, Setup};
@@ -169,6 +170,9 @@ async fn in_simulation(
         .then(|| tokio::spawn(sns::Publisher::run(context.clone(), Rng::new(rng.next_u64()))));
     let jobs = (seed % (3 * rarer) == 1)
         .then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
+    let broadcasts = seed
+        .is_multiple_of(4 * rarer)
+        .then(|| tokio::spawn(Broadcasts::run(context.clone(), Rng::new(!seed))));
     let presence = (seed % (4 * rarer) == 2)
         .then(|| tokio::spawn(presence::subscribe(context.clone(), Rng::new(!seed))));
     let streams =
@@ -196,6 +200,7 @@ async fn in_simulation(
                 feeder,
                 sns,
                 jobs,
+                broadcasts,
                 presence,
                 streams,
                 backlog,
@@ -231,6 +236,7 @@ struct Clients {
     feeder: Option<JoinHandle<Feeder>>,
     sns: Option<JoinHandle<sns::Publisher>>,
     jobs: Option<JoinHandle<Jobs>>,
+    broadcasts: Option<JoinHandle<Broadcasts>>,
     presence: Option<JoinHandle<bool>>,
     streams: Option<Streams>,
     backlog: Option<JoinHandle<Backlog>>,
@@ -265,6 +271,7 @@ async fn check(
     let (groups, feeder, sns) = (clients.groups.take(), clients.feeder.take(), clients.sns.take());
     let (jobs, streams) = (clients.jobs.take(), clients.streams.take());
     let (backlog, presence) = (clients.backlog.take(), clients.presence.take());
+    let broadcasts = clients.broadcasts.take();
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -291,6 +298,9 @@ async fn check(
     }
     if let Some(jobs) = jobs {
         jobs.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
+    }
+    if let Some(broadcasts) = broadcasts {
+        broadcasts.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
     if let Some(feeder) = feeder {
         feeder.await.map_err(|error| error.to_string())?.check(&context, rng).await?;

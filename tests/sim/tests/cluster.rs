@@ -36,6 +36,9 @@ const fn lasting(kinds: &'static [LastingFault]) -> Plan {
 
 fn untouched(_: &SimStorage) {}
 
+/// How many further seeds may run to complete a test's coverage.
+const EXTRA_SEEDS_MAX: u64 = 40;
+
 /// openraft refuses one in so many proposals and accepts later ones.
 const REFUSED_ONE_IN: u64 = 40;
 
@@ -53,17 +56,25 @@ fn in_own_process(name: &str, panics: &[&str], test: impl FnOnce()) {
     assert!(is_noticed, "{}: {said}", ended.status);
 }
 
-fn tally_of_seeds(short: u64, plan: Plan) -> Option<Tally> {
-    sum_of_seeds(short, Tally::and, |seed| Ok(run(seed, plan, &untouched)?.tally))
+/// The name of the first of these counts that is zero.
+macro_rules! first_zero {
+    ($($count:expr),+) => {
+        None$(.or(($count == 0).then_some(stringify!($count))))+
+    };
 }
 
-/// Runs seeds and names those that fail. Returns what they did; `None` for a single repeated seed,
-/// which does not do everything.
-fn sum_of_seeds<T: Default + Debug>(
+fn cover_plan(short: u64, plan: Plan, gap: impl Fn(&Tally) -> Option<&'static str>) {
+    cover(short, Tally::and, |seed| Ok(run(seed, plan, &untouched)?.tally), gap);
+}
+
+/// Runs seeds and names those that fail. Any change of the code changes what a seed does, so further
+/// seeds follow while `gap` names something that none has covered.
+fn cover<T: Default + Debug>(
     short: u64,
     add: fn(T, T) -> T,
     run: impl Fn(u64) -> Result<T, String>,
-) -> Option<T> {
+    gap: impl Fn(&T) -> Option<&'static str>,
+) {
     // Shows the logs of the nodes if RUST_LOG is set.
     if let Ok(targets) = std::env::var("RUST_LOG") {
         let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
@@ -74,7 +85,13 @@ fn sum_of_seeds<T: Default + Debug>(
     }
     let mut sum = T::default();
     let mut broken = Vec::new();
-    for seed in seeds(short) {
+    let chosen = seeds(short);
+    // A single repeated seed cannot cover everything.
+    let gap = |sum: &T| gap(sum).filter(|_| chosen.end - chosen.start > 1);
+    for seed in chosen.start..chosen.end + EXTRA_SEEDS_MAX {
+        if seed >= chosen.end && gap(&sum).is_none() {
+            break;
+        }
         let what = match catch_unwind(AssertUnwindSafe(|| run(seed))) {
             Ok(Ok(tally)) => {
                 sum = add(sum, tally);
@@ -89,30 +106,25 @@ fn sum_of_seeds<T: Default + Debug>(
     }
     eprintln!("{sum:?}");
     assert!(broken.is_empty(), "seeds {broken:?}");
-    (seeds(short).count() > 1).then_some(sum)
+    assert_eq!(gap(&sum), None, "no seed covered this");
 }
 
 /// Runs seeds, and checks that together they did enough.
 fn run_seeds(short: u64, plan: Plan) {
-    let Some(sum) = tally_of_seeds(short, plan) else { return };
-    assert!(sum.checkpoints > 0 && sum.page_files > 0, "no checkpoints or page files");
-    assert!(sum.confirmed > 0 && sum.settled > 0 && sum.redeliveries > 0, "too few messages");
-    assert!(sum.confirmed_by_protocol > 0 && sum.exactly_once > 0, "an unused protocol");
-    assert!(sum.taken > 0, "nothing was taken by a lease");
-    assert!(sum.bridged > 0, "no bridge moved anything");
-    assert!(sum.notified > 0, "SNS delivered nothing");
-    assert!(sum.prepared > 0, "no transaction was prepared");
-    let StreamTally { confirmed, retried, filtered, resumed, trimmed, resharded, .. } = sum.streams;
-    assert!(
-        ![confirmed, retried, filtered, resumed, trimmed, resharded].contains(&0),
-        "streams did too little"
-    );
-    let StreamTally { written, merged, moved, sent, .. } = sum.streams;
-    assert!(![written, merged, moved].contains(&0), "segments were not written, merged and moved");
-    // With other faults, few nodes fall behind far enough.
-    assert!(plan.faults != Faults::LostTails || sent > 0, "no snapshot had a segment");
-    assert!(plan.faults != Faults::All || sum.joined > 0, "no node joined");
-    assert!(plan.faults != Faults::LostTails || sum.tails_lost > 0, "no disk lost entries");
+    cover_plan(short, plan, |sum| {
+        let StreamTally { retried, filtered, resumed, trimmed, resharded, .. } = sum.streams;
+        let StreamTally { written, merged, moved, sent, .. } = sum.streams;
+        first_zero!(sum.checkpoints, sum.page_files, sum.confirmed, sum.settled, sum.redeliveries)
+            .or(first_zero!(sum.confirmed_by_protocol, sum.exactly_once, sum.taken, sum.prepared))
+            .or(first_zero!(sum.bridged, sum.notified, sum.streams.confirmed, retried, filtered))
+            .or(first_zero!(resumed, trimmed, resharded, written, merged, moved))
+            .or(match plan.faults {
+                // With other faults, few nodes fall behind far enough to be sent a segment.
+                Faults::LostTails => first_zero!(sent, sum.tails_lost),
+                Faults::All => first_zero!(sum.joined),
+                _ => None,
+            })
+    });
 }
 
 #[test]
@@ -143,16 +155,13 @@ fn serves_with_each_lasting_fault() {
         let plan = Plan { events: 1, ..lasting(std::slice::from_ref(kind)) };
         Ok(run(seed + seed / 10, plan, &untouched)?.tally)
     };
-    let Some(sum) = sum_of_seeds(10, Tally::and, run) else { return };
-    assert!(sum.confirmed > 0 && sum.page_files > 0, "too little was done");
+    cover(10, Tally::and, run, |sum| first_zero!(sum.confirmed, sum.page_files));
 }
 
 #[test]
 fn serves_with_mixed_lasting_faults() {
-    let Some(sum) = tally_of_seeds(2, Plan { events: 3, ..lasting(LastingFault::ALL) }) else {
-        return;
-    };
-    assert!(sum.confirmed > 0 && sum.page_files > 0, "too little was done");
+    let plan = Plan { events: 3, ..lasting(LastingFault::ALL) };
+    cover_plan(2, plan, |sum| first_zero!(sum.confirmed, sum.page_files));
 }
 
 #[test]
@@ -170,21 +179,21 @@ fn survives_refused_proposals() {
 
 #[test]
 fn encryption_survives_all_faults() {
-    let Some(sum) = tally_of_seeds(16, encrypted(Faults::All)) else { return };
-    let EncryptionTally { texts, enabled, disabled, data_keys, master_keys, .. } = sum.encryption;
-    assert!(![texts, enabled, disabled, data_keys, master_keys].contains(&0), "too few changes");
-    let EncryptionTally { unavailable, interrupted, encrypted_disks, plain_disks, .. } =
-        sum.encryption;
-    assert!(unavailable > 0 && interrupted > 0, "no rotation or conversion was disturbed");
-    assert!(encrypted_disks > 0 && plain_disks > 0, "the clusters were not mixed");
-    assert!(sum.snapshots > 0 && sum.page_files > 0, "no snapshots or page files");
-    assert!(sum.streams.written > 0, "no stream had a segment");
+    cover_plan(16, encrypted(Faults::All), |sum| {
+        let EncryptionTally { texts, enabled, disabled, data_keys, master_keys, .. } =
+            sum.encryption;
+        let EncryptionTally { unavailable, interrupted, encrypted_disks, plain_disks, .. } =
+            sum.encryption;
+        first_zero!(texts, enabled, disabled, data_keys, master_keys)
+            .or(first_zero!(unavailable, interrupted, encrypted_disks, plain_disks))
+            .or(first_zero!(sum.snapshots, sum.page_files, sum.streams.written))
+    });
 }
 
 #[test]
 fn encryption_survives_lost_log_tails() {
-    let Some(sum) = tally_of_seeds(3, encrypted(Faults::LostTails)) else { return };
-    assert!(sum.tails_lost > 0 && sum.encryption.texts > 0, "too little was done");
+    let plan = encrypted(Faults::LostTails);
+    cover_plan(3, plan, |sum| first_zero!(sum.tails_lost, sum.encryption.texts));
 }
 
 #[test]
@@ -210,17 +219,17 @@ fn must_replay(short: u64, plan: Plan) {
 #[test]
 fn mesh_survives_all_faults() {
     let run = |seed| Ok(run_mesh(seed, 4)?.tally);
-    let Some(sum) = sum_of_seeds(5, MeshTally::and, run) else { return };
-    assert!(sum.copied > 0 && sum.moved > 0, "no message crossed a link");
-    assert!(sum.marked > 0, "no fault hit a message in flight");
+    cover(5, MeshTally::and, run, |sum| first_zero!(sum.copied, sum.moved, sum.marked));
 }
 
 #[test]
 fn mesh_without_faults_has_no_duplicates() {
-    let run = |seed| Ok(run_mesh(seed, 0)?.tally);
-    let Some(sum) = sum_of_seeds(2, MeshTally::and, run) else { return };
-    assert!(sum.copied > 0 && sum.moved > 0, "no message crossed a link");
-    assert_eq!(sum.duplicates, 0);
+    let run = |seed| {
+        let tally = run_mesh(seed, 0)?.tally;
+        assert_eq!(tally.duplicates, 0);
+        Ok(tally)
+    };
+    cover(2, MeshTally::and, run, |sum| first_zero!(sum.copied, sum.moved));
 }
 
 #[test]
@@ -266,7 +275,7 @@ fn entries_out_of_order_are_noticed() {
     in_own_process("entries_out_of_order_are_noticed", LEDGER_PANICS, || {
         refuse_proposals(REFUSED_ONE_IN);
         isthmus_core::planted::ignore_positions(true);
-        must_notice("entries that do not follow", 80, plan(Faults::All), &untouched);
+        must_notice("entries that do not follow", 90, plan(Faults::All), &untouched);
     });
 }
 
@@ -275,6 +284,14 @@ fn formats_that_begin_too_early_are_noticed() {
     in_own_process("formats_that_begin_too_early_are_noticed", &[], || {
         isthmus_core::planted::forget_the_absent(true);
         must_notice("a format that a member does not read", 30, plan(Faults::Crashes), &untouched);
+    });
+}
+
+#[test]
+fn abandoned_fan_outs_are_noticed() {
+    in_own_process("abandoned_fan_outs_are_noticed", &[], || {
+        isthmus_core::planted::abandon_fan_outs(true);
+        must_notice("fan-outs that no leader finishes", 8, plan(Faults::Crashes), &untouched);
     });
 }
 

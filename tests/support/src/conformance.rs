@@ -1,19 +1,19 @@
-//! Checks the pages of `docs/reference/conformance`, which name a test for each statement.
+//! Checks a crate's `tests/conformance.md`, which names a test for each statement.
 
 use std::fs;
 use std::path::Path;
 
-/// Checks that all tests exist that `page` names, and that it names more than `least`.
+/// Checks that all tests exist that the page names, and that it names more than `least`.
 ///
 /// Tests are written as `file::test`. `member` is the directory of a crate, and the file is one of
 /// its tests. A path with slashes begins in `member` or in the workspace.
 ///
 /// # Panics
 /// If the page or a test is missing.
-pub fn every_named_test_exists(member: &str, page: &str, least: usize) {
+pub fn every_named_test_exists(member: &str, least: usize) {
     let member = Path::new(member);
     let workspace = member.join("../..");
-    let page = fs::read_to_string(workspace.join("docs/reference/conformance").join(page));
+    let page = fs::read_to_string(member.join("tests/conformance.md"));
     let page = page.expect("the page is there");
     let mut missing = Vec::new();
     let mut named = 0;

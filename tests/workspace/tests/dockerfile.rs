@@ -62,8 +62,9 @@ fn build_context_matches_the_workspace() {
 fn copied_files_exist() {
     let context = context();
     let made = BTreeSet::from([
-        "/src/target/release/isthmus",
-        "/src/target/release/isthmus-sql",
+        "/out/isthmus",
+        "/out/isthmus-sql",
+        "/out/THIRD-PARTY-NOTICES",
         "/etc/ssl/certs/ca-certificates.crt",
     ]);
     let copies = arguments("COPY");
@@ -86,11 +87,11 @@ fn copied_files_exist() {
 }
 
 #[test]
-fn volume_is_private_to_the_user() {
+fn volume_is_writable_by_any_user() {
     let volume = arguments("VOLUME").concat().concat();
     let user = arguments("USER").concat().concat();
     let (owner, group) = user.split_once(':').expect("a user and a group");
-    let made = format!("install --directory --owner={owner} --group={group} --mode=0700 {volume}");
+    let made = format!("install --directory --owner={owner} --group={group} --mode=1777 {volume}");
     let steps = instructions();
     let step = |text: &str| steps.iter().position(|each| each == text);
     let (at, user) = (step(&format!("RUN {made}")), step(&format!("USER {user}")));

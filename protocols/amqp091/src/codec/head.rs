@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use isthmus_model::{NO_TTL, TTL_MS_MAX, TtlMs, Value};
 
+use super::fields::Fields;
 use super::reader::{Malformed, Reader};
 use super::table;
 
@@ -259,6 +260,10 @@ impl Head {
     /// none.
     pub fn without_bcc(&self, head: &[u8]) -> Option<Vec<u8>> {
         let own = &head[self.headers.clone()?];
+        // A move has added this table, only for the AMQP 1.0 form of the message.
+        if table::find(own, BCC).is_some_and(|it| it.kind == b'x' && it.raw.len() == own.len()) {
+            return Some(Fields { headers: None, ..Fields::read(head).ok()? }.write());
+        }
         let kept = table::Entries::new(own).map_while(Result::ok).filter(|e| e.name != b"BCC");
         let kept: Vec<u8> = kept.flat_map(|e| e.raw).copied().collect();
         (kept.len() < own.len()).then(|| self.rewritten(head, &kept, true))

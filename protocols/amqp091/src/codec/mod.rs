@@ -1,6 +1,6 @@
 //! Bytes of AMQP 0-9-1 in and out (specification section 2.3 and 4.2).
 //!
-//! Public for benchmarks and fuzzing; brokers use [`crate::Amqp091Session`].
+//! Public for tests and fuzzing; brokers use [`crate::Amqp091Session`].
 
 pub mod deaths;
 pub mod deliver;

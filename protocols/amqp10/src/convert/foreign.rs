@@ -6,9 +6,11 @@ use isthmus_contract::jms::Destination;
 use isthmus_contract::typed::as_text;
 use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{
-    Annotations, Delivery, Encoding, EncodingId, Encodings, Properties as Neutral, Typed, Value,
+    Annotations, Delivery, Encoding, EncodingId, Encodings, Properties as Neutral, RecordFlags,
+    Typed, Value,
 };
 
+use super::moved;
 use super::outgoing::write_section;
 use super::value::{key_text, to_value, uuid_of};
 use super::{
@@ -265,7 +267,9 @@ pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> 
     message.verified_user = verified_user(batch.encoding, encoding, head, &properties);
     message.jms_destination = (audience.is_jms)
         .then(|| Destination::new(batch.exchange(record), batch.routing_key(record)));
-    message.head()
+    let converted = message.head();
+    let may_carry = record.flags.has(RecordFlags::MORE_KEYS);
+    may_carry.then(|| moved::restore(encoding, head, &converted)).flatten().unwrap_or(converted)
 }
 
 /// The sections that filters read of a message of another protocol, as its receivers get them.
@@ -273,7 +277,9 @@ pub(crate) fn filtered_head(encodings: Encodings, id: EncodingId, head: &[u8]) -
     let Some(encoding) = encodings.get(id) else { return Vec::new() };
     let properties = encoding.properties(head);
     let verified_user = verified_user(id, encoding, head, &properties);
-    Foreign { verified_user, ..Foreign::new(&properties, &[]) }.head()
+    let converted = Foreign { verified_user, ..Foreign::new(&properties, &[]) }.head();
+    let may_carry = moved::may_carry(id, head);
+    may_carry.then(|| moved::restore(encoding, head, &converted)).flatten().unwrap_or(converted)
 }
 
 /// Only AMQP verifies the name of a sender.

@@ -8,6 +8,7 @@
 pub mod entry;
 mod foreign;
 mod job;
+pub mod moved;
 mod neutral;
 mod outgoing;
 mod stored;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use isthmus_contract::jms::Destination;
 use isthmus_contract::{Command, Credit, Delivery, Outbox, Session};
+use isthmus_model::shards::SHARD_ENDED;
 use isthmus_model::{AttachMode, DiscardReason, Outcome, Span};
 
 use super::channel::Channel;
@@ -16,7 +17,7 @@ use super::{Amqp10Session, LinkId, Place};
 use crate::codec::Flow;
 use crate::codec::frame::{TransferHead, set_size};
 use crate::convert::{Audience, Heads};
-use crate::fault::{Fault, MESSAGE_TOO_LARGE};
+use crate::fault::{DETACH_FORCED, Fault, MESSAGE_TOO_LARGE};
 
 /// How far a request to drain has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub(super) struct Consumer {
     pub(super) waiting: VecDeque<Delivery>,
     /// Whether it is in [`Channel::stalled`].
     is_stalled: bool,
+    /// Whether its shard has no further messages.
+    has_ended: bool,
     /// The dynamic node that ends with it.
     pub(super) temporary: Option<Destination>,
     /// The queue of a subscription that ends with it.
@@ -116,6 +119,7 @@ impl Consumer {
             granted: Credit::UpTo { total: 0, drain: false },
             waiting: VecDeque::new(),
             is_stalled: false,
+            has_ended: false,
             temporary: None,
             own_queue: None,
             unsubscribe: None,
@@ -225,6 +229,14 @@ impl Amqp10Session {
         }
     }
 
+    /// Detaches the link of a shard that has ended, once its last messages are sent.
+    pub(super) fn end_after_transfers(&mut self, id: LinkId) {
+        if let Some(consumer) = self.consumers.get_mut(&id) {
+            consumer.has_ended = true;
+        }
+        self.serve(id);
+    }
+
     /// Sends what a consumer has waiting, completes its drain, and updates its credit at the queue.
     fn serve(&mut self, id: LinkId) {
         if self.is_closed() {
@@ -258,6 +270,9 @@ impl Amqp10Session {
         }
         let has_more = (consumer.credit > 0 && !consumer.waiting.is_empty())
             || channel.remainder.as_ref().is_some_and(|remainder| remainder.link == id);
+        if consumer.has_ended && !has_more && consumer.waiting.is_empty() {
+            return self.fail_link(place, &Fault::new(DETACH_FORCED, SHARD_ENDED));
+        }
         if has_more && !std::mem::replace(&mut consumer.is_stalled, true) {
             channel.stalled.push_back(id);
         }

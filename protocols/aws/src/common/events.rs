@@ -9,6 +9,7 @@ use crate::common::answer::{Answer, XmlStyle, refusal};
 use crate::common::budget::Reservation;
 use crate::common::call::Call;
 use crate::common::connection::Connection;
+use crate::common::cors::AllowedOrigin;
 use crate::common::error::{Code, Error};
 use crate::common::protocol::Protocol;
 use crate::common::transport::{Exchange, Gone, Payload, Response};
@@ -73,6 +74,7 @@ pub(crate) async fn forward(
     exchange: &mut impl Exchange,
     connection: &Connection,
     request_id: &str,
+    origin: Option<AllowedOrigin<'_>>,
 ) -> Result<(), Gone> {
     loop {
         let frame = tokio::select! {
@@ -84,6 +86,9 @@ pub(crate) async fn forward(
         if !exchange.is_streaming() {
             let mut head = Response::new(200, CONTENT_TYPE, Bytes::new());
             head.request_id = Some(request_id.to_owned());
+            if let Some(origin) = origin {
+                origin.share(&mut head);
+            }
             exchange.begin_stream(head).await?;
         }
         exchange.send(&frame.payload).await?;

@@ -4,6 +4,7 @@
 //! meanwhile. So callers, sessions and long polls behave as over as many HTTP/1.1 connections.
 
 mod exchange;
+mod kept_open;
 #[cfg(test)]
 mod tests;
 
@@ -15,10 +16,12 @@ use bytes::Bytes;
 use h2::server::{Builder, SendResponse};
 use h2::{Reason, RecvStream};
 use isthmus_broker::{Closing, Stream};
+use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::kept_open::KeptOpen;
 use crate::common::transport::{HEAD_BYTES_MAX, HEAD_TIMEOUT, Handler, IDLE_MAX, LINGER};
 
 /// How a client's first bytes begin.
@@ -37,17 +40,19 @@ const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// and the current requests are answered. See [`Budgets`](crate::common::budget::Budgets) for
 /// `first_streams`.
 pub(crate) async fn serve<H: Handler>(
-    stream: Stream,
+    mut stream: Stream,
     template: H,
     first_streams: Arc<Semaphore>,
     closing: Closing,
 ) {
     let (tasks, idle) = (JoinSet::new(), Vec::new());
     let mut requests = Requests { template, first_streams, tasks, idle, is_known: false };
-    if let Err(error) = requests.accept(stream, closing).await {
+    if let Err(error) = requests.accept(&mut stream, closing).await {
         // Clients that disconnect or time out are normal.
         tracing::debug!(%error, "HTTP/2 connection ended");
     }
+    drop(timeout(LINGER, stream.shutdown()).await);
+    drop(stream);
     // As over HTTP/1.1, operations finish although their client has left.
     while requests.tasks.join_next().await.is_some() {}
 }
@@ -66,7 +71,7 @@ struct Requests<H> {
 }
 
 impl<H: Handler> Requests<H> {
-    async fn accept(&mut self, stream: Stream, closing: Closing) -> Result<(), h2::Error> {
+    async fn accept(&mut self, stream: &mut Stream, closing: Closing) -> Result<(), h2::Error> {
         let handshake = Builder::new()
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
@@ -77,7 +82,7 @@ impl<H: Handler> Requests<H> {
             // The overhead of tiny frames, which windows do not count.
             .data_frame_budget(STREAM_WINDOW_BYTES as usize)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
-            .handshake(stream);
+            .handshake(KeptOpen(stream));
         let mut connection =
             timeout(HEAD_TIMEOUT, handshake).await.map_err(|_| Reason::SETTINGS_TIMEOUT)??;
         let (mut closing, mut active_at) = (closing.requested(), Instant::now());
@@ -95,7 +100,8 @@ impl<H: Handler> Requests<H> {
                 () = &mut closing, if !must_close => must_close = true,
                 accepted = connection.accept() => match accepted.transpose()? {
                     Some((request, respond)) => self.start(request, respond),
-                    None => return Ok(()),
+                    None if must_close => return Ok(()),
+                    None => break,
                 },
                 // After `accept` has written the response: some SDKs read nothing after a GOAWAY.
                 () = ready(()), if must_close && !is_closing => {
@@ -109,6 +115,15 @@ impl<H: Handler> Requests<H> {
             }
             active_at = Instant::now();
         }
+        drop(connection);
+        // The JavaScript SDK sends a GOAWAY as soon as a response begins, and loses the events that
+        // its application has not read yet if the server closes first.
+        let mut discarded = sink();
+        tokio::select! {
+            () = closing => {}
+            _ = timeout(self.idle_max(), copy(stream, &mut discarded)) => {}
+        }
+        Ok(())
     }
 
     fn idle_max(&self) -> Duration {

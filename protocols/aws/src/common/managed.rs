@@ -90,7 +90,7 @@ impl Managed {
     }
 }
 
-fn command_error(error: Error) -> CommandError {
+pub(crate) fn command_error(error: Error) -> CommandError {
     let error = error.for_kinesis();
     let is_temporary = !error.is_of_sender() || error.code == Code::PROVISIONED_THROUGHPUT_EXCEEDED;
     let why = error.message.into_owned();

@@ -23,6 +23,8 @@ pub struct Options {
     /// Where clients reach the endpoint, like `https://queues.example`, if that is not where it
     /// listens.
     pub url: Option<String>,
+    /// The origins of the pages that may make requests, as browsers send them.
+    pub cors_origins: Vec<String>,
     /// Numbers of accounts, with their virtual hosts.
     pub accounts: Vec<(String, Arc<str>)>,
     /// The organization and the VPC endpoints that policies see.

@@ -109,8 +109,8 @@ impl Payload {
 pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) content_type: &'static str,
-    /// The fields that only errors have.
-    pub(crate) error_headers: Vec<(&'static str, String)>,
+    /// The fields of errors and of CORS.
+    pub(crate) extra_headers: Vec<(&'static str, String)>,
     pub(crate) request_id: Option<String>,
     pub(crate) body: Payload,
     /// The client must open a new connection for its next request.
@@ -119,14 +119,14 @@ pub(crate) struct Response {
 
 impl Response {
     pub(crate) fn new(status: u16, content_type: &'static str, bytes: Bytes) -> Response {
-        let (error_headers, body) = (Vec::new(), Payload { bytes, reservation: None });
-        Response { status, content_type, error_headers, request_id: None, body, must_close: false }
+        let (extra_headers, body) = (Vec::new(), Payload { bytes, reservation: None });
+        Response { status, content_type, extra_headers, request_id: None, body, must_close: false }
     }
 
     /// The header fields beside the content type and those that the HTTP server adds.
     pub(crate) fn headers(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let of_error = self.error_headers.iter().map(|(name, value)| (*name, value.as_str()));
-        of_error.chain(self.request_id.as_deref().map(|id| ("x-amzn-requestid", id)))
+        let extra = self.extra_headers.iter().map(|(name, value)| (*name, value.as_str()));
+        extra.chain(self.request_id.as_deref().map(|id| ("x-amzn-requestid", id)))
     }
 }
 

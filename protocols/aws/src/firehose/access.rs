@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Access, Author, decide};
+use isthmus_broker::{Access, Author, FORMAT_5, decide};
 use isthmus_firehose::Destination;
 use isthmus_firehose::outbound::aws::FunctionArn;
 use isthmus_iam::{TagChange, Tags};
-use isthmus_model::{Action, CommandError, Resource};
+use isthmus_model::{Action, Behaviour, CommandError, Resource};
 
 use super::catalog::DeliveryStream;
 use super::definition::{Source, key_of};
@@ -109,6 +109,21 @@ impl<'a> Requester<'a> {
         stream.ok_or_else(|| not_found(&self.account.id, name))
     }
 
+    /// Checks that the caller may read the records of `source`, which may have been deleted.
+    pub(super) async fn may_read(&mut self, source: &Source) -> Result<(), Error> {
+        let stream = find_source(self.shared, &self.account.vhost, &source.stream).await?;
+        let (actor, address) = (self.call.actor().await?, Address::of_name(&source.stream));
+        Subject { account: &self.account.id, address, stream: stream.as_deref() }
+            .as_target(|target| actor.check("kinesis", "GetRecords", &source.region, &target))?;
+        let Some(stream) = stream else {
+            return check(&mut *self.access, Action::Read, &source.stream).await;
+        };
+        for shard in &stream.routes.map.shards {
+            check(&mut *self.access, Action::Read, &shard.stream).await?;
+        }
+        Ok(())
+    }
+
     /// Checks that the caller may send the records of the delivery stream `name` to `destination`.
     pub(super) async fn may_choose(
         &mut self,
@@ -140,6 +155,20 @@ pub(super) fn check_destination(
     destination: &Destination,
 ) -> Result<(), Error> {
     shared.firehose().sinks.check(destination)?;
+    if let Some(feature) = destination.format_5_feature()
+        && shared.broker.format().in_use < FORMAT_5
+    {
+        let why = format!("{feature} requires data format 5: finish the upgrade of all nodes");
+        return Err(CommandError::DefinitionNeedsUpgrade(why).into());
+    }
+    let is_on = shared.firehose().sinks.has_s3()
+        || shared.firehose().catalog.settings().is_enabled(Behaviour::FirehoseWithoutS3);
+    if !is_on {
+        return Err(invalid(
+            "Firehose is off; the operator can set aws.firehose.s3_endpoint, or enable the \
+             behaviour flag firehose-without-s3.",
+        ));
+    }
     super::schemas::of_destination(shared, vhost, destination).map(drop)
 }
 

@@ -7,10 +7,13 @@ use isthmus_broker::Settings;
 use isthmus_firehose::Destination;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{RwLockReadGuard, watch};
 
 use super::definition::{Arn, Definition, from_table};
+use super::delivery::error_queue::ErrorStreams;
+use super::not_found;
 use super::status::Activity;
+use crate::common::error::Error;
 use crate::common::shared::Shared;
 
 /// A delivery stream at one moment.
@@ -29,6 +32,23 @@ impl DeliveryStream {
     pub(super) fn arn(&self, shared: &Shared) -> String {
         let account = shared.accounts.of(&self.key.vhost);
         Arn { region: &self.def.region, account: &account, name: &self.key.name }.to_string()
+    }
+
+    /// Keeps it from being changed or deleted, if it still exists.
+    pub(super) async fn lock<'s>(
+        &self,
+        shared: &'s Shared,
+    ) -> Result<RwLockReadGuard<'s, ()>, Error> {
+        let guard = shared.firehose().changing.read().await;
+        let missing = || not_found(&shared.accounts.of(&self.key.vhost), &self.key.name);
+        shared.firehose().catalog.current(self).map(|_| guard).ok_or_else(missing)
+    }
+
+    /// Returns its error queue, and updates that in its status.
+    pub(super) async fn refresh_errors(&self, shared: &Shared) -> Result<ErrorStreams, Error> {
+        let errors = ErrorStreams::of(shared, &self.key).await?;
+        self.activity.report.lock().errors = errors.clone();
+        Ok(errors)
     }
 
     /// The ARN of the Kinesis stream that it reads.

@@ -15,6 +15,7 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use super::access::no_source;
 use super::catalog::DeliveryStream;
 use super::definition::{Arn, Definition, key_of, offset_name, to_table};
+use super::delivery::error_queue::ErrorStreams;
 use super::delivery::{Progress, look, set_offsets};
 use super::{command_error, not_found, service_client};
 use crate::common::encryption::Warning;
@@ -64,7 +65,7 @@ impl Change {
         operator.set(key, value).await.map_err(refusal)
     }
 
-    fn current(&self, stream: &DeliveryStream) -> Result<Arc<DeliveryStream>, Error> {
+    pub(super) fn current(&self, stream: &DeliveryStream) -> Result<Arc<DeliveryStream>, Error> {
         let missing = || not_found(&self.shared.accounts.of(&stream.key.vhost), &stream.key.name);
         self.shared.firehose().catalog.current(stream).ok_or_else(missing)
     }
@@ -165,6 +166,7 @@ impl Change {
             return Ok(());
         };
         let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
+        ErrorStreams::of(&self.shared, key).await?.delete(&client).await?;
         if let Some(source) = &progress.source {
             let shards = look(&self.shared, key, Some(source)).await.map_err(refusal)?;
             let none = shards.into_iter().flatten().map(|shard| (shard.stream, None)).collect();

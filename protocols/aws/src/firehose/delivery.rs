@@ -3,9 +3,11 @@
 //! The source stream is the buffer. Each delivery stream has a `worker`, which follows its `backlog`
 //! without reading it. When the size or the interval is reached, the worker reserves `memory`, reads
 //! the records, commits a `plan`, sends them, and commits the offsets. The next leader repeats a plan
-//! whose offsets were not committed, which writes the same objects under the same keys.
+//! whose offsets were not committed, which writes the same objects under the same keys. A redrive
+//! does the same with the records in the `error_queue`.
 
 mod backlog;
+pub(super) mod error_queue;
 mod memory;
 mod plan;
 mod worker;

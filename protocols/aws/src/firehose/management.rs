@@ -2,11 +2,16 @@
 
 use isthmus_api::aws::{FirehoseOperations, Pending};
 use isthmus_api::common::Object;
-use isthmus_api::firehose::{FirehoseRecordId, PutFirehoseRecord, TagDeliveryStream};
+use isthmus_api::firehose::{
+    ErrorRecordCount, ErrorRecordPage, FirehoseRecordId, PutFirehoseRecord, TagDeliveryStream,
+};
 use isthmus_model::CommandError;
 use serde_json::{Value, json};
 
-use crate::common::managed::{Managed, REGION, member, tags_to_remove, tags_to_set, to_base64};
+use super::error_records::{self, ACTION};
+use crate::common::managed::{
+    Managed, REGION, command_error, member, tags_to_remove, tags_to_set, to_base64,
+};
 use crate::kinesis::arn::{is_name, stream_arn};
 
 const NAME: &str = "DeliveryStreamName";
@@ -66,6 +71,25 @@ impl FirehoseOperations for Managed {
         Box::pin(async move {
             let response = run(self, "PutRecord", parameters).await?;
             Ok(FirehoseRecordId { record_id: member(&response, "RecordId").unwrap_or_default() })
+        })
+    }
+
+    fn error_records(&self, offset: u64, limit: u64) -> Pending<'_, ErrorRecordPage> {
+        Box::pin(async move {
+            let call = self.call(ACTION);
+            error_records::list(&call, &self.name, offset, limit).await.map_err(command_error)
+        })
+    }
+
+    fn redrive(&self) -> Pending<'_, ErrorRecordCount> {
+        Box::pin(async move {
+            error_records::redrive(&self.call(ACTION), &self.name).await.map_err(command_error)
+        })
+    }
+
+    fn purge_errors(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            error_records::purge(&self.call(ACTION), &self.name).await.map_err(command_error)
         })
     }
 

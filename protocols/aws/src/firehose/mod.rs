@@ -3,7 +3,8 @@
 //! - **What is stored**: a `definition` is a setting, and the `catalog` has it parsed. Its source is a
 //!   Kinesis stream, or a hidden stream that `put` appends to. `schemas` describe Parquet files, and
 //!   `definitions` exports and imports both.
-//! - **Requests** are `operations`, which check `access` and make `changes`.
+//! - **Requests** are `operations`, which check `access` and make `changes`. Operators also manage
+//!   `error_records`.
 //! - **The `delivery`** runs on the leader, and reports its `status`. What is sent, and how, is the job
 //!   of the crate `isthmus_firehose`.
 
@@ -13,6 +14,7 @@ mod changes;
 mod definition;
 pub(crate) mod definitions;
 mod delivery;
+mod error_records;
 mod management;
 mod operations;
 mod parameters;
@@ -47,12 +49,18 @@ pub struct FirehoseOptions {
     pub sinks: Sinks,
     /// The memory for running deliveries, over all delivery streams.
     pub memory_bytes: u64,
+    /// The size at which an error queue pauses its delivery stream.
+    pub error_queue_bytes: u64,
 }
 
 /// No destination is allowed.
 impl Default for FirehoseOptions {
     fn default() -> FirehoseOptions {
-        FirehoseOptions { sinks: Sinks::default(), memory_bytes: 512 << 20 }
+        FirehoseOptions {
+            sinks: Sinks::default(),
+            memory_bytes: 512 << 20,
+            error_queue_bytes: 256 << 20,
+        }
     }
 }
 
@@ -60,6 +68,7 @@ impl Default for FirehoseOptions {
 pub(crate) struct Firehose {
     sinks: Sinks,
     memory: delivery::Memory,
+    error_queue_bytes: u64,
     catalog: Catalog,
     /// Held exclusively from reading a definition until its change is committed. Deliveries share it
     /// while they store their progress, so that none writes for a deleted delivery stream.
@@ -77,6 +86,7 @@ impl Firehose {
         Firehose {
             sinks: options.sinks,
             memory: delivery::Memory::new(options.memory_bytes),
+            error_queue_bytes: options.error_queue_bytes,
             catalog: Catalog::new(broker.settings()),
             changing: Arc::default(),
         }

@@ -28,7 +28,7 @@ const RECORD_BYTES_MAX: usize = 1_000 << 10;
 const BATCH_RECORDS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-fn add(batch: &mut BatchBuilder, data: &[u8]) {
+pub(super) fn add(batch: &mut BatchBuilder, data: &[u8]) {
     batch.add(RecordAddress::default(), b"", data, RecordFlags::DURABLE.into());
 }
 

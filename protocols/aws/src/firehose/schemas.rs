@@ -36,7 +36,7 @@ pub(super) fn of_destination(
     settings.get(&key_of(vhost, name)).and_then(|table| from_table(table)).map(Some).ok_or_else(|| {
         invalid(format!(
             "SchemaConfiguration: there is no schema for the table {name}. This broker does not use \
-             AWS Glue; an operator stores table schemas with `isthmus table-schemas set`."
+             AWS Glue; an operator stores table schemas with `isthmus table-schemas create`."
         ))
     })
 }

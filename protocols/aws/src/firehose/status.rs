@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use isthmus_api::firehose::{DeliveryCounts, DeliveryReading, DeliveryState};
+use isthmus_api::firehose::{DeliveryCounts, DeliveryReading, DeliveryState, ErrorQueueStatus};
 use isthmus_broker::{Client, RestorePause};
+use isthmus_firehose::Step;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::catalog::DeliveryStream;
+use super::delivery::error_queue::ErrorStreams;
 use super::delivery::{Backlog, Watched};
 use crate::common::shared::Shared;
 
@@ -40,6 +42,10 @@ pub(super) struct Report {
     pub(super) last_delivery_ms: Option<u64>,
     pub(super) failing_since_ms: Option<u64>,
     pub(super) last_error: Option<DeliveryError>,
+    /// That of the running delivery.
+    pub(super) step: Option<Step>,
+    pub(super) errors: ErrorStreams,
+    pub(super) error_prefix_failure: Option<String>,
 }
 
 /// Every delivery stream, by virtual host and name. It needs no turn of the broker.
@@ -47,8 +53,17 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
     let (catalog, now_ms) = (&shared.firehose().catalog, shared.env.now_ms());
     let is_paused = RestorePause::of(&catalog.settings()).is_some();
     let status = |stream: Arc<DeliveryStream>| {
-        let Report { state, backlog, mut counts, last_delivery_ms, failing_since_ms, last_error } =
-            stream.activity.report.lock().clone();
+        let Report {
+            state,
+            backlog,
+            mut counts,
+            last_delivery_ms,
+            failing_since_ms,
+            last_error,
+            step,
+            errors,
+            error_prefix_failure,
+        } = stream.activity.report.lock().clone();
         counts.lost += backlog.overtaken;
         let buffering = stream.destination.buffering();
         DeliveryReading {
@@ -66,6 +81,15 @@ pub(crate) fn statuses(shared: &Shared) -> Vec<DeliveryReading> {
             oldest_seconds: backlog.oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms) / 1000),
             retention_seconds: backlog.retention_ms.map(|ms| ms / 1000),
             counts,
+            waiting_for: step.map(|step| step.description().to_owned()),
+            error_queue: ErrorQueueStatus {
+                records: errors.records(),
+                bytes: errors.bytes(),
+                bytes_max: shared.firehose().error_queue_bytes,
+                redriving: errors.sealed.as_ref().map_or(0, |sealed| sealed.lag()),
+                prefix_error: error_prefix_failure
+                    .filter(|_| errors.open.is_some() && !stream.destination.queues_errors()),
+            },
             last_delivery_at: last_delivery_ms,
             failing_since: failing_since_ms,
             last_error_at: last_error.as_ref().map(|error| error.at_ms),

@@ -27,7 +27,6 @@ mod policies;
 pub(crate) mod records;
 mod reshard;
 mod scaling;
-pub(crate) mod sequence;
 mod settings;
 mod shard_lists;
 pub(crate) mod shards;

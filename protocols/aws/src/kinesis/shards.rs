@@ -1,9 +1,9 @@
 //! Shards in responses.
 
+use isthmus_aws_mapping::sequence::Position;
 use isthmus_model::shards::{Shard, ShardMap, shard_id};
 use isthmus_model::timeline::StreamHistory;
 
-use super::sequence::Position;
 use crate::common::answer::Answer;
 use crate::common::protocol::Names;
 

@@ -8,6 +8,7 @@ mod firehose;
 mod queue;
 pub(super) mod replay;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ use crate::common::stats::{Discard, add};
 /// How long a taken message waits for one of the node's outgoing requests to end.
 pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Outlasts that wait, an attempt and a dead letter.
+/// How soon the next leader repeats an interrupted attempt.
 const LEASE: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(10));
 
 /// How long a task waits for more messages before it ends.
@@ -244,6 +245,16 @@ impl Entry {
         LeaseChange { queue, sequence: first, salt, epoch, to }
     }
 
+    /// Keeps the lease while an attempt runs, which can take minutes on a slow link.
+    pub(super) async fn renew(&self, client: &Client, outbox: &str) -> Infallible {
+        loop {
+            sleep(LEASE / 2).await;
+            let change = self.change(LeaseEnd::VisibleAfter(LEASE.as_millis() as u64));
+            // If this fails, the message may be delivered twice.
+            client.change_leases(outbox, vec![change]).await.ok();
+        }
+    }
+
     /// Only the binding marks messages so. Anybody may have put others into the outbox.
     fn is_from(&self, topic: &Topic) -> bool {
         self.0.annotations.as_ref().and_then(|known| known.mark.as_deref()) == Some(&topic.arn)
@@ -267,7 +278,12 @@ impl Courier {
     async fn handle(self: Arc<Self>, entry: Entry) {
         let Subscription { status, protocol, ended_s, .. } = &*self.subscription;
         status.lock().retries.remove(&entry.0.first);
-        let change = entry.change(self.attempt(&entry).await);
+        let outbox = self.subscription.outbox();
+        let change = tokio::select! {
+            biased;
+            end = self.attempt(&entry) => entry.change(end),
+            never = entry.renew(&self.client, &outbox) => match never {},
+        };
         self.settle(vec![change]).await;
         if matches!(change.to, LeaseEnd::VisibleAfter(1_000..))
             && !protocol.is_local()
@@ -294,7 +310,7 @@ impl Courier {
         if entries.len() > 1
             && entries.iter().all(|entry| entry.is_from(&self.topic))
             && routing::check_topic(&self.shared, &self.subscription).await.is_ok()
-            && self.enqueue(entries, &self.subscription.endpoint).await.is_ok()
+            && self.enqueue(entries, &self.subscription.endpoint, None).await.is_ok()
         {
             self.count_delivered(entries.len() as u64);
             return vec![LeaseEnd::Delete; entries.len()];
@@ -361,7 +377,7 @@ impl Courier {
         };
         let mut rejection = Discard::Rejected;
         let result = if subscription.protocol == Protocol::Sqs {
-            self.enqueue(std::slice::from_ref(entry), &subscription.endpoint).await
+            self.enqueue(std::slice::from_ref(entry), &subscription.endpoint, None).await
         } else if subscription.protocol == Protocol::Firehose {
             Box::pin(self.put_record(&message)).await
         } else if subscription.protocol.is_mobile() {
@@ -426,7 +442,7 @@ impl Courier {
 
     async fn give_up(&self, entry: &Entry, failure: &Failure, kind: Discard) -> LeaseEnd {
         let stored = match self.subscription.dead_letter_queue() {
-            Some(arn) => self.enqueue(std::slice::from_ref(entry), &arn).await,
+            Some(arn) => self.enqueue(std::slice::from_ref(entry), &arn, Some(failure)).await,
             None => Err(Failure::Permanent("none is set".into())),
         };
         let Err(why) = stored else {

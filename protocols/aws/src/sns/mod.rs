@@ -53,7 +53,7 @@ use isthmus_contract::Command;
 use isthmus_model::{
     CommandError, Lifetime, QueueDef, SettingKey, SettingKind, SharedOptions, Table, TopologyChange,
 };
-use isthmus_notify::{Lambda, Mailer, WebHooks};
+use isthmus_notify::{Lambda, MAILS_MAX, Mailer, WebHooks};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
@@ -78,9 +78,6 @@ const QUEUE_PREFIX: &str = "amq.sns.";
 
 /// Requests to other servers that are under way at a time, over all subscriptions.
 const REQUESTS_MAX: usize = 512;
-
-/// Connections to the mail relay. Each takes a thread.
-const MAILS_MAX: usize = 8;
 
 /// How notifications leave the broker.
 pub struct SnsOptions {

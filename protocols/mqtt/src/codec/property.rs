@@ -373,8 +373,20 @@ impl<'a> Properties<'a> {
 
     /// Whether `bytes` are the properties of a PUBLISH behind their length. Bridges store a server's.
     pub(crate) fn are_of_publish(bytes: &[u8]) -> bool {
+        !bytes.is_empty() && Properties::of_publish(bytes).is_ok()
+    }
+
+    /// Reads the properties of a PUBLISH with their length; none if `bytes` is empty.
+    ///
+    /// # Errors
+    /// If they are invalid.
+    pub fn of_publish(bytes: &'a [u8]) -> Result<Properties<'a>, Fault> {
+        if bytes.is_empty() {
+            return Ok(Properties::NONE);
+        }
         let mut r = Reader::new(bytes, Kind::Publish);
-        Properties::read(&mut r, Owner::publish(Sender::Server)).is_ok() && r.is_empty()
+        let properties = Properties::read(&mut r, Owner::publish(Sender::Server))?;
+        r.finish().map(|()| properties)
     }
 
     /// Properties that were validated when they were stored.

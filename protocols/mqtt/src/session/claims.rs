@@ -72,7 +72,7 @@ struct Claim {
     payload: Span,
 }
 
-fn written(outgoing: &Outgoing<'_>, key: &str) -> Vec<u8> {
+pub(super) fn written(outgoing: &Outgoing<'_>, key: &str) -> Vec<u8> {
     // A group is one subscription, which has one identifier at the most.
     let ids = outgoing.subscription_ids;
     let retain = if outgoing.retain { RETAIN } else { 0 };

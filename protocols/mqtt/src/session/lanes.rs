@@ -15,7 +15,7 @@ use isthmus_model::{
     Table, WindowId, presence,
 };
 
-use super::MqttSession;
+use super::{MqttSession, SessionConfig};
 use crate::codec::Qos;
 use crate::convert::topic::swapped_text;
 
@@ -90,24 +90,8 @@ impl MqttSession {
     /// The queue of `lane`, as it is declared.
     pub(super) fn lane_def(&self, lane: Lane) -> QueueDef {
         let is_durable = lane.is_acknowledged() && self.client.lasts;
-        let config = &self.config;
-        let (length_max, bytes_max, overflow) = if lane.is_acknowledged() {
-            (config.queue_length_max, config.queue_bytes_max, config.queue_overflow)
-        } else {
-            (config.qos0_length_max, config.qos0_bytes_max, Overflow::DropHead)
-        };
-        QueueDef {
-            name: self.lane_queue(lane),
-            lifetime: if is_durable { Lifetime::Durable } else { Lifetime::Exclusive(self.id) },
-            auto_delete: false,
-            options: SharedOptions::from(QueueOptions {
-                length_max: Some(length_max),
-                bytes_max: Some(bytes_max),
-                overflow,
-                ..QueueOptions::default()
-            }),
-            arguments: Table::default(),
-        }
+        let lifetime = if is_durable { Lifetime::Durable } else { Lifetime::Exclusive(self.id) };
+        self.config.lane_def(lane, &self.client.id, lifetime)
     }
 
     /// How the session receives from `lane`.
@@ -140,10 +124,40 @@ impl MqttSession {
     }
 
     pub(super) fn exchange_for(&self, reserved: Option<Reserved>) -> &Arc<str> {
+        self.config.exchange_for(reserved)
+    }
+
+    pub(super) fn binding(&self, filter: &str, queue: Arc<str>) -> BindingDef {
+        self.config.binding(filter, queue)
+    }
+}
+
+impl SessionConfig {
+    pub(super) fn lane_def(&self, lane: Lane, client: &str, lifetime: Lifetime) -> QueueDef {
+        let (length_max, bytes_max, overflow) = if lane.is_acknowledged() {
+            (self.queue_length_max, self.queue_bytes_max, self.queue_overflow)
+        } else {
+            (self.qos0_length_max, self.qos0_bytes_max, Overflow::DropHead)
+        };
+        QueueDef {
+            name: lane.queue(client),
+            lifetime,
+            auto_delete: false,
+            options: SharedOptions::from(QueueOptions {
+                length_max: Some(length_max),
+                bytes_max: Some(bytes_max),
+                overflow,
+                ..QueueOptions::default()
+            }),
+            arguments: Table::default(),
+        }
+    }
+
+    pub(super) fn exchange_for(&self, reserved: Option<Reserved>) -> &Arc<str> {
         static PRESENCE: LazyLock<Arc<str>> = LazyLock::new(|| presence::EXCHANGE.into());
         match reserved {
-            None => &self.config.exchange,
-            Some(Reserved::System) => &self.config.system_exchange,
+            None => &self.exchange,
+            Some(Reserved::System) => &self.system_exchange,
             Some(Reserved::Presence) => &PRESENCE,
         }
     }
@@ -151,7 +165,7 @@ impl MqttSession {
     /// `filter`, which has no share name, as a binding of `queue`.
     pub(super) fn binding(&self, filter: &str, queue: Arc<str>) -> BindingDef {
         BindingDef {
-            source: self.source_of(filter).clone(),
+            source: self.exchange_for(Reserved::of_topic(filter)).clone(),
             destination: Destination::Queue(queue),
             routing_key: swapped_text(filter).into(),
             arguments: Table::default(),

@@ -5,6 +5,7 @@
 //! | [`connect`] | how a connection begins and ends |
 //! | [`login`], [`authenticate`], [`client_id`] | who the client is |
 //! | [`resume`], [`notes`] | restoring a session when its client comes back |
+//! | [`import`] | sessions from another broker |
 //! | [`incoming`], [`in_use`] | messages that clients publish |
 //! | [`subscribe`], [`lanes`], [`shared`] | subscriptions, and the queues behind them |
 //! | [`replays`], [`replay_delivery`] | subscriptions to streams |
@@ -32,6 +33,7 @@ mod describe;
 mod encode_once;
 mod filters;
 mod gather;
+mod import;
 mod in_use;
 mod incoming;
 mod lanes;
@@ -51,8 +53,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use isthmus_contract::{
-    Command, Description, Event, Input, LoginTarget, Outbox, PublishGate, Session, TokenCounter,
-    TopicSubscriber, is_congested,
+    Command, Description, DetachReason, Event, Input, LoginTarget, Outbox, PublishGate, Session,
+    TokenCounter, TopicSubscriber, is_congested,
 };
 use isthmus_model::{SessionId, Time};
 
@@ -65,6 +67,7 @@ pub use config::{OwnConfig, SessionConfig};
 use connect::{Client, Peer, Phase};
 pub use describe::{own_queues, shared_queue, stored_subscription};
 use gather::{Gathered, Pendings};
+pub use import::SessionImport;
 use incoming::Incoming;
 use login::{ImplicitLogin, Vhosts};
 use outgoing::Waiting;
@@ -273,6 +276,9 @@ impl Session for MqttSession {
         match event {
             Event::Done { token, result } => self.done(token, result),
             Event::Deliveries(deliveries) => self.deliver(&deliveries),
+            Event::Detached { consumer, reason: DetachReason::ShardEnded } => {
+                self.shard_ended(consumer)
+            }
             Event::Detached { .. } => self.queue_deleted(),
             Event::Pressure(shortage) => {
                 self.gate.set_shortage(shortage);

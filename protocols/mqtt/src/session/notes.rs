@@ -7,6 +7,8 @@
 //! | `p` packet identifier | | a QoS 2 publish of the client is taken, and not released |
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
+//! | `u` | | the session is imported, and its client has not connected yet |
+//! | `import` | | the progress of that import, which only the importer reads |
 //! | [`OFFSET_NOTE`] name | the stream | the stored offset of a replay, which the broker deletes with the session |
 
 use std::sync::Arc;
@@ -22,6 +24,7 @@ const LANE: u8 = b'q';
 const RECEIVED: u8 = b'p';
 const RECORDED: u8 = b'r';
 const CLAIMED: u8 = b'c';
+const UNUSED: u8 = b'u';
 
 const NO_LOCAL: u8 = 0x04;
 const RETAIN_AS_PUBLISHED: u8 = 0x08;
@@ -94,6 +97,7 @@ pub(super) enum StoredNote<'a> {
     Received(u16),
     Recorded(u16),
     Claimed(u16, &'a [u8]),
+    Unused,
 }
 
 /// Reads `note`; `None` for one that a later version has written.
@@ -111,6 +115,7 @@ pub(super) fn read(note: &Note) -> Option<StoredNote<'_>> {
         },
         RECEIVED => packet_id().map(StoredNote::Received),
         RECORDED => packet_id().map(StoredNote::Recorded),
+        UNUSED => Some(StoredNote::Unused),
         CLAIMED => Some(StoredNote::Claimed(packet_id()?, note.value.as_deref()?)),
         _ => None,
     }
@@ -153,6 +158,11 @@ pub(super) fn recorded(packet_id: u16, is_there: bool) -> Note {
 /// That the client has a message of a group's for itself, or has recorded it.
 pub(super) fn claimed(packet_id: u16, message: Option<Arc<[u8]>>) -> Note {
     note(CLAIMED, &packet_id.to_be_bytes(), message)
+}
+
+/// Whether the session is imported, and its client has not connected yet.
+pub(super) fn unused(is_there: bool) -> Note {
+    mark(UNUSED, &[], is_there)
 }
 
 #[cfg(test)]

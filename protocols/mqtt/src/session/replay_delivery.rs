@@ -1,8 +1,9 @@
 //! Sends the messages of a [replay](super::replays).
 
+use bytes::Bytes;
 use isthmus_contract::Delivery;
 use isthmus_model::stream::{OFFSET, Offset, offset_of};
-use isthmus_model::{Outcome, Record, RecordFlags};
+use isthmus_model::{ConsumerId, Outcome, Record, RecordFlags, Span};
 
 use super::MqttSession;
 use super::notes::Options;
@@ -14,6 +15,9 @@ use crate::convert::topic::{is_topic_name, swapped_text};
 
 /// The user property that has the topic which a replayed message was published to.
 const TOPIC: &str = "x-stream-topic";
+
+/// The user property of the empty message that follows the last one of a closed shard.
+const END: &str = "x-stream-end";
 
 /// A message's own properties, with its offset and topic in place of any that it has.
 fn with_position(own: Properties<'_>, offset: Offset, key: Option<&str>) -> PropertiesBuf {
@@ -36,6 +40,34 @@ fn with_position(own: Properties<'_>, offset: Offset, key: Option<&str>) -> Prop
 }
 
 impl MqttSession {
+    /// Sends the end marker of a closed shard. MQTT cannot cancel one subscription, and after a
+    /// disconnect, a client that subscribes on each connect would replay the shard forever.
+    pub(super) fn shard_ended(&mut self, consumer: ConsumerId) {
+        self.subscriptions.replays.suspend(consumer);
+        let Some(replay) = self.subscriptions.replays.get(consumer) else { return };
+        // The shortest topic that matches the filter [MQTT-3.3.2-3].
+        let topic = replay.filter.trim_end_matches("/#").replace('+', "");
+        let (topic, id) = (swapped_text(&topic), replay.options.id);
+        let mut properties = PropertiesBuf::new();
+        if self.version() == Version::V5 {
+            let _ = properties.push(Property::UserProperty(END, "true"));
+        }
+        let outgoing = Outgoing {
+            version: self.version(),
+            dup: false,
+            qos: Qos::AtMostOnce,
+            retain: false,
+            topic: self.assigned_aliases.name(&topic),
+            packet_id: 0,
+            expiry_left_s: None,
+            subscription_ids: id.as_slice(),
+            properties: properties.as_properties(),
+            chunk: &Bytes::new(),
+            payload: Span::default(),
+        };
+        self.write(outgoing, &topic);
+    }
+
     /// Delivers one message of a stream, whose routing key is `key`; false if it must wait.
     ///
     /// It has the QoS of the subscription, since a stream stores all messages alike, and it does not

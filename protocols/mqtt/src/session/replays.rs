@@ -176,7 +176,7 @@ impl Replays {
         Some(replay)
     }
 
-    /// The broker has refused to attach it.
+    /// The broker has refused to attach it, or has cancelled it.
     pub(super) fn suspend(&mut self, consumer: ConsumerId) {
         if let Some(replay) = self.get_mut(consumer) {
             replay.is_attached = false;

@@ -58,6 +58,9 @@ impl MqttSession {
                 }
                 Some(StoredNote::Recorded(id)) => self.release_again(id),
                 Some(StoredNote::Claimed(id, message)) => self.claimed_before(id, message),
+                Some(StoredNote::Unused) => {
+                    self.gathered.get_or_insert_default().notes.push(notes::unused(false));
+                }
                 None => {}
             }
         }

@@ -1,6 +1,7 @@
 //! Writes the commands of a connection with one session, one producer and any number of consumers.
 
 use isthmus_contract::jms::{Destination, Kind};
+use isthmus_model::Typed;
 
 use super::messages::content;
 use crate::codec::{
@@ -11,6 +12,9 @@ use crate::convert::stored::Head;
 
 /// The frame of a `KeepAliveInfo`.
 pub const KEEP_ALIVE: [u8; 10] = [0, 0, 0, 6, types::KEEP_ALIVE_INFO, 0, 0, 0, 0, 0];
+
+/// The property with the id that a message had before [`Commands::replace_ids`].
+const PREVIOUS_ID: &str = "x-isthmus-message-id";
 
 const SESSION: i64 = 1;
 const PRODUCER: i64 = 1;
@@ -56,6 +60,7 @@ pub struct Commands {
     last_id: i32,
     last_transaction: i64,
     last_sequence: i64,
+    replaces_ids: bool,
 }
 
 fn put_destination(out: &mut Vec<u8>, kind: Kind, name: &str) {
@@ -73,7 +78,20 @@ impl Commands {
     /// `connection` must be unique: brokers discard messages whose producer and sequence repeat.
     pub fn new(version: u8, connection: &str) -> Commands {
         let connection = Text::encode(connection).into_owned();
-        Commands { version, connection, last_id: 0, last_transaction: 0, last_sequence: 0 }
+        Commands {
+            version,
+            connection,
+            last_id: 0,
+            last_transaction: 0,
+            last_sequence: 0,
+            replaces_ids: false,
+        }
+    }
+
+    /// Gives each message a new `JMSMessageID`. ActiveMQ's STOMP connector parses the producer and
+    /// the sequence out of an id's text, so it refuses the acknowledgement of a message that kept its id.
+    pub fn replace_ids(&mut self) {
+        self.replaces_ids = true;
     }
 
     fn command(
@@ -164,9 +182,28 @@ impl Commands {
         how: &Consumer,
         prefetch: u16,
     ) -> i32 {
+        self.open_consumer(out, number, how, prefetch, false)
+    }
+
+    /// Opens a consumer with this number that leaves the messages in `queue`.
+    pub fn browse(&mut self, out: &mut Vec<u8>, number: i64, queue: &str, prefetch: u16) -> i32 {
+        let (kind, destination) = (Kind::Queue, queue.to_owned());
+        let how =
+            Consumer { kind, destination, selector: None, subscription: None, no_local: false };
+        self.open_consumer(out, number, &how, prefetch, true)
+    }
+
+    fn open_consumer(
+        &mut self,
+        out: &mut Vec<u8>,
+        number: i64,
+        how: &Consumer,
+        prefetch: u16,
+        is_browser: bool,
+    ) -> i32 {
         self.command(out, types::CONSUMER_INFO, true, |this, out| {
             this.endpoint(number).write(out, types::CONSUMER_ID);
-            out.push(0); // browser
+            out.push(is_browser.into());
             put_destination(out, how.kind, &how.destination);
             out.put_i32(prefetch.into());
             out.put_i32(0); // maximumPendingMessageLimit
@@ -244,7 +281,12 @@ impl Commands {
         let (name, content) = (Text::encode(name), content(&head, body));
         let original = original.map(|(kind, name)| (kind, Text::encode(name)));
         let has_id = head.id != MessageId::default();
-        let id = has_id.then(|| Text::encode(&head.id.to_text()).into_owned());
+        let mut id = has_id.then(|| head.id.to_text());
+        let properties = id.take_if(|_| self.replaces_ids).map(|id| {
+            let added = [(PREVIOUS_ID.to_owned(), Typed::String(id))];
+            values::edited_map(head.properties.unwrap_or_default(), |it| it != PREVIOUS_ID, &added)
+        });
+        let id = id.as_deref().map(Text::encode);
         self.last_sequence += 1;
         Ok(self.command(out, head.kind, true, |this, out| {
             let (producer, sequence) = (this.endpoint(PRODUCER), this.last_sequence);
@@ -257,7 +299,7 @@ impl Commands {
                 fields: head.fields,
                 content: content.as_deref(),
                 compressed: head.extras.compressed.is_some(),
-                properties: head.properties,
+                properties: properties.as_deref().or(head.properties),
                 user: head.user,
                 ..Message::default()
             };

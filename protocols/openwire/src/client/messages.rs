@@ -12,7 +12,7 @@ use crate::OpenWireEncoding;
 use crate::codec::values::{self, from_value, to_value};
 use crate::codec::{Fields, Malformed, Message, MessageId, Put, Text, WireDestination, types};
 use crate::convert::foreign::{Foreign, with_properties};
-use crate::convert::stored::{Content, Extras, Head, store};
+use crate::convert::stored::{Content, Extras, Head, inflate, store};
 use crate::convert::{DELAY, GROUP_SEQUENCE};
 
 const REPEAT: &str = "AMQ_SCHEDULED_REPEAT";
@@ -38,6 +38,29 @@ impl Dispatch<'_> {
     pub fn store(&self, bytes_max: usize, trusts_user: bool) -> Result<Stored, String> {
         let user = self.message.user.filter(|_| trusts_user);
         self.store_as(Message { user, ..self.message.clone() }, bytes_max)
+    }
+
+    /// The part of this message that a consumer of `stored` would get differently, if any.
+    pub fn changed_part(&self, stored: &Stored) -> Option<&'static str> {
+        let ((head, body), sent) = (stored.bytes.split_at(stored.body_at), &self.message);
+        let Ok(head) = Head::read(head) else { return Some("headers") };
+        let (got, original) =
+            (content(&head, body).unwrap_or_default(), sent.content.unwrap_or_default());
+        let has_same_body = *got == *original
+            || got.is_empty()
+                && self.kind == types::TEXT_MESSAGE
+                && original == (-1_i32).to_be_bytes()
+            || sent.compressed
+                && inflate(self.kind, original, 2 * got.len() + 2).is_ok_and(|it| *it == *got);
+        if head.kind != self.kind || !has_same_body {
+            Some("body")
+        } else if (head.fields, head.user, head.id.to_text())
+            != (sent.fields, sent.user, sent.id.to_text())
+        {
+            Some("headers")
+        } else {
+            (head.properties != sent.properties).then_some("properties")
+        }
     }
 
     fn store_as(&self, mut message: Message<'_>, bytes_max: usize) -> Result<Stored, String> {

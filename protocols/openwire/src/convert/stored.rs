@@ -145,7 +145,7 @@ fn inflate_bytes(content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
     }
 }
 
-fn inflate(kind: u8, content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
+pub(crate) fn inflate(kind: u8, content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
     if kind == types::BYTES_MESSAGE {
         return inflate_bytes(content, bytes_max);
     }

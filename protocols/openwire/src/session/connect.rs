@@ -187,7 +187,9 @@ impl OpenWireSession {
         self.peer.description.auth_mechanism = Some(mechanism.to_owned());
         self.peer.description.client_name = Some(self.peer.client_id.clone());
         let id = isthmus_model::Value::String(info.id.decode().into());
-        self.peer.description.client_properties.0 = vec![("connection_id".to_owned(), id)];
+        let properties = &mut self.peer.description.client_properties.0;
+        properties.retain(|(name, _)| name != "connection_id");
+        properties.push(("connection_id".to_owned(), id));
         self.failover.connect(info);
         if self.peer.idle_slot.take().is_some() {
             self.peer.deadline = self.now + HANDSHAKE_GRACE.max(self.config.connect_timeout);

@@ -13,6 +13,7 @@ use isthmus_contract::{Command as BrokerCommand, is_congested};
 use isthmus_model::advisory::Target;
 use isthmus_model::internal::SUBSCRIPTION_PREFIXES;
 use isthmus_model::jms::{ConsumerPolicy, TOPIC_PREFETCH};
+use isthmus_model::shards::SHARD_ENDED;
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, AttachMode, CommandError, ConsumerId, Credit, DetachReason, Recall, Reply,
@@ -490,10 +491,15 @@ impl OpenWireSession {
         {
             return self.drop_source(id, true);
         }
+        // A wildcard consumer continues with its other queues.
+        if reason == DetachReason::ShardEnded && origin == Origin::Pattern {
+            return self.drop_source(id, false);
+        }
         let why = match reason {
             DetachReason::QueueDeleted => "the queue was deleted",
             DetachReason::Reclaimed => "the client that owns the queue is back",
             DetachReason::TimedOut => "a message was not acknowledged in time",
+            DetachReason::ShardEnded => SHARD_ENDED,
         };
         self.close_with_error(id, why);
     }

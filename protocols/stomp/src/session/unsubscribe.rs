@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_contract::{Command as BrokerCommand, TopologyChange};
+use isthmus_model::shards::SHARD_ENDED;
 use isthmus_model::{ConsumerId, DetachReason};
 
 use super::StompSession;
@@ -80,13 +81,16 @@ impl StompSession {
             // The client has ended it itself.
             return;
         }
-        if reason == DetachReason::QueueDeleted && self.drop_match(consumer, true) {
+        if matches!(reason, DetachReason::QueueDeleted | DetachReason::ShardEnded)
+            && self.drop_match(consumer, reason == DetachReason::QueueDeleted)
+        {
             return;
         }
         let detail = match reason {
             DetachReason::QueueDeleted => {
                 format!("the queue of subscription '{id}' was deleted: SUBSCRIBE anew")
             }
+            DetachReason::ShardEnded => format!("subscription '{id}': {SHARD_ENDED}"),
             DetachReason::Reclaimed => format!(
                 "the queue of subscription '{id}' belongs to a client's session, and the client is \
                  back: SUBSCRIBE anew when it is gone"

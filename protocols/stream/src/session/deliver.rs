@@ -11,9 +11,9 @@ use isthmus_amqp10::convert::entry::EntryHead;
 use isthmus_amqp10::convert::{Audience, write_head};
 use isthmus_contract::{Command, Credit, Delivery};
 use isthmus_model::stream::offset_of;
-use isthmus_model::{EncodingId, Encodings, Record};
+use isthmus_model::{ConsumerId, EncodingId, Encodings, Record};
 
-use super::subscribe::{NO_CREDIT, Subscription};
+use super::subscribe::{NO_CREDIT, ShardState, Subscription};
 use super::{Commands, Phase, StreamSession};
 use crate::codec::{Chunk, Code, Writer, key};
 
@@ -33,35 +33,42 @@ fn unix_ms(delivery: &Delivery) -> u64 {
     delivery.appended_at.unwrap_or_default().as_millis()
 }
 
-fn records_of(delivery: &Delivery) -> &[Record] {
+pub(super) fn records_of(delivery: &Delivery) -> &[Record] {
     &delivery.batch.records[delivery.record as usize..][..delivery.len as usize]
 }
 
-/// How many deliveries from the front can share a chunk of `bytes_max`, and about its size.
-fn joinable(backlog: &VecDeque<Delivery>, bytes_max: usize) -> (usize, usize) {
+/// Removes messages from the front of a delivery.
+pub(super) fn advance(delivery: &mut Delivery, len: u32) {
+    delivery.first += u64::from(len);
+    delivery.record += len;
+    delivery.len -= len;
+}
+
+/// How many messages from the front can share a chunk of `bytes_max`, and about its size.
+fn joinable(backlog: &VecDeque<Delivery>, bytes_max: usize) -> (u32, usize) {
     let Some(first) = backlog.front() else { return (0, 0) };
-    let (mut count, mut bytes, mut next) = (0, 0, first.first);
+    let (mut count, mut bytes) = (0_u32, 0);
     for delivery in backlog {
         let is_near = unix_ms(delivery) <= unix_ms(first) + CHUNK_SPAN_MS;
-        if delivery.first != next || !is_near {
+        if delivery.first != first.first + u64::from(count) || !is_near {
             break;
         }
         for record in records_of(delivery) {
             bytes += 4 + (record.head.len + record.body.len) as usize;
+            count += 1;
             if bytes >= bytes_max {
-                return (count + 1, bytes_max);
+                return (count, bytes_max);
             }
         }
-        (count, next) = (count + 1, next + u64::from(delivery.len));
     }
     (count, bytes)
 }
 
-/// Adds messages from the front of `delivery` while they fit. Returns how many.
-fn add_messages(chunk: &mut Chunk<'_>, delivery: &Delivery, encodings: Encodings) -> u32 {
+/// Adds up to `max` messages from the front of `delivery` while they fit. Returns how many.
+fn add_messages(chunk: &mut Chunk<'_>, delivery: &Delivery, max: u32, encodings: Encodings) -> u32 {
     let batch = &*delivery.batch;
     if batch.encoding == EncodingId::STREAM {
-        let added = records_of(delivery).iter().take_while(|record| {
+        let added = records_of(delivery).iter().take(max as usize).take_while(|record| {
             let head = EntryHead::read(batch.head(record));
             chunk.add(|out| {
                 out.extend_from_slice(head.sections);
@@ -74,7 +81,7 @@ fn add_messages(chunk: &mut Chunk<'_>, delivery: &Delivery, encodings: Encodings
     // The chunk has the offsets, so the messages need no annotation for them.
     let delivery = Delivery { appended_at: None, ..delivery.clone() };
     let add = |n: &u32| chunk.add(|out| write_head(out, &to, &delivery, *n).of(&batch.chunk));
-    (0..delivery.len).take_while(add).count() as u32
+    (0..delivery.len.min(max)).take_while(add).count() as u32
 }
 
 impl Subscription {
@@ -86,6 +93,18 @@ impl Subscription {
             let credit = if is_flowing { Credit::Unlimited } else { NO_CREDIT };
             commands.queue.push_back(Command::Credit { consumer: self.consumer, credit });
         }
+    }
+
+    /// Keeps a match at the front of the backlog, so that no credit is spent without one.
+    fn skip_to_match(&mut self) {
+        if let Some(filter) = &self.filter {
+            filter.skip_to_match(&mut self.backlog);
+        }
+    }
+
+    /// Whether it was sent all of a closed shard.
+    fn has_finished(&self) -> bool {
+        self.shard == ShardState::Ended && self.backlog.is_empty()
     }
 
     fn can_deliver(&self) -> bool {
@@ -115,11 +134,34 @@ impl StreamSession {
         while let Some(consumer) = deliveries.peek().map(|delivery| delivery.consumer) {
             let run = std::iter::from_fn(|| deliveries.next_if(|next| next.consumer == consumer));
             match self.subscriptions.values_mut().find(|s| s.consumer == consumer) {
-                Some(subscription) => subscription.backlog.extend(run),
+                Some(subscription) => {
+                    subscription.backlog.extend(run);
+                    subscription.skip_to_match();
+                }
                 None => run.for_each(drop),
             }
         }
         self.may_deliver = true;
+    }
+
+    pub(super) fn shard_ended(&mut self, consumer: ConsumerId) {
+        if let Some(ended) = self.subscriptions.values_mut().find(|s| s.consumer == consumer) {
+            ended.shard = ShardState::Ended;
+            self.may_deliver = true;
+        }
+    }
+
+    /// A consumer whose client can be told that its shard has ended. That ends all subscriptions of
+    /// the connection to the shard, so it waits for the slowest.
+    fn finished_consumer(&self) -> Option<ConsumerId> {
+        let is_reading = |s: &Subscription| {
+            s.is_active() && s.shard != ShardState::ClosedBefore && !s.has_finished()
+        };
+        let all = || self.subscriptions.values();
+        let mut finished = all().filter(|s| s.has_finished());
+        let last =
+            finished.find(|s| !all().any(|other| other.stream == s.stream && is_reading(other)));
+        last.map(|subscription| subscription.consumer)
     }
 
     /// Writes chunks, one of each subscription in turn. Returns whether there were any.
@@ -137,6 +179,9 @@ impl StreamSession {
             self.send_chunk(id);
             self.first_served = id.wrapping_add(1);
         }
+        while let Some(consumer) = self.finished_consumer() {
+            self.stream_lost(consumer);
+        }
         self.subscriptions.values_mut().for_each(|s| s.update_flow(&mut self.commands));
         self.outbox.len() > before
     }
@@ -148,23 +193,24 @@ impl StreamSession {
             return;
         };
         let bytes_max = CHUNK_BYTES_MAX.min(self.peer.frame_bytes_max as usize);
-        let (deliveries, bytes) = joinable(backlog, bytes_max);
+        let (len, bytes) = joinable(backlog, bytes_max);
+        let mut left = subscription.filter.as_ref().map_or(len, |filter| filter.trim(backlog, len));
         let committed = subscription.committed_chunk.filter(|_| self.peer.takes_committed_chunk);
         let out = self.outbox.buf();
         out.reserve(bytes + 128);
         let mut chunk = Chunk::new(out, id, committed.map(|known| known.max(offset)), bytes_max);
-        for _ in 0..deliveries {
+        while left > 0 {
             let delivery = &mut backlog[0];
-            let added = add_messages(&mut chunk, delivery, self.config.encodings);
+            let added = add_messages(&mut chunk, delivery, left, self.config.encodings);
+            left -= added;
             if added < delivery.len {
-                delivery.first += u64::from(added);
-                delivery.record += added;
-                delivery.len -= added;
+                advance(delivery, added);
                 break;
             }
             backlog.pop_front();
         }
         let entries = u64::from(chunk.finish(offset, ms));
+        subscription.skip_to_match();
         subscription.credit -= 1;
         subscription.consumed += entries;
         subscription.last_offset = Some(offset + entries - 1);

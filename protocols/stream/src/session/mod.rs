@@ -7,6 +7,7 @@ mod config;
 mod connect;
 mod deliver;
 mod draft;
+mod filter;
 mod publish;
 mod requests;
 mod single_active;
@@ -19,7 +20,8 @@ use std::sync::Arc;
 use std::task::Context;
 
 use isthmus_contract::{
-    Command, Description, Event, Input, Outbox, PublishGate, Session, TokenCounter, is_congested,
+    Command, Description, DetachReason, Event, Input, Outbox, PublishGate, Session, TokenCounter,
+    is_congested,
 };
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{CommandError, ConsumerId, Time, Token};
@@ -285,6 +287,9 @@ impl Session for StreamSession {
         match event {
             Event::Done { token, result } => self.done(token, result),
             Event::Deliveries(deliveries) => self.enqueue(deliveries),
+            Event::Detached { consumer, reason: DetachReason::ShardEnded } => {
+                self.shard_ended(consumer)
+            }
             Event::Detached { consumer, .. } => self.stream_lost(consumer),
             Event::Pressure(shortage) => {
                 self.gate.set_shortage(shortage);

@@ -10,6 +10,7 @@ use isthmus_model::stream::{self, Offset, Start, StreamOp};
 use isthmus_model::{Action, ConsumerId, QueueId, Table, Time, Token, Value};
 
 use super::connect::table_of;
+use super::filter::{self, Filter};
 use super::publish::check_name;
 use super::requests::{Answer, Served, Step, description, last_reply, then};
 use super::single_active::SingleActive;
@@ -18,10 +19,24 @@ use crate::codec::{Code, Fault, Subscribe};
 
 pub(super) const NO_CREDIT: Credit = Credit::UpTo { total: 0, drain: false };
 
+/// What a subscription knows about the end of its stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ShardState {
+    /// The stream was open when the client subscribed.
+    Open,
+    /// It has been closed since, and the broker has delivered all of it.
+    Ended,
+    /// It was closed already, so its children are among the partitions. The client is not notified:
+    /// it would subscribe again after each notification.
+    ClosedBefore,
+}
+
 pub(super) struct Subscription {
     pub(super) id: u8,
     pub(super) stream: Arc<str>,
     properties: Table,
+    pub(super) filter: Option<Filter>,
+    pub(super) shard: ShardState,
     /// Where the client has asked to begin.
     pub(super) start: Start,
     /// A single active consumer gets a new one whenever it is activated or deactivated.
@@ -64,18 +79,13 @@ impl Subscription {
 
     /// Its consumer's arguments. Operators see its properties among them.
     fn arguments(&self, start: Start) -> Table {
-        let properties = self.properties.0.iter();
-        let (filters, others): (Vec<_>, Vec<_>) =
-            properties.cloned().partition(|(name, _)| name.starts_with("filter."));
-        let mut arguments = others;
-        // The broker would act on these, and RabbitMQ does not.
-        arguments.retain(|(name, _)| !name.starts_with("x-"));
+        let mut arguments = self.properties.0.clone();
+        // The broker would act on those with `x-`, and RabbitMQ does not.
+        arguments.retain(|(name, _)| !name.starts_with("x-") && !name.starts_with(filter::PREFIX));
         arguments.push(start.to_argument());
-        if !filters.is_empty() {
-            let values = filters.into_iter().map(|(_, value)| value).collect();
-            let unfiltered = self.property("match-unfiltered") == Some("true");
-            arguments.push((stream::FILTER.to_owned(), Value::List(values)));
-            arguments.push((stream::MATCH_UNFILTERED.to_owned(), Value::Bool(unfiltered)));
+        arguments.extend(self.filter.iter().flat_map(Filter::arguments));
+        if self.shard == ShardState::ClosedBefore {
+            arguments.push((stream::STAYS_AT_END.to_owned(), Value::Bool(true)));
         }
         Table(arguments)
     }
@@ -86,6 +96,9 @@ impl Subscription {
         self.consumer = commands.new_consumer();
         (self.is_flowing, self.committed_chunk) = (false, None);
         self.backlog.clear();
+        if self.shard == ShardState::Ended {
+            self.shard = ShardState::Open;
+        }
         self.attached_by = commands.ask(|token| {
             Command::Attach(Attach {
                 token,
@@ -116,10 +129,13 @@ impl Subscription {
 
 impl StreamSession {
     pub(super) fn subscribe(&mut self, request: &Subscribe<'_>) -> Served {
-        let subscription = Subscription {
+        let properties = table_of(&request.properties);
+        let mut subscription = Subscription {
             id: request.id,
             stream: request.stream.into(),
-            properties: table_of(&request.properties),
+            filter: Filter::of(&properties, self.config.encodings),
+            properties,
+            shard: ShardState::Open,
             start: request.start,
             consumer: ConsumerId(0),
             attached_by: Token::SILENT,
@@ -143,8 +159,12 @@ impl StreamSession {
                 }
                 _ => None,
             };
-            let stream = description(&last_reply(answers)?)?.id;
-            session.add_subscription(subscription, stream, partition.unwrap_or(0))
+            let reply = last_reply(answers)?;
+            let stream = description(&reply)?;
+            if stream.end.is_some() {
+                subscription.shard = ShardState::ClosedBefore;
+            }
+            session.add_subscription(subscription, stream.id, partition.unwrap_or(0))
         })
     }
 
@@ -197,6 +217,8 @@ impl StreamSession {
         let Subscription { consumer, single_active, .. } =
             self.subscriptions.remove(&id).ok_or_else(unknown)?;
         self.commands.ask(|token| Command::Detach { token, consumer });
+        // The end of a shard may have waited for this subscription.
+        self.may_deliver = true;
         then(|_, _| {
             // Only now, so that its successor finds the offset that it stored last.
             drop(single_active);

@@ -32,7 +32,7 @@ pub(crate) fn grant(config: &Config, claims: &Claims, now: SystemTime) -> Result
     }
     let user = user(config, claims);
     let scopes = scopes(config, claims)?;
-    Ok(Grant::new(user, expires_at, scopes, claims, config.topic_exchanges.clone()))
+    Ok(Grant::new(user, expires_at, scopes, claims))
 }
 
 fn lifetime(config: &Config, claims: &Claims, now: SystemTime) -> Result<SystemTime, Error> {

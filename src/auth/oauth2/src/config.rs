@@ -61,8 +61,6 @@ pub struct Config {
     /// Whether the claim `aud` must name the resource server. Without a `resource_server_id`,
     /// this must be switched off explicitly.
     pub verify_aud: bool,
-    /// The exchanges at which a scope without a routing key grants no key.
-    pub topic_exchanges: Vec<String>,
     /// The value that the claim `iss` must have, where set.
     pub issuer: Option<String>,
     /// A file with the provider's keys (JWKS), read again when it changes.
@@ -106,7 +104,6 @@ impl Default for Config {
             resource_server_id: None,
             resource_server_type: None,
             verify_aud: true,
-            topic_exchanges: Vec::new(),
             issuer: None,
             jwks_file: None,
             jwks_url: None,

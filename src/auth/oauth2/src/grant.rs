@@ -29,7 +29,6 @@ pub struct Grant {
     /// The scopes for this broker, without their prefix, sorted.
     pub scopes: Vec<String>,
     permissions: Vec<ScopePermission>,
-    topic_exchanges: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -112,7 +111,6 @@ impl Grant {
         expires_at: SystemTime,
         mut scopes: Vec<String>,
         claims: &Map<String, Value>,
-        topic_exchanges: Vec<String>,
     ) -> Self {
         scopes.sort_unstable();
         scopes.dedup();
@@ -127,7 +125,7 @@ impl Grant {
             .iter()
             .filter_map(|scope| ScopePermission::parse(&fill_in(scope, claims)))
             .collect();
-        Self { user, tags, expires_at, scopes, permissions, topic_exchanges }
+        Self { user, tags, expires_at, scopes, permissions }
     }
 
     /// Whether any permission concerns the virtual host.
@@ -142,8 +140,7 @@ impl Grant {
         self.permissions.iter().any(|each| each.concerns(permission, vhost, name))
     }
 
-    /// Whether the permission for the exchange and routing key was granted. A scope without a
-    /// pattern for routing keys grants all of them, except at the configured topic exchanges.
+    /// Whether a scope with a pattern for routing keys grants the permission for this key.
     #[must_use]
     pub fn allows_topic(
         &self,
@@ -154,25 +151,26 @@ impl Grant {
     ) -> bool {
         self.permissions.iter().any(|each| {
             each.concerns(permission, vhost, exchange)
-                && each.routing_key.as_ref().map_or_else(
-                    || self.topic_exchanges.iter().all(|name| name != exchange),
-                    |pattern| pattern.matches(routing_key, vhost),
-                )
+                && each.routing_key.as_ref().is_some_and(|keys| keys.matches(routing_key, vhost))
         })
     }
 
-    /// Whether a single scope grants writing to everything in the virtual host, with any routing
-    /// key.
+    /// Whether a scope without a pattern for routing keys grants the permission for the exchange.
     #[must_use]
-    pub fn writes_everything(&self, vhost: &str) -> bool {
+    pub fn allows_without_key(&self, permission: Permission, vhost: &str, exchange: &str) -> bool {
+        let mut scopes = self.permissions.iter();
+        scopes.any(|each| each.routing_key.is_none() && each.concerns(permission, vhost, exchange))
+    }
+
+    /// Whether a single scope grants writing to everything in the virtual host, with any routing
+    /// key. With `needs_key`, it must have a pattern for routing keys.
+    #[must_use]
+    pub fn writes_everything(&self, vhost: &str, needs_key: bool) -> bool {
         self.permissions.iter().any(|each| {
             each.permission == Permission::Write
                 && each.vhost.matches(vhost, vhost)
                 && each.name.matches_all()
-                && each
-                    .routing_key
-                    .as_ref()
-                    .map_or(self.topic_exchanges.is_empty(), VhostPattern::matches_all)
+                && each.routing_key.as_ref().map_or(!needs_key, VhostPattern::matches_all)
         })
     }
 

@@ -115,12 +115,13 @@ async fn a_token_names_the_user_and_grants_what_its_scopes_say() {
 }
 
 #[tokio::test]
-async fn topic_exchanges_need_a_scope_with_a_routing_key() {
+async fn scopes_without_a_routing_key_are_distinguished() {
     let claims = json!({ "scope": "isthmus.write:*/* isthmus.write:*/events/own.*" });
-    let grant = verify("topic_exchanges = ['events']", &claims).await.expect("accepted");
+    let grant = verify("", &claims).await.expect("accepted");
     let allows = |exchange, key| grant.allows_topic(Permission::Write, "/", exchange, key);
-    assert!(allows("events", "own.a") && allows("jobs", "other"));
-    assert!(!allows("events", "other") && !grant.writes_everything("/"));
+    assert!(allows("events", "own.a") && !allows("events", "other"));
+    assert!(grant.allows_without_key(Permission::Write, "/", "jobs"));
+    assert!(grant.writes_everything("/", false) && !grant.writes_everything("/", true));
 }
 
 #[tokio::test]
@@ -135,7 +136,7 @@ async fn patterns_match_vhosts_names_and_routing_keys() {
     assert!(grant.allows(Write, "prod-1", "orders"));
     assert!(grant.allows_topic(Write, "prod-1", "orders", "new.eu"));
     assert!(!grant.allows_topic(Write, "prod-1", "orders", "old.eu"));
-    assert!(grant.allows_topic(Configure, "/", "own-x", "key"), "no pattern for routing keys");
+    assert!(grant.allows_without_key(Configure, "/", "own-x"), "no pattern for routing keys");
     assert!(grant.allows(Read, "a", "a*/n-1"), "a claim is text");
     assert!(!grant.allows(Read, "a", "abc/n-1"), "and no pattern");
     assert!(grant.allows(Write, "x y", "x y") && !grant.allows(Write, "x", "y"));

@@ -24,7 +24,8 @@ pub(crate) fn log_in(
     let name = name.ok_or_else(|| Refusal::unknown("this listener has no anonymous user"))?;
     let refused = |why: &str| Refusal::unknown(format!("anonymous user '{name}': {why}"));
     let user = directory.load().user(&name).cloned();
-    let user = user.ok_or_else(|| refused("no such user; create it with `isthmus users add`"))?;
+    let user =
+        user.ok_or_else(|| refused("no such user; create it with `isthmus users create`"))?;
     if user.has_management_tag() {
         return Err(refused("it has a management tag; remove the tag, or choose another user"));
     }

@@ -58,6 +58,21 @@ impl Devices {
         })
     }
 
+    /// The device `name` of `template`, to evaluate its permissions; `None` if no device can have
+    /// that name.
+    pub fn without_login(
+        self: &Arc<Self>,
+        template: &Arc<str>,
+        name: &str,
+    ) -> Option<Arc<dyn User>> {
+        let user: Arc<str> = format!("{template}/{name}").into();
+        if !is_one_level(name) || self.directory.load().user(&user).is_some() {
+            return None;
+        }
+        let (template, devices) = (Arc::clone(template), Arc::clone(self));
+        Some(Arc::new(DeviceUser(Arc::new(Device { name: name.into(), user, template, devices }))))
+    }
+
     /// The device at `peer`; `None` if the backends decide.
     ///
     /// # Errors

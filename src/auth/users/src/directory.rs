@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use isthmus_broker::ExchangeKinds;
 use isthmus_model::{Behaviour, SettingKey, SettingKind, Table};
 use rpds::{HashTrieMapSync, HashTrieSetSync};
 
+use crate::exchanges::Exchanges;
 use crate::iam::{self, Identity, Role};
 use crate::wildcards::Wildcards;
 use crate::{FormError, Limits, Permission, StoredAccessKey, TopicPermission, User};
@@ -27,6 +29,9 @@ pub struct Directory {
     roles: HashTrieMapSync<VhostAndUser, Arc<Role>>,
     /// Whether [`Behaviour::ForwardingPermissions`] is enabled.
     pub(crate) checks_forwarding: bool,
+    /// Whether [`Behaviour::OauthRoutingKeys`] is enabled.
+    pub(crate) scopes_need_keys: bool,
+    pub(crate) exchanges: Exchanges,
     pub(crate) wildcards: Wildcards,
     pub(crate) blocked_devices: HashTrieSetSync<Arc<str>>,
 }
@@ -47,6 +52,17 @@ impl Directory {
     ) -> Directory {
         let settings = settings.into_iter().map(|(key, table)| (key, Some(table)));
         Directory::default().changed(settings, unreadable)
+    }
+
+    /// Lets this directory and its successors look up the types of exchanges.
+    pub fn set_exchanges(&self, kinds: ExchangeKinds) {
+        self.exchanges.set(kinds);
+    }
+
+    /// Makes this directory a successor of `before`.
+    #[must_use]
+    pub fn succeeding(self, before: &Directory) -> Directory {
+        Directory { exchanges: before.exchanges.clone(), ..self }
     }
 
     /// This directory with `changes`: settings and their new values, `None` for those that were
@@ -78,6 +94,9 @@ impl Directory {
             if key.kind == SettingKind::Behaviour && *key == Behaviour::ForwardingPermissions.key()
             {
                 directory.checks_forwarding = table.is_some();
+            }
+            if key.kind == SettingKind::Behaviour && *key == Behaviour::OauthRoutingKeys.key() {
+                directory.scopes_need_keys = table.is_some();
             }
             if key.kind == SettingKind::AccessKey
                 && let Some((_, before)) = self.access_key(&key.name)

@@ -22,6 +22,7 @@ mod backend;
 mod cipher;
 mod devices;
 mod directory;
+mod exchanges;
 mod hashers;
 mod http;
 pub mod iam;

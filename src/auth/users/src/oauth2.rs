@@ -123,12 +123,16 @@ pub(crate) fn enter(
     grant: &Arc<Grant>,
     vhost: &Arc<str>,
 ) -> Entering {
+    let needs_keys = directory.load().scopes_need_keys;
     let result: Result<Box<dyn Access>, CommandError> = if grant.may_enter(vhost) {
         Ok(Box::new(TokenAccess {
             directory: Arc::clone(directory),
             user: Arc::clone(user),
             vhost: Arc::clone(vhost),
-            writes_everything: grant.writes_everything(vhost),
+            writes_everything: grant.writes_everything(vhost, needs_keys),
+            needs_keys,
+            writable: String::new(),
+            has_waited: false,
             grant: Arc::clone(grant),
             allowed: Vec::new(),
         }))
@@ -145,6 +149,12 @@ struct TokenAccess {
     vhost: Arc<str>,
     grant: Arc<Grant>,
     writes_everything: bool,
+    /// Whether topic exchanges need a scope with a routing key.
+    needs_keys: bool,
+    /// An exchange that takes any key of the current command, so that a batch needs one look-up.
+    writable: String,
+    /// Whether the current command has waited for a missing exchange.
+    has_waited: bool,
     /// Names already found to be allowed. One list for exchanges and queues: scopes do not
     /// distinguish them.
     allowed: Vec<(Action, Box<str>)>,
@@ -155,6 +165,31 @@ fn permission(action: Action) -> Permission {
         Action::Configure => Permission::Configure,
         Action::Write => Permission::Write,
         Action::Read => Permission::Read,
+    }
+}
+
+impl TokenAccess {
+    /// Whether a scope without a routing key grants all keys of `exchange`.
+    fn grants_any_key(&mut self, action: Action, exchange: &str) -> Result<bool, Denied> {
+        if !self.needs_keys || exchange.is_empty() {
+            return Ok(true);
+        }
+        let directory = self.directory.load();
+        match directory.exchanges.is_topic(&self.vhost, exchange) {
+            Some(is_topic) => Ok(!is_topic),
+            // Routing reports it, and a dead-letter exchange may be declared after its queue.
+            None if action == Action::Write => Ok(true),
+            // It could become a topic exchange before the engine creates the binding.
+            None if self.has_waited => {
+                let text = format!("no exchange '{exchange}' in vhost '{}'", self.vhost);
+                Err(CommandError::NotFound(text).into())
+            }
+            None => {
+                self.has_waited = true;
+                let (exchanges, vhost) = (directory.exchanges.clone(), Arc::clone(&self.vhost));
+                Err(Denied::Pending(Box::pin(exchanges.wait_for(vhost, exchange.to_owned()))))
+            }
+        }
     }
 }
 
@@ -181,11 +216,21 @@ impl Access for TokenAccess {
     fn check_topic(&mut self, action: Action, exchange: &str, key: &str) -> Result<(), Denied> {
         // The default exchange's routing keys are queues, which scopes name as such; its name in
         // scopes is as for `check`.
-        let exchange = Resource::Exchange(exchange).name();
-        if self.grant.allows_topic(permission(action), &self.vhost, exchange, key) {
+        let name = Resource::Exchange(exchange).name();
+        if action == Action::Write && self.writable == name
+            || self.grant.allows_topic(permission(action), &self.vhost, name, key)
+        {
             return Ok(());
         }
-        let what = format!("topic '{key}' in exchange '{exchange}'");
+        if self.grant.allows_without_key(permission(action), &self.vhost, name)
+            && self.grants_any_key(action, exchange)?
+        {
+            if action == Action::Write {
+                name.clone_into(&mut self.writable);
+            }
+            return Ok(());
+        }
+        let what = format!("topic '{key}' in exchange '{name}'");
         Err(refused_action(action, &what, &self.vhost, &self.user).into())
     }
 
@@ -209,5 +254,10 @@ impl Access for TokenAccess {
 
     fn writes_everything(&mut self) -> bool {
         self.writes_everything
+    }
+
+    fn decided(&mut self) {
+        self.writable.clear();
+        self.has_waited = false;
     }
 }

@@ -151,7 +151,7 @@ fn properties_user(line: &str) -> Result<(String, FilePassword), String> {
         return Err("the password is missing".to_owned());
     } else if value.split(',').any(|part| part.trim_start().starts_with("CN=")) {
         // Certificate logins use the same syntax, and a subject is no secret.
-        let why = "this is a certificate's subject, not a password; use `isthmus users add \
+        let why = "this is a certificate's subject, not a password; use `isthmus users create \
                    --certificate`";
         return Err(why.to_owned());
     } else {

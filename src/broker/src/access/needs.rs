@@ -10,6 +10,7 @@
 
 use isthmus_contract::{Command, Recall};
 use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
+use isthmus_model::advisory::TOPIC_EXCHANGE;
 use isthmus_model::binding::MARK;
 use isthmus_model::internal::GENERATED_PREFIX;
 use isthmus_model::stream::{CONSUMER_NAME, StreamCommand, StreamOp};
@@ -79,7 +80,11 @@ pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> 
             return new.partitions.iter().try_for_each(|partition| {
                 check_named(access, Action::Configure, &partition.stream)?;
                 check_named(access, Action::Write, &partition.stream)?;
-                access.check_topic(Action::Read, &command.stream, &partition.routing_key)
+                unless_missing(access.check_topic(
+                    Action::Read,
+                    &command.stream,
+                    &partition.routing_key,
+                ))
             });
         }
         StreamOp::DeleteSuperStream(streams) => {
@@ -102,7 +107,9 @@ pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> 
             check_offset(access, &command.stream, name)?;
             Action::Read
         }
-        StreamOp::ForgetPublisher(_) | StreamOp::SetMaxAge(_) => Action::Configure,
+        StreamOp::ForgetPublisher(_) | StreamOp::SetMaxAge(_) | StreamOp::Release(_) => {
+            Action::Configure
+        }
     };
     check_named(access, action, &command.stream)
 }
@@ -226,8 +233,16 @@ pub(super) fn check_change(
             }
         }
         TopologyChange::Unbind(binding) | TopologyChange::LookUpBindings(binding) => {
-            check_binding(access, owned, binding)
+            unless_missing(check_binding(access, owned, binding))
         }
+    }
+}
+
+/// For commands that are valid without their exchange, whose absence a backend may report.
+fn unless_missing(checked: Result<(), Denied>) -> Result<(), Denied> {
+    match checked {
+        Err(Denied::Refused(CommandError::NotFound(_))) => Ok(()),
+        checked => checked,
     }
 }
 
@@ -296,6 +311,17 @@ fn check_binding(
     }
     access.check(Action::Read, Resource::Exchange(&binding.source))?;
     access.check_topic(Action::Read, &binding.source, &binding.routing_key)
+}
+
+/// Whether a command subscribes to an exchange other than that of JMS and STOMP topics.
+#[inline]
+pub(crate) fn binds_beyond_topics(command: &Command) -> bool {
+    let exchange = match command {
+        Command::Topology { change: TopologyChange::Bind(binding), .. } => &binding.source,
+        Command::Recall(recall) => &recall.exchange,
+        _ => return false,
+    };
+    &**exchange != TOPIC_EXCHANGE
 }
 
 /// RabbitMQ's rule: a subscriber needs all permissions on its own queue. Returns the denial, if any.

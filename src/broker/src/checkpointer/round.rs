@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use isthmus_core::paging::{Gathered, PageContent, PageKey, UnwrittenPage};
 use isthmus_core::{Ledger, PagingScope};
-use isthmus_model::{Encodings, QueueId};
+use isthmus_model::Encodings;
 use isthmus_storage::fs::Pace;
 use isthmus_storage::pages;
 use isthmus_storage::threads::Threads;
@@ -21,7 +20,6 @@ use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::engine::{Engine, Input, Snapshot, point_of};
 use crate::numbers::PageNumbers;
-use crate::page_index::IndexingWriter;
 use crate::pager::Pager;
 use crate::rounds::Latest;
 
@@ -44,6 +42,8 @@ pub(super) struct Round {
     /// Entries up to this one are not kept for nodes that lag: their segments have an outdated key,
     /// or a node has no space for them.
     pub(super) purge_upto: u64,
+    /// Whether memory is needed, so that all messages are paged.
+    pub(super) is_urgent: bool,
     /// How fast to write: where memory is needed, as fast as the disk allows.
     pub(super) pace: Pace,
     pub(super) stop: watch::Receiver<bool>,
@@ -86,6 +86,8 @@ impl Round {
         with_checkpoint: bool,
     ) -> Result<Option<Outcome>, Ended> {
         let begun = Instant::now();
+        let logged_upto =
+            if self.is_urgent { self.ask(Engine::begin_paging)? } else { logged_upto };
         let wanted = Arc::new(PagingScope {
             logged_upto,
             files: self.sparse.clone(),
@@ -97,6 +99,9 @@ impl Round {
                 self.write_checkpoint()?;
             }
             return Err(ended);
+        }
+        if self.is_urgent {
+            self.ask(Engine::end_paging)?;
         }
         let paging_us = begun.elapsed().as_micros();
         let outcome = with_checkpoint.then(|| self.write_checkpoint()).transpose()?;
@@ -119,7 +124,7 @@ impl Round {
         let content =
             |out: &mut dyn Write| write_entries(ledger.entries(ENTRY_BYTES), out, &self.stop);
         state_format(&*self.storage, ledger.format())?;
-        let meta = checkpoint::write(&*self.storage, index, term, content)?;
+        let meta = checkpoint::write_paced(&*self.storage, index, term, self.pace, content)?;
         self.checkpoint.set(point_of(&ledger, index, term));
         tracing::debug!(index, kept_from, bytes = meta.bytes, "checkpoint");
         let (kept_bytes, purge_upto) = (self.options.log_kept_bytes, self.purge_upto);
@@ -160,66 +165,6 @@ impl Round {
         *self.stop.borrow() || self.stop.has_changed().is_err()
     }
 
-    /// Writes to pages what is wanted, and lets the ledger refer to them.
-    fn page_out(&self, wanted: &Arc<PagingScope>) -> Result<(), Ended> {
-        let asked = Arc::clone(wanted);
-        let (streams, queues): (Vec<_>, Vec<_>) = self.ask(move |engine| {
-            let ledger = engine.ledger();
-            let mut queues: BTreeSet<QueueId> = ledger.unpaged_queues().into_iter().collect();
-            queues.extend(ledger.queues_in(&asked.files));
-            let is_stream = |id: &QueueId| ledger.queue(*id).is_some_and(|q| q.stream.is_some());
-            queues.into_iter().partition(is_stream)
-        })?;
-        self.write_segments(streams, wanted)?;
-        let mut open: Option<IndexingWriter> = None;
-        for queue in queues {
-            let mut from = 0;
-            loop {
-                let asked = Arc::clone(wanted);
-                let next = self.ask(move |engine| engine.ledger().gather(queue, from, &asked))?;
-                let Some((gathered, next)) = next else { break };
-                from = next;
-                let Some(page) = self.make(&gathered)? else { continue };
-                let writer = match &mut open {
-                    Some(open) => open,
-                    None => {
-                        let number = self.numbers.take()?;
-                        open.insert(IndexingWriter::create(&self.storage, number, self.pace)?)
-                    }
-                };
-                writer.append(page)?;
-                if let Some(full) = open.take_if(|open| open.bytes() >= self.options.file_bytes) {
-                    self.refer_to(full)?;
-                }
-            }
-        }
-        open.map_or(Ok(()), |writer| self.refer_to(writer))
-    }
-
-    /// Makes a page of what was gathered, some of which may have to be read first.
-    fn make(&self, gathered: &Gathered) -> Result<Option<UnwrittenPage>, Ended> {
-        let mut sources: Vec<(PageKey, PageContent)> = Vec::new();
-        for key in gathered.sources() {
-            if !sources.iter().any(|(known, _)| *known == key) {
-                let content = self.pager.read(key)?.ok_or_else(|| mismatch(key))?;
-                sources.push((key, content));
-            }
-        }
-        let content = |key| sources.iter().find(|(known, _)| *known == key).map(|(_, c)| c);
-        gathered.write(self.encodings, content).map_err(|key| Ended::Storage(mismatch(key)))
-    }
-
-    /// Makes a file durable, and lets the ledger refer to its pages.
-    fn refer_to(&self, writer: IndexingWriter) -> Result<(), Ended> {
-        let (applied, format) = self.ask(|engine| (engine.applied(), engine.ledger().format()))?;
-        let (file, placed) = writer.finish(applied, format)?;
-        self.pager.add(file);
-        for (page, written) in placed {
-            self.ask(move |engine| engine.page_out(&page, &written))?;
-        }
-        Ok(())
-    }
-
     fn snapshot(&self) -> Result<Snapshot, Ended> {
         self.ask(Engine::snapshot)?.ok_or(Ended::TooEarly)
     }
@@ -232,7 +177,11 @@ impl Round {
         let keeps_received = self.pager.keeps_received_at(index);
         let mut unneeded = pages::list(&*self.storage)?;
         unneeded.retain(|n| !needed.contains(n) && (!keeps_received || self.numbers.is_own(*n)));
-        pages::remove(&*self.storage, unneeded)?;
+        // The next round waits for this one.
+        pages::remove_paced(&*self.storage, unneeded, || {
+            let Ok(due) = self.ask(|engine| engine.due(0)) else { return true };
+            due.is_disk_short || due.unpaged_bytes >= self.options.unpaged_bytes_max
+        })?;
         let sizes = self.pager.sizes();
         let mut sparse: Vec<(u64, u64)> = live
             .into_iter()
@@ -249,14 +198,5 @@ impl Round {
             })
             .map(|(_, number)| number)
             .collect())
-    }
-}
-
-/// The ledger refers to a page for messages that it does not hold.
-fn mismatch(key: PageKey) -> Error {
-    Error::Corrupt {
-        file: pages::file_name(key.file),
-        offset: key.offset,
-        reason: "the page does not hold the messages that it should".to_owned(),
     }
 }

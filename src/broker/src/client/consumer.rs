@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use isthmus_contract::{CloseReason, Command};
+use isthmus_model::shards::SHARD_ENDED;
 use isthmus_model::{CommandError, ConsumerId, DetachReason};
 use thiserror::Error;
 
@@ -24,6 +25,9 @@ pub enum ConsumerEnd {
     /// It has held a message for longer than its queue allows.
     #[error("a message was held for longer than the queue allows")]
     TimedOut,
+    /// It has read and settled all messages of a closed shard.
+    #[error("{}", SHARD_ENDED)]
+    ShardEnded,
     /// This node no longer leads. Open another client once it does
     /// ([`Broker::leads`](crate::Broker::leads)): what was not settled is delivered again, marked
     /// as redelivered.
@@ -39,9 +43,10 @@ impl From<ConsumerEnd> for CommandError {
         match end {
             ConsumerEnd::QueueDeleted => CommandError::NotFound(end.to_string()),
             ConsumerEnd::NotLeader => CommandError::NotLeader,
-            ConsumerEnd::Reclaimed | ConsumerEnd::TimedOut | ConsumerEnd::Closed(_) => {
-                CommandError::Refused(end.to_string())
-            }
+            ConsumerEnd::Reclaimed
+            | ConsumerEnd::TimedOut
+            | ConsumerEnd::ShardEnded
+            | ConsumerEnd::Closed(_) => CommandError::Refused(end.to_string()),
         }
     }
 }
@@ -109,6 +114,7 @@ impl Consumer {
             State::Detached(DetachReason::QueueDeleted) => Err(ConsumerEnd::QueueDeleted),
             State::Detached(DetachReason::Reclaimed) => Err(ConsumerEnd::Reclaimed),
             State::Detached(DetachReason::TimedOut) => Err(ConsumerEnd::TimedOut),
+            State::Detached(DetachReason::ShardEnded) => Err(ConsumerEnd::ShardEnded),
             State::Closed(CloseReason::NotLeader) => Err(ConsumerEnd::NotLeader),
             State::Closed(reason) => Err(ConsumerEnd::Closed(reason)),
         }

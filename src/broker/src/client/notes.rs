@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_contract::{Command, Publish};
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, Batch, CommandError, IfOpen, NEVER_EXPIRES, Note, NotesOf, OpenSession,
-    PublishException, Reply, TransactOp, TransactionId,
+    PublishException, Reply, Token, TransactOp, TransactionId,
 };
 
 use super::leased::unexpected;
@@ -20,16 +20,27 @@ impl Client {
     /// # Errors
     /// [`CommandError::Refused`] if the session belongs to another user.
     pub async fn open_bridge_session(&self, name: &str) -> Result<Vec<Note>, CommandError> {
-        let open = |token| {
-            Command::OpenSession(OpenSession {
-                token,
-                client: format!("{BRIDGE_CLIENT_PREFIX}{name}").into(),
-                clean: false,
-                expiry_ms: NEVER_EXPIRES,
-                will: None,
-                if_open: IfOpen::TakeOver,
-            })
+        let open = |token| OpenSession {
+            token,
+            client: format!("{BRIDGE_CLIENT_PREFIX}{name}").into(),
+            clean: false,
+            expiry_ms: NEVER_EXPIRES,
+            will: None,
+            if_open: IfOpen::TakeOver,
         };
+        self.open_session(open).await
+    }
+
+    /// Opens any persistent session for [`Client::publish_noted`], and returns its notes. The caller
+    /// checks the client id.
+    ///
+    /// # Errors
+    /// If the session belongs to another user, or is in use.
+    pub async fn open_session(
+        &self,
+        open: impl FnOnce(Token) -> OpenSession,
+    ) -> Result<Vec<Note>, CommandError> {
+        let open = |token| Command::OpenSession(open(token));
         let opened = self.0.request_unchecked(open).await?;
         self.transact(TransactOp::Begin).await?;
         match opened {

@@ -375,7 +375,7 @@ impl ClientSession {
     pub(super) fn try_to_publish(&self, batch: &Batch) -> Result<(), CommandError> {
         let Some(Limited { principal, share, .. }) = self.limited.as_deref() else { return Ok(()) };
         let refused = |why: &str| Err(CommandError::Limit(format!("{why}: try again later")));
-        let shortage = self.common.pressure.shortage();
+        let shortage = self.shortage();
         if shortage.is_persistent() {
             return refused(&format!("the broker is {}", shortage.reason()));
         }
@@ -391,15 +391,19 @@ impl ClientSession {
         Ok(())
     }
 
+    pub(super) fn shortage(&self) -> isthmus_model::Shortage {
+        self.common.pressure.shortage_for(&self.mailbox)
+    }
+
     fn poll_may_publish(&self, cx: &mut Context<'_>) -> Poll<Result<(), CommandError>> {
         let mut inbox = self.inbox.lock();
         if !inbox.may_publish(self.common.publish_bytes_max, cx)? {
             return Poll::Pending;
         }
-        if self.common.pressure.shortage().is_any() {
+        if self.shortage().is_any() {
             inbox.wait_to_publish(cx);
             // Had it ended before the waker was there, nobody would wake this.
-            if self.common.pressure.shortage().is_any() {
+            if self.shortage().is_any() {
                 return Poll::Pending;
             }
         }

@@ -88,6 +88,17 @@ impl Connection {
         });
     }
 
+    /// Tells rehearsals of a refused declaration. Sessions expect other errors, as in look-ups.
+    #[cold]
+    pub(super) fn request_failed(&self, error: &CommandError) {
+        use CommandError::{Inequivalent, Invalid, NotImplemented};
+        if let Inequivalent(reason) | Invalid(reason) | NotImplemented(reason) = error {
+            let user = self.user.as_ref().map(|user| &**user.name());
+            let protocol = Some(self.session.protocol());
+            self.common.refusals.notify_watches(self.vhost.as_deref(), user, protocol, reason);
+        }
+    }
+
     /// The broker ends the connection.
     pub(super) fn closed_by_broker(&mut self, reason: CloseReason) {
         if reason == CloseReason::Revoked

@@ -111,6 +111,17 @@ impl Engine {
         }
     }
 
+    /// Begins a round that pages everything; returns the last entry that it covers.
+    pub(crate) fn begin_paging(&mut self) -> u64 {
+        self.state_machine.ledger.begin_paging();
+        self.state_machine.applied
+    }
+
+    /// That round has paged everything.
+    pub(crate) fn end_paging(&mut self) {
+        self.state_machine.ledger.end_paging();
+    }
+
     /// A page is durable that was written from this ledger.
     pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
         self.state_machine.ledger.page_out(page, written);
@@ -159,6 +170,6 @@ impl Engine {
 
     /// Says whether the last attempt to write messages to pages has failed.
     pub(crate) fn set_paging_fails(&mut self, fails: bool) {
-        self.paging_fails = fails;
+        self.backpressure.paging_fails = fails;
     }
 }

@@ -14,6 +14,7 @@ use isthmus_model::{
 };
 use isthmus_storage::EncodeEntry;
 
+use super::backpressure::HeldSessions;
 use super::log_space::LargeEntries;
 use super::{Input, Wakes};
 use crate::clock::ClockSource;
@@ -106,7 +107,8 @@ pub(crate) struct Leading {
     pub(super) log: LogAccess,
     pub(super) in_flight: InFlight,
     large_entries: LargeEntries,
-    mailboxes: IdMap<SessionId, Arc<Mailbox>>,
+    pub(super) mailboxes: IdMap<SessionId, Arc<Mailbox>>,
+    pub(super) held_sessions: HeldSessions,
     pub(super) clock: ClockSource,
     /// The term of its entries.
     term: u64,
@@ -136,6 +138,7 @@ impl Leading {
             in_flight: InFlight::new(),
             large_entries: LargeEntries::default(),
             mailboxes: IdMap::default(),
+            held_sessions: HeldSessions::default(),
             clock,
             term: ledger.term(),
             number: 0,

@@ -42,6 +42,7 @@ struct State {
     /// For each kind, the durations of the latest operations, and when they expire.
     recent: [[(Duration, Duration); SAMPLES]; 3],
     syncs: Durations,
+    housekeeping: Durations,
 }
 
 impl State {
@@ -91,6 +92,19 @@ impl DiskMonitor {
         self.state.lock().syncs
     }
 
+    pub(crate) fn housekeeping_durations(&self) -> Durations {
+        self.state.lock().housekeeping
+    }
+
+    /// These depend on the size of a file, so they do not count as the disk's latency.
+    fn time_housekeeping<T>(&self, operation: impl FnOnce() -> T) -> T {
+        let began = self.threads.uptime();
+        let result = self.time(None, operation);
+        let took = self.threads.uptime().saturating_sub(began);
+        self.state.lock().housekeeping.add(took);
+        result
+    }
+
     fn time<T>(&self, kind: Option<Kind>, operation: impl FnOnce() -> T) -> T {
         let began = self.threads.uptime();
         self.state.lock().pending.push(began);
@@ -127,10 +141,10 @@ impl Storage for Timed<SharedStorage> {
         self.monitor.time(None, || self.inner.open(name)).map(|file| self.wrap(file))
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.monitor.time(None, || self.inner.rename(from, to))
+        self.monitor.time_housekeeping(|| self.inner.rename(from, to))
     }
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.monitor.time(None, || self.inner.remove(name))
+        self.monitor.time_housekeeping(|| self.inner.remove(name))
     }
     fn list(&self) -> io::Result<Vec<String>> {
         self.monitor.time(None, || self.inner.list())
@@ -175,7 +189,7 @@ impl File for Timed<Arc<dyn File>> {
         self.inner.defers_write_errors()
     }
     fn preallocate(&self, len: u64) -> io::Result<()> {
-        self.monitor.time(None, || self.inner.preallocate(len))
+        self.monitor.time_housekeeping(|| self.inner.preallocate(len))
     }
 }
 

@@ -149,6 +149,7 @@ impl Setup {
             cron_zone: Default::default(),
             own_exchange: None,
             event_vhost: None,
+            fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
             queues_offline_qos0: false,
             mqtt_drops_newest: false,
             name_seed: [1; 32],

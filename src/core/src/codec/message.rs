@@ -102,23 +102,26 @@ pub(super) fn put_enqueue(out: &mut Vec<u8>, batch: &Batch, placements: &[Placem
         // The record's number among those that are written.
         let range = ranges.partition_point(|(first, _)| *first <= p.record) - 1;
         let record = before[range] + (p.record - ranges[range].0);
-        put_uint(out, p.queue.0);
-        put_uint(out, p.first);
-        put_uint(out, u64::from(record));
-        put_uint(out, u64::from(p.len));
+        put_placement(out, Placement { record, ..*p });
     }
+}
+
+pub(super) fn put_placement(out: &mut Vec<u8>, p: Placement) {
+    put_uint(out, p.queue.0);
+    put_uint(out, p.first);
+    put_uint(out, u64::from(p.record));
+    put_uint(out, u64::from(p.len));
+}
+
+pub(super) fn placement(r: &mut Reader<'_>) -> Result<Placement, DecodeError> {
+    Ok(Placement { queue: QueueId(r.uint()?), first: r.uint()?, record: r.u32()?, len: r.u32()? })
 }
 
 pub(super) fn enqueue(r: &mut Reader<'_>) -> Result<(Arc<Batch>, Vec<Placement>), DecodeError> {
     let batch = records(r)?;
     let count = batch.records.len() as u64;
     let placements = r.list(|r| {
-        let p = Placement {
-            queue: QueueId(r.uint()?),
-            first: r.uint()?,
-            record: r.u32()?,
-            len: r.u32()?,
-        };
+        let p = placement(r)?;
         if p.len == 0 || u64::from(p.record) + u64::from(p.len) > count {
             return Err(r.error("a placement of messages that are not in the entry"));
         }

@@ -8,6 +8,7 @@
 mod branches;
 mod clients;
 mod dedup;
+mod fan_out;
 mod invisible;
 mod message;
 mod page;
@@ -184,6 +185,7 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             message::put_enqueue(out, batch, placements);
             message::put_opt_annotations(out, annotations.as_deref());
         }
+        Fact::FanOut(_) | Fact::Place { .. } | Fact::Copy(_) => fan_out::put(out, fact),
         Fact::Settle { queue, first, len } => put_range(out, 10, *queue, *first, *len),
         Fact::Count { queue, first, len } => put_range(out, 11, *queue, *first, *len),
         Fact::Move { queue, sequence, to, annotations } => {
@@ -452,6 +454,9 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             annotations: message::annotations(r)?,
             enqueued_at: r.opt_uint()?.map(Time),
         },
+        fan_out::FAN_OUT => fan_out::read_fan_out(r)?,
+        fan_out::PLACE => fan_out::read_place(r)?,
+        fan_out::COPY => fan_out::read_copy(r)?,
         stream::STREAM => stream::read(r)?,
         branches::BRANCH => branches::read(r)?,
         retained::RETAIN => retained::read_retain(r, enqueued)?,

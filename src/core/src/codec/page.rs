@@ -79,6 +79,7 @@ pub(super) fn page(r: &mut Reader<'_>) -> Result<Arc<Page>, DecodeError> {
         first,
         span,
         count,
+        body_bytes: sizes.sum(0, span),
         sizes,
         priorities,
         delivery_counts,

@@ -59,8 +59,8 @@ pub(super) fn put_opt_uint(out: &mut Vec<u8>, n: Option<u64>) {
     }
 }
 
-/// The most elements for which a list allocates before it has read them.
-const LIST_CAPACITY_MAX: usize = 1024;
+/// The most elements for which a list allocates before it has read them: a chunk of small records.
+const LIST_CAPACITY_MAX: usize = 4096;
 
 /// Reads a payload from front to back. Little is allocated from a declared size.
 pub(super) struct Reader<'a> {
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn uint(&mut self) -> Result<u64, DecodeError> {
         // Most numbers are short, and a replay reads three for each message.
         let (n, len) = match self.payload.get(self.at..) {
@@ -120,6 +120,7 @@ impl<'a> Reader<'a> {
         Ok(n)
     }
 
+    #[inline(never)]
     fn long_uint(&mut self) -> Result<u64, DecodeError> {
         let mut n = 0u64;
         for shift in (0..64).step_by(7) {
@@ -150,7 +151,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes behind their length, as a span of the payload.
-    #[inline]
+    #[inline(always)]
     pub(super) fn span(&mut self) -> Result<Span, DecodeError> {
         let len = self.uint()?;
         let rest = self.payload.len() - self.at;

@@ -25,6 +25,9 @@ impl Dispatcher {
         self.router().expire_retained();
         self.catalog.apply_changed_policies(&mut self.turn, &mut self.queues);
         self.topology_editor().rebind_virtual_topics();
+        if self.has_fan_outs() {
+            self.ingress().continue_fan_outs();
+        }
         self.turn.begin_slice();
         self.turn.budget.begin_serving();
         while !self.turn.is_budget_spent()
@@ -126,6 +129,7 @@ impl Dispatcher {
         let is_reading_pages = self.queues.pages_awaited() > 0;
         if self.queues.is_due()
             || self.sessions.suspended.is_due(is_reading_pages)
+            || self.routing.fan_outs.due(&self.turn).is_some()
             || self.catalog.has_work()
             || self.has_deleted_queues()
             || self.stats.events.are_pending()

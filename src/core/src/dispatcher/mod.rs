@@ -39,6 +39,7 @@
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
 mod advisories;
+mod backpressure;
 mod calendar;
 mod cleanup;
 mod clients;
@@ -79,7 +80,7 @@ use self::topology::Catalog;
 use self::transactions::Transactions;
 use self::turn::{Effect, Turn, has_attributes, has_jms_dead_letters};
 use crate::paging::{PageContent, PageKey};
-use crate::{FormatsHeard, Ledger, LogEntry};
+use crate::{FORMAT_5, FormatsHeard, Ledger, LogEntry};
 
 pub use self::advisories::{ConsumerStatistics, SilentSubscription};
 pub use self::clients::ClientStatus;
@@ -185,11 +186,11 @@ impl Dispatcher {
     /// If none was taken.
     pub fn committed(&mut self, ledger: &Ledger) {
         self.turn.logs_attributes = has_attributes(ledger);
+        self.turn.logs_fan_outs = ledger.format() >= FORMAT_5;
         self.turn.jms_dead_letters = has_jms_dead_letters(ledger);
         self.turn.sqs_queue_settings = ledger.settings().is_enabled(Behaviour::SqsQueueSettings);
         self.turn.non_durable_exchanges =
             ledger.settings().is_enabled(Behaviour::NonDurableExchanges);
-        self.turn.policy_ttl_backlog = ledger.settings().is_enabled(Behaviour::PolicyTtlBacklog);
         self.turn.quorum_priorities = ledger.settings().is_enabled(Behaviour::QuorumPriorities);
         self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);
         self.turn.virtual_topic_queues =
@@ -216,10 +217,7 @@ impl Dispatcher {
                 event => self.sessions.tell(session, event),
             },
             Effect::Resume { session } => self.resume(ledger, session),
-            Effect::ApplyPolicy { key } => {
-                self.catalog.match_backlogs(&self.turn, &mut self.queues);
-                self.catalog.policy_changed(ledger, &key);
-            }
+            Effect::ApplyPolicy { key } => self.catalog.policy_changed(ledger, &key),
             Effect::ForgetPolicies { vhost } => self.catalog.forget_policies(&vhost),
             Effect::ShiftDelays { change } => self.queues.shift_delays(&mut self.turn, &change),
             Effect::Report { change } => {

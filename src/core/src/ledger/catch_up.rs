@@ -69,7 +69,7 @@ impl Ledger {
                 runs.split_at(part.first());
                 runs.insert_part(part.clone());
             }
-            self.change(*id, |queue| queue.runs = runs);
+            self.change_shared(*id, own.shares_bodies.then_some(0), |queue| queue.runs = runs);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isthmus_model::{Annotations, QueueId, Sequence, Time};
 
 use super::Ledger;
+use super::memory::Sharing;
 use crate::paging::{Page, PageKey, PagedRun};
 use crate::runs::is_sparse;
 use crate::{Fact, LogEntry, MessageRun, Part};
@@ -50,6 +51,18 @@ impl Ledger {
                 };
                 self.restoring.logged.entry(*queue).or_default().insert(*first, logged);
             }
+            Fact::Copy(copy) => {
+                let source = self.queue(copy.source.queue);
+                let Some(runs) = copy.resolve(|first, len| source?.runs.slice(first, len.into()))
+                else {
+                    let (queue, first) = (copy.queue, copy.first);
+                    let what = format!("queue {queue}, message {first}: its original is missing");
+                    self.restoring.contradiction.get_or_insert(what);
+                    return;
+                };
+                self.change_shared(copy.source.queue, Some(0), |_| {});
+                runs.into_iter().for_each(|run| self.insert_run(copy.queue, run, Sharing::Later));
+            }
             Fact::Page(page) => {
                 self.restoring.pages.insert(page.key, Arc::clone(page));
             }
@@ -92,6 +105,8 @@ impl Ledger {
     pub fn recall(&mut self, index: u64, entry: &LogEntry) {
         for fact in &entry.facts {
             let Fact::Enqueue { batch, placements, .. } = fact else { continue };
+            // The latest run's records, queue and bodies, which copies of it share.
+            let mut last: Option<((u32, u32), QueueId, MessageRun)> = None;
             for placement in placements {
                 let Some(awaited) = self.restoring.logged.get_mut(&placement.queue) else {
                     continue;
@@ -113,7 +128,7 @@ impl Ledger {
                             let rest = Logged { len: logged.len - len, ..logged.clone() };
                             awaited.insert(end, rest);
                         }
-                        let mut run = MessageRun {
+                        Some(MessageRun {
                             first: at,
                             len,
                             batch: Arc::clone(batch),
@@ -122,16 +137,24 @@ impl Ledger {
                             delivery_count: logged.delivery_count,
                             annotations: logged.annotations,
                             logged_at: index,
-                        };
-                        if is_sparse(&run) {
-                            run.batch = Arc::new(run.batch.compacted(run.record, run.len));
-                            run.record = 0;
-                        }
-                        Some(run)
+                        })
                     })
                     .collect();
-                for run in found {
-                    self.change(placement.queue, |queue| queue.insert(Part::Here(run)));
+                for mut run in found {
+                    let records = (run.record, run.len);
+                    if let Some((_, queue, first)) = last.as_ref().filter(|last| last.0 == records)
+                    {
+                        (run.batch, run.record) = (Arc::clone(&first.batch), first.record);
+                        self.change_shared(*queue, Some(0), |_| {});
+                        self.insert_run(placement.queue, run, Sharing::Later);
+                        continue;
+                    }
+                    if is_sparse(&run) {
+                        run.batch = Arc::new(run.batch.compacted(run.record, run.len));
+                        run.record = 0;
+                    }
+                    last = Some((records, placement.queue, run.clone()));
+                    self.insert_run(placement.queue, run, Sharing::None);
                 }
             }
         }

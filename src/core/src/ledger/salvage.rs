@@ -14,8 +14,9 @@ use isthmus_model::{Lifetime, QueueDef, QueueId, Sequence, SharedOptions, Table,
 
 pub use self::pages::DamagedPages;
 use super::Ledger;
+use super::memory::Sharing;
 use crate::clients::ClientChange;
-use crate::paging::PageKey;
+use crate::paging::{PageKey, PageReader};
 use crate::stream::StreamChange;
 use crate::{Fact, LogEntry, LogPosition};
 
@@ -65,6 +66,7 @@ pub struct Salvage {
     unattributed_pages: u64,
     /// The chunks that belong to known streams.
     chunks: BTreeSet<PageKey>,
+    reader: PageReader,
 }
 
 impl Salvage {
@@ -189,11 +191,24 @@ impl Salvage {
             | Fact::Bind { .. }
             | Fact::Unbind { .. } => return self.ledger.try_topology(fact).unwrap_or_default(),
             Fact::Enqueue { batch, placements, annotations } => {
+                let sharing = Sharing::of(0, placements.len());
                 for placement in placements {
                     self.prepare_append(placement.queue, placement.first, placement.len.into());
-                    self.ledger.enqueue(batch, *placement, annotations.as_ref());
+                    self.ledger.enqueue(batch, *placement, annotations.as_ref(), sharing);
                 }
                 return;
+            }
+            Fact::Place { id, placements, .. } if !self.ledger.fan_outs.contains_key(id) => {
+                for p in placements {
+                    let queue = self.ledger.queue(p.queue);
+                    if queue.is_none_or(|queue| queue.runs.find(p.first, 1).is_none()) {
+                        self.add_missing(p.queue, p.first, p.len, 0, None);
+                    }
+                }
+                return;
+            }
+            Fact::Place { placements, .. } => {
+                placements.iter().for_each(|p| self.prepare_append(p.queue, p.first, p.len.into()));
             }
             Fact::Move { queue, sequence, to, .. } | Fact::MoveOn { queue, sequence, to, .. } => {
                 let moved = self.ledger.queue(*queue).and_then(|from| from.runs.find(*sequence, 1));

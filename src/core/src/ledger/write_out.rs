@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use isthmus_model::{IdSalt, QueueId, Sequence};
 
-use super::{FORMAT_FIRST, Ledger, QueueLedger, client_bytes};
+use super::{FORMAT_5, FORMAT_FIRST, Ledger, QueueLedger, client_bytes};
 use crate::groups::Groups;
-use crate::paging::{Gathered, IndexRef, Page, PageKey, WrittenRun};
+use crate::paging::{Gathered, IndexRef, Originals, Page, PageKey, Piece, WrittenRun};
 use crate::topology::{HOLDING_PREFIX, QueueEntry};
 use crate::{Fact, LogEntry, MessageRun, Part};
 
@@ -145,9 +145,13 @@ impl Ledger {
             let Part::Paged(run) = part else { continue };
             let page = &run.page;
             let in_index = page.slot.map_or(0, |slot| slot.index.len / slot.pages);
-            let bytes = u64::from(page.key.len) + u64::from(in_index);
+            let bytes = page.bytes() + u64::from(in_index);
             let share = bytes * u64::from(run.left()) / u64::from(page.count.max(1));
-            *files.entry(page.key.file).or_default() += share;
+            // Every copy counts its body, since it keeps the original in use.
+            let size =
+                page.slot.map_or(u64::MAX, |slot| slot.index.offset + u64::from(slot.index.len));
+            let needed: &mut u64 = files.entry(page.key.file).or_default();
+            *needed = size.min(*needed + share);
         }
         for segment in self.queues.iter().flat_map(|(_, queue)| queue.segments()) {
             *files.entry(segment.index.file).or_default() += segment.file_bytes;
@@ -197,7 +201,10 @@ impl Ledger {
         ids.sort_unstable();
         let indexes = self.indexes(&ids);
         let mut known: HashSet<PageKey> = HashSet::new();
+        let mut originals = Originals::default();
         let format = self.format();
+        let shares =
+            move |id| format >= FORMAT_5 && self.queue(id).is_some_and(|q| q.shares_bodies);
         let queues = ids.into_iter().filter_map(move |id| Some((id, self.queues.get(id)?)));
         let messages = queues.flat_map(move |(id, queue)| {
             let state = Fact::QueueState {
@@ -217,6 +224,9 @@ impl Ledger {
                 Message::State(state) => vec![state],
                 Message::Part(id, Part::Here(run)) if use_log && run.logged_at > 0 => {
                     logged(id, run, format)
+                }
+                Message::Part(id, Part::Here(run)) if shares(id) => {
+                    restore_once(id, run, &mut originals)
                 }
                 Message::Part(id, Part::Here(run)) => vec![restore(id, run)],
                 Message::Part(id, Part::Paged(run)) => {
@@ -240,7 +250,7 @@ impl Ledger {
             key: key.clone(),
             branch: Some(Arc::clone(branch)),
         });
-        let facts = facts.chain(self.answer_facts()).chain(branches);
+        let facts = facts.chain(self.answer_facts()).chain(branches).chain(self.fan_out_facts());
         let mut facts = facts.chain(self.retained_facts()).chain(indexes).chain(messages);
         std::iter::from_fn(move || {
             let mut entry = LogEntry { time, facts: Vec::new() };
@@ -255,6 +265,7 @@ impl Ledger {
                     Fact::RememberAnswers { answers, .. } => answers.len() as u64 * ANSWER_BYTES,
                     Fact::Client { key, change } => client_bytes(key, change),
                     Fact::Branch { branch: Some(branch), .. } => branch.bytes(),
+                    Fact::FanOut(fan_out) => fan_out.bytes(),
                     Fact::Page(page) => u64::from(page.span),
                     Fact::Paged { gone: Some(bits), .. } => bits.len() as u64 * 8,
                     _ => 0,
@@ -382,4 +393,18 @@ fn restore(queue: QueueId, run: &MessageRun) -> Fact {
         delivery_count: run.delivery_count,
         annotations: run.annotations.clone(),
     }
+}
+
+/// As [`restore`], with references to the bodies that the checkpoint already has.
+fn restore_once(queue: QueueId, run: &MessageRun, originals: &mut Originals) -> Vec<Fact> {
+    let mut pieces = Vec::new();
+    originals.split(queue, run, |_, _| true, &mut pieces);
+    let fact = |piece| match piece {
+        Piece::Copy(copy) => Fact::Copy(Box::new(copy)),
+        Piece::Original(run) => {
+            originals.add(PageKey::default(), queue, &run);
+            restore(queue, &run)
+        }
+    };
+    pieces.into_iter().map(fact).collect()
 }

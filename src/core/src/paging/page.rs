@@ -36,6 +36,8 @@ pub struct Page {
     pub count: u32,
     /// Bytes of each body.
     pub sizes: Column,
+    /// Their sum.
+    pub body_bytes: u64,
     /// The priority of each.
     pub priorities: Column,
     /// Deliveries known to have failed when it was written, of each.
@@ -53,6 +55,13 @@ pub struct Page {
     pub as_of: u64,
     /// Its place in the index of its file. Files from before format 4 have no index.
     pub slot: Option<IndexSlot>,
+}
+
+impl Page {
+    /// Its approximate size, including the bodies that it only refers to.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.body_bytes.max(self.key.len.into())
+    }
 }
 
 /// Changes of messages since their page was written, which replace what the page says.
@@ -450,19 +459,38 @@ fn words(span: u32) -> usize {
 #[derive(Clone, Debug, PartialEq)]
 pub struct PageContent {
     runs: Vec<MessageRun>,
+    /// The size of the other pages that its copies keep in memory.
+    source_bytes: u64,
 }
 
 impl PageContent {
     /// Runs in the order of their sequences.
     pub(crate) fn new(runs: Vec<MessageRun>) -> PageContent {
-        PageContent { runs }
+        PageContent::with_sources(runs, 0)
+    }
+
+    pub(super) fn with_sources(runs: Vec<MessageRun>, source_bytes: u64) -> PageContent {
+        PageContent { runs, source_bytes }
+    }
+
+    /// Copies its messages out of other pages if it uses little of those, so that a cache can rely
+    /// on [`PageContent::footprint`].
+    #[must_use]
+    pub fn compacted(mut self) -> PageContent {
+        if self.source_bytes > 0 && self.source_bytes > 2 * self.footprint() {
+            for run in &mut self.runs {
+                (run.batch, run.record) = (Arc::new(run.batch.compacted(run.record, run.len)), 0);
+            }
+            self.source_bytes = 0;
+        }
+        self
     }
 
     pub(crate) fn into_runs(self) -> Vec<MessageRun> {
         self.runs
     }
 
-    fn slice(&self, first: Sequence, len: u32) -> Option<MessageRun> {
+    pub(super) fn slice(&self, first: Sequence, len: u32) -> Option<MessageRun> {
         let after = self.runs.partition_point(|run| run.first <= first);
         let run = self.runs.get(after.checked_sub(1)?).filter(|run| run.end() > first)?;
         Some(run.part(first, u64::from(len)))
@@ -491,6 +519,7 @@ mod tests {
             first: 1000,
             span: SPAN,
             count: SPAN,
+            body_bytes: (0..SPAN).map(u64::from).sum(),
             sizes: Column::of(&(0..SPAN).collect::<Vec<u32>>()),
             priorities: Column::Uniform(0),
             delivery_counts: Column::Uniform(0),

@@ -1,12 +1,12 @@
-//! Writing pages, and reading them.
+//! Writing pages.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use isthmus_model::{Annotations, Encodings, NO_TTL, QueueId, RecordFlags, Sequence, Time};
 
-use super::{Column, Page, PageContent, PageKey, PagedRun};
-use crate::codec::{self, DecodeError};
+use super::{Column, Originals, Page, PageContent, PageKey, PagedRun, Piece, Source};
+use crate::codec;
 use crate::groups::group_of;
 use crate::topology::{NOT_IN_COLUMN, delay_ms, needs_scheduler};
 use crate::{Fact, LogEntry, MessageRun, Part};
@@ -14,6 +14,10 @@ use crate::{Fact, LogEntry, MessageRun, Part};
 /// Messages enqueued within the same millisecond may be written as one run with the time of the first.
 /// Times to live need no more precision.
 const SAME_TIME_NS: u64 = 1_000_000;
+
+/// Limits what reading a page has to read of other pages: so many bytes, and so many times the size
+/// of its copies. Beyond that, bodies are written again.
+const SOURCE_BYTES_MAX: (u64, u64) = (2 << 20, 4);
 
 /// Messages of a queue for one page, in order. They are in memory or in other pages.
 #[derive(Clone, Debug)]
@@ -48,6 +52,8 @@ pub struct UnwrittenPage {
     pub content: Vec<u8>,
     page: Page,
     written: Vec<WrittenRun>,
+    /// The runs whose bodies it contains.
+    originals: Vec<MessageRun>,
 }
 
 impl Gathered {
@@ -69,6 +75,19 @@ impl Gathered {
     /// The key of a page whose content is not there, or not its own.
     pub fn write<'c>(
         &self,
+        encodings: Encodings,
+        source: impl FnMut(PageKey) -> Option<&'c PageContent>,
+    ) -> Result<Option<UnwrittenPage>, PageKey> {
+        self.write_after(None, encodings, source)
+    }
+
+    /// As [`Gathered::write`], for a file that already has `originals`.
+    ///
+    /// # Errors
+    /// As [`Gathered::write`].
+    pub fn write_after<'c>(
+        &self,
+        originals: Option<&Originals>,
         encodings: Encodings,
         mut source: impl FnMut(PageKey) -> Option<&'c PageContent>,
     ) -> Result<Option<UnwrittenPage>, PageKey> {
@@ -99,6 +118,7 @@ impl Gathered {
             first,
             span,
             count: written.iter().map(|run| run.len).sum(),
+            body_bytes: columns.sizes.iter().copied().map(u64::from).sum(),
             sizes: Column::of(&columns.sizes),
             priorities: Column::of(&columns.priorities),
             delivery_counts: Column::of(&columns.delivery_counts),
@@ -109,11 +129,21 @@ impl Gathered {
             as_of: u64::MAX,
             slot: None,
         };
-        Ok(Some(UnwrittenPage { content: encode(self.queue, &runs), page, written }))
+        let (copies, originals) = match originals {
+            Some(originals) => find_copies(self.queue, &runs, originals),
+            None => (Vec::new(), runs),
+        };
+        let content = encode(self.queue, &originals, copies);
+        Ok(Some(UnwrittenPage { content, page, written, originals }))
     }
 }
 
 impl UnwrittenPage {
+    /// Lets later pages of its file refer to its bodies, now that it is stored under `key`.
+    pub fn share(&mut self, key: PageKey, originals: &mut Originals) {
+        self.originals.drain(..).for_each(|run| originals.add(key, self.page.queue, &run));
+    }
+
     /// The page, now that it is stored under `key`, and the runs in it.
     pub fn stored_at(self, key: PageKey) -> (Arc<Page>, Vec<WrittenRun>) {
         (Arc::new(Page { key, ..self.page }), self.written)
@@ -199,9 +229,36 @@ fn groups_of(runs: &[MessageRun], first: Sequence, span: u32, encodings: Encodin
     Column::of(&groups)
 }
 
+/// Separates the messages that can refer to `originals` from the others.
+fn find_copies(
+    queue: QueueId,
+    runs: &[MessageRun],
+    originals: &Originals,
+) -> (Vec<Fact>, Vec<MessageRun>) {
+    let (mut pieces, mut sources, mut room) = (Vec::new(), BTreeSet::new(), SOURCE_BYTES_MAX.0);
+    let mut accepts = |source: Source, run: &MessageRun| {
+        let cost = if sources.contains(&source.page) { 0 } else { source.page.1.into() };
+        let Some(left) = (room + SOURCE_BYTES_MAX.1 * run.payload_bytes()).checked_sub(cost) else {
+            return false;
+        };
+        room = left;
+        sources.insert(source.page);
+        true
+    };
+    runs.iter().for_each(|run| originals.split(queue, run, &mut accepts, &mut pieces));
+    let (mut copies, mut others) = (Vec::new(), Vec::new());
+    for piece in pieces {
+        match piece {
+            Piece::Copy(copy) => copies.push(Fact::Copy(Box::new(copy))),
+            Piece::Original(run) => others.push(run),
+        }
+    }
+    (copies, others)
+}
+
 /// The content of a page is a log entry with the messages as in a checkpoint.
-fn encode(queue: QueueId, runs: &[MessageRun]) -> Vec<u8> {
-    let facts = runs.chunk_by(joins).map(|alike| restore(queue, alike)).collect();
+fn encode(queue: QueueId, runs: &[MessageRun], copies: Vec<Fact>) -> Vec<u8> {
+    let facts = runs.chunk_by(joins).map(|alike| restore(queue, alike)).chain(copies).collect();
     let mut content = Vec::new();
     codec::encode(&LogEntry { time: Time(0), facts }, &mut content);
     content
@@ -233,33 +290,4 @@ fn restore(queue: QueueId, runs: &[MessageRun]) -> Fact {
         delivery_count: first.delivery_count,
         annotations: first.annotations.clone(),
     }
-}
-
-/// Reads a page's content.
-///
-/// # Errors
-/// If it is not what [`Gathered::write`] makes.
-pub fn read(content: &Bytes) -> Result<PageContent, DecodeError> {
-    let entry = codec::decode(content)?;
-    let mut runs: Vec<MessageRun> = Vec::with_capacity(entry.facts.len());
-    for fact in entry.facts {
-        let Fact::Restore { first, batch, enqueued_at, delivery_count, annotations, .. } = fact
-        else {
-            return Err(DecodeError { offset: 0, what: "a page that holds more than messages" });
-        };
-        if batch.records.is_empty() || runs.last().is_some_and(|last| last.end() > first) {
-            return Err(DecodeError { offset: 0, what: "messages of a page out of order" });
-        }
-        runs.push(MessageRun {
-            first,
-            len: batch.records.len() as u32,
-            batch,
-            record: 0,
-            enqueued_at,
-            delivery_count,
-            annotations,
-            logged_at: 0,
-        });
-    }
-    Ok(PageContent::new(runs))
 }

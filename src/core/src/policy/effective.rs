@@ -62,6 +62,8 @@ pub struct Effective {
     pub operator: Option<Arc<NamedPolicy>>,
     /// Whether [`Behaviour::StreamPolicyRetention`] is enabled.
     overrides_streams: bool,
+    /// Whether [`Behaviour::PolicyTtlBacklog`] is enabled.
+    pub(crate) spares_backlog: bool,
     /// The queue holds messages in transit, and the operator policy is a catch-all: that may limit
     /// its size, but not discard messages.
     pub operator_keeps_messages: bool,
@@ -73,6 +75,7 @@ impl Effective {
         policy: None,
         operator: None,
         overrides_streams: false,
+        spares_backlog: false,
         operator_keeps_messages: false,
     };
 
@@ -272,6 +275,7 @@ struct Flags {
     binds_wildcards: bool,
     limits_buffers: bool,
     checks_types: bool,
+    spares_backlog: bool,
 }
 
 /// What one policy lets a wildcard queue collect.
@@ -315,6 +319,7 @@ impl Policies {
             overrides_streams: settings.is_enabled(Behaviour::StreamPolicyRetention),
             binds_wildcards: settings.is_enabled(Behaviour::VirtualTopicWildcards),
             checks_types: settings.is_enabled(Behaviour::PolicyQueueTypes),
+            spares_backlog: settings.is_enabled(Behaviour::PolicyTtlBacklog),
             limits_buffers: !settings.is_enabled(Behaviour::LinkBufferPolicies),
         };
         if std::mem::replace(&mut self.flags, flags) == flags {
@@ -441,6 +446,7 @@ impl Policies {
             policy: first(policies),
             operator: first(operator),
             overrides_streams: self.flags.overrides_streams,
+            spares_backlog: self.flags.spares_backlog,
             operator_keeps_messages: false,
         }
     }

@@ -3,7 +3,7 @@
 use isthmus_model::internal::Internal;
 use isthmus_model::{QueueDef, Table};
 
-use super::{ApplyTo, is_quorum};
+use super::is_quorum;
 
 const OF_STREAMS: &[&str] = &["initial-cluster-size", "max-age", "stream-max-segment-size-bytes"];
 
@@ -17,10 +17,13 @@ const OF_CLASSIC: &[&str] = &[
     "queue-mode",
 ];
 
-const OF_QUORUM: &[&str] = &["max-in-memory-bytes", "max-in-memory-length", "target-group-size"];
-
-/// Isthmus supports these on classic queues too, if `apply-to` asks for that.
-const QUORUM_BY_DEFAULT: &[&str] = &["dead-letter-strategy", "delivery-limit"];
+const OF_QUORUM: &[&str] = &[
+    "dead-letter-strategy",
+    "delivery-limit",
+    "max-in-memory-bytes",
+    "max-in-memory-length",
+    "target-group-size",
+];
 
 /// The queue types that a policy skips.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,12 +33,10 @@ pub(super) struct SkippedTypes {
 }
 
 impl SkippedTypes {
-    pub(super) fn of(definition: &Table, apply_to: ApplyTo) -> SkippedTypes {
+    pub(super) fn of(definition: &Table) -> SkippedTypes {
         let has = |keys: &[&str]| keys.iter().any(|key| definition.get(key).is_some());
         SkippedTypes {
-            classic: has(OF_STREAMS)
-                || has(OF_QUORUM)
-                || has(QUORUM_BY_DEFAULT) && apply_to != ApplyTo::ClassicQueues,
+            classic: has(OF_STREAMS) || has(OF_QUORUM),
             quorum: has(OF_STREAMS) || has(OF_CLASSIC),
         }
     }

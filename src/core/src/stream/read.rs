@@ -28,17 +28,19 @@ pub enum ReadError<E> {
 /// Returns the content of a page.
 pub type ReadPage<'a, E> = &'a mut dyn FnMut(PageKey) -> Result<Bytes, ReadError<E>>;
 
-/// The first message that was appended at or after a time, and has so many bytes before it.
+/// The first message from a sequence on that was appended at or after a time, and has so many bytes
+/// before it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub(crate) ms: u64,
     pub(crate) bytes: u64,
+    pub(crate) sequence: Sequence,
 }
 
 impl Target {
     /// Whether it lies before `end`, or directly at it, in messages that end at `last_ms`.
     pub(crate) fn is_within(self, end: Position, last_ms: u64) -> bool {
-        last_ms >= self.ms && end.bytes >= self.bytes
+        last_ms >= self.ms && end.bytes >= self.bytes && end.sequence >= self.sequence
     }
 
     /// Looks for it in runs that begin at `at`. Returns its position and time; or their end, and
@@ -52,7 +54,7 @@ impl Target {
         for run in runs {
             ms = run.enqueued_at.as_millis();
             for record in run.record..run.record + run.len {
-                if ms >= self.ms && at.bytes >= self.bytes {
+                if ms >= self.ms && at.bytes >= self.bytes && at.sequence >= self.sequence {
                     return (at, ms);
                 }
                 at.sequence += 1;
@@ -150,7 +152,7 @@ impl Buffer {
     fn add(&mut self, mut runs: Vec<MessageRun>, selection: Option<&Selection>) {
         let footprint = |runs: &[MessageRun]| runs.iter().map(MessageRun::footprint).sum::<u64>();
         let mut bytes = footprint(&runs);
-        if let Some(selection) = selection {
+        if let Some(selection) = selection.filter(|selection| !selection.skips_only_chunks) {
             let mut wanted = Vec::new();
             runs.iter().for_each(|run| selection.select(run, &mut wanted));
             runs = wanted;

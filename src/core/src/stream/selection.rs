@@ -46,6 +46,8 @@ impl Bloom {
 pub(crate) struct Selection {
     /// The wanted filter values; `None` for any.
     pub(crate) values: Option<BTreeSet<String>>,
+    /// Whether it gets all messages of the chunks that may have a wanted value.
+    pub(crate) skips_only_chunks: bool,
     /// Whether messages without a value are wanted too.
     pub(crate) matches_unfiltered: bool,
     /// A selector or an AMQP 1.0 filter.

@@ -512,6 +512,11 @@ impl Topology {
         }
     }
 
+    /// The queue that gets the messages addressed to `id`: itself, or the successor of a closed shard.
+    pub(crate) fn recipient(&self, vhost: &str, id: QueueId) -> QueueId {
+        self.vhost(vhost).map_or(id, |vhost| vhost.recipient(id))
+    }
+
     /// The stored shards of a super stream, in the leader's topology.
     pub fn shard_routes(&self, vhost: &str, exchange: &str) -> Option<&Arc<ShardRoutes>> {
         self.vhost(vhost).ok()?.exchange(exchange).ok()?.shards.as_ref()

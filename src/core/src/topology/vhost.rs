@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isthmus_model::federation::{MESH, purpose};
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::{BindingDef, Destination, ExchangeDef, Lifetime, QueueDef, QueueId, SessionId};
-use rpds::HashTrieMapSync;
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use super::bindings::{Binding, Bindings};
 use super::by_text::ByText;
@@ -48,6 +48,8 @@ pub(super) struct VirtualHost {
     visible: usize,
     /// How many bindings have a filter.
     pub(super) filters: usize,
+    /// [`ShardRoutes::successors`] of all super streams. Only the leader has them.
+    successors: RedBlackTreeMapSync<QueueId, QueueId>,
 }
 
 impl VirtualHost {
@@ -62,6 +64,7 @@ impl VirtualHost {
             queues: ByText::default(),
             visible: 0,
             filters: 0,
+            successors: RedBlackTreeMapSync::default(),
         }
     }
 
@@ -137,8 +140,29 @@ impl VirtualHost {
     }
 
     pub(super) fn set_shard_routes(&mut self, exchange: &str, routes: ShardRoutes) {
+        self.forget_successors(exchange);
         if let Some(exchange) = self.exchanges.get_mut(exchange) {
+            routes.successors().for_each(|(closed, open)| self.successors.insert_mut(closed, open));
             exchange.shards = Some(Arc::new(routes));
+        }
+    }
+
+    fn forget_successors(&mut self, exchange: &str) {
+        let routes = self.exchanges.get(exchange).and_then(|exchange| exchange.shards.as_deref());
+        for (closed, _) in routes.into_iter().flat_map(ShardRoutes::successors) {
+            self.successors.remove_mut(&closed);
+        }
+    }
+
+    /// See [`Topology::recipient`](super::Topology::recipient).
+    pub(super) fn recipient(&self, id: QueueId) -> QueueId {
+        self.successors.get(&id).copied().unwrap_or(id)
+    }
+
+    #[inline]
+    fn replace_closed_shards(&self, queues: &mut [QueueId]) {
+        if !self.successors.is_empty() {
+            queues.iter_mut().for_each(|id| *id = self.recipient(*id));
         }
     }
 
@@ -195,6 +219,7 @@ impl VirtualHost {
             });
         }
         let mut removed = Removed::default();
+        self.forget_successors(name);
         self.remove_exchange(name, &mut removed);
         self.cascade(&mut removed);
         Ok(removed)
@@ -436,6 +461,7 @@ impl VirtualHost {
                 }
             }
         }
+        self.replace_closed_shards(out);
         if !out.is_sorted_by(|a, b| a < b) {
             out.sort_unstable();
             out.dedup();
@@ -462,6 +488,7 @@ impl VirtualHost {
                 next.reach(message, &mut reached);
             }
         }
+        self.replace_closed_shards(out);
         out.sort_unstable();
     }
 

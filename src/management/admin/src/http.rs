@@ -109,6 +109,7 @@ async fn scrape(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let more = |page: &mut _| {
         if let Some(api) = &admin.api {
             api.write_health(page);
+            api.write_audit_log(page);
             api.write_encryption(encryption.as_deref(), page);
         }
     };
@@ -150,6 +151,8 @@ async fn limit_body(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let max = if path.starts_with("/api/definitions") {
         isthmus_api::definitions::BYTES_MAX
+    } else if path.ends_with(isthmus_api::mqtt_import::PATH_END) {
+        isthmus_api::mqtt_import::BYTES_MAX
     } else if path.starts_with(isthmus_queries::protocol::JOB_PATH) {
         MESSAGE_BODY_BYTES_MAX
     } else if path.starts_with("/api/queries/") || path.starts_with("/api/query-") {
@@ -269,6 +272,7 @@ mod tests {
                 sessions_kept: 4,
                 messages_published_total: 7,
                 log_syncs_total: 5,
+                publishers_held: vec![("backlog", Duration::from_millis(250))],
                 turn_times: Histogram { sum: 0.5, groups: vec![(0.1, 3), (f64::MAX, 1)] },
                 ..Snapshot::default()
             }
@@ -363,6 +367,7 @@ mod tests {
             "isthmus_turn_duration_seconds_sum 0.5",
             "isthmus_turn_duration_seconds_bucket{le=\"0.1\"} 3",
             "isthmus_turn_duration_seconds_bucket{le=\"+Inf\"} 4",
+            "isthmus_publishers_held_seconds_total{cause=\"backlog\"} 0.25",
             "isthmus_ready 0",
         ] {
             assert!(answer.contains(&format!("\n{line}\n")), "{line} is missing from {answer}");

@@ -6,6 +6,7 @@
 
 mod api;
 mod console;
+pub mod decoding;
 mod erased;
 mod health;
 mod http;
@@ -31,8 +32,11 @@ pub use metrics::{
     Traces,
 };
 pub use mirror::{BridgeEnd, BridgeSource};
+pub use resources::audit_log::{AUDIT_LOG_TARGETS, AuditRetention};
 pub use resources::bridges::{BridgeAction, Bridges};
 pub use resources::cluster::nodes::OtherNodes;
+pub use resources::diagnostics::bundle::with_support_bundle;
+pub use resources::diagnostics::log_level::{LogFilter, LogLevelOperation, LogLevelResult};
 pub use resources::encryption::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
 pub use resources::encryption::{
     EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems,

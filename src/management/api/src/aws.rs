@@ -139,6 +139,16 @@ pub trait MobileOperations: Send + Sync {
 
     fn captured(&self, channel: Option<String>) -> Pending<'_, CapturedMessages>;
     fn purge_captured(&self) -> Pending<'_, ()>;
+
+    /// Fails unless the caller may manage something of this kind.
+    fn check_grant(&self, grant: MobileGrant) -> Pending<'_, ()>;
+}
+
+#[derive(Clone, Copy)]
+pub enum MobileGrant {
+    Sms,
+    Push,
+    Captured,
 }
 
 pub type PendingList<'a, T> = Pending<'a, Box<dyn SnsList<T>>>;
@@ -204,5 +214,9 @@ pub trait FirehoseOperations: Send + Sync {
     fn update(&self, input: Object) -> Pending<'_, ()>;
     fn tag(&self, request: TagDeliveryStream) -> Pending<'_, ()>;
     fn put(&self, record: PutFirehoseRecord) -> Pending<'_, FirehoseRecordId>;
+    /// Records of the error queue, oldest first.
+    fn error_records(&self, offset: u64, limit: u64) -> Pending<'_, ErrorRecordPage>;
+    fn redrive(&self) -> Pending<'_, ErrorRecordCount>;
+    fn purge_errors(&self) -> Pending<'_, ()>;
     fn delete(&self) -> Pending<'_, ()>;
 }

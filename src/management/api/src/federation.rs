@@ -124,6 +124,9 @@ pub struct FederationLink {
     pub repeated: u64,
     /// Messages that it has dropped, because it had them already or they were in a loop.
     pub dropped: u64,
+    /// Messages that it has moved to `federation.dead-letters`, because they cannot be stored here.
+    #[serde(default)]
+    pub rejected: u64,
     /// Copies that it has dead-lettered or discarded, because their queue stayed full.
     #[serde(default)]
     pub diverted: u64,

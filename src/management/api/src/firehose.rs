@@ -85,13 +85,65 @@ pub struct DeliveryReading {
     pub last_error_at: Option<u64>,
     /// Counts since this node became the leader.
     pub counts: DeliveryCounts,
+    /// What the running delivery is waiting for, such as `the Lambda function`.
+    pub waiting_for: Option<String>,
+    #[serde(default)]
+    pub error_queue: ErrorQueueStatus,
 }
 
-/// The counters of a delivery stream.
+/// The error records that are stored in the broker.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ErrorQueueStatus {
+    pub records: u64,
+    pub bytes: u64,
+    /// The size at which deliveries pause.
+    pub bytes_max: u64,
+    /// How many of the records the running redrive has yet to send.
+    pub redriving: u64,
+    /// Why they cannot be written under the error prefix, if the destination has one.
+    pub prefix_error: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ErrorRecordPage {
+    /// All records in the error queue.
+    pub total: u64,
+    pub records: Vec<FirehoseErrorRecord>,
+}
+
+/// A record in the error queue. Times are in Unix milliseconds.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct FirehoseErrorRecord {
+    pub arrived_at: u64,
+    pub failed_at: u64,
+    /// The step that failed, such as `processing-failed`.
+    pub error_type: String,
+    pub error_code: String,
+    pub error_message: String,
+    pub attempts: u32,
+    pub size: u64,
+    /// The record as that step received it.
+    pub data: String,
+    pub encoding: RecordEncoding,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ErrorRecordCount {
+    pub records: u64,
+}
+
+/// The counters of a delivery stream. `received + deaggregated + redriven` equals
+/// `delivered + error_records + dropped + lost + skipped`, plus the lag.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeliveryCounts {
     /// Records that have arrived.
     pub received: u64,
+    /// Records that deaggregation has added.
+    #[serde(default)]
+    pub deaggregated: u64,
+    /// Records that were sent again from the error queue.
+    #[serde(default)]
+    pub redriven: u64,
     /// Records delivered.
     pub delivered: u64,
     /// Their bytes.
@@ -106,6 +158,12 @@ pub struct DeliveryCounts {
     pub dropped: u64,
     /// Records that retention removed before they were delivered.
     pub lost: u64,
+    /// Records that were skipped because the stored offset was moved, or the source was deleted.
+    #[serde(default)]
+    pub skipped: u64,
+    /// Error records that were purged from the error queue.
+    #[serde(default)]
+    pub purged: u64,
 }
 
 impl DeliveryReading {

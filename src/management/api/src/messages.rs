@@ -171,6 +171,31 @@ pub struct BrowsedMessage {
     pub subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sent_at: Option<u64>,
+    /// Only with `decode=true`, and if the body has a supported format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<DecodedBody>,
+}
+
+/// A decompressed body. CBOR, MessagePack and KPL aggregates are converted to JSON.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DecodedBody {
+    /// Outermost first.
+    pub formats: Vec<BodyFormat>,
+    /// The decoded size before truncation.
+    pub payload_bytes: usize,
+    pub payload: String,
+    pub payload_encoding: PayloadEncoding,
+    /// Whether decoding stopped at its limit of 1 MiB.
+    pub partial: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BodyFormat {
+    Gzip,
+    Cbor,
+    MessagePack,
+    Kpl,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -213,9 +238,15 @@ pub enum LossyKind {
     Milliseconds,
 }
 
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StreamMessagePage {
     pub messages: Vec<StreamMessage>,
+    /// The number of messages that were scanned.
+    #[serde(default)]
+    pub looked_at: u64,
+    /// The number of offsets from `next` to `until`, or to the end of the stream.
+    #[serde(default)]
+    pub remaining: u64,
     /// The parameter `from` of the next page.
     pub next: Option<u64>,
 }

@@ -129,6 +129,10 @@ pub struct MoveStatus {
     /// at the old broker.
     #[serde(default)]
     pub stranded: Vec<String>,
+    /// What consumers at the old broker do not receive, or receive changed, which is the same for all
+    /// moves from that broker into this virtual host; and what this move may change.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// Why the old broker's management API could not be read.
     pub survey_error: Option<String>,
 }

@@ -7,6 +7,10 @@ use crate::common::Object;
 use crate::nodes::ExchangeTypeInfo;
 use crate::stats::{MessageStats, QueueLengths, RateDetails};
 
+/// The release of RabbitMQ whose management API this is. Clients compare it with the oldest that
+/// they work with.
+pub const RABBITMQ_VERSION: &str = "4.1.0";
+
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CurrentUser {
     pub name: String,

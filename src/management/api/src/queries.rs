@@ -6,6 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::common::ErrorResponse;
+
 /// Creates or replaces a query. Omitted settings of an existing query are kept.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -23,9 +25,65 @@ pub struct PutQuery {
     pub paused: Option<bool>,
     /// Whose permissions it has; only administrators may name another user.
     pub owner: Option<String>,
-    /// Allow changed SQL to discard open windows and joins.
+    /// For a new query, by default `flink` if the behaviour flag `sql-semantics` is enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub semantics: Option<QuerySemantics>,
+    /// Allow the change to discard open windows and joins, or the position in a stream.
     #[serde(default)]
     pub discard_state: bool,
+    /// Allow the change to discard unread messages and unwritten results.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discard_backlog: bool,
+}
+
+/// How SQL is evaluated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum QuerySemantics {
+    /// As before release 0.4.0.
+    #[default]
+    Legacy,
+    /// Flink's result, or an error.
+    Flink,
+}
+
+impl QuerySemantics {
+    pub fn is_legacy(&self) -> bool {
+        *self == QuerySemantics::Legacy
+    }
+}
+
+/// The query was created, but cannot run yet.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct QueryWarning {
+    pub warning: String,
+}
+
+/// What a change of a query would discard, by the field that allows it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct QueryLosses {
+    pub discard_state: Vec<String>,
+    pub discard_backlog: Vec<String>,
+}
+
+/// The response to a change that needs a confirmation.
+#[derive(Debug, Serialize)]
+pub struct QueryConflictResponse {
+    #[serde(flatten)]
+    pub body: ErrorResponse,
+    pub losses: QueryLosses,
+}
+
+impl fmt::Display for QueryLosses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let losses = [&self.discard_state[..], &self.discard_backlog[..]].concat().join(", and ");
+        let fields = match (self.discard_state.is_empty(), self.discard_backlog.is_empty()) {
+            (_, true) => "discard_state (--discard-state)",
+            (true, _) => "discard_backlog (--discard-backlog)",
+            _ => "discard_state and discard_backlog (--discard-state --discard-backlog)",
+        };
+        write!(f, "changing the query discards {losses}; save it with {fields} to allow that")
+    }
 }
 
 /// SQL to check or preview.
@@ -38,6 +96,9 @@ pub struct PutQuery {
 pub struct QuerySql {
     /// The statements of a query, which may end in a SELECT.
     pub sql: String,
+    /// By default those of a new query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub semantics: Option<QuerySemantics>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,6 +133,8 @@ pub struct QueryStatus {
     pub vhost: String,
     pub name: String,
     pub sql: String,
+    #[serde(default)]
+    pub semantics: QuerySemantics,
     /// Whose permissions it has.
     pub owner: Option<String>,
     /// Whether it is paused, for whatever reason.
@@ -85,7 +148,7 @@ pub struct QueryStatus {
     pub worker: Option<String>,
     /// Jobs that have failed or lost their worker under this leader.
     pub restarts: u64,
-    /// Records of all inputs that are not committed.
+    /// Records of all inputs that are not committed, and results that wait for room in a target.
     pub lag: u64,
     /// The watermark of the last commit.
     pub watermark_ms: Option<i64>,
@@ -117,7 +180,7 @@ pub struct QueryCounts {
     pub late: u64,
     /// Rejected, because they do not fit their table.
     pub unreadable: u64,
-    /// Rejected, because an expression failed on them or the result is too large.
+    /// Rejected, because an expression failed on them or the result cannot be written.
     pub failed: u64,
     /// Removed by retention before they were read.
     pub missed: u64,
@@ -226,7 +289,7 @@ pub struct QueryCheck {
     pub outputs: Vec<QueryOutput>,
     /// Whether it has windows or joins.
     pub is_stateful: bool,
-    /// Set if a table is missing, or the user may not use it.
+    /// Set if a table is missing, the user may not use it, or the SQL reads its own results.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

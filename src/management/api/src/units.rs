@@ -52,8 +52,9 @@ impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (count, unit) = split_number(text)
-            .ok_or_else(|| format!("`{text}` is not a size; write it like \"64 MiB\""))?;
+        let (count, unit) = split_number(text).ok_or_else(|| {
+            format!("`{text}` is not a size; write a whole number, like \"64 MiB\"")
+        })?;
         let factor = if unit.is_empty() {
             1
         } else {
@@ -95,8 +96,9 @@ impl FromStr for TimeSpan {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (count, unit) = split_number(text)
-            .ok_or_else(|| format!("`{text}` is not a duration; write it like \"10s\""))?;
+        let (count, unit) = split_number(text).ok_or_else(|| {
+            format!("`{text}` is not a duration; write a whole number, like \"10s\"")
+        })?;
         if unit.is_empty() {
             return Err(format!("`{text}` has no unit; write it like \"{count}s\""));
         }
@@ -128,6 +130,10 @@ fn split_number(text: &str) -> Option<(u64, &str)> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
+    // A fraction or a date.
+    if unit.starts_with(['.', ',', '-', ':']) {
+        return None;
+    }
     Some((number.parse().ok()?, unit.trim_start()))
 }
 
@@ -166,6 +172,7 @@ mod tests {
         assert_eq!(time("5 m"), Ok(Duration::from_secs(300)));
         assert!(time("10").expect_err("refused").contains("\"10s\""));
         assert!(time("10 sec").expect_err("refused").contains("ms, s, m, h or d"));
+        assert!(time("1.5h").expect_err("refused").contains("whole number"));
         assert!(time("soon").expect_err("refused").contains("not a duration"));
     }
 

@@ -156,6 +156,57 @@ pub enum PermissionRule {
     TopicPermission,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(example = json!({ "checks": [{ "access": "read_queue", "vhost": "/", "name": "orders" }] }))]
+pub struct AccessChecks {
+    /// At most 100.
+    pub checks: Vec<AccessCheck>,
+}
+
+/// A permission that the caller may have.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AccessCheck {
+    pub access: AccessKind,
+    /// By default any virtual host.
+    pub vhost: Option<String>,
+    /// The queue, exchange or other object. Without it, access is allowed unless no name can match.
+    pub name: Option<String>,
+    /// For the topic permissions of an exchange.
+    pub routing_key: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AccessKind {
+    ConfigureQueue,
+    WriteQueue,
+    ReadQueue,
+    /// Write permission, and the topic permission that applies to SQS sends.
+    SendToQueue,
+    ConfigureExchange,
+    WriteExchange,
+    ReadExchange,
+    WriteMqttTopic,
+    /// What policies, bridges and queries require besides the tag.
+    ManageVhost,
+    ChangeBridge,
+    ChangeUpstream,
+    ChangeUpstreamSet,
+    DefineUpstreamSet,
+    Sms,
+    Push,
+    CapturedMessages,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct AccessResult {
+    pub allowed: bool,
+    /// Why access is denied.
+    pub reason: Option<String>,
+}
+
 /// Limits by name, such as `max-connections`.
 pub type Limits = Object;
 

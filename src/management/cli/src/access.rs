@@ -16,20 +16,28 @@ use crate::api_client::segment;
 pub struct PermissionsArgs {
     #[command(flatten)]
     pub(super) target: Target,
+    /// The virtual host; defaults to all for lists, and to "/" otherwise
+    #[arg(long, value_name = "NAME", global = true)]
+    vhost: Option<String>,
     #[command(subcommand)]
     command: Option<PermissionsCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum PermissionsCommand {
-    /// Set a user's permissions in a virtual host, as regular expressions for queue and exchange
-    /// names. Omitted permissions are denied
-    Set {
+    /// List permissions; this is the default
+    List,
+    /// Show a user's permissions in a virtual host
+    Show {
         /// The user
         user: String,
-        /// The virtual host
-        #[arg(long, value_name = "NAME", default_value = "/")]
-        vhost: String,
+    },
+    /// Create or replace a user's permissions in a virtual host, as regular expressions for queue and exchange
+    /// names. Omitted permissions are denied
+    #[command(alias = "set")]
+    Create {
+        /// The user
+        user: String,
         /// What the user may declare and delete
         #[arg(long, value_name = "REGEX", default_value = "")]
         configure: String,
@@ -40,13 +48,25 @@ enum PermissionsCommand {
         #[arg(long, value_name = "REGEX", default_value = "")]
         read: String,
     },
-    /// Revoke all of a user's permissions in a virtual host
-    Clear {
+    /// Update a user's permissions in a virtual host. Omitted permissions are kept
+    Update {
         /// The user
         user: String,
-        /// The virtual host
-        #[arg(long, value_name = "NAME", default_value = "/")]
-        vhost: String,
+        /// What the user may declare and delete
+        #[arg(long, value_name = "REGEX")]
+        configure: Option<String>,
+        /// What the user may publish to
+        #[arg(long, value_name = "REGEX")]
+        write: Option<String>,
+        /// What the user may consume from
+        #[arg(long, value_name = "REGEX")]
+        read: Option<String>,
+    },
+    /// Revoke all of a user's permissions in a virtual host
+    #[command(alias = "clear")]
+    Delete {
+        /// The user
+        user: String,
     },
 }
 
@@ -82,10 +102,24 @@ enum AppliesTo {
     Topics,
 }
 
+impl AppliesTo {
+    fn name(self) -> Option<String> {
+        self.to_possible_value().map(|value| value.get_name().to_owned())
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum PoliciesCommand {
-    /// Set a policy
-    Set {
+    /// List policies; this is the default
+    List,
+    /// Show a policy
+    Show {
+        /// The policy name
+        name: String,
+    },
+    /// Create or replace a policy
+    #[command(alias = "set")]
+    Create {
         /// The policy name
         name: String,
         /// A regular expression for the names that it applies to
@@ -100,6 +134,26 @@ enum PoliciesCommand {
         #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
         priority: i32,
     },
+    /// Update a policy. Omitted keys and options are kept
+    Update {
+        /// The policy name
+        name: String,
+        /// The keys to set, e.g. max-length=1000
+        #[arg(value_name = "KEY=VALUE", required_unless_present_any = ["unset", "pattern", "apply_to", "priority"])]
+        definition: Vec<String>,
+        /// Remove a key; can be repeated
+        #[arg(long, value_name = "KEY")]
+        unset: Vec<String>,
+        /// A regular expression for the names that it applies to
+        #[arg(long, value_name = "REGEX")]
+        pattern: Option<String>,
+        /// What it applies to
+        #[arg(long, value_enum)]
+        apply_to: Option<AppliesTo>,
+        /// If several policies match, the one with the highest priority applies
+        #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+        priority: Option<i32>,
+    },
     /// Delete a policy
     Delete {
         /// The policy name
@@ -112,9 +166,12 @@ pub(super) fn permission(vhost: &str, user: &str) -> String {
 }
 
 pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(), ManageError> {
+    let vhost = args.vhost.as_deref().unwrap_or("/");
     match &args.command {
-        None => {
-            let list = broker.get::<Vec<Permission>>("/api/permissions")?;
+        None | Some(PermissionsCommand::List) => {
+            let within = args.vhost.as_ref().map(|vhost| format!("/vhosts/{}", segment(vhost)));
+            let path = format!("/api{}/permissions", within.unwrap_or_default());
+            let list = broker.get::<Vec<Permission>>(&path)?;
             let text = table!(list, |permission| {
                 "user" => permission.user,
                 "vhost" => permission.vhost,
@@ -124,13 +181,27 @@ pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(),
             });
             broker.show(&list, &text);
         }
-        Some(PermissionsCommand::Set { user, vhost, configure, write, read }) => {
+        Some(PermissionsCommand::Create { user, configure, write, read }) => {
             let [configure, write, read] = [configure, write, read].map(String::clone);
             let body = SetPermission { configure, write, read };
             broker.put(&permission(vhost, user), &body)?;
             say(&format!("permissions of {user} in {vhost} set"));
         }
-        Some(PermissionsCommand::Clear { user, vhost }) => {
+        Some(PermissionsCommand::Show { user }) => broker.describe(&permission(vhost, user))?,
+        Some(PermissionsCommand::Update { configure: None, write: None, read: None, .. }) => {
+            return Err(ManageError::NoChange("permissions"));
+        }
+        Some(PermissionsCommand::Update { user, configure, write, read }) => {
+            let before = broker.get::<Permission>(&permission(vhost, user))?.body;
+            let body = SetPermission {
+                configure: configure.clone().unwrap_or(before.configure),
+                write: write.clone().unwrap_or(before.write),
+                read: read.clone().unwrap_or(before.read),
+            };
+            broker.put(&permission(vhost, user), &body)?;
+            say(&format!("permissions of {user} in {vhost} updated"));
+        }
+        Some(PermissionsCommand::Delete { user }) => {
             broker.delete(&permission(vhost, user))?;
             say(&format!("permissions of {user} in {vhost} cleared"));
         }
@@ -142,7 +213,7 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/policies/{vhost}/{}", segment(name));
     match &args.command {
-        None => {
+        None | Some(PoliciesCommand::List) => {
             let list =
                 broker.get::<Vec<Policy>>(&list_path("/api/policies", args.vhost.as_deref()))?;
             let text = table!(list, |policy| {
@@ -155,24 +226,34 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
             });
             broker.show(&list, &text);
         }
-        Some(PoliciesCommand::Set { name, pattern, definition, apply_to, priority }) => {
-            let apply_to = match apply_to {
-                AppliesTo::All => "all",
-                AppliesTo::Queues => "queues",
-                AppliesTo::ClassicQueues => "classic_queues",
-                AppliesTo::QuorumQueues => "quorum_queues",
-                AppliesTo::Streams => "streams",
-                AppliesTo::Exchanges => "exchanges",
-                AppliesTo::Topics => "topics",
-            };
+        Some(PoliciesCommand::Create { name, pattern, definition, apply_to, priority }) => {
             let body = PutPolicy {
                 pattern: pattern.clone(),
                 definition: arguments(definition)?,
-                apply_to: Some(apply_to.to_owned()),
+                apply_to: apply_to.name(),
                 priority: i64::from(*priority),
             };
             broker.put(&path(name), &body)?;
             say(&format!("policy {name} set"));
+        }
+        Some(PoliciesCommand::Show { name }) => broker.describe(&path(name))?,
+        Some(PoliciesCommand::Update { name, definition, unset, pattern, apply_to, priority }) => {
+            let mut policy = broker.get::<Policy>(&path(name))?.body;
+            if let Some(key) = unset.iter().find(|key| !policy.definition.contains_key(*key)) {
+                return Err(ManageError::Usage(format!(
+                    "policy '{name}' has no key '{key}'; see `isthmus policies show`"
+                )));
+            }
+            policy.definition.retain(|key, _| !unset.contains(key));
+            policy.definition.extend(arguments(definition)?);
+            let body = PutPolicy {
+                pattern: pattern.clone().unwrap_or(policy.pattern),
+                definition: policy.definition,
+                apply_to: apply_to.and_then(AppliesTo::name).or(Some(policy.apply_to)),
+                priority: priority.map_or(policy.priority, i64::from),
+            };
+            broker.put(&path(name), &body)?;
+            say(&format!("policy {name} updated"));
         }
         Some(PoliciesCommand::Delete { name }) => {
             broker.delete(&path(name))?;

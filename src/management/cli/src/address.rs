@@ -17,8 +17,8 @@ pub struct Address {
     /// The URL of the broker's management API; by default the address in the configuration
     #[arg(long, value_name = "URL", env = "ISTHMUS_URL", hide_env_values = true, global = true)]
     pub(super) url: Option<ApiUrl>,
-    /// For https: the CA of the broker's certificate, in PEM
-    #[arg(long, value_name = "FILE", global = true)]
+    /// For https: the CA of the broker's certificate, in PEM; by default the system's CAs
+    #[arg(long, value_name = "FILE", env = "ISTHMUS_CA", global = true)]
     ca: Option<PathBuf>,
     /// For https: a client certificate in PEM, if the listener requires one
     #[arg(long, value_name = "FILE", global = true)]

@@ -18,6 +18,8 @@ use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use crate::subject::{Subject, not_found};
+
 /// The variable that can have the password.
 pub const PASSWORD_VARIABLE: &str = "ISTHMUS_PASSWORD";
 
@@ -57,15 +59,15 @@ pub enum ApiError {
     #[error("--client-cert: {0}")]
     Identity(String),
     /// The URL cannot be used.
-    #[error("--url {0}: use http://…, or https://… together with --ca")]
+    #[error("--url {0}: use http://HOST:PORT or https://HOST:PORT")]
     Url(String),
     /// The URL is that of a page, to which the API's paths cannot be appended.
     #[error("--url {0}: remove the query or fragment (from '?' or '#' on)")]
     PageUrl(String),
     /// The broker does not answer.
-    #[error("{url}: {error}")]
+    #[error("{url}: {error}; {}", connection_advice(.error))]
     Request {
-        /// What was asked.
+        /// The broker's URL.
         url: String,
         /// What went wrong.
         error: isthmus_outbound::Error,
@@ -73,6 +75,9 @@ pub enum ApiError {
     /// Something other than the management API has answered.
     #[error("{0} did not respond with JSON: check that --url is the management API")]
     NotJson(String),
+    /// The name of an object is empty, as from an unset shell variable.
+    #[error("a name must not be empty")]
+    EmptyName,
     /// The response does not have the expected fields.
     #[error("{path}: unexpected response ({error}); use the CLI of the broker's release")]
     Unexpected {
@@ -82,10 +87,10 @@ pub enum ApiError {
         error: serde_json::Error,
     },
     /// The broker refuses.
-    #[error("the broker refused the {what} ({status}): {reason}")]
+    #[error("{}{reason}", preface(.what, *.status))]
     Refused {
         /// What was asked for.
-        what: &'static str,
+        what: String,
         /// The status of its answer.
         status: u16,
         /// What it says.
@@ -93,16 +98,44 @@ pub enum ApiError {
     },
 }
 
+fn preface(what: &str, status: u16) -> String {
+    match status {
+        401 | 404 => String::new(),
+        403 => format!("the {what} was denied: "),
+        _ => format!("the {what} failed: "),
+    }
+}
+
+pub(crate) fn connection_advice(error: &isthmus_outbound::Error) -> &'static str {
+    if error.to_string().to_lowercase().contains("certificate") {
+        "a private CA needs --ca or ISTHMUS_CA, and mutual TLS needs --client-cert"
+    } else {
+        "check that the broker is running, and --url or --context"
+    }
+}
+
 impl ApiError {
-    /// Adds what the API's response leaves open.
-    pub fn with_hint(mut self, path: &str) -> ApiError {
-        if let ApiError::Refused { status, reason, .. } = &mut self {
+    /// Adds the object and the fix, which the API's response leaves open.
+    pub fn with_hint(mut self, method: &str, path: &str) -> ApiError {
+        if let ApiError::Refused { what, status, reason } = &mut self {
             let (path, _query) = path.split_once('?').unwrap_or((path, ""));
+            if let Some(object) = Subject::of(path) {
+                *what = format!("request for {}", object.name);
+            }
             match *status {
                 401 => reason.push_str("; check the password, and --user, which defaults to guest"),
-                404 if reason == "Not Found" => *reason = format!("Not Found: {path}"),
-                405 if path.ends_with('/') || path.contains("//") => {
+                403 if reason.starts_with("Not a") => reason.push_str(
+                    "; an administrator can add the tag with `isthmus users update --tags`",
+                ),
+                403 if !reason.contains(';') => {
+                    reason.push_str("; an administrator can check `isthmus permissions list`");
+                }
+                404 | 405 if path.ends_with('/') || path.contains("//") => {
                     "a name must not be empty".clone_into(reason);
+                }
+                404 => {
+                    let specific = Some(reason.as_str()).filter(|reason| *reason != "Not Found");
+                    *reason = not_found(method, path, specific);
                 }
                 _ => {}
             }
@@ -122,6 +155,8 @@ impl<T: DeserializeOwned> Reply<T> {
     pub(crate) fn decode(path: &str, json: Value) -> Result<Self, ApiError> {
         match T::deserialize(&json) {
             Ok(body) => Ok(Reply { body, json }),
+            // Without the name, the path is that of the list.
+            Err(_) if path.ends_with('/') => Err(ApiError::EmptyName),
             Err(error) => Err(ApiError::Unexpected { path: path.to_owned(), error }),
         }
     }
@@ -221,7 +256,7 @@ impl ApiClient {
         let value = serde_json::from_slice::<Value>(&text);
         match value {
             _ if !(200..300).contains(&status) => {
-                Err(refused(what, status, &value.unwrap_or_default()).with_hint(path))
+                Err(refused(what, status, &value.unwrap_or_default()).with_hint(method, path))
             }
             // The login page of a proxy, for example, must not count as success.
             Err(_) if !text.is_empty() => Err(ApiError::NotJson(self.url(path))),
@@ -235,7 +270,7 @@ impl ApiClient {
     /// As for [`ApiClient::ask`].
     pub fn lines(&self, what: &'static str, path: &str) -> Result<Lines, ApiError> {
         let answer = self.request("GET", path, None).and_then(|request| self.client.open(request));
-        let answer = answer.map_err(|error| ApiError::Request { url: self.url(path), error })?;
+        let answer = answer.map_err(|error| ApiError::Request { url: self.base.clone(), error })?;
         let status = answer.status().as_u16();
         let mut reader = BufReader::new(answer.into_body());
         if (200..300).contains(&status) {
@@ -244,7 +279,8 @@ impl ApiClient {
         let mut text = Vec::new();
         // What cannot be read does not say why.
         reader.by_ref().take(ANSWER_BYTES_MAX as u64).read_to_end(&mut text).ok();
-        Err(refused(what, status, &serde_json::from_slice(&text).unwrap_or_default()))
+        let response = serde_json::from_slice(&text).unwrap_or_default();
+        Err(refused(what, status, &response).with_hint("GET", path))
     }
 
     /// The status and the JSON of an answer, whatever it is.
@@ -269,11 +305,20 @@ impl ApiClient {
     ) -> Result<(u16, Bytes), ApiError> {
         let request = self.request(method, path, body);
         let answer = request.and_then(|request| self.client.send(request, None));
-        let answer = answer.map_err(|error| ApiError::Request { url: self.url(path), error })?;
+        let answer = answer.map_err(|error| ApiError::Request { url: self.base.clone(), error })?;
         Ok((answer.status().as_u16(), answer.into_body()))
     }
 
-    fn url(&self, path: &str) -> String {
+    /// The status and body of the response to a GET that has a time limit.
+    pub(crate) fn get_within(&self, path: &str, limit: Duration) -> Result<(u16, Bytes), ApiError> {
+        let request = self.request("GET", path, None);
+        let response = request.and_then(|request| self.client.send(request, Some(limit)));
+        let response =
+            response.map_err(|error| ApiError::Request { url: self.base.clone(), error })?;
+        Ok((response.status().as_u16(), response.into_body()))
+    }
+
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("{}{path}", self.base)
     }
 
@@ -297,8 +342,11 @@ impl ApiClient {
 pub fn refused(what: &'static str, status: u16, response: &Value) -> ApiError {
     let fields = [field!(ErrorResponse, reason), field!(ErrorResponse, error)];
     let reason = fields.into_iter().find_map(|field| response[field].as_str());
-    let reason = reason.unwrap_or("no reason given").to_owned();
-    ApiError::Refused { what, status, reason }
+    let reason = reason.map_or_else(
+        || format!("HTTP status {status}; check that --url is the management API"),
+        str::to_owned,
+    );
+    ApiError::Refused { what: what.to_owned(), status, reason }
 }
 
 /// An HTTP client for the broker at `url`.
@@ -308,7 +356,7 @@ pub fn refused(what: &'static str, status: u16, response: &Value) -> ApiError {
 pub fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClient, ApiError> {
     let TlsFiles { ca, certificate, key } = files;
     let is_https = url.starts_with("https://");
-    if !(url.starts_with("http://") || is_https && ca.is_some()) {
+    if !(url.starts_with("http://") || is_https) {
         return Err(ApiError::Url(url.to_owned()));
     }
     // The console would answer every request with its start page.
@@ -318,7 +366,6 @@ pub fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClient, Api
     let tls = match ca {
         Some(path) => trusting(path)
             .map_err(|reason| ApiError::Authority { path: path.display().to_string(), reason })?,
-        // The URL is plain HTTP.
         None => Tls::system(),
     };
     let unusable = |why: &str| ApiError::Identity(why.to_owned());
@@ -364,15 +411,18 @@ pub fn password_from_input() -> Result<String, ApiError> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The first line of a file that only its owner can read.
+/// The first line of a file that only its owner and group can read. Kubernetes mounts secrets
+/// with mode 0440.
 ///
 /// # Errors
 /// If it cannot be read, or others can.
 pub fn password_from_file(path: &PathBuf) -> Result<String, ApiError> {
     let failed = |what: String| ApiError::PasswordFile { path: path.display().to_string(), what };
     let metadata = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?;
-    if metadata.permissions().mode() & 0o077 != 0 {
-        return Err(failed("the file is readable by other users; run chmod 600 on it".to_owned()));
+    if metadata.permissions().mode() & 0o027 != 0 {
+        return Err(failed(
+            "other users can read or change the file; run chmod 600 on it".to_owned(),
+        ));
     }
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
@@ -471,7 +521,9 @@ mod tests {
         mode(0o644).expect("set");
         let refused = password_from_file(&path).expect_err("others may read it");
         assert!(refused.to_string().contains("chmod 600"), "{refused}");
-        mode(0o600).expect("set");
-        assert_eq!(password_from_file(&path).expect("read"), "secret");
+        for private in [0o600, 0o440] {
+            mode(private).expect("set");
+            assert_eq!(password_from_file(&path).expect("read"), "secret");
+        }
     }
 }

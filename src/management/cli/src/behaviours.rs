@@ -17,6 +17,8 @@ pub struct BehavioursArgs {
 
 #[derive(Debug, Subcommand)]
 enum BehavioursCommand {
+    /// List behaviour flags; this is the default
+    List,
     /// Switch to the new behaviour
     Enable {
         /// The name of the flag
@@ -33,7 +35,7 @@ pub(super) fn run(broker: &Broker, args: &BehavioursArgs) -> Result<(), ManageEr
     let (flag, enabled) = match &args.command {
         Some(BehavioursCommand::Enable { flag }) => (flag, true),
         Some(BehavioursCommand::Disable { flag }) => (flag, false),
-        None => {
+        None | Some(BehavioursCommand::List) => {
             let flags = broker.get::<Vec<BehaviourFlag>>("/api/behaviours")?;
             let text = table!(flags, |flag| {
                 "name" => flag.name,

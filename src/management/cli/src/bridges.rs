@@ -13,6 +13,7 @@ use super::objects::uptime;
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
+use crate::confirm::Confirm;
 
 #[derive(Debug, Args)]
 pub struct BridgesArgs {
@@ -25,6 +26,15 @@ pub struct BridgesArgs {
     command: Option<BridgesCommand>,
 }
 
+#[derive(Debug, Args)]
+struct Definition {
+    /// The bridge
+    name: String,
+    /// JSON, such as {"src-queue": "a", "dest-uri": "amqp://host", "dest-queue": "b"}; with -
+    /// it is read from standard input, which keeps passwords off the command line
+    definition: String,
+}
+
 #[derive(Debug, Subcommand)]
 enum BridgesCommand {
     /// List bridges with their state, lag and last error
@@ -32,18 +42,15 @@ enum BridgesCommand {
     /// Show a bridge's status and statistics
     Show(Named),
     /// Create or replace a bridge. It runs with your permissions
-    Set {
-        /// The bridge
-        name: String,
-        /// JSON, such as {"src-queue": "a", "dest-uri": "amqp://host", "dest-queue": "b"}; with -
-        /// it is read from standard input, which keeps passwords off the command line
-        definition: String,
-    },
+    #[command(alias = "set")]
+    Create(Definition),
+    /// Replace the definition of an existing bridge
+    Update(Definition),
     /// Test the connection to both ends without moving messages; exits with 1 if either fails
     Test {
         /// The bridge
         name: String,
-        /// A definition to test instead of the stored one, as for set
+        /// A definition to test instead of the stored one, as for create
         definition: Option<String>,
     },
     /// Stop a bridge until it is resumed
@@ -55,7 +62,12 @@ enum BridgesCommand {
     /// Reconnect both ends
     Restart(Named),
     /// Delete a bridge, with the queue or session that it created at its source
-    Delete(Named),
+    Delete {
+        /// The bridge
+        name: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -79,7 +91,12 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
         BridgesCommand::Show(Named { name }) => {
             broker.get(&path(name)).map(|bridge| show(broker, &bridge))
         }
-        BridgesCommand::Set { name, definition } => {
+        BridgesCommand::Create(given) | BridgesCommand::Update(given) => {
+            let Definition { name, definition } = given;
+            let is_update = matches!(args.command, Some(BridgesCommand::Update(_)));
+            if is_update {
+                broker.require(&path(name))?;
+            }
             broker.put(&parameter(name), &body(definition)?)
         }
         BridgesCommand::Test { name, definition } => {
@@ -90,7 +107,11 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
         BridgesCommand::Resume(bridge) => act(bridge, "resume"),
         BridgesCommand::Drain(bridge) => act(bridge, "drain"),
         BridgesCommand::Restart(bridge) => act(bridge, "restart"),
-        BridgesCommand::Delete(Named { name }) => broker.delete(&parameter(name)),
+        BridgesCommand::Delete { name, confirm } => {
+            confirm
+                .ask(broker, &format!("Delete bridge '{name}' with any queue that it created"))?;
+            broker.delete(&parameter(name))
+        }
     }
 }
 

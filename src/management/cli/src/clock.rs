@@ -17,6 +17,8 @@ pub struct ClockArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClockCommand {
+    /// Compare the nodes' clocks and log time; this is the default
+    Show,
     /// Set log time to the broker's clock, which must be right. TTLs, delays and leases keep their remaining time
     Correct,
 }

@@ -20,8 +20,9 @@ use serde_json::{Value, json};
 
 use crate::Address;
 use crate::Host;
-use crate::api_client::{ApiError, Reply, http_client};
+use crate::api_client::{ApiError, Reply, connection_advice, http_client};
 use crate::table::cell;
+use crate::units::seconds_in;
 
 /// How often and at which intervals a node is asked who leads after a hand-over.
 const ATTEMPTS: u32 = 20;
@@ -71,8 +72,8 @@ enum ClusterCommand {
     },
     /// Stop serving clients and wait until the replicas have all data, for a planned switchover
     Drain {
-        /// How many seconds to wait for the replicas
-        #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+        /// How long to wait for the replicas
+        #[arg(long, value_name = "DURATION", default_value = "300s", value_parser = seconds_in::<u64>(0..=u64::MAX))]
         timeout: u64,
     },
     /// Serve clients again after `drain` or a fence
@@ -213,7 +214,7 @@ impl Node {
         Ok(status)
     }
 
-    /// The id and the name of the member that is meant by `number`: a node's number, or the id of
+    /// The ID and the name of the member that is meant by `number`: a node's number, or the ID of
     /// one of several members that a node has been. The broker refuses what is neither.
     fn member(&self, number: u64) -> (u64, String) {
         let members = &self.status().ok().and_then(into_view).unwrap_or_default().members;
@@ -268,7 +269,8 @@ impl Node {
         };
         let request = request.map_err(|error| unreached(error.to_string()))?;
         let response = self.client.send(request, Some(TIMEOUT));
-        let response = response.map_err(|error| unreached(error.to_string()))?;
+        let response = response
+            .map_err(|error| unreached(format!("{error}; {}", connection_advice(&error))))?;
         let value: Value = serde_json::from_slice(response.body()).unwrap_or(Value::Null);
         if response.status().is_success() {
             return Ok(value);
@@ -277,9 +279,18 @@ impl Node {
         let why = ErrorResponse::deserialize(&value)
             .map(|error| error.reason)
             .or_else(|_| ClusterRefusal::deserialize(&value).map(|refusal| refusal.error));
-        let why =
-            why.as_deref().ok().filter(|_| response.status() != 404).unwrap_or("it has no cluster");
-        Err(ClusterCliError::Refused(format!("{}: {why}", response.status())))
+        let base = &self.base;
+        Err(ClusterCliError::Refused(match (response.status().as_u16(), why) {
+            (404, _) => format!(
+                "the broker at {base} is not in a cluster; see [cluster] in its configuration"
+            ),
+            (401, Ok(why)) => format!(
+                "access denied: {why}; use the node's --config, or set ISTHMUS__CLUSTER__TOKEN"
+            ),
+            (503, Ok(why)) => format!("the cluster is unavailable: {why}"),
+            (_, Ok(why)) => why,
+            (_, Err(_)) => return Err(ApiError::NotJson(base.clone()).into()),
+        }))
     }
 }
 
@@ -302,8 +313,8 @@ fn show(status: &ClusterView) {
         status.committed,
     ));
     say(&format!(
-        "{:<24} {:<24} {:<8} {:>10} {:>10}  state",
-        "node", "address", "role", "lag", "silent ms"
+        "{:<24} {:<24} {:<8} {:>10} {:>17}  state",
+        "node", "address", "role", "lag", "last contact (ms)"
     ));
     for member in members {
         let problems = match member.problems.is_empty() {
@@ -317,7 +328,7 @@ fn show(status: &ClusterView) {
             (false, false) => "learner",
         };
         say(&format!(
-            "{:<24} {:<24} {:<8} {:>10} {:>10}  {}",
+            "{:<24} {:<24} {:<8} {:>10} {:>17}  {}",
             // The heading says it already.
             name(member, members).trim_start_matches("node "),
             member.address,

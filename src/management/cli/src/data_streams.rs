@@ -10,7 +10,6 @@ use isthmus_api::kinesis::{
 };
 use isthmus_api::sqs::TagChanges;
 use isthmus_api::units::{ByteSize, TimeSpan};
-use isthmus_model::stream::parse_age;
 use serde::Serialize;
 use serde_json::json;
 
@@ -18,10 +17,10 @@ use super::objects::{list_path, texts};
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, json_file, say};
 use crate::api_client::{Reply, segment};
+use crate::confirm::Confirm;
+use crate::units::hours;
 
 const BASE: &str = "/api/data-streams";
-
-const HOUR_MS: u64 = 3_600_000;
 
 #[derive(Debug, Args)]
 pub struct DataStreamsArgs {
@@ -53,7 +52,7 @@ enum DataStreamsCommand {
         #[command(flatten)]
         settings: Settings,
     },
-    /// Change the retention, capacity mode, record size, tags or resource policy
+    /// Update the retention, capacity mode, record size, tags or resource policy
     Update {
         /// The data stream name
         name: String,
@@ -68,17 +67,21 @@ enum DataStreamsCommand {
         /// Remove the resource policy
         #[arg(long, conflicts_with = "policy")]
         no_policy: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Delete a data stream with its shards, records and registered consumers
     Delete {
         /// The data stream name
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Split a shard in two
     Split {
         /// The data stream name
         name: String,
-        /// The shard's id or number
+        /// The shard's ID or number
         shard: String,
         /// The first hash key of the second child; by default the middle
         #[arg(long, value_name = "HASH_KEY")]
@@ -88,7 +91,7 @@ enum DataStreamsCommand {
     Merge {
         /// The data stream name
         name: String,
-        /// One shard's id or number
+        /// One shard's ID or number
         shard: String,
         /// Its neighbour's
         adjacent_shard: String,
@@ -100,8 +103,9 @@ enum DataStreamsCommand {
         /// The new number
         shards: u32,
     },
-    /// Put a record
-    Put {
+    /// Publish a record
+    #[command(alias = "put")]
+    Publish {
         /// The data stream name
         name: String,
         /// The record
@@ -111,7 +115,8 @@ enum DataStreamsCommand {
         partition_key: String,
     },
     /// Deregister an enhanced fan-out consumer
-    Deregister {
+    #[command(alias = "deregister")]
+    DeleteConsumer {
         /// The data stream name
         name: String,
         /// The consumer name
@@ -122,7 +127,7 @@ enum DataStreamsCommand {
 #[derive(Debug, Args)]
 struct Settings {
     /// How long records are kept: 24h to 365d
-    #[arg(long, value_name = "AGE", value_parser = hours)]
+    #[arg(long, value_name = "DURATION", value_parser = hours)]
     retention: Option<u64>,
     /// The capacity mode
     #[arg(long, value_parser = ["provisioned", "on-demand"])]
@@ -133,11 +138,6 @@ struct Settings {
     /// Set a tag; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     tag: Vec<String>,
-}
-
-fn hours(text: &str) -> Result<u64, String> {
-    let ms = parse_age(&text.replace('d', "D")).filter(|ms| ms.is_multiple_of(HOUR_MS));
-    ms.map(|ms| ms / HOUR_MS).ok_or_else(|| "use whole hours or days, such as 48h or 7d".to_owned())
 }
 
 /// Tags to set as `KEY=VALUE`, and keys to remove, in the form of the API.
@@ -175,14 +175,25 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
             broker.put(&path(name, ""), &body)?;
             format!("data stream {name} created")
         }
-        Command::Update { name, settings, untag, policy, no_policy } => {
+        Command::Update { name, settings, untag, policy, no_policy, confirm } => {
+            if let Some(hours) = settings.retention {
+                let before = broker.get::<DataStreamDetails>(&path(name, ""))?.body.summary;
+                if before.retention_seconds.is_none_or(|seconds| hours * 3600 < seconds) {
+                    confirm.ask(
+                        broker,
+                        &format!("Delete the records of '{name}' older than {hours}h"),
+                    )?;
+                }
+            }
             let mut body = settings.body(untag)?;
             let policy = policy.as_deref().map(json_file::read).transpose()?;
             body.policy = policy.or_else(|| no_policy.then(|| "".into()));
             broker.put(&path(name, "/settings"), &body)?;
             format!("data stream {name} updated")
         }
-        Command::Delete { name } => {
+        Command::Delete { name, confirm } => {
+            confirm.ask(broker, &format!("Delete data stream '{name}' with all its records"))?;
+
             broker.delete(&path(name, ""))?;
             format!("data stream {name} deleted")
         }
@@ -198,7 +209,7 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
             let body = ScaleDataStream { shards: *shards };
             return reshard(broker, &path(name, ""), "scale", &body);
         }
-        Command::Put { name, data, partition_key } => {
+        Command::Publish { name, data, partition_key } => {
             let record = PutKinesisRecord {
                 partition_key: Some(partition_key.clone()),
                 hash_key: None,
@@ -212,7 +223,7 @@ pub(super) fn run(broker: &Broker, args: &DataStreamsArgs) -> Result<(), ManageE
                 false => format!("put into {shard} with the sequence number {number}"),
             }
         }
-        Command::Deregister { name, consumer } => {
+        Command::DeleteConsumer { name, consumer } => {
             broker.delete(&path(name, &format!("/consumers/{}", segment(consumer))))?;
             format!("consumer {consumer} deregistered")
         }

@@ -160,7 +160,7 @@ pub(super) fn report(paused: &[&LeftOut], left_out: &[&LeftOut]) {
     }
 }
 
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut file = options.open(path)?;

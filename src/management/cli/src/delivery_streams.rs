@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use isthmus_api::field;
 use isthmus_api::firehose::{
-    DeliveryReading, DeliveryStreamStatus, FirehoseRecordId, PutFirehoseRecord, StoredTableSchema,
-    TagDeliveryStream,
+    DeliveryReading, DeliveryStreamStatus, ErrorRecordCount, ErrorRecordPage, FirehoseRecordId,
+    PutFirehoseRecord, StoredTableSchema, TagDeliveryStream,
 };
 use isthmus_api::kinesis::RecordEncoding;
 use isthmus_api::units::ByteSize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::data_streams::{show_field, span, tag_changes};
 use super::objects::list_path;
@@ -18,6 +18,7 @@ use super::streams::time_text;
 use super::table::table;
 use super::{Broker, ManageError, Target, json_file, say};
 use crate::api_client::{Reply, segment};
+use crate::confirm::Confirm;
 
 const STREAMS: &str = "/api/delivery-streams";
 const SCHEMAS: &str = "/api/table-schemas";
@@ -58,14 +59,22 @@ pub enum StreamsCommand {
         /// The input of CreateDeliveryStream, as for the AWS CLI's --cli-input-json; - for stdin
         file: PathBuf,
     },
-    /// Update the destination of a delivery stream
+    /// Update the destination or the tags of a delivery stream
     Update {
         /// The delivery stream name
         name: String,
         /// The input of UpdateDestination; the version and DestinationId are optional; - for stdin
-        file: PathBuf,
+        #[arg(required_unless_present_any = ["tag", "untag"])]
+        file: Option<PathBuf>,
+        /// Set a tag; can be repeated
+        #[arg(long, value_name = "KEY=VALUE")]
+        tag: Vec<String>,
+        /// Remove a tag; can be repeated
+        #[arg(long, value_name = "KEY")]
+        untag: Vec<String>,
     },
     /// Set and remove tags
+    #[command(hide = true)]
     Tag {
         /// The delivery stream name
         name: String,
@@ -76,13 +85,39 @@ pub enum StreamsCommand {
         #[arg(long, value_name = "KEY")]
         remove: Vec<String>,
     },
-    /// Delete a delivery stream; direct puts that are not delivered yet are lost
+    /// Delete a delivery stream; its undelivered direct puts and its error queue are lost
     Delete {
         /// The delivery stream name
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
-    /// Put a test record
-    Put {
+    /// List the records in the error queue with their reasons, oldest first
+    Errors {
+        /// The delivery stream name
+        name: String,
+        /// Skip this many records
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        offset: u64,
+        /// List at most this many, up to 1000
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        limit: u64,
+    },
+    /// Send the records in the error queue to the destination again
+    Redrive {
+        /// The delivery stream name
+        name: String,
+    },
+    /// Delete all records in the error queue
+    PurgeErrors {
+        /// The delivery stream name
+        name: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Publish a test record
+    #[command(alias = "put")]
+    Publish {
         /// The delivery stream name
         name: String,
         /// The record
@@ -99,18 +134,24 @@ pub enum SchemasCommand {
         /// DATABASE.TABLE
         name: String,
     },
-    /// Store a table schema
-    Set {
-        /// DATABASE.TABLE
-        name: String,
-        /// The output of `aws glue get-table`, a TableInput, or a list of columns; - for stdin
-        file: PathBuf,
-    },
+    /// Create or replace a table schema
+    #[command(alias = "set")]
+    Create(Schema),
+    /// Replace an existing table schema
+    Update(Schema),
     /// Delete a table schema
     Delete {
         /// DATABASE.TABLE
         name: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct Schema {
+    /// DATABASE.TABLE
+    name: String,
+    /// The output of `aws glue get-table`, a TableInput, or a list of columns; - for stdin
+    file: PathBuf,
 }
 
 pub(super) fn streams(
@@ -130,8 +171,14 @@ pub(super) fn streams(
             broker.put(&path(name, ""), &json_file::read(file)?)?;
             format!("delivery stream {name} created")
         }
-        StreamsCommand::Update { name, file } => {
-            broker.put(&path(name, "/destination"), &json_file::read(file)?)?;
+        StreamsCommand::Update { name, file, tag, untag } => {
+            let tags = tag_changes(tag, untag)?;
+            if let Some(file) = file {
+                broker.put(&path(name, "/destination"), &json_file::read(file)?)?;
+            }
+            if !tags.is_empty() {
+                broker.put(&path(name, "/tags"), &TagDeliveryStream { tags })?;
+            }
             format!("delivery stream {name} updated")
         }
         StreamsCommand::Tag { name, tags, remove } => {
@@ -141,11 +188,35 @@ pub(super) fn streams(
             )?;
             format!("delivery stream {name} updated")
         }
-        StreamsCommand::Delete { name } => {
+        StreamsCommand::Delete { name, confirm } => {
+            confirm.ask(
+                broker,
+                &format!("Delete delivery stream '{name}' with its undelivered records"),
+            )?;
+
             broker.delete(&path(name, ""))?;
             format!("delivery stream {name} deleted")
         }
-        StreamsCommand::Put { name, data } => {
+        StreamsCommand::Errors { name, offset, limit } => {
+            return errors(broker, &path(name, &format!("/errors?offset={offset}&limit={limit}")));
+        }
+        StreamsCommand::Redrive { name } => {
+            let path = path(name, "/errors/redrive");
+            let started = broker.post_for::<ErrorRecordCount>(&path, &json!({}))?;
+            match started.records {
+                _ if broker.json => format!("{:#}", started.json),
+                0 => format!("the error queue of {name} is empty"),
+                1 => "redrive of 1 record started".to_owned(),
+                count => format!("redrive of {count} records started"),
+            }
+        }
+        StreamsCommand::PurgeErrors { name, confirm } => {
+            confirm.ask(broker, &format!("Delete all error records of '{name}'"))?;
+
+            broker.delete(&path(name, "/errors"))?;
+            format!("error queue of {name} purged")
+        }
+        StreamsCommand::Publish { name, data } => {
             let record = PutFirehoseRecord { data: data.clone(), encoding: RecordEncoding::String };
             let put = broker.post_for::<FirehoseRecordId>(&path(name, "/records"), &record)?;
             if broker.json { format!("{:#}", put.json) } else { format!("record put into {name}") }
@@ -176,6 +247,36 @@ fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
     Ok(())
 }
 
+fn errors(broker: &Broker, path: &str) -> Result<(), ManageError> {
+    const DATA_CHARS_MAX: usize = 60;
+    let page = broker.get::<ErrorRecordPage>(path)?;
+    if broker.json {
+        say(&format!("{:#}", page.json));
+        return Ok(());
+    }
+    if page.total == 0 {
+        say("the error queue is empty");
+        return Ok(());
+    }
+    let Reply { body: ErrorRecordPage { total, records }, mut json } = page;
+    let records = Reply { body: records, json: json[field!(ErrorRecordPage, records)].take() };
+    // Records must not send control sequences to the terminal.
+    let line = |text: &str| text.replace(char::is_control, " ");
+    let text = table!(records, |record| {
+        "failed at" => time_text(record.failed_at),
+        "code" => record.error_code,
+        "encoding" => String::from(match record.encoding {
+            RecordEncoding::String => "text",
+            RecordEncoding::Base64 => "base64",
+        }),
+        "data" => line(&String::from_iter(record.data.chars().take(DATA_CHARS_MAX))),
+        "reason" => line(&record.error_message),
+    });
+    let (text, count) = (text.trim_end(), records.len());
+    say(&format!("{text}\n{count} of {total} shown; --json has the complete data"));
+    Ok(())
+}
+
 fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
     let reply = broker.get::<DeliveryStreamStatus>(path)?;
     if broker.json {
@@ -189,6 +290,7 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
     show_field("virtual host", &stream.vhost);
     show_field("ARN", &stream.arn);
     show_field("state", &stream.state);
+    show_field("waiting for", &stream.waiting_for);
     show_field("source", &source(stream));
     show_field("destination type", &stream.destination);
     show_field("destination", &stream.target);
@@ -196,8 +298,16 @@ fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
     show_field("lag", &stream.lag);
     show_field("oldest record", &stream.oldest_seconds.map(span));
     show_field("received", &stream.counts.received);
+    show_field("deaggregated", &stream.counts.deaggregated);
+    show_field("redriven", &stream.counts.redriven);
     show_field("delivered", &stream.counts.delivered);
     show_field("error records", &stream.counts.error_records);
+    show_field("in error queue", &stream.error_queue.records);
+    show_field("being redriven", &stream.error_queue.redriving);
+    show_field("error prefix", &stream.error_queue.prefix_error);
+    show_field("purged records", &stream.counts.purged);
+    show_field("dropped records", &stream.counts.dropped);
+    show_field("skipped records", &stream.counts.skipped);
     show_field("lost records", &stream.counts.lost);
     show_field("failed attempts", &stream.counts.failed_attempts);
     show_field("last delivery", &time(stream.last_delivery_at));
@@ -233,7 +343,11 @@ pub(super) fn schemas(
             });
             broker.show(&columns, &text);
         }
-        SchemasCommand::Set { name, file } => {
+        SchemasCommand::Create(Schema { name, file })
+        | SchemasCommand::Update(Schema { name, file }) => {
+            if matches!(args.command, Some(SchemasCommand::Update(_))) {
+                broker.require(&args.path(SCHEMAS, name))?;
+            }
             broker.put(&args.path(SCHEMAS, name), &json_file::read(file)?)?;
             say(&format!("table schema {name} stored"));
         }

@@ -6,19 +6,22 @@ use isthmus_api::policies::{GlobalParameter, SetParameter};
 use isthmus_model::{SettingKey, SettingKind};
 
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{ApiError, segment};
 
 #[derive(Debug, Args)]
 pub struct DevicesArgs {
     #[command(flatten)]
     pub(super) target: Target,
     #[command(subcommand)]
-    command: DevicesCommand,
+    command: Option<DevicesCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum DevicesCommand {
-    /// Close a device's connections and refuse its logins
+    /// List the blocked devices; this is the default
+    #[command(alias = "blocked")]
+    List,
+    /// Close a device's connections and deny its logins
     Block {
         /// The name in its certificate, or TEMPLATE/NAME for that of one template only
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -29,8 +32,6 @@ enum DevicesCommand {
         /// The name that was blocked
         name: String,
     },
-    /// List the blocked devices
-    Blocked,
 }
 
 const PARAMETERS: &str = "/api/global-parameters";
@@ -43,21 +44,27 @@ fn path(device: &str) -> String {
 }
 
 pub(super) fn run(broker: &Broker, args: &DevicesArgs) -> Result<(), ManageError> {
-    if !matches!(args.command, DevicesCommand::Unblock { .. })
+    let command = args.command.as_ref().unwrap_or(&DevicesCommand::List);
+    if !matches!(command, DevicesCommand::Unblock { .. })
         && broker.get::<Overview>("/api/overview")?.product_version == VERSION_WITHOUT_BLOCKS
     {
         return Err(ManageError::EarlierRelease("block devices"));
     }
-    match &args.command {
+    match command {
         DevicesCommand::Block { name } => {
             broker.put(&path(name), &SetParameter { value: true.into() })?;
             say(&format!("device {name} blocked"));
         }
         DevicesCommand::Unblock { name } => {
-            broker.delete(&path(name))?;
+            broker.delete(&path(name)).map_err(|error| match error {
+                ManageError::Api(ApiError::Refused { status: 404, .. }) => ManageError::Usage(
+                    format!("device '{name}' is not blocked; see `isthmus devices list`"),
+                ),
+                other => other,
+            })?;
             say(&format!("device {name} unblocked"));
         }
-        DevicesCommand::Blocked => {
+        DevicesCommand::List => {
             let all = broker.get::<Vec<GlobalParameter>>(PARAMETERS)?;
             let keys =
                 all.iter().map(|it| SettingKey::global(SettingKind::GlobalParameter, &it.name));

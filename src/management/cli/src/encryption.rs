@@ -117,7 +117,7 @@ pub(super) fn test_master_keys(broker: &Broker) -> Result<bool, ManageError> {
             return Ok(false);
         }
         (code, response) => {
-            return Err(refused("key test", code, &response).with_hint(path).into());
+            return Err(refused("key test", code, &response).with_hint("POST", path).into());
         }
     };
     let mut all_work = true;
@@ -184,7 +184,7 @@ fn rotate(
         _ if is_done => Ok(nodes),
         200 => Err(ApiError::NotJson(path).into()),
         _ if !nodes.is_empty() => Err(ManageError::Rotation(cell(&reason))),
-        _ => Err(refused("rotation", code, &response).with_hint(&path).into()),
+        _ => Err(refused("rotation", code, &response).with_hint("POST", &path).into()),
     }
 }
 
@@ -284,7 +284,7 @@ fn show(nodes: &[NodeEncryption]) {
         "node" => node.name,
         "state" => describe(node),
         "encrypted" => cell(&node.status.details.as_ref().map(|it| size(it.encrypted_bytes))),
-        "plain" => cell(&node.status.details.as_ref().map(|it| size(it.plain_bytes))),
+        "unencrypted" => cell(&node.status.details.as_ref().map(|it| size(it.plain_bytes))),
     });
     say(text.trim_end());
     show_keys(nodes);

@@ -2,46 +2,65 @@
 
 use clap::{Args, Subcommand};
 use isthmus_api::common::Object;
+use isthmus_api::diagnostics::redact_text;
 use isthmus_api::federation::{FederationLinkDetails, FederationUpstream, MeshOverview};
-use serde_json::json;
+use isthmus_api::field;
+use isthmus_api::policies::SetParameter;
+use serde_json::{Value, json};
 
 use super::bridges::body;
 use super::objects::list_path;
-use super::table::{cell, table};
+use super::table::{cell, properties, table};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
+use crate::confirm::Confirm;
 
 #[derive(Debug, Args)]
 pub struct FederationArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// The virtual host; defaults to "/" for set and delete, and to all otherwise
+    /// The virtual host; defaults to "/" for show, create, update and delete, and to all otherwise
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
     #[command(subcommand)]
     command: Option<FederationCommand>,
 }
 
+#[derive(Debug, Args)]
+struct Definition {
+    /// The upstream
+    name: String,
+    /// JSON, such as {"uri": "amqps://user:password@host"}; with - it is read from standard
+    /// input, which keeps passwords off the command line
+    definition: String,
+}
+
 #[derive(Debug, Subcommand)]
 enum FederationCommand {
-    /// List federation links with their state, backlog and error
+    /// List federation links with their state, backlog and error; this is the default
     Status {
         /// Only the links that are down
         #[arg(long)]
         only_down: bool,
     },
-    /// Create or replace an upstream. Its links run with your permissions
-    Set {
+    /// List upstreams
+    List,
+    /// Show an upstream; only --json has its complete URIs, with their credentials
+    Show {
         /// The upstream
         name: String,
-        /// JSON, such as {"uri": "amqps://user:password@host"}; with - it is read from standard
-        /// input, which keeps passwords off the command line
-        definition: String,
     },
+    /// Create or replace an upstream. Its links run with your permissions
+    #[command(alias = "set")]
+    Create(Definition),
+    /// Replace the definition of an existing upstream
+    Update(Definition),
     /// Delete an upstream and its links
     Delete {
         /// The upstream
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Restart a link, or all links of an upstream or mesh member
     Restart {
@@ -80,10 +99,21 @@ pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), M
     };
     match args.command.as_ref().unwrap_or(&FederationCommand::Status { only_down: false }) {
         FederationCommand::Status { only_down } => status(broker, vhost, *only_down),
-        FederationCommand::Set { name, definition } => {
+        FederationCommand::List => list(broker, vhost),
+        FederationCommand::Show { name } => show(broker, &parameter(name)),
+        FederationCommand::Create(given) | FederationCommand::Update(given) => {
+            let Definition { name, definition } = given;
+            let is_update = matches!(args.command, Some(FederationCommand::Update(_)));
+            if is_update {
+                broker.require(&parameter(name))?;
+            }
             broker.put(&parameter(name), &body(definition)?)
         }
-        FederationCommand::Delete { name } => broker.delete(&parameter(name)),
+        FederationCommand::Delete { name, confirm } => {
+            confirm
+                .ask(broker, &format!("Delete upstream '{name}' with the backlog of its links"))?;
+            broker.delete(&parameter(name))
+        }
         FederationCommand::Restart { name } => restart(broker, vhost, name),
         FederationCommand::Resume { name } => resume(broker, vhost, name.as_deref()),
     }
@@ -97,6 +127,30 @@ fn upstreams(broker: &Broker, vhost: Option<&str>) -> Result<Vec<FederationUpstr
     let mut upstreams = broker.get::<MeshOverview>("/api/mesh")?.body.upstreams;
     upstreams.retain(|upstream| vhost.is_none_or(|vhost| upstream.vhost == vhost));
     Ok(upstreams)
+}
+
+fn list(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
+    let all = upstreams(broker, vhost)?;
+    let text = table!(all, |upstream| {
+        "vhost" => upstream.vhost,
+        "name" => upstream.name,
+        "paused" => upstream.paused,
+        "uris" => upstream.uris,
+    });
+    broker.show(&Reply { json: json!(all), body: all }, &text);
+    Ok(())
+}
+
+fn show(broker: &Broker, path: &str) -> Result<(), ManageError> {
+    let upstream = broker.get::<Value>(path)?;
+    let mut keys = upstream.json[field!(SetParameter, value)].clone();
+    if let Some(uris) = keys.get_mut("uri") {
+        let redact = |uri: &Value| Value::from(redact_text(uri.as_str().unwrap_or_default()));
+        *uris =
+            uris.as_array().map_or_else(|| redact(uris), |all| all.iter().map(redact).collect());
+    }
+    broker.show(&upstream, &properties(&keys));
+    Ok(())
 }
 
 fn status(broker: &Broker, vhost: Option<&str>, only_down: bool) -> Result<(), ManageError> {
@@ -150,7 +204,9 @@ fn resume(broker: &Broker, vhost: Option<&str>, name: Option<&str>) -> Result<()
     let mut upstreams = upstreams(broker, vhost)?;
     upstreams.retain(|upstream| name.is_none_or(|name| upstream.name == name));
     if let Some(name) = name.filter(|_| upstreams.is_empty()) {
-        return Err(ManageError::Usage(format!("there is no upstream '{name}'")));
+        return Err(ManageError::Usage(format!(
+            "there is no upstream '{name}'; see `isthmus federation list`"
+        )));
     }
     let (mut resumed, mut errors) = (Vec::new(), Vec::new());
     for upstream in upstreams.iter().filter(|upstream| upstream.paused) {

@@ -1,14 +1,16 @@
 //! IAM policies of users, and roles.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use isthmus_api::iam::{IamRole, IamUser, PutIamRole, PutIamUser};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::table::table;
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{Reply, segment};
+use crate::units::seconds_in;
 
 #[derive(Debug, Args)]
 pub struct IamArgs {
@@ -20,72 +22,97 @@ pub struct IamArgs {
 
 #[derive(Debug, Subcommand)]
 enum IamCommand {
-    /// List the users that policies apply to; with --json, the documents too
-    Users,
-    /// List roles; with --json, the documents too
-    Roles,
-    /// Add or replace a policy of a user, who may then do only what policies allow
-    PutUserPolicy {
-        /// The user
-        name: String,
+    /// Manage the policies and tags of users
+    Users {
+        #[command(subcommand)]
+        command: Option<UsersCommand>,
+    },
+    /// Manage roles and their policies
+    Roles {
+        #[command(subcommand)]
+        command: Option<RolesCommand>,
+    },
+    // The spellings of earlier releases.
+    #[command(hide = true)]
+    PutUserPolicy(Document<User>),
+    #[command(hide = true)]
+    DeleteUserPolicy(Policy<User>),
+    #[command(hide = true)]
+    ClearUser(User),
+    #[command(hide = true)]
+    SetUserTags(AllTags<User>),
+    #[command(hide = true)]
+    PutRole(NewRole),
+    #[command(hide = true)]
+    DeleteRole(Role),
+    #[command(hide = true)]
+    PutRolePolicy(Document<Role>),
+    #[command(hide = true)]
+    DeleteRolePolicy(Policy<Role>),
+    #[command(hide = true)]
+    SetRoleTags(AllTags<Role>),
+}
+
+#[derive(Debug, Subcommand)]
+enum UsersCommand {
+    /// List the users that policies apply to; this is the default
+    List,
+    /// Show a user's policies and tags
+    Show(User),
+    /// Update the tags of a user who has policies
+    Update {
         #[command(flatten)]
-        document: Document,
+        user: User,
+        #[command(flatten)]
+        tags: TagChanges,
     },
-    /// Delete a policy of a user. The user stays restricted, also without any policy
-    DeleteUserPolicy {
-        /// The user
-        name: String,
-        /// The policy's name
-        policy: String,
-    },
+    /// Create or replace a policy of a user, who may then do only what policies allow
+    CreatePolicy(Document<User>),
+    /// Delete a policy of a user. The user stays restricted, even without any policy
+    DeletePolicy(Policy<User>),
     /// Delete all policies of a user, so that only the broker's permissions apply
-    ClearUser {
-        /// The user
-        name: String,
+    Unrestrict(User),
+}
+
+#[derive(Debug, Subcommand)]
+enum RolesCommand {
+    /// List roles; this is the default
+    List {
+        /// Only those in this virtual host
+        #[arg(long, value_name = "NAME")]
+        vhost: Option<String>,
     },
-    /// Replace the tags of a user who has policies; conditions see them as aws:PrincipalTag/NAME
-    SetUserTags {
-        /// The user
-        name: String,
-        #[command(flatten)]
-        tags: Tags,
-    },
-    /// Replace the tags of a role
-    SetRoleTags {
+    /// Show a role with its policies and tags
+    Show(Role),
+    /// Create or replace a role. It keeps its policies and tags
+    Create(NewRole),
+    /// Update a role. Omitted options are kept
+    Update {
         #[command(flatten)]
         role: Role,
-        #[command(flatten)]
-        tags: Tags,
-    },
-    /// Create or change a role. It keeps its policies and tags
-    PutRole {
-        #[command(flatten)]
-        role: Role,
-        /// A JSON file with the trust policy, which says who may assume the role
-        file: PathBuf,
-        /// The user whose permissions limit the role; defaults to the user who assumes it
+        /// A JSON file with the trust policy
+        file: Option<PathBuf>,
+        /// The user whose permissions limit the role
         #[arg(long, value_name = "USER")]
         acts_as: Option<String>,
         /// The maximum session duration
-        #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
-        max_session_duration: u32,
+        #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds)]
+        max_session_duration: Option<u64>,
+        #[command(flatten)]
+        tags: TagChanges,
     },
     /// Delete a role, and end its sessions
-    DeleteRole(Role),
-    /// Add or replace a policy of a role
-    PutRolePolicy {
-        #[command(flatten)]
-        role: Role,
-        #[command(flatten)]
-        document: Document,
-    },
+    Delete(Role),
+    /// Create or replace a policy of a role
+    CreatePolicy(Document<Role>),
     /// Delete a policy of a role
-    DeleteRolePolicy {
-        #[command(flatten)]
-        role: Role,
-        /// The policy's name
-        policy: String,
-    },
+    DeletePolicy(Policy<Role>),
+}
+
+#[derive(Debug, Args)]
+struct User {
+    /// The user
+    name: String,
 }
 
 #[derive(Debug, Args)]
@@ -93,23 +120,85 @@ struct Role {
     /// The role
     name: String,
     /// The role's virtual host
-    #[arg(long, default_value = "/")]
+    #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
 }
 
 #[derive(Debug, Args)]
-struct Document {
+struct NewRole {
+    #[command(flatten)]
+    role: Role,
+    /// A JSON file with the trust policy, which says who may assume the role
+    file: PathBuf,
+    /// The user whose permissions limit the role; defaults to the user who assumes it
+    #[arg(long, value_name = "USER")]
+    acts_as: Option<String>,
+    /// The maximum session duration
+    #[arg(long, value_name = "DURATION", default_value = "3600s")]
+    #[arg(value_parser = seconds_in::<i64>(0..=u32::MAX.into()))]
+    max_session_duration: i64,
+}
+
+#[derive(Debug, Args)]
+struct Policy<O: Owner> {
+    #[command(flatten)]
+    owner: O,
     /// The policy's name
     policy: String,
+}
+
+#[derive(Debug, Args)]
+struct Document<O: Owner> {
+    #[command(flatten)]
+    of: Policy<O>,
     /// A JSON file with the policy
     file: PathBuf,
 }
 
 #[derive(Debug, Args)]
-struct Tags {
+struct AllTags<O: Owner> {
+    #[command(flatten)]
+    owner: O,
     /// The new tags; none removes all
     #[arg(value_name = "NAME=VALUE", value_parser = tag)]
     pairs: Vec<(String, String)>,
+}
+
+#[derive(Debug, Args)]
+struct TagChanges {
+    /// Set a tag, which conditions see as aws:PrincipalTag/KEY; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
+    tag: Vec<(String, String)>,
+    /// Remove a tag; can be repeated
+    #[arg(long, value_name = "KEY")]
+    untag: Vec<String>,
+}
+
+impl TagChanges {
+    fn apply(&self, tags: &mut BTreeMap<String, String>) {
+        tags.retain(|key, _| !self.untag.contains(key));
+        tags.extend(self.tag.iter().cloned());
+    }
+}
+
+const USERS: &str = "/api/iam/users";
+const ROLES: &str = "/api/iam/roles";
+
+/// A user or a role.
+trait Owner: Args {
+    fn path(&self) -> String;
+}
+
+impl Owner for User {
+    fn path(&self) -> String {
+        format!("{USERS}/{}", segment(&self.name))
+    }
+}
+
+impl Owner for Role {
+    fn path(&self) -> String {
+        format!("{ROLES}/{}/{}", segment(&self.vhost), segment(&self.name))
+    }
 }
 
 fn tag(text: &str) -> Result<(String, String), &'static str> {
@@ -125,26 +214,34 @@ fn read(file: &Path) -> Result<Value, ManageError> {
     })
 }
 
-fn put_policy(broker: &Broker, owner: &str, document: &Document) -> Result<(), ManageError> {
-    let Document { policy, file } = document;
-    broker.put(&format!("{owner}/policies/{}", segment(policy)), &read(file)?)?;
-    say(&format!("policy {policy} set"));
-    Ok(())
-}
-
-fn delete_policy(broker: &Broker, owner: &str, policy: &str) -> Result<(), ManageError> {
-    broker.delete(&format!("{owner}/policies/{}", segment(policy)))?;
-    say(&format!("policy {policy} deleted"));
-    Ok(())
-}
-
 pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
-    const USERS: &str = "/api/iam/users";
-    const ROLES: &str = "/api/iam/roles";
-    let of_user = |name: &str| format!("{USERS}/{}", segment(name));
-    let of_role = |role: &Role| format!("{ROLES}/{}/{}", segment(&role.vhost), segment(&role.name));
     match &args.command {
-        IamCommand::Users => {
+        IamCommand::Users { command } => {
+            users(broker, command.as_ref().unwrap_or(&UsersCommand::List))
+        }
+        IamCommand::Roles { command } => {
+            roles(broker, command.as_ref().unwrap_or(&RolesCommand::List { vhost: None }))
+        }
+        IamCommand::PutUserPolicy(document) => put_policy(broker, document),
+        IamCommand::PutRolePolicy(document) => put_policy(broker, document),
+        IamCommand::DeleteUserPolicy(policy) => delete_policy(broker, policy),
+        IamCommand::DeleteRolePolicy(policy) => delete_policy(broker, policy),
+        IamCommand::ClearUser(user) => unrestrict(broker, user),
+        IamCommand::PutRole(role) => create_role(broker, role),
+        IamCommand::DeleteRole(role) => delete_role(broker, role),
+        IamCommand::SetUserTags(AllTags { owner, pairs }) => {
+            update_user(broker, owner, |user| user.tags = pairs.iter().cloned().collect())
+        }
+        IamCommand::SetRoleTags(AllTags { owner, pairs }) => {
+            update_role(broker, owner, |role| role.tags = pairs.iter().cloned().collect())
+                .map(|()| say("tags set"))
+        }
+    }
+}
+
+fn users(broker: &Broker, command: &UsersCommand) -> Result<(), ManageError> {
+    match command {
+        UsersCommand::List => {
             let list = broker.get::<Vec<IamUser>>(USERS)?;
             let text = table!(list, |user| {
                 "name" => user.name,
@@ -152,67 +249,120 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
                 "policies" => user.policies.keys().collect::<Vec<_>>(),
             });
             broker.show(&list, &text);
+            Ok(())
         }
-        IamCommand::Roles => {
-            let list = broker.get::<Vec<IamRole>>(ROLES)?;
+        UsersCommand::Show(user) => broker.describe(&user.path()),
+        UsersCommand::Update { user, tags } => {
+            update_user(broker, user, |user| tags.apply(&mut user.tags))
+        }
+        UsersCommand::CreatePolicy(document) => put_policy(broker, document),
+        UsersCommand::DeletePolicy(policy) => delete_policy(broker, policy),
+        UsersCommand::Unrestrict(user) => unrestrict(broker, user),
+    }
+}
+
+fn roles(broker: &Broker, command: &RolesCommand) -> Result<(), ManageError> {
+    match command {
+        RolesCommand::List { vhost } => {
+            let mut list = broker.get_rows::<IamRole>(ROLES)?;
+            list.retain(|role| vhost.as_ref().is_none_or(|vhost| role.vhost == *vhost));
             let text = table!(list, |role| {
                 "name" => role.name,
                 "vhost" => role.vhost,
                 "policies" => role.policies.keys().collect::<Vec<_>>(),
                 "acts as" => role.user,
             });
-            broker.show(&list, &text);
+            broker.show(&Reply { json: json!(list), body: list }, &text);
+            Ok(())
         }
-        IamCommand::PutUserPolicy { name, document } => {
-            put_policy(broker, &of_user(name), document)?
+        RolesCommand::Show(role) => broker.describe(&role.path()),
+        RolesCommand::Create(role) => create_role(broker, role),
+        RolesCommand::Update { role, file, acts_as, max_session_duration, tags } => {
+            let trust_policy = file.as_deref().map(read).transpose()?;
+            update_role(broker, role, |role| {
+                if let Some(policy) = trust_policy {
+                    role.trust_policy = policy;
+                }
+                role.user = acts_as.clone().or(role.user.take());
+                role.max_session_duration =
+                    max_session_duration.map(u64::cast_signed).or(role.max_session_duration);
+                tags.apply(&mut role.tags);
+            })?;
+            say(&format!("role {} updated", role.name));
+            Ok(())
         }
-        IamCommand::PutRolePolicy { role, document } => {
-            put_policy(broker, &of_role(role), document)?
-        }
-        IamCommand::DeleteUserPolicy { name, policy } => {
-            delete_policy(broker, &of_user(name), policy)?
-        }
-        IamCommand::DeleteRolePolicy { role, policy } => {
-            delete_policy(broker, &of_role(role), policy)?
-        }
-        IamCommand::SetUserTags { name, tags } => {
-            let IamUser { policies, vhost, .. } = broker.get(&of_user(name))?.body;
-            let tags = tags.pairs.iter().cloned().collect();
-            let body = PutIamUser { policies, vhost, tags };
-            broker.put(&of_user(name), &body)?;
-            say("tags set");
-        }
-        IamCommand::SetRoleTags { role, tags } => {
-            let IamRole { trust_policy, policies, user, max_session_duration, .. } =
-                broker.get(&of_role(role))?.body;
-            let tags = tags.pairs.iter().cloned().collect();
-            let body = PutIamRole { trust_policy, policies, user, max_session_duration, tags };
-            broker.put(&of_role(role), &body)?;
-            say("tags set");
-        }
-        IamCommand::ClearUser { name } => {
-            broker.delete(&of_user(name))?;
-            say(&format!("{name} has no policies; the broker's permissions apply"));
-        }
-        IamCommand::DeleteRole(role) => {
-            broker.delete(&of_role(role))?;
-            say(&format!("role {} deleted", role.name));
-        }
-        IamCommand::PutRole { role, file, acts_as, max_session_duration } => {
-            let mut all = broker.get::<Vec<IamRole>>(ROLES)?.body.into_iter();
-            let before = all.find(|each| each.name == role.name && each.vhost == role.vhost);
-            let (policies, tags) =
-                before.map(|role| (role.policies, role.tags)).unwrap_or_default();
-            let body = PutIamRole {
-                trust_policy: read(file)?,
-                policies,
-                user: acts_as.clone(),
-                max_session_duration: Some(i64::from(*max_session_duration)),
-                tags,
-            };
-            broker.put(&of_role(role), &body)?;
-            say(&format!("role {} set", role.name));
-        }
+        RolesCommand::Delete(role) => delete_role(broker, role),
+        RolesCommand::CreatePolicy(document) => put_policy(broker, document),
+        RolesCommand::DeletePolicy(policy) => delete_policy(broker, policy),
     }
+}
+
+fn put_policy(broker: &Broker, document: &Document<impl Owner>) -> Result<(), ManageError> {
+    let Document { of: Policy { owner, policy }, file } = document;
+    broker.put(&format!("{}/policies/{}", owner.path(), segment(policy)), &read(file)?)?;
+    say(&format!("policy {policy} set"));
+    Ok(())
+}
+
+fn delete_policy(
+    broker: &Broker,
+    Policy { owner, policy }: &Policy<impl Owner>,
+) -> Result<(), ManageError> {
+    broker.delete(&format!("{}/policies/{}", owner.path(), segment(policy)))?;
+    say(&format!("policy {policy} deleted"));
+    Ok(())
+}
+
+fn update_user(
+    broker: &Broker,
+    user: &User,
+    change: impl FnOnce(&mut PutIamUser),
+) -> Result<(), ManageError> {
+    let IamUser { policies, vhost, tags, .. } = broker.get(&user.path())?.body;
+    let mut body = PutIamUser { policies, vhost, tags };
+    change(&mut body);
+    broker.put(&user.path(), &body)?;
+    say("tags set");
+    Ok(())
+}
+
+fn unrestrict(broker: &Broker, user: &User) -> Result<(), ManageError> {
+    broker.delete(&user.path())?;
+    say(&format!("{} has no policies; the broker's permissions apply", user.name));
+    Ok(())
+}
+
+fn create_role(broker: &Broker, new: &NewRole) -> Result<(), ManageError> {
+    let NewRole { role, file, acts_as, max_session_duration } = new;
+    let mut all = broker.get::<Vec<IamRole>>(ROLES)?.body.into_iter();
+    let before = all.find(|each| each.name == role.name && each.vhost == role.vhost);
+    let (policies, tags) = before.map(|role| (role.policies, role.tags)).unwrap_or_default();
+    let body = PutIamRole {
+        trust_policy: read(file)?,
+        policies,
+        user: acts_as.clone(),
+        max_session_duration: Some(*max_session_duration),
+        tags,
+    };
+    broker.put(&role.path(), &body)?;
+    say(&format!("role {} set", role.name));
+    Ok(())
+}
+
+fn update_role(
+    broker: &Broker,
+    role: &Role,
+    change: impl FnOnce(&mut PutIamRole),
+) -> Result<(), ManageError> {
+    let IamRole { trust_policy, policies, user, max_session_duration, tags, .. } =
+        broker.get(&role.path())?.body;
+    let mut body = PutIamRole { trust_policy, policies, user, max_session_duration, tags };
+    change(&mut body);
+    broker.put(&role.path(), &body)
+}
+
+fn delete_role(broker: &Broker, role: &Role) -> Result<(), ManageError> {
+    broker.delete(&role.path())?;
+    say(&format!("role {} deleted", role.name));
     Ok(())
 }

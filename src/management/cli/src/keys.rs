@@ -23,31 +23,40 @@ pub struct AccessKeysArgs {
 
 #[derive(Debug, Subcommand)]
 enum AccessKeysCommand {
-    /// Create an access key and print its id and secret. The secret is shown only once
-    Add {
+    /// List access keys; this is the default
+    List,
+    /// Show an access key, without its secret
+    Show {
+        /// The access key ID
+        id: String,
+    },
+    /// Create an access key and print its ID and secret. The secret is shown only once
+    #[command(alias = "add")]
+    Create {
         /// The key's owner; defaults to the current user
         #[arg(value_name = "NAME")]
         owner: Option<String>,
-        /// Import an existing key with this id; its secret is read from --secret-file
+        /// Import an existing key with this ID; its secret is read from --secret-file
         #[arg(long, value_name = "ID", requires = "secret_file")]
         id: Option<String>,
-        /// A file containing the imported key's secret; must be readable only by its owner
+        /// A file containing the imported key's secret; must not be world-readable
         #[arg(long, value_name = "FILE", requires = "id")]
         secret_file: Option<PathBuf>,
     },
     /// Disable an access key until it is enabled again
     Disable {
-        /// The access key id
+        /// The access key ID
         id: String,
     },
     /// Enable a disabled access key
     Enable {
-        /// The access key id
+        /// The access key ID
         id: String,
     },
-    /// Revoke an access key permanently
-    Revoke {
-        /// The access key id
+    /// Delete an access key permanently
+    #[command(alias = "revoke")]
+    Delete {
+        /// The access key ID
         id: String,
     },
 }
@@ -62,6 +71,8 @@ pub struct KeysArgs {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
+    /// List the keys of the key ring; this is the default
+    List,
     /// Rotate the key ring. Data encrypted with the previous key can still be read
     Rotate {
         /// Discard a key ring that the broker cannot decrypt. This revokes all access keys
@@ -80,7 +91,7 @@ pub(super) fn time_ago(at_ms: impl TryInto<u64>) -> Option<String> {
 pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), ManageError> {
     let path = |id: &str| format!("/api/access-keys/{}", segment(id));
     match &args.command {
-        None => {
+        None | Some(AccessKeysCommand::List) => {
             let list = broker.get::<Vec<AccessKey>>("/api/access-keys")?;
             let text = table!(list, |key| {
                 "user" => key.user,
@@ -92,7 +103,8 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
             });
             broker.show(&list, &text);
         }
-        Some(AccessKeysCommand::Add { owner, id, secret_file }) => {
+        Some(AccessKeysCommand::Show { id }) => broker.describe(&path(id))?,
+        Some(AccessKeysCommand::Create { owner, id, secret_file }) => {
             let secret = secret_file.as_ref().map(password_from_file).transpose()?;
             let body = CreateAccessKey { user: owner.clone(), id: id.clone(), secret };
             let key = broker.post_for::<CreatedAccessKey>("/api/access-keys", &body)?;
@@ -112,7 +124,7 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
             broker.put(&path(id), &UpdateAccessKey { active: true })?;
             say(&format!("access key {id} enabled"));
         }
-        Some(AccessKeysCommand::Revoke { id }) => {
+        Some(AccessKeysCommand::Delete { id }) => {
             broker.delete(&path(id))?;
             say(&format!("access key {id} revoked"));
         }
@@ -122,7 +134,7 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
 
 pub(super) fn keys(broker: &Broker, args: &KeysArgs) -> Result<(), ManageError> {
     match &args.command {
-        None => {
+        None | Some(KeysCommand::List) => {
             let ring = broker.get::<KeyRingStatus>("/api/keys")?;
             let mut lines = vec![format!("the key ring is {}", cell(&ring.state))];
             lines.extend(ring.reason.clone());

@@ -4,11 +4,14 @@
 mod access;
 mod address;
 pub mod api_client;
+mod audit_log;
 mod backup;
 mod behaviours;
 mod bridges;
 mod clock;
 pub mod cluster;
+mod confirm;
+mod contexts;
 mod data_streams;
 mod definitions;
 mod delivery_streams;
@@ -19,6 +22,7 @@ mod federation;
 mod iam;
 mod json_file;
 mod keys;
+mod log_level;
 mod messages;
 mod migrate;
 mod mobile;
@@ -31,10 +35,13 @@ mod scheduled;
 mod search;
 mod status;
 mod streams;
+mod subject;
+mod support_bundle;
 mod table;
 mod topics;
 mod trace;
 mod transactions;
+pub mod units;
 mod user_import;
 mod users;
 mod vhosts;
@@ -50,6 +57,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
 pub use self::address::Address;
+pub use self::contexts::{Context, Contexts};
 pub use self::migrate::setting_keys;
 use crate::api_client::{
     ApiClient, ApiError, PASSWORD_VARIABLE, Reply, password_from_file, password_from_terminal,
@@ -68,7 +76,7 @@ pub struct Target {
     // Not `user`: that is the argument of some commands.
     #[arg(id = "as", long = "user", value_name = "NAME", env = "ISTHMUS_USER", global = true)]
     user: Option<String>,
-    /// A file containing the password; must be readable only by its owner
+    /// A file containing the password; must not be world-readable
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
     /// Print the broker's response as JSON
@@ -95,33 +103,33 @@ impl Target {
 pub enum ManageCommand {
     /// Show a running broker's health; exits with 1 if it is not ready or has an alarm
     Status(status::StatusArgs),
-    /// List, declare, edit and delete queues, and send and receive as SQS clients do
+    /// Manage queues, and publish and receive as an SQS client
     Queues(queues::QueuesArgs),
-    /// List, create, browse and delete streams, and reset their stored offsets
+    /// Manage and browse streams and their stored offsets
     Streams(streams::StreamsArgs),
-    /// List, create, reshard and delete Kinesis data streams, and put records
+    /// Manage Kinesis data streams and their shards
     #[command(alias = "kinesis")]
     DataStreams(data_streams::DataStreamsArgs),
-    /// List, create, update and delete Firehose delivery streams, and put test records
+    /// Manage Firehose delivery streams and their error queues
     #[command(alias = "firehose")]
     DeliveryStreams(delivery_streams::FirehoseArgs<delivery_streams::StreamsCommand>),
-    /// List, store and delete the table schemas of Firehose's Parquet files
+    /// Manage the table schemas of Firehose's Parquet files
     TableSchemas(delivery_streams::FirehoseArgs<delivery_streams::SchemasCommand>),
-    /// List, create, check, preview, pause and delete continuous SQL queries
+    /// Manage, check and preview continuous SQL queries
     Queries(queries::QueriesArgs),
-    /// List, declare and delete exchanges
+    /// Manage exchanges
     Exchanges(routing::ExchangesArgs),
-    /// List, create and delete bindings
+    /// Manage bindings
     Bindings(routing::BindingsArgs),
-    /// List, create and delete virtual hosts
+    /// Manage virtual hosts
     Vhosts(vhosts::VhostsArgs),
-    /// Show or change the name of the cluster
+    /// Show or update the cluster name
     ClusterName(vhosts::ClusterNameArgs),
-    /// List and change the topics and subscriptions of SNS, and test their filters
+    /// Manage SNS topics and subscriptions, and test their filters
     Topics(topics::TopicsArgs),
-    /// List and change the platform applications and endpoints of mobile push
+    /// Manage platform applications and endpoints for mobile push
     Push(mobile::MobileArgs<mobile::PushCommand>),
-    /// Show and change the SMS attributes and opt-outs
+    /// Manage SMS attributes and opt-outs
     Sms(mobile::MobileArgs<mobile::SmsCommand>),
     /// Show the SMS messages, push notifications and emails captured by aws.sns.capture
     Captured(mobile::MobileArgs<mobile::CapturedCommand>),
@@ -131,26 +139,26 @@ pub enum ManageCommand {
     Connections(objects::ConnectionsArgs),
     /// List consumers
     Consumers(objects::ConsumersArgs),
-    /// List and remove scheduled messages
+    /// List and delete scheduled messages
     Scheduled(scheduled::ScheduledArgs),
     /// List prepared XA transactions, and commit or roll back abandoned ones
     Transactions(transactions::TransactionsArgs),
-    /// List, add, import and delete users
+    /// Manage and import users
     Users(users::UsersArgs),
     /// Block and unblock devices that have client certificates
     Devices(devices::DevicesArgs),
-    /// List, create and revoke access keys, which AWS SDKs use to sign requests
+    /// Manage the access keys that AWS SDKs sign requests with
     AccessKeys(keys::AccessKeysArgs),
-    /// List and change IAM policies of users, and roles
+    /// Manage IAM roles and the policies of users
     Iam(iam::IamArgs),
-    /// List, set and clear permissions
+    /// Manage permissions
     Permissions(access::PermissionsArgs),
-    /// List, set and delete policies
+    /// Manage policies
     Policies(access::PoliciesArgs),
-    /// List, define, test, pause and drain bridges to other brokers and AWS
+    /// Manage bridges to other brokers and AWS
     #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
-    /// List and restart federation links, and define and resume upstreams
+    /// Manage federation upstreams and links
     Federation(federation::FederationArgs),
     /// Show the members of the mesh and their links
     Mesh(federation::MeshArgs),
@@ -171,6 +179,14 @@ pub enum ManageCommand {
     Behaviours(behaviours::BehavioursArgs),
     /// Compare the nodes' clocks and log time, or correct log time
     Clock(clock::ClockArgs),
+    /// Save the URLs and connection options of brokers
+    Contexts(contexts::ContextsArgs),
+    /// List who changed which definitions
+    AuditLog(audit_log::AuditLogArgs),
+    /// Show or change the log level of running nodes
+    LogLevel(log_level::LogLevelArgs),
+    /// Save configuration, health and metrics to a file, without secrets or messages
+    SupportBundle(support_bundle::SupportBundleArgs),
     /// Publish a message
     Publish(messages::PublishArgs),
     /// Show messages of a queue; they stay in it unless --take is given
@@ -188,7 +204,9 @@ pub enum ManageError {
     #[error("listeners.http is off: give the URL of the management API with --url")]
     NoUrl,
     /// There is no password.
-    #[error("no password for {user}: set {PASSWORD_VARIABLE} or --password-file ({source})")]
+    #[error(
+        "no password for {user}: set {PASSWORD_VARIABLE} or --password-file, or use a terminal"
+    )]
     Password {
         /// Whose.
         user: String,
@@ -209,6 +227,9 @@ pub enum ManageError {
     /// An argument does not make sense.
     #[error("{0}")]
     Usage(String),
+    /// An `update` of this noun has no options.
+    #[error("nothing to change; `isthmus {0} update --help` lists the options")]
+    NoChange(&'static str),
     /// The broker would ignore the request.
     #[error(
         "the broker or its leader runs an earlier release, which cannot {0}: upgrade all nodes first"
@@ -217,7 +238,7 @@ pub enum ManageError {
     /// A key was not rotated on some or all nodes.
     #[error("the rotation failed: {0}")]
     Rotation(String),
-    /// These nodes have plain data.
+    /// These nodes have unencrypted data.
     #[error("not all data is encrypted on {0}")]
     NotEncrypted(String),
     /// The broker is not well; the output says why.
@@ -275,6 +296,10 @@ pub fn run(command: &ManageCommand, host: &dyn Host) -> Result<(), ManageError> 
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
         ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
         ManageCommand::Clock(args) => clock::run(&to(&args.target)?, args),
+        ManageCommand::Contexts(args) => contexts::run(args),
+        ManageCommand::AuditLog(args) => audit_log::run(&to(&args.target)?, args),
+        ManageCommand::LogLevel(args) => log_level::run(&to(&args.target)?, args),
+        ManageCommand::SupportBundle(args) => support_bundle::run(&to(&args.target)?, args, host),
         ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
         ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),
         ManageCommand::Demo(args) => demo::run(args, host),
@@ -344,6 +369,18 @@ impl Broker {
         if self.json { say(&format!("{:#}", reply.json)) } else { say(text.trim_end()) }
     }
 
+    /// Prints the properties of one object.
+    fn describe(&self, path: &str) -> Result<(), ManageError> {
+        let object = self.get::<IgnoredAny>(path)?;
+        self.show(&object, &table::properties(&object.json));
+        Ok(())
+    }
+
+    /// Fails unless the object exists, because PUT would create it.
+    fn require(&self, path: &str) -> Result<(), ManageError> {
+        self.get::<IgnoredAny>(path).map(drop)
+    }
+
     fn delete(&self, path: &str) -> Result<(), ManageError> {
         self.api.ask("change", "DELETE", path, None)?;
         Ok(())
@@ -357,6 +394,9 @@ pub trait Host {
 
     /// The token that the members of the cluster share.
     fn cluster_token(&self) -> &str;
+
+    /// The settings that the local configuration changes, without secrets.
+    fn redacted_settings(&self) -> serde_json::Value;
 
     /// The proxy and CAs for connections to AWS.
     ///

@@ -37,7 +37,7 @@ pub struct PublishArgs {
     /// A property, e.g. content_type=application/json
     #[arg(long, value_name = "KEY=VALUE")]
     property: Vec<String>,
-    /// A header; numbers, true and false are recognised
+    /// A header; numbers, true and false are recognized
     #[arg(long, value_name = "KEY=VALUE")]
     header: Vec<String>,
     /// Publish a transient message, which may be lost when the broker stops
@@ -101,7 +101,7 @@ pub(super) fn publish(broker: &Broker, args: &PublishArgs) -> Result<(), ManageE
     if !outcome.routed {
         let key = &args.key;
         return Err(ManageError::Usage(format!(
-            "no queue is bound for `{key}`: the message is lost"
+            "no queue is bound for `{key}`: the message is lost; see `isthmus bindings list`"
         )));
     }
     if !broker.json {

@@ -16,6 +16,7 @@ use super::table::{cell, table};
 use super::topics::Attributes;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
+use crate::confirm::Confirm;
 
 #[derive(Debug, Args)]
 pub struct MobileArgs<C: Subcommand> {
@@ -42,31 +43,47 @@ pub struct Application {
     name: String,
 }
 
+#[derive(Debug, Args)]
+pub struct Settings {
+    #[command(flatten)]
+    of: Application,
+    /// A file with the PlatformCredential: a service account's key file, a private key, or a
+    /// client secret
+    #[arg(long, value_name = "FILE")]
+    credential_file: Option<PathBuf>,
+    /// A file with the PlatformPrincipal, such as a certificate
+    #[arg(long, value_name = "FILE")]
+    principal_file: Option<PathBuf>,
+    /// The region in its ARN; us-east-1 if not given
+    #[arg(long)]
+    region: Option<String>,
+    #[command(flatten)]
+    with: Attributes,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum PushCommand {
+    /// List platform applications; this is the default
+    List,
+    /// Show a platform application
+    Show(Application),
     /// Create a platform application, or set its attributes
-    Declare {
+    #[command(alias = "declare")]
+    Create(Settings),
+    /// Update a platform application's credentials and attributes
+    Update(Settings),
+    /// Delete a platform application with its endpoints
+    Delete {
         #[command(flatten)]
         of: Application,
-        /// A file with the PlatformCredential: a service account's key file, a private key, or a
-        /// client secret
-        #[arg(long, value_name = "FILE")]
-        credential_file: Option<PathBuf>,
-        /// A file with the PlatformPrincipal, such as a certificate
-        #[arg(long, value_name = "FILE")]
-        principal_file: Option<PathBuf>,
-        /// The region in its ARN; us-east-1 if not given
-        #[arg(long)]
-        region: Option<String>,
         #[command(flatten)]
-        with: Attributes,
+        confirm: Confirm,
     },
-    /// Delete a platform application with its endpoints
-    Delete(Application),
     /// List the endpoints of an application
     Endpoints(Application),
     /// Register a device token, and print the ARN of its endpoint
-    AddEndpoint {
+    #[command(alias = "add-endpoint")]
+    CreateEndpoint {
         #[command(flatten)]
         of: Application,
         /// The device token
@@ -75,10 +92,11 @@ pub enum PushCommand {
         with: Attributes,
     },
     /// Set attributes of an endpoint, such as Enabled=true
-    ChangeEndpoint {
+    #[command(alias = "change-endpoint")]
+    UpdateEndpoint {
         #[command(flatten)]
         of: Application,
-        /// The endpoint's id
+        /// The endpoint's ID
         id: String,
         #[command(flatten)]
         with: Attributes,
@@ -87,15 +105,18 @@ pub enum PushCommand {
     DeleteEndpoint {
         #[command(flatten)]
         of: Application,
-        /// The endpoint's id
+        /// The endpoint's ID
         id: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum SmsCommand {
+    /// Show the SMS attributes, rate limit and backlog; this is the default
+    Show,
     /// Set SMS attributes, such as DefaultSenderID; an empty value removes one
-    Set(Attributes),
+    #[command(alias = "set")]
+    Update(Attributes),
     /// List the phone numbers that have opted out
     OptOuts,
     /// Opt a phone number out of SMS
@@ -112,8 +133,10 @@ pub enum SmsCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum CapturedCommand {
+    /// List the captured messages; this is the default
+    List,
     /// Delete the captured messages
-    Purge,
+    Purge(Confirm),
 }
 
 /// The items of all pages of a list.
@@ -142,7 +165,7 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
     let one = |of: &Application| format!("{all}/{}/{}", segment(&of.platform), segment(&of.name));
     let endpoints = |of| format!("{}/endpoints", one(of));
     match &args.command {
-        None => {
+        None | Some(PushCommand::List) => {
             let applications = all_pages::<PlatformApplication>(broker, &all)?;
             let text = table!(applications, |application| {
                 "platform" => application.platform,
@@ -153,7 +176,13 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
             });
             broker.show(&applications, &text);
         }
-        Some(PushCommand::Declare { of, credential_file, principal_file, region, with }) => {
+        Some(PushCommand::Show(of)) => broker.describe(&one(of))?,
+        Some(PushCommand::Create(given) | PushCommand::Update(given)) => {
+            let Settings { of, credential_file, principal_file, region, with } = given;
+            let is_update = matches!(args.command, Some(PushCommand::Update(_)));
+            if is_update {
+                broker.require(&one(of))?;
+            }
             let mut attributes = with.texts();
             for (name, file) in
                 [("PlatformCredential", credential_file), ("PlatformPrincipal", principal_file)]
@@ -163,9 +192,19 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                 }
             }
             broker.put(&one(of), &PutPlatformApplication { region: region.clone(), attributes })?;
-            say(&format!("platform application {} declared", of.name));
+            say(&format!(
+                "platform application {} {}",
+                of.name,
+                if is_update { "updated" } else { "declared" }
+            ));
         }
-        Some(PushCommand::Delete(of)) => {
+        Some(PushCommand::Delete { of, confirm }) => {
+            let name = &of.name;
+            confirm.ask(
+                broker,
+                &format!("Delete application '{name}' with its endpoints and backlog"),
+            )?;
+
             broker.delete(&one(of))?;
             say(&format!("platform application {} deleted", of.name));
         }
@@ -179,14 +218,14 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
             });
             broker.show(&found, &text);
         }
-        Some(PushCommand::AddEndpoint { of, token, with }) => {
+        Some(PushCommand::CreateEndpoint { of, token, with }) => {
             let mut attributes = with.texts();
             attributes.insert("Token".to_owned(), token.as_str().into());
             let created =
                 broker.post_for::<CreatedArn>(&endpoints(of), &SetEndpoint { attributes })?;
             broker.show(&created, &cell(&created.arn));
         }
-        Some(PushCommand::ChangeEndpoint { of, id, with }) => {
+        Some(PushCommand::UpdateEndpoint { of, id, with }) => {
             let path = format!("{}/{}", endpoints(of), segment(id));
             broker.put(&path, &SetEndpoint { attributes: with.texts() })?;
             say(&format!("endpoint {id} changed"));
@@ -202,7 +241,7 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
 pub(super) fn sms(broker: &Broker, args: &MobileArgs<SmsCommand>) -> Result<(), ManageError> {
     let (settings, opt_outs) = (args.path("sms"), args.path("sms/opt-outs"));
     match &args.command {
-        None => {
+        None | Some(SmsCommand::Show) => {
             let Reply { body, json } = broker.get::<SmsStatus>(&settings)?;
             let rows = Reply { body: [body], json: vec![json].into() };
             let text = table!(rows, |sms| {
@@ -212,7 +251,7 @@ pub(super) fn sms(broker: &Broker, args: &MobileArgs<SmsCommand>) -> Result<(), 
             });
             broker.show(&rows, &text);
         }
-        Some(SmsCommand::Set(with)) => {
+        Some(SmsCommand::Update(with)) => {
             broker.put(&settings, &SetSmsAttributes { attributes: with.texts() })?;
             say("SMS attributes set");
         }
@@ -237,7 +276,7 @@ pub(super) fn captured(
 ) -> Result<(), ManageError> {
     let path = args.path("captured");
     match &args.command {
-        None => {
+        None | Some(CapturedCommand::List) => {
             let Reply { body, mut json } = broker.get::<CapturedMessages>(&path)?;
             let messages =
                 Reply { body: body.items, json: json[field!(CapturedMessages, items)].take() };
@@ -248,7 +287,8 @@ pub(super) fn captured(
             });
             broker.show(&messages, &text);
         }
-        Some(CapturedCommand::Purge) => {
+        Some(CapturedCommand::Purge(confirm)) => {
+            confirm.ask(broker, "Delete all captured messages")?;
             broker.delete(&path)?;
             say("captured messages deleted");
         }

@@ -20,9 +20,17 @@ pub struct ConnectionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConnectionsCommand {
-    /// List recently refused clients, with the cause
+    /// List connections; this is the default
+    List,
+    /// Show a connection
+    Show {
+        /// The connection name, as shown in the list
+        name: String,
+    },
+    /// List recently rejected clients, with the cause
     Refused,
     /// Close a connection
+    #[command(alias = "delete")]
     Close {
         /// The connection name, as shown in the list
         name: String,
@@ -34,8 +42,16 @@ pub struct ConsumersArgs {
     #[command(flatten)]
     pub(super) target: Target,
     /// Only those in this virtual host
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
+    #[command(subcommand)]
+    command: Option<ConsumersCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum ConsumersCommand {
+    /// List consumers; this is the default
+    List,
 }
 
 /// A time in its two largest units.
@@ -51,7 +67,7 @@ pub(super) fn uptime(seconds: u64) -> String {
 
 pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(), ManageError> {
     match &args.command {
-        None => {
+        None | Some(ConnectionsCommand::List) => {
             let connections = broker.get::<Vec<Connection>>("/api/connections")?;
             let text = table!(connections, |connection| {
                 "name" => connection.name,
@@ -65,6 +81,9 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
                 "client" => connection.user_provided_name,
             });
             broker.show(&connections, &text);
+        }
+        Some(ConnectionsCommand::Show { name }) => {
+            broker.describe(&format!("/api/connections/{}", segment(name)))?
         }
         Some(ConnectionsCommand::Refused) => {
             let clients = broker.get::<Vec<RefusedClient>>("/api/refused-clients")?;
@@ -89,6 +108,7 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
 }
 
 pub(super) fn consumers(broker: &Broker, args: &ConsumersArgs) -> Result<(), ManageError> {
+    let (None | Some(ConsumersCommand::List)) = args.command;
     let consumers =
         broker.get::<Vec<Consumer>>(&list_path("/api/consumers", args.vhost.as_deref()))?;
     let text = table!(consumers, |consumer| {

@@ -1,13 +1,13 @@
 //! `isthmus queries`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use isthmus_api::common::Object;
 use isthmus_api::queries::{
     PutQuery, QueryCheck, QueryColumn, QueryEndpoint, QueryInput, QueryOutput, QueryPreview,
-    QueryPreviewPage, QuerySql, QueryState, QueryStatus, QueryWorker,
+    QueryPreviewPage, QuerySemantics, QuerySql, QueryState, QueryStatus, QueryWarning, QueryWorker,
 };
 use isthmus_api::units::ByteSize;
 use serde_json::{Value, json};
@@ -18,6 +18,7 @@ use super::table::{cell, printable, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
 use crate::complain;
+use crate::confirm::Confirm;
 
 /// How often a preview is asked for new rows.
 const PREVIEW_EVERY: Duration = Duration::from_millis(200);
@@ -40,16 +41,21 @@ enum QueriesCommand {
     /// Show a query's status, statistics and SQL
     Show(Named),
     /// Create a query. It runs with your permissions
-    Create(Create),
-    /// Check SQL, and list what it reads and writes; exits with 1 if it is invalid or a table is missing
-    Check {
-        /// A file with the SQL, or - for standard input
-        file: PathBuf,
+    Create {
+        #[command(flatten)]
+        query: Definition,
+        /// Replace the query if it exists
+        #[arg(long)]
+        replace: bool,
     },
+    /// Update a query's SQL and settings
+    Update(Definition),
+    /// Check SQL, and list what it reads and writes; exits with 1 if it is invalid or a table is missing
+    Check(Script),
     /// Run SQL and print its results as JSON lines, without writing them
     Preview {
-        /// A file with the SQL, or - for standard input
-        file: PathBuf,
+        #[command(flatten)]
+        script: Script,
         /// Stop after this many rows
         #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
         rows: u64,
@@ -59,7 +65,12 @@ enum QueriesCommand {
     /// Resume a paused query, or retry a failed one now
     Resume(Named),
     /// Delete a query with its state
-    Delete(Named),
+    Delete {
+        /// The query
+        name: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
     /// List the connected SQL workers
     Workers,
 }
@@ -71,23 +82,48 @@ struct Named {
 }
 
 #[derive(Debug, Args)]
-struct Create {
-    /// The query
-    name: String,
+struct Script {
     /// A file with the SQL, or - for standard input
     file: PathBuf,
+    /// How the SQL is evaluated; by default unchanged, or as the behaviour flag sql-semantics says
+    #[arg(long)]
+    semantics: Option<Semantics>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Semantics {
+    Flink,
+    Legacy,
+}
+
+impl Script {
+    fn read(&self) -> Result<QuerySql, ManageError> {
+        let semantics = self.semantics.map(|semantics| match semantics {
+            Semantics::Flink => QuerySemantics::Flink,
+            Semantics::Legacy => QuerySemantics::Legacy,
+        });
+        Ok(QuerySql { sql: read_text(&self.file)?, semantics })
+    }
+}
+
+#[derive(Debug, Args)]
+struct Definition {
+    /// The query
+    name: String,
+    #[command(flatten)]
+    script: Script,
     /// The memory limit, such as 512MiB; by default the broker's sql.memory_limit
     #[arg(long, value_name = "SIZE")]
     memory_limit: Option<ByteSize>,
     /// Run it with this user's permissions; for administrators
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
-    /// Replace the query if it exists
-    #[arg(long)]
-    replace: bool,
-    /// Allow changed SQL to discard open windows and joins
+    /// Allow the change to discard open windows and joins, or the position in a stream
     #[arg(long)]
     discard_state: bool,
+    /// Allow the change to discard unread messages and unwritten results
+    #[arg(long)]
+    discard_backlog: bool,
     /// Do not start it
     #[arg(long)]
     paused: bool,
@@ -106,12 +142,20 @@ pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError
             list(broker, &format!("/api/queries{within}"))
         }
         QueriesCommand::Show(Named { name }) => broker.get(&path(name)).map(|it| show(broker, &it)),
-        QueriesCommand::Create(args) => create(broker, &path(&args.name), args),
-        QueriesCommand::Check { file } => check(broker, &vhost, file),
-        QueriesCommand::Preview { file, rows } => preview(broker, &vhost, file, *rows),
+        QueriesCommand::Create { query, replace } => {
+            put(broker, &path(&query.name), query, *replace)
+        }
+        QueriesCommand::Update(query) => {
+            broker.require(&path(&query.name))?;
+            put(broker, &path(&query.name), query, true)
+        }
+        QueriesCommand::Check(script) => check(broker, &vhost, script),
+        QueriesCommand::Preview { script, rows } => preview(broker, &vhost, script, *rows),
         QueriesCommand::Pause(Named { name }) => act(name, "pause"),
         QueriesCommand::Resume(Named { name }) => act(name, "resume"),
-        QueriesCommand::Delete(Named { name }) => {
+        QueriesCommand::Delete { name, confirm } => {
+            confirm.ask(broker, &format!("Delete query '{name}' with its state and backlog"))?;
+
             broker.delete(&path(name)).map(|()| say(&format!("query {name} deleted")))
         }
         QueriesCommand::Workers => workers(broker),
@@ -147,21 +191,30 @@ fn workers(broker: &Broker) -> Result<(), ManageError> {
     Ok(())
 }
 
-fn create(broker: &Broker, path: &str, args: &Create) -> Result<(), ManageError> {
+fn put(broker: &Broker, path: &str, args: &Definition, replace: bool) -> Result<(), ManageError> {
+    let QuerySql { sql, semantics } = args.script.read()?;
     let body = PutQuery {
-        sql: read_text(&args.file)?,
+        sql,
+        semantics,
         memory_limit_bytes: args.memory_limit.map(|size| size.0),
         owner: args.owner.clone(),
         discard_state: args.discard_state,
+        discard_backlog: args.discard_backlog,
         paused: args.paused.then_some(true),
     };
     let exists = broker.api.answer("GET", path, None)?.0 == 200;
-    if exists && !args.replace {
-        let why = format!("query '{}' exists; add --replace to change it", printable(&args.name));
+    if exists && !replace {
+        let why = format!(
+            "query '{}' exists; use `isthmus queries update`, or add --replace",
+            printable(&args.name)
+        );
         return Err(ManageError::Usage(why));
     }
-    broker.put(path, &body)?;
+    let reply = broker.put_for::<Option<QueryWarning>>(path, &body)?;
     say(&format!("query {} {}", args.name, if exists { "replaced" } else { "created" }));
+    if let Some(QueryWarning { warning }) = &reply.body {
+        complain(&printable(warning));
+    }
     Ok(())
 }
 
@@ -181,6 +234,7 @@ fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     line("vhost", cell(&query.vhost));
     line("name", cell(&query.name));
     line("state", cell(&query.state));
+    line("semantics", cell(&query.semantics));
     line("owner", cell(&query.owner));
     line("worker", cell(&query.worker));
     line("restarts", cell(&query.restarts));
@@ -202,8 +256,8 @@ fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     }
 }
 
-fn check(broker: &Broker, vhost: &str, file: &Path) -> Result<(), ManageError> {
-    let body = QuerySql { sql: read_text(file)? };
+fn check(broker: &Broker, vhost: &str, script: &Script) -> Result<(), ManageError> {
+    let body = script.read()?;
     let plan = broker.post_for::<QueryCheck>(&format!("/api/query-checks/{vhost}"), &body)?;
     if broker.json {
         say(&format!("{:#}", plan.json));
@@ -213,10 +267,9 @@ fn check(broker: &Broker, vhost: &str, file: &Path) -> Result<(), ManageError> {
     plan.warning.as_ref().map_or(Ok(()), |warning| Err(ManageError::Usage(cell(warning))))
 }
 
-fn preview(broker: &Broker, vhost: &str, file: &Path, rows: u64) -> Result<(), ManageError> {
+fn preview(broker: &Broker, vhost: &str, script: &Script, rows: u64) -> Result<(), ManageError> {
     let previews = format!("/api/query-previews/{vhost}");
-    let started =
-        broker.post_for::<QueryPreview>(&previews, &QuerySql { sql: read_text(file)? })?;
+    let started = broker.post_for::<QueryPreview>(&previews, &script.read()?)?;
     let path = format!("{previews}/{}", segment(&started.id));
     let result = follow(broker, &path, &started.outputs, rows);
     // It would also end by itself.

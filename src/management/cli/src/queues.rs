@@ -1,4 +1,4 @@
-//! `isthmus queues`: listing, declaring, editing and deleting queues.
+//! `isthmus queues`
 
 mod messages;
 mod settings;
@@ -11,7 +11,8 @@ use self::messages::{DeleteMessageArgs, ReceiveArgs, SendArgs};
 use self::settings::Settings;
 use super::objects::{arguments, list_path};
 use super::{Broker, ManageError, Target, say};
-use crate::api_client::segment;
+use crate::api_client::{ApiError, segment};
+use crate::confirm::{Confirm, counted};
 use crate::table::table;
 
 #[derive(Debug, Args)]
@@ -30,15 +31,26 @@ pub struct QueuesArgs {
 
 #[derive(Debug, Subcommand)]
 enum QueuesCommand {
-    /// Declare a queue; a name that ends in .fifo gives a FIFO queue
-    #[command(visible_alias = "create")]
-    Declare {
+    /// List queues; this is the default
+    List {
+        /// Omit internal queues, such as those of MQTT sessions
+        #[arg(long)]
+        no_internal: bool,
+    },
+    /// Show a queue with its URL, ARN and settings
+    Show {
+        /// The queue name
+        name: String,
+    },
+    /// Create a queue; a name that ends in .fifo gives a FIFO queue
+    #[command(alias = "declare")]
+    Create {
         /// The queue name
         name: String,
         /// The queue type: classic, quorum or stream
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
-        /// An argument, e.g. x-max-length=1000; numbers, true and false are recognised
+        /// An argument, e.g. x-max-length=1000; numbers, true and false are recognized
         #[arg(long, value_name = "KEY=VALUE")]
         argument: Vec<String>,
         /// Where a FIFO queue looks for duplicates; it cannot be changed later
@@ -47,25 +59,22 @@ enum QueuesCommand {
         #[command(flatten)]
         settings: Settings,
     },
-    /// Change the SQS settings and the tags of a queue
-    Edit {
+    /// Update the SQS settings and the tags of a queue
+    #[command(alias = "edit")]
+    Update {
         /// The queue name
         name: String,
         #[command(flatten)]
         settings: Settings,
         /// Remove a tag
-        #[arg(long, value_name = "KEY")]
-        remove_tag: Vec<String>,
+        #[arg(long, alias = "remove-tag", value_name = "KEY")]
+        untag: Vec<String>,
     },
-    /// Show a queue with its URL, ARN and settings
-    Show {
-        /// The queue name
-        name: String,
-    },
-    /// Send a message as SQS clients do
-    Send(SendArgs),
+    /// Publish a message as SQS clients do
+    #[command(alias = "send")]
+    Publish(SendArgs),
     /// Receive messages as SQS clients do; they return unless they are deleted in time
-    #[command(visible_alias = "poll")]
+    #[command(alias = "poll")]
     Receive(ReceiveArgs),
     /// Delete a message that was received
     DeleteMessage(DeleteMessageArgs),
@@ -73,6 +82,8 @@ enum QueuesCommand {
     Purge {
         /// The queue name
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Delete a queue with its messages
     Delete {
@@ -84,15 +95,19 @@ enum QueuesCommand {
         /// Only if it has no consumers
         #[arg(long)]
         if_unused: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
 pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/queues/{vhost}/{}", segment(name));
-    let Some(command) = &args.command else { return list(broker, args) };
-    match command {
-        QueuesCommand::Declare { name, kind, argument, deduplication_scope, settings } => {
+    match args.command.as_ref().unwrap_or(&QueuesCommand::List { no_internal: false }) {
+        QueuesCommand::List { no_internal } => {
+            list(broker, args.vhost.as_deref(), args.no_internal || *no_internal)?
+        }
+        QueuesCommand::Create { name, kind, argument, deduplication_scope, settings } => {
             let mut arguments = arguments(argument)?;
             if let Some(kind) = kind {
                 arguments.insert("x-queue-type".to_owned(), kind.as_str().into());
@@ -106,12 +121,11 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             broker.put(&path(name), &body)?;
             say(&format!("queue {name} declared"));
         }
-        QueuesCommand::Edit { name, settings, remove_tag } => {
+        QueuesCommand::Update { name, settings, untag } => {
             let mut body = settings.body()?;
-            body.tags.extend(remove_tag.iter().map(|key| (key.clone(), None)));
+            body.tags.extend(untag.iter().map(|key| (key.clone(), None)));
             if body.attributes.is_empty() && body.tags.is_empty() {
-                let why = "nothing to change: `isthmus queues edit --help` lists the settings";
-                return Err(ManageError::Usage(why.to_owned()));
+                return Err(ManageError::NoChange("queues"));
             }
             broker.put(&format!("{}/settings", path(name)), &body)?;
             say(&format!("queue {name} changed"));
@@ -120,25 +134,51 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             let queue = broker.get::<QueueDetails>(&path(name))?;
             broker.show(&queue, &settings::describe(&queue));
         }
-        QueuesCommand::Send(args) => messages::send(broker, &path(&args.name), args)?,
+        QueuesCommand::Publish(args) => messages::send(broker, &path(&args.name), args)?,
         QueuesCommand::Receive(args) => messages::receive(broker, &path(&args.name), args)?,
         QueuesCommand::DeleteMessage(args) => messages::delete(broker, &path(&args.name), args)?,
-        QueuesCommand::Purge { name } => {
+        QueuesCommand::Purge { name, confirm } => {
+            confirm.ask(broker, &format!("Delete all ready messages of queue '{name}'"))?;
             broker.delete(&format!("{}/contents", path(name)))?;
             say(&format!("queue {name} purged"));
         }
-        QueuesCommand::Delete { name, if_empty, if_unused } => {
+        QueuesCommand::Delete { name, if_empty, if_unused, confirm } => {
+            let contents = match broker.get::<QueueDetails>(&path(name)) {
+                Ok(details) => contents(&details),
+                Err(
+                    error @ ManageError::Api(
+                        ApiError::Request { .. } | ApiError::Refused { status: 401 | 404, .. },
+                    ),
+                ) => return Err(error),
+                // A queue whose details cannot be read must still be deletable.
+                Err(_) => String::new(),
+            };
+            if !if_empty {
+                confirm.ask(broker, &format!("Delete queue '{name}'{contents}"))?;
+            }
             let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}");
             broker.delete(&(path(name) + &conditions))?;
-            say(&format!("queue {name} deleted"));
+            say(&format!("queue {name} deleted{contents}"));
         }
     }
     Ok(())
 }
 
-fn list(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
-    let filter = if args.no_internal { "?without=internal" } else { "" };
-    let path = list_path("/api/queues", args.vhost.as_deref()) + filter;
+/// What is deleted with a queue, as the end of a sentence.
+fn contents(QueueDetails { queue, messages_delayed, .. }: &QueueDetails) -> String {
+    let counts = [
+        (queue.lengths.messages, "message"),
+        (messages_delayed.unwrap_or(0), "delayed message"),
+        (queue.consumers.into(), "consumer"),
+    ];
+    let present = counts.into_iter().filter(|(count, _)| *count > 0);
+    let parts = Vec::from_iter(present.map(|(count, noun)| counted(count, noun)));
+    if parts.is_empty() { String::new() } else { format!(" with {}", parts.join(" and ")) }
+}
+
+fn list(broker: &Broker, vhost: Option<&str>, no_internal: bool) -> Result<(), ManageError> {
+    let filter = if no_internal { "?without=internal" } else { "" };
+    let path = list_path("/api/queues", vhost) + filter;
     let queues = broker.get::<Vec<Queue>>(&path)?;
     let text = table!(queues, |queue| {
         "vhost" => queue.vhost,

@@ -21,9 +21,16 @@ pub struct ExchangesArgs {
 
 #[derive(Debug, Subcommand)]
 enum ExchangesCommand {
-    /// Declare a durable exchange
-    #[command(visible_alias = "create")]
-    Declare {
+    /// List exchanges; this is the default
+    List,
+    /// Show an exchange
+    Show {
+        /// The name
+        name: String,
+    },
+    /// Create a durable exchange
+    #[command(alias = "declare")]
+    Create {
         /// The name
         name: String,
         /// direct, fanout, topic, headers, x-consistent-hash, x-delayed-message, …
@@ -35,7 +42,7 @@ enum ExchangesCommand {
         /// Accept messages from other exchanges only
         #[arg(long)]
         internal: bool,
-        /// An argument, e.g. alternate-exchange=unrouted; numbers, true and false are recognised
+        /// An argument, e.g. alternate-exchange=unrouted; numbers, true and false are recognized
         #[arg(long, value_name = "KEY=VALUE")]
         argument: Vec<String>,
     },
@@ -62,8 +69,10 @@ pub struct BindingsArgs {
 
 #[derive(Debug, Subcommand)]
 enum BindingsCommand {
+    /// List bindings; this is the default
+    List,
     /// Bind a queue, or another exchange, to an exchange
-    #[command(visible_alias = "add", alias = "declare")]
+    #[command(alias = "add", alias = "declare")]
     Create(BindingArgs),
     /// Delete a binding; its routing key and arguments must match
     Delete(BindingArgs),
@@ -81,7 +90,7 @@ struct BindingArgs {
     /// The destination is an exchange
     #[arg(long)]
     to_exchange: bool,
-    /// An argument, e.g. x-match=all; numbers, true and false are recognised
+    /// An argument, e.g. x-match=all; numbers, true and false are recognized
     #[arg(long, value_name = "KEY=VALUE")]
     argument: Vec<String>,
 }
@@ -90,7 +99,7 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/exchanges/{vhost}/{}", segment(name));
     match &args.command {
-        None => {
+        None | Some(ExchangesCommand::List) => {
             let path = list_path("/api/exchanges", args.vhost.as_deref());
             let exchanges = broker.get::<Vec<Exchange>>(&path)?;
             let text = table!(exchanges, |exchange| {
@@ -104,7 +113,8 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
             });
             broker.show(&exchanges, &text);
         }
-        Some(ExchangesCommand::Declare { name, kind, auto_delete, internal, argument }) => {
+        Some(ExchangesCommand::Show { name }) => broker.describe(&path(name))?,
+        Some(ExchangesCommand::Create { name, kind, auto_delete, internal, argument }) => {
             let body = DeclareExchange {
                 kind: kind.clone(),
                 durable: true,
@@ -126,7 +136,7 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
 pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref().unwrap_or("/");
     match &args.command {
-        None => {
+        None | Some(BindingsCommand::List) => {
             let path = list_path("/api/bindings", args.vhost.as_deref());
             let bindings = broker.get::<Vec<Binding>>(&path)?;
             let text = table!(bindings, |binding| {
@@ -162,7 +172,7 @@ impl BindingArgs {
         format!("/api/bindings/{vhost}/e/{source}/{kind}/{destination}")
     }
 
-    /// The API's id of this binding among `existing`, which have the same source and destination.
+    /// The API's ID of this binding among `existing`, which have the same source and destination.
     fn properties_key(&self, existing: &[Binding]) -> Result<String, ManageError> {
         let arguments = headers(&self.argument)?;
         let is_this =

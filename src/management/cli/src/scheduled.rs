@@ -9,6 +9,7 @@ use serde_json::json;
 use super::objects::uptime;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
+use crate::confirm::Confirm;
 use crate::table::table;
 
 #[derive(Debug, Args)]
@@ -27,13 +28,19 @@ pub struct ScheduledArgs {
 
 #[derive(Debug, Subcommand)]
 enum ScheduledCommand {
-    /// Remove a scheduled message, with all its repeats
-    Remove {
-        /// The job id, as shown in the list
+    /// List scheduled messages; this is the default
+    List,
+    /// Delete a scheduled message, with all its repeats
+    #[command(alias = "remove")]
+    Delete {
+        /// The job ID, as shown in the list
         id: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
-    /// Remove all scheduled messages of the virtual host, or of --destination
-    RemoveAll,
+    /// Delete all scheduled messages of the virtual host, or of --destination
+    #[command(alias = "remove-all")]
+    Purge(Confirm),
 }
 
 pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageError> {
@@ -41,7 +48,7 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
     let only = args.destination.as_ref().map(|to| format!("destination={}", segment(to)));
     let selected = format!("{path}?{}", only.unwrap_or_default());
     match &args.command {
-        None => {
+        None | Some(ScheduledCommand::List) => {
             let (mut jobs, mut next) = (Vec::new(), Some(0));
             while let Some(from) = next {
                 let page = broker.get::<ScheduledPage>(&format!("{selected}&from={from}"))?;
@@ -60,11 +67,16 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
             });
             broker.show(&Reply { json: json!(jobs), body: jobs }, &text);
         }
-        Some(ScheduledCommand::Remove { id }) => {
+        Some(ScheduledCommand::Delete { id, confirm }) => {
+            confirm.ask(broker, &format!("Delete scheduled message '{id}'"))?;
+
             broker.delete(&format!("{path}/{}", segment(id)))?;
             say(&format!("scheduled message {id} removed"));
         }
-        Some(ScheduledCommand::RemoveAll) => {
+        Some(ScheduledCommand::Purge(confirm)) => {
+            let scope = args.destination.as_ref().unwrap_or(&args.vhost);
+            confirm.ask(broker, &format!("Delete all scheduled messages of '{scope}'"))?;
+
             let response = broker.api.ask("change", "DELETE", &selected, None)?;
             let removed = Reply::<ScheduledRemoval>::decode(&selected, response)?.removed;
             say(&format!("scheduled messages removed: {removed}"));

@@ -1,5 +1,7 @@
 //! `isthmus streams`: streams and super streams, their messages and their stored offsets.
 
+mod retention;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -20,6 +22,8 @@ use super::objects::{arguments, list_path};
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{Reply, segment};
+use crate::confirm::{Confirm, counted};
+use crate::units::seconds;
 
 const SUPER_STREAMS: &str = "/api/stream/super-streams";
 
@@ -48,8 +52,10 @@ enum StreamsCommand {
         name: String,
     },
     /// Create a stream, or a super stream with --partitions or --binding-keys
-    #[command(visible_alias = "declare")]
+    #[command(alias = "declare")]
     Create(CreateArgs),
+    /// Update a stream's retention, through a policy for this stream alone
+    Update(retention::UpdateArgs),
     /// Delete a stream with its messages and stored offsets
     Delete {
         /// The stream name
@@ -57,8 +63,10 @@ enum StreamsCommand {
         /// Delete the super stream of this name, with all its partitions
         #[arg(long = "super")]
         is_super: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
-    /// Show messages from an offset or a time on
+    /// Show messages starting at an offset or time
     Browse {
         /// The stream name
         name: String,
@@ -91,13 +99,14 @@ enum StreamsCommand {
         /// The name that the offset is stored under
         consumer: String,
     },
-    /// List the named publishers with their highest publishing id
+    /// List the named publishers with their highest publishing ID
     Publishers {
         /// The stream name
         name: String,
     },
-    /// Forget the highest publishing id of a publisher, so that it can start again at 0
-    ForgetPublisher {
+    /// Delete the highest publishing ID of a publisher, so that it can start again at 0
+    #[command(alias = "forget-publisher")]
+    DeletePublisher {
         /// The stream name
         name: String,
         /// The publisher name
@@ -109,8 +118,8 @@ enum StreamsCommand {
 struct CreateArgs {
     /// The stream name
     name: String,
-    /// How long messages are kept, e.g. 7D; the units are Y, M, D, h, m and s
-    #[arg(long, value_name = "AGE", value_parser = age)]
+    /// How long messages are kept, e.g. 7d
+    #[arg(long = "retention", alias = "max-age", value_name = "DURATION", value_parser = age)]
     max_age: Option<String>,
     /// How much is kept, e.g. 10GiB; in a super stream, of each partition
     #[arg(long, value_name = "SIZE", value_parser = size_limit)]
@@ -133,11 +142,10 @@ fn position(text: &str) -> Result<String, String> {
     Start::parse(text).map(|_| text.to_owned()).ok_or_else(|| format!("use {}", Start::FORMS))
 }
 
-/// Other commands write days as `d`, which RabbitMQ's ages do not.
+/// A duration as `x-max-age`. It keeps its unit, because redeclaring compares the text.
 fn age(text: &str) -> Result<String, String> {
-    let age = text.replace('d', "D");
-    let expected = "use a number with Y, M, D, h, m or s, such as 7D";
-    parse_age(&age).map(|_| age).ok_or_else(|| expected.to_owned())
+    let (seconds, age) = (seconds(text)?, text.replace('d', "D"));
+    Ok(if parse_age(&age).is_some() { age } else { format!("{seconds}s") })
 }
 
 fn size_limit(text: &str) -> Result<ByteSize, String> {
@@ -156,13 +164,19 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
         StreamsCommand::List { is_super: true } => list_super(broker, args.vhost.as_deref())?,
         StreamsCommand::Show { name } => show(broker, &vhost, broker.get(&path(name))?)?,
         StreamsCommand::Create(create_args) => create(broker, &vhost, create_args)?,
-        StreamsCommand::Delete { name, is_super: false } => {
+        StreamsCommand::Update(change) => {
+            retention::update(broker, &broker.get::<Stream>(&path(&change.name))?.body, change)?
+        }
+        StreamsCommand::Delete { name, is_super: false, confirm } => {
             // A queue of this name must stay.
-            broker.get::<Stream>(&path(name))?;
+            let messages = counted(broker.get::<Stream>(&path(name))?.messages, "message");
+            confirm.ask(broker, &format!("Delete stream '{name}' with {messages}"))?;
             broker.delete(&format!("/api/queues/{vhost}/{}", segment(name)))?;
             say(&format!("stream {name} deleted"));
         }
-        StreamsCommand::Delete { name, is_super: true } => {
+        StreamsCommand::Delete { name, is_super: true, confirm } => {
+            confirm.ask(broker, &format!("Delete super stream '{name}' with all its messages"))?;
+
             broker.delete(&format!("{SUPER_STREAMS}/{vhost}/{}", segment(name)))?;
             say(&format!("super stream {name} deleted"));
         }
@@ -201,7 +215,7 @@ pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError
             });
             broker.show(&publishers, &text);
         }
-        StreamsCommand::ForgetPublisher { name, publisher } => {
+        StreamsCommand::DeletePublisher { name, publisher } => {
             broker.delete(&part(name, "publishers", publisher))?;
             say(&format!("publisher {publisher} forgotten"));
         }
@@ -299,9 +313,7 @@ fn show(broker: &Broker, vhost: &str, mut stream: Reply<Stream>) -> Result<(), M
 fn create(broker: &Broker, vhost: &str, args: &CreateArgs) -> Result<(), ManageError> {
     let mut all = arguments(&args.argument)?;
     if all.get("x-queue-type").is_some_and(|given| given != "stream") {
-        return Err(ManageError::Usage(
-            "use `isthmus queues declare` for other queue types".into(),
-        ));
+        return Err(ManageError::Usage("use `isthmus queues create` for other queue types".into()));
     }
     let given = [
         ("x-queue-type", Some("stream".into())),

@@ -40,6 +40,21 @@ pub(super) fn render(columns: &[&str], rows: &[Vec<Value>]) -> String {
     out
 }
 
+/// One line for each field of a JSON object that has a value, beginning with its name.
+pub(super) fn properties(object: &Value) -> String {
+    let mut rows = Vec::from_iter(object.as_object().into_iter().flatten());
+    // The API's `_details` are rates for charts.
+    rows.retain(|(key, value)| {
+        !(value.is_null() || json_cell(value).is_empty() || key.ends_with("_details"))
+    });
+    rows.sort_by_key(|(key, _)| *key != "name");
+    let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
+    let lines = rows.iter().map(|(key, value)| {
+        format!("{:width$}  {}", printable(&key.replace('_', " ")), json_cell(value))
+    });
+    Vec::from_iter(lines).join("\n")
+}
+
 /// A value in one line. Users choose names and bodies: control characters, with which terminals can
 /// be made to do things, are escaped.
 pub(super) fn cell(value: &(impl Serialize + ?Sized)) -> String {

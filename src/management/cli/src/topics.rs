@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use super::table::{cell, render, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::confirm::Confirm;
 
 #[derive(Debug, Args)]
 pub struct TopicsArgs {
@@ -63,7 +64,7 @@ struct Publish {
     of: Topic,
     /// The message's body
     message: String,
-    /// The subject of envelopes and e-mails
+    /// The subject of envelopes and emails
     #[arg(long)]
     subject: Option<String>,
     /// The message group; required for FIFO topics
@@ -101,64 +102,81 @@ impl Publish {
     }
 }
 
+#[derive(Debug, Args)]
+struct Settings {
+    #[command(flatten)]
+    of: Topic,
+    /// The region in its ARN; us-east-1 if not given
+    #[arg(long)]
+    region: Option<String>,
+    #[command(flatten)]
+    with: Attributes,
+    /// A tag to set; can be repeated
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = pair)]
+    tags: Vec<(String, String)>,
+    /// A tag to remove; can be repeated
+    #[arg(long = "untag", value_name = "KEY")]
+    untagged: Vec<String>,
+}
+
 #[derive(Debug, Subcommand)]
 enum TopicsCommand {
-    /// Create a topic, or set its attributes and tags. A name that ends with .fifo creates a FIFO
-    /// topic
-    #[command(visible_alias = "create")]
-    Declare {
-        #[command(flatten)]
-        of: Topic,
-        /// The region in its ARN; us-east-1 if not given
-        #[arg(long)]
-        region: Option<String>,
-        #[command(flatten)]
-        with: Attributes,
-        /// A tag to set; can be repeated
-        #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = pair)]
-        tags: Vec<(String, String)>,
-        /// A tag to remove; can be repeated
-        #[arg(long = "untag", value_name = "KEY")]
-        untagged: Vec<String>,
-    },
+    /// List topics; this is the default
+    List,
     /// Show a topic's ARN, attributes and tags
     Show(Topic),
+    /// Create a topic, or set its attributes and tags. A name that ends with .fifo creates a FIFO
+    /// topic
+    #[command(alias = "declare")]
+    Create(Settings),
+    /// Update a topic's attributes and tags
+    Update(Settings),
     /// Delete a topic with its subscriptions
-    Delete(Topic),
-    /// Publish a message, and print its id
+    Delete {
+        #[command(flatten)]
+        of: Topic,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Publish a message, and print its ID
     Publish(Box<Publish>),
     /// List subscriptions with their delivery status
     Subscriptions {
         /// The topic's name; all topics without it
         topic: Option<String>,
     },
-    /// Subscribe an endpoint, and print the id of the subscription
+    /// Subscribe an endpoint, and print the ID of the subscription
+    #[command(alias = "create-subscription")]
     Subscribe {
         #[command(flatten)]
         of: Topic,
         /// sqs, http, https, email, email-json, lambda, firehose, sms or application
         protocol: String,
-        /// A queue's name or ARN, a URL, an e-mail address, a phone number, or the ARN of a function
+        /// A queue's name or ARN, a URL, an email address, a phone number, or the ARN of a function
         /// or a platform endpoint
         endpoint: String,
         #[command(flatten)]
         with: Attributes,
     },
     /// Set attributes of a subscription; an empty value removes one
-    Change {
+    #[command(alias = "change")]
+    UpdateSubscription {
         #[command(flatten)]
         of: Topic,
-        /// The subscription's id
+        /// The subscription's ID
         id: String,
         #[command(flatten)]
         with: Attributes,
     },
     /// Delete a subscription
+    #[command(alias = "delete-subscription")]
     Unsubscribe {
         #[command(flatten)]
         of: Topic,
-        /// The subscription's id
+        /// The subscription's ID
         id: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Show which subscriptions a message would match, and which are blocked. Nothing is published
     Test {
@@ -177,7 +195,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
     let topic = |of: &Topic| format!("{in_vhost}/{}", segment(&of.topic));
     let subscription = |of, id: &str| format!("{}/subscriptions/{}", topic(of), segment(id));
     match &args.command {
-        None => {
+        None | Some(TopicsCommand::List) => {
             let path = if args.vhost.is_some() { &in_vhost } else { "/api/topics" };
             let topics = broker.get::<Vec<TopicSummary>>(path)?;
             let text = table!(topics, |topic| {
@@ -190,7 +208,12 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             });
             broker.show(&topics, &text);
         }
-        Some(TopicsCommand::Declare { of, region, with, tags, untagged }) => {
+        Some(TopicsCommand::Create(given) | TopicsCommand::Update(given)) => {
+            let Settings { of, region, with, tags, untagged } = given;
+            let is_update = matches!(args.command, Some(TopicsCommand::Update(_)));
+            if is_update {
+                broker.require(&format!("{}?subscriptions=false", topic(of)))?;
+            }
             let set = tags.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
             let body = PutTopic {
                 region: region.clone(),
@@ -199,7 +222,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
                 create_only: false,
             };
             broker.put(&topic(of), &body)?;
-            say(&format!("topic {} declared", of.topic));
+            say(&format!("topic {} {}", of.topic, if is_update { "updated" } else { "declared" }));
         }
         Some(TopicsCommand::Show(of)) => {
             let found =
@@ -211,7 +234,10 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             let sent = broker.post_for::<AcceptedMessage>(&path, &message.body())?;
             broker.show(&sent, &cell(&sent.message_id));
         }
-        Some(TopicsCommand::Delete(of)) => {
+        Some(TopicsCommand::Delete { of, confirm }) => {
+            let name = &of.topic;
+            confirm.ask(broker, &format!("Delete topic '{name}' with its undelivered messages"))?;
+
             broker.delete(&topic(of))?;
             say(&format!("topic {} deleted", of.topic));
         }
@@ -237,11 +263,16 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
                 }
             }
         }
-        Some(TopicsCommand::Change { of, id, with }) => {
+        Some(TopicsCommand::UpdateSubscription { of, id, with }) => {
             broker.put(&subscription(of, id), &UpdateSubscription { attributes: with.texts() })?;
             say(&format!("subscription {id} changed"));
         }
-        Some(TopicsCommand::Unsubscribe { of, id }) => {
+        Some(TopicsCommand::Unsubscribe { of, id, confirm }) => {
+            confirm.ask(
+                broker,
+                &format!("Delete subscription '{id}' with its undelivered messages"),
+            )?;
+
             broker.delete(&subscription(of, id))?;
             say(&format!("subscription {id} deleted"));
         }

@@ -10,6 +10,7 @@ use super::table::cell;
 use super::{Broker, ManageError, Target};
 use crate::api_client::{ApiError, Lines, segment};
 use crate::complain;
+use crate::units::seconds_in;
 
 /// What is asked for, as errors say it.
 const WHAT: &str = "trace";
@@ -45,8 +46,8 @@ pub struct TraceArgs {
     /// Show message bodies, up to 4 KiB each, for queues that you may read
     #[arg(long)]
     payload: bool,
-    /// Stop after this many seconds; by default, run until interrupted
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=3600))]
+    /// Stop after this time, at most 1h; by default, run until interrupted
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = seconds_in::<u32>(1..=3600))]
     seconds: Option<u32>,
     /// Stop after this many events
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]

@@ -26,6 +26,8 @@ pub struct TransactionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum TransactionsCommand {
+    /// List prepared transactions; this is the default
+    List,
     /// Commit a transaction whose coordinator will not return
     Commit(Which),
     /// Roll back a transaction whose coordinator will not return
@@ -46,7 +48,7 @@ pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), Manage
     rows.retain(|row| args.vhost.as_ref().is_none_or(|vhost| row.vhost == *vhost));
     rows.retain(|row| args.owner.as_ref().is_none_or(|user| row.user == *user));
     match &args.command {
-        None => {
+        None | Some(TransactionsCommand::List) => {
             let text = table!(rows, |row| {
                 "vhost" => row.vhost,
                 "user" => row.user,
@@ -82,7 +84,7 @@ fn path(rows: &[Reply<XaTransaction>], xid: &str) -> Result<String, ManageError>
             let parts = [&*row.vhost, &row.user, xid].map(segment);
             return Ok(format!("/api/transactions/{}", parts.join("/")));
         }
-        [] => format!("no transaction {xid}; `isthmus transactions` lists them"),
+        [] => format!("no transaction {xid}; see `isthmus transactions list`"),
         _ => format!("several transactions have the xid {xid}; choose with --vhost and --owner"),
     };
     Err(ManageError::Usage(problem))

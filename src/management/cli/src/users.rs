@@ -1,20 +1,36 @@
 //! `isthmus users`
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use isthmus_api::field;
 use isthmus_api::users::{PutUser, SetPermission, SetUserTags, User};
 
 use super::access::{failed, permission};
-use super::table::table;
+use super::table::{printable, properties, table};
 use super::user_import::{ImportArgs, import};
-use super::{Broker, ManageError, Target, say};
+use super::{Broker, ManageError, Target, complain, say};
 use crate::api_client::{ApiError, password_from_file, password_from_terminal, segment};
+use crate::confirm::agrees;
 
 const NEW_PASSWORD_VARIABLE: &str = "ISTHMUS_NEW_PASSWORD";
 
 const ADMINISTRATOR: &str = "administrator";
+
+/// The tags that grant something. Others are allowed, as labels.
+const ROLES: &[&str] = &[
+    ADMINISTRATOR,
+    "monitoring",
+    "policymaker",
+    "management",
+    "message-browser",
+    "impersonator",
+    "sql-worker",
+];
+
+/// The roles that have an argument.
+const ROLE_PREFIXES: [&str; 2] = ["certificate:", "message-browser:"];
 
 #[derive(Debug, Args)]
 pub struct UsersArgs {
@@ -26,19 +42,45 @@ pub struct UsersArgs {
 
 #[derive(Debug, Subcommand)]
 enum UsersCommand {
-    /// Add users, or update existing ones. The password is read from ISTHMUS_NEW_PASSWORD or
+    /// List users; this is the default
+    List,
+    /// Show a user
+    Show {
+        /// The user name
+        name: String,
+    },
+    /// Create users, or update existing ones. The password is read from ISTHMUS_NEW_PASSWORD or
     /// --new-password-file, or prompted for
-    Add(AddArgs),
+    #[command(alias = "add")]
+    Create(CreateArgs),
+    /// Update a user's password or tags, and keep the rest
+    Update {
+        /// The user name
+        name: String,
+        /// Change the password; it is read from ISTHMUS_NEW_PASSWORD, or prompted for
+        #[arg(long)]
+        new_password: bool,
+        /// Change the password to the one in this file, which must not be world-readable
+        #[arg(long, value_name = "FILE")]
+        new_password_file: Option<PathBuf>,
+        /// Replace the tags, such as administrator or monitoring, separated by commas; "" for none
+        #[arg(long, value_name = "TAGS")]
+        tags: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Change a user's password and keep its tags. The password is read from ISTHMUS_NEW_PASSWORD or
     /// --new-password-file, or prompted for
+    #[command(hide = true)]
     SetPassword {
         /// The user name
         name: String,
-        /// A file containing the password; must be readable only by its owner
+        /// A file containing the password; must not be world-readable
         #[arg(long, value_name = "FILE")]
         new_password_file: Option<PathBuf>,
     },
     /// Replace a user's tags and keep its password
+    #[command(hide = true)]
     SetTags {
         /// The user name
         name: String,
@@ -59,7 +101,7 @@ enum UsersCommand {
 }
 
 #[derive(Debug, Args)]
-struct AddArgs {
+struct CreateArgs {
     /// The user names
     #[arg(value_name = "NAME")]
     names: Vec<String>,
@@ -73,7 +115,7 @@ struct AddArgs {
     /// Create the users without a password, for certificate logins and anonymous clients
     #[arg(long, visible_alias = "no-password")]
     certificate: bool,
-    /// A file containing the password; must be readable only by its owner
+    /// A file containing the password; must not be world-readable
     #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
     new_password_file: Option<PathBuf>,
     /// Grant the users full permissions in this virtual host
@@ -89,13 +131,13 @@ struct AddArgs {
 #[derive(Debug, Args)]
 struct Confirmation {
     /// Do not ask before removing the last administrator
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 
 pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> {
     match &args.command {
-        None => {
+        None | Some(UsersCommand::List) => {
             let list = broker.get::<Vec<User>>("/api/users")?;
             let text = table!(list, |user| {
                 "name" => user.name,
@@ -104,25 +146,34 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
             });
             broker.show(&list, &text);
         }
-        Some(UsersCommand::Add(args)) => add(broker, args)?,
-        Some(UsersCommand::SetPassword { name, new_password_file }) => {
-            existing(broker, name)?;
-            let password = new_password(new_password_file.as_ref(), "")?;
-            if password.is_empty() {
-                return Err(ManageError::Usage("the new password is empty".to_owned()));
+        Some(UsersCommand::Create(args)) => create(broker, args)?,
+        Some(UsersCommand::Show { name }) => {
+            let user = broker.get::<User>(&path(name))?;
+            let mut shown = user.json.clone();
+            shown[field!(User, password_hash)].take();
+            broker.show(&user, &properties(&shown));
+        }
+        Some(UsersCommand::Update {
+            name,
+            new_password,
+            new_password_file,
+            tags,
+            confirmation,
+        }) => {
+            let tags = tags.as_ref().map(|tags| new_tags(broker, name, tags, confirmation));
+            match (*new_password || new_password_file.is_some(), tags.transpose()?) {
+                (true, tags) => set_password(broker, name, new_password_file.as_ref(), tags)?,
+                (false, Some(tags)) => set_tags(broker, name, tags)?,
+                (false, None) => return Err(ManageError::NoChange("users")),
             }
-            // Earlier releases remove tags that are omitted. They may have changed during the prompt.
-            let tags = Some(existing(broker, name)?.tags);
-            let body = PutUser { password: Some(password), tags, ..PutUser::default() };
-            broker.put(&path(name), &body)?;
+            say(&format!("user {name} updated"));
+        }
+        Some(UsersCommand::SetPassword { name, new_password_file }) => {
+            set_password(broker, name, new_password_file.as_ref(), None)?;
             say(&format!("password of {name} changed"));
         }
         Some(UsersCommand::SetTags { name, tags, confirmation }) => {
-            let (user, tags) = (existing(broker, name)?, split(tags));
-            if !is_administrator(&tags) {
-                confirmation.before_removing(broker, [&user])?;
-            }
-            broker.put(&format!("{}/tags", path(name)), &SetUserTags { tags })?;
+            set_tags(broker, name, new_tags(broker, name, tags, confirmation)?)?;
             say(&format!("tags of {name} set"));
         }
         Some(UsersCommand::Import(args)) => import(broker, args)?,
@@ -135,7 +186,42 @@ pub(super) fn run(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError> 
     Ok(())
 }
 
-fn add(broker: &Broker, args: &AddArgs) -> Result<(), ManageError> {
+/// The tags for an existing user, once their effect is confirmed.
+fn new_tags(
+    broker: &Broker,
+    name: &str,
+    tags: &str,
+    confirmation: &Confirmation,
+) -> Result<Vec<String>, ManageError> {
+    let (user, tags) = (existing(broker, name)?, parse_tags(tags));
+    if !is_administrator(&tags) {
+        confirmation.before_removing(broker, [&user])?;
+    }
+    Ok(tags)
+}
+
+fn set_tags(broker: &Broker, name: &str, tags: Vec<String>) -> Result<(), ManageError> {
+    broker.put(&format!("{}/tags", path(name)), &SetUserTags { tags })
+}
+
+/// Sets `tags` in the same request, because either change may end the caller's own access.
+fn set_password(
+    broker: &Broker,
+    name: &str,
+    file: Option<&PathBuf>,
+    tags: Option<Vec<String>>,
+) -> Result<(), ManageError> {
+    existing(broker, name)?;
+    let password = new_password(file, "")?;
+    if password.is_empty() {
+        return Err(ManageError::Usage("the new password is empty".to_owned()));
+    }
+    // Earlier releases remove tags that are omitted. They may have changed during the prompt.
+    let tags = tags.or(Some(existing(broker, name)?.tags));
+    broker.put(&path(name), &PutUser { password: Some(password), tags, ..PutUser::default() })
+}
+
+fn create(broker: &Broker, args: &CreateArgs) -> Result<(), ManageError> {
     let mut names = args.names.clone();
     if let Some(file) = &args.file {
         let text = std::fs::read_to_string(file).map_err(|error| failed(file, &error))?;
@@ -152,8 +238,9 @@ fn add(broker: &Broker, args: &AddArgs) -> Result<(), ManageError> {
         body.password = Some(new_password(file, ", or use --certificate")?);
     }
     let before = names.iter().map(|name| find(broker, name)).collect::<Result<Vec<_>, _>>()?;
-    let tags = args.tags.as_deref().map(split);
-    if args.certificate || tags.as_ref().is_some_and(|tags| !is_administrator(tags)) {
+    let tags = args.tags.as_deref().map(parse_tags);
+    let has_no_password = body.password.as_ref().is_none_or(String::is_empty);
+    if has_no_password || tags.as_ref().is_some_and(|tags| !is_administrator(tags)) {
         args.confirmation.before_removing(broker, before.iter().flatten())?;
     }
     let query = if args.adopt { "?adopt=true" } else { "" };
@@ -177,8 +264,7 @@ fn add(broker: &Broker, args: &AddArgs) -> Result<(), ManageError> {
 }
 
 impl Confirmation {
-    /// Warns if no administrator with a password is left without `users`. It asks only on a terminal:
-    /// scripts may remove the last one on purpose, when administrators come from LDAP or OAuth 2.0.
+    /// Requires confirmation if no administrator with a password is left without `users`.
     fn before_removing<'u>(
         &self,
         broker: &Broker,
@@ -200,22 +286,16 @@ impl Confirmation {
         if broker.get::<Vec<User>>("/api/users")?.iter().any(remains) {
             return Ok(());
         }
-        let mut stderr = io::stderr();
-        let _ = writeln!(
-            stderr,
-            "warning: this removes the last administrator. No local user will be able to manage users \
-             and permissions, and recovery needs a restart of every node."
+        complain(
+            &"warning: this removes the last administrator. No local user will be able to manage \
+              users and permissions, and recovery needs a restart of every node.",
         );
-        if self.yes || !io::stdin().is_terminal() {
-            return Ok(());
-        }
-        let _ = write!(stderr, "Continue? [y/N] ");
-        let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
-        if matches!(&*answer.trim().to_lowercase(), "y" | "yes") {
+        // Scripts delete `guest` where the administrators come from LDAP or another backend.
+        if self.yes || !io::stdin().is_terminal() || agrees("Continue?") {
             return Ok(());
         }
         Err(ManageError::Usage(
-            "nothing was changed; create another administrator first".to_owned(),
+            "nothing was changed; create another administrator first, or add --yes".to_owned(),
         ))
     }
 }
@@ -224,8 +304,21 @@ fn is_administrator(tags: &[String]) -> bool {
     tags.iter().any(|tag| tag == ADMINISTRATOR)
 }
 
-fn split(tags: &str) -> Vec<String> {
-    tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect()
+/// Warns about tags that may be misspelt roles.
+fn parse_tags(tags: &str) -> Vec<String> {
+    let tags = tags.split(',').map(str::trim).filter(|tag| !tag.is_empty());
+    let is_role = |tag: &str| {
+        ROLES.contains(&tag) || ROLE_PREFIXES.iter().any(|prefix| tag.starts_with(prefix))
+    };
+    for tag in tags.clone().filter(|tag| !is_role(tag)) {
+        let (tag, roles) = (printable(tag), ROLES.join(", "));
+        complain(&format!("warning: the tag '{tag}' grants no access; the roles are {roles}"));
+    }
+    let prefixes = tags.clone().filter_map(|tag| tag.strip_prefix("message-browser:"));
+    for prefix in prefixes.filter(|prefix| prefix.contains(['*', '^', '$', '#'])).map(printable) {
+        complain(&format!("warning: '{prefix}' is matched as a literal prefix, not as a pattern"));
+    }
+    tags.map(str::to_owned).collect()
 }
 
 fn path(name: &str) -> String {
@@ -241,7 +334,9 @@ fn find(broker: &Broker, name: &str) -> Result<Option<User>, ManageError> {
 
 fn existing(broker: &Broker, name: &str) -> Result<User, ManageError> {
     find(broker, name)?.ok_or_else(|| {
-        ManageError::Usage(format!("there is no user '{name}'; create it with `isthmus users add`"))
+        ManageError::Usage(format!(
+            "there is no user '{name}'; create it with `isthmus users create`"
+        ))
     })
 }
 
@@ -253,9 +348,9 @@ fn new_password(file: Option<&PathBuf>, alternative: &str) -> Result<String, Man
     if let Ok(password) = std::env::var(NEW_PASSWORD_VARIABLE) {
         return Ok(password);
     }
-    password_from_terminal("New password").map_err(|error| {
+    password_from_terminal("New password").map_err(|_| {
         ManageError::Usage(format!(
-            "no password: set {NEW_PASSWORD_VARIABLE} or --new-password-file{alternative} ({error})"
+            "no password: set {NEW_PASSWORD_VARIABLE} or --new-password-file{alternative}"
         ))
     })
 }

@@ -9,6 +9,7 @@ use isthmus_api::vhosts::{PutVhost, Vhost};
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
+use crate::confirm::{Confirm, counted};
 
 #[derive(Debug, Args)]
 pub struct VhostsArgs {
@@ -18,27 +19,41 @@ pub struct VhostsArgs {
     command: Option<VhostsCommand>,
 }
 
+#[derive(Debug, Args)]
+struct Properties {
+    /// The name
+    name: String,
+    /// A description
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Tags, separated by commas
+    #[arg(long, value_name = "TAGS")]
+    tags: Option<String>,
+    /// The type of queues that are declared without one
+    #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum", "stream"])]
+    default_queue_type: Option<String>,
+}
+
 #[derive(Debug, Subcommand)]
 enum VhostsCommand {
-    /// Create a virtual host, or change its properties; its creator gets full permissions
-    #[command(visible_alias = "add", alias = "declare")]
-    Create {
+    /// List virtual hosts; this is the default
+    List,
+    /// Show a virtual host
+    Show {
         /// The name
         name: String,
-        /// A description
-        #[arg(long, value_name = "TEXT")]
-        description: Option<String>,
-        /// Tags, separated by commas
-        #[arg(long, value_name = "TAGS")]
-        tags: Option<String>,
-        /// The type of queues that are declared without one
-        #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum", "stream"])]
-        default_queue_type: Option<String>,
     },
+    /// Create a virtual host, or change its properties; its creator gets full permissions
+    #[command(alias = "add", alias = "declare")]
+    Create(Properties),
+    /// Update the properties of a virtual host
+    Update(Properties),
     /// Delete a virtual host with all its queues, messages, exchanges and permissions
     Delete {
         /// The name
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Enable deletion protection
     Protect {
@@ -57,13 +72,29 @@ pub struct ClusterNameArgs {
     #[command(flatten)]
     pub(super) target: Target,
     /// The new name
+    #[arg(hide = true)]
     name: Option<String>,
+    #[command(subcommand)]
+    command: Option<ClusterNameCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterNameCommand {
+    /// Show the cluster name; this is the default
+    // Otherwise `list` would rename the cluster.
+    #[command(alias = "list")]
+    Show,
+    /// Rename the cluster
+    Update {
+        /// The new name
+        name: String,
+    },
 }
 
 pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError> {
     let path = |name: &str| format!("/api/vhosts/{}", segment(name));
     match &args.command {
-        None => {
+        None | Some(VhostsCommand::List) => {
             let list = broker.get::<Vec<Vhost>>("/api/vhosts")?;
             let text = table!(list, |vhost| {
                 "name" => vhost.definition.name,
@@ -76,7 +107,13 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
             });
             broker.show(&list, &text);
         }
-        Some(VhostsCommand::Create { name, description, tags, default_queue_type }) => {
+        Some(VhostsCommand::Show { name }) => broker.describe(&path(name))?,
+        Some(VhostsCommand::Create(given) | VhostsCommand::Update(given)) => {
+            let Properties { name, description, tags, default_queue_type } = given;
+            let is_update = matches!(args.command, Some(VhostsCommand::Update(_)));
+            if is_update {
+                broker.require(&path(name))?;
+            }
             let body = PutVhost {
                 description: description.clone(),
                 tags: tags.clone().map(TagList::Text),
@@ -84,9 +121,12 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
                 protected_from_deletion: None,
             };
             broker.put(&path(name), &body)?;
-            say(&format!("virtual host {name} declared"));
+            say(&format!("virtual host {name} {}", if is_update { "updated" } else { "declared" }));
         }
-        Some(VhostsCommand::Delete { name }) => {
+        Some(VhostsCommand::Delete { name, confirm }) => {
+            let messages = counted(broker.get::<Vhost>(&path(name))?.messages, "message");
+            confirm.ask(broker, &format!("Delete virtual host '{name}' with {messages}"))?;
+
             broker.delete(&path(name))?;
             say(&format!("virtual host {name} deleted"));
         }
@@ -103,7 +143,14 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
 }
 
 pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<(), ManageError> {
-    if let Some(name) = &args.name {
+    let name = match (&args.name, &args.command) {
+        (Some(name), None) | (None, Some(ClusterNameCommand::Update { name })) => Some(name),
+        (None, _) => None,
+        (Some(_), Some(_)) => {
+            return Err(ManageError::Usage("use `isthmus cluster-name update NAME`".to_owned()));
+        }
+    };
+    if let Some(name) = name {
         broker.put("/api/cluster-name", &SetClusterName { name: name.as_str().into() })?;
     }
     let cluster = broker.get::<ClusterName>("/api/cluster-name")?;

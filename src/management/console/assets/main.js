@@ -5,6 +5,7 @@ import { fill, link } from './dom.js'
 import { showFrame, showPage, showRefreshed } from './frame/frame.js'
 import { loginDialog, loginPage } from './frame/login.js'
 import { returnFromProvider } from './frame/single-sign-on.js'
+import { refreshGuards } from './permissions.js'
 import { refreshNow, show, whenAsked } from './poll.js'
 import { PAGES, route } from './routes.js'
 import { linkButton } from './ui/button.js'
@@ -31,7 +32,10 @@ function enter(user) {
   setUser(user)
   showFrame()
   addEventListener('hashchange', open)
-  whenAsked(showRefreshed)
+  whenAsked((state) => {
+    showRefreshed(state)
+    if (state.error === null) refreshGuards()
+  })
   whenLoggedOut(() => loginDialog(userName(), (again) => {
     // What is on the screen was loaded for another user.
     if (again.name !== userName()) return location.reload()

@@ -39,8 +39,8 @@ impl WiderAccess {
             }
             Self::CertificateDepth => "Certificate chains longer than depth allows are accepted",
             Self::OauthRoutingKeys => {
-                "A scope without a routing key grants all routing keys of topic exchanges that \
-                 auth.oauth2.topic_exchanges does not list"
+                "A scope without a routing key grants all routing keys of topic exchanges, on an \
+                 upgraded broker whose behaviour flag oauth-routing-keys is disabled"
             }
             Self::ExchangeSubscriptions => {
                 "Read permission on an exchange allows MQTT and STOMP subscriptions without \

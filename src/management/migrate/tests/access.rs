@@ -111,6 +111,21 @@ fn an_unlisted_certificate_is_not_anonymous() {
 }
 
 #[test]
+fn a_password_among_subjects_needs_no_work() {
+    let plan = activemq(
+        "<jaasCertificateAuthenticationPlugin configuration='a'/>",
+        TLS,
+        &[
+            ("login.config", "a { x.TextFileCertificateLoginModule required; };"),
+            ("users.properties", "admin=admin\nany=/.*/"),
+        ],
+    );
+    assert_ne!(item(&plan, "user admin").outcome, Manual);
+    assert_eq!(item(&plan, "user any").outcome, Manual);
+    assert!(defined(&plan, "users").is_empty());
+}
+
+#[test]
 fn stopped_connectors_and_those_with_their_own_users_stay_closed() {
     let stopped =
         activemq("", "<transportConnector uri='tcp://0.0.0.0:1' autoStart='false'/>", &[]);

@@ -30,8 +30,7 @@ pub(crate) fn section<'a>(plan: &'a Plan, name: &str) -> &'a [Value] {
 pub(crate) fn policy<'a>(plan: &'a Plan, queue: &str) -> &'a Value {
     let applies = |policy: &&Value| {
         let pattern = Regex::new(policy["pattern"].as_str().expect("is text")).expect("is valid");
-        matches!(policy["apply-to"].as_str(), Some("queues" | "classic_queues"))
-            && pattern.is_match(queue)
+        policy["apply-to"] == "queues" && pattern.is_match(queue)
     };
     let mut matching = Vec::from_iter(section(plan, "policies").iter().filter(applies));
     matching.sort_by_key(|policy| policy["priority"].as_u64());

@@ -138,6 +138,7 @@ fn any_origin_and_any_password_are_accepted_only_where_they_were() {
     let websockets = format!("{OPEN}listener 9001\nprotocol websockets\n");
     let open = plan(&websockets, &[]);
     assert_eq!(setting(&open, "websocket.origins"), json!(["*"]));
+    assert_eq!(setting(&open, "websocket.origins_at_http"), json!(false));
     assert_eq!(setting(&open, "auth.anonymous_fallback"), true);
     let config = websockets + "websockets_origin https://a.example\npassword_file passwd\n";
     let restricted = plan(&config, &[("passwd", &password("a"))]);

@@ -35,10 +35,21 @@ pub(crate) struct Detection {
 impl Detection {
     /// As configured.
     pub(crate) fn new(config: &Config) -> Detection {
-        let websockets = Accepted {
-            subprotocols: config.protocols.subprotocols(),
-            origins: config.websocket.origins.clone(),
-        };
+        Detection::with_origins(config, &config.websocket.origins)
+    }
+
+    /// For the listeners `http` and `https`.
+    pub(crate) fn at_http(config: &Config) -> Detection {
+        let websocket = &config.websocket;
+        Detection::with_origins(
+            config,
+            if websocket.origins_at_http { &websocket.origins } else { &[] },
+        )
+    }
+
+    fn with_origins(config: &Config, origins: &[String]) -> Detection {
+        let websockets =
+            Accepted { subprotocols: config.protocols.subprotocols(), origins: origins.to_vec() };
         Detection { timeout: config.limits.handshake_timeout.0, websockets: Arc::new(websockets) }
     }
 }

@@ -141,8 +141,8 @@ pub(super) fn start(
         publish_bytes_max: config.limits.connection_publish_bytes_max.0,
         paging: PagingOptions {
             checkpoint_after_bytes: sizes.checkpoint_after.0,
-            // Publishers are held back at twice this size: as much again may come in while a round
-            // writes, and the log and the sockets hold about as much once more.
+            // Publishers that build backlogs are held at twice this size, and all at four times.
+            // The log and the sockets hold about as much again.
             unpaged_bytes_max: cache_bytes / 10,
             page_bytes: PAGE_BYTES,
             file_bytes: PAGE_FILE_BYTES,
@@ -164,6 +164,7 @@ pub(super) fn start(
         own_exchange: Some(SYSTEM_EXCHANGE),
         event_vhost: Some(&*config.amqp.event_exchange_vhost.clone().leak())
             .filter(|name| !name.is_empty()),
+        fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
         queues_offline_qos0: config.mqtt.queue_qos0_messages,
         mqtt_drops_newest: config.mqtt.queue_overflow.drops_newest(),
         on_log_failure: Box::new(|error| end_process(&error)),
@@ -173,8 +174,8 @@ pub(super) fn start(
         Some(peers) => peers.start_broker(options, log),
         None => isthmus_broker::Broker::start(options, Combining::start),
     };
-    if let (Ok(broker), Some(http)) = (&started, &users.http) {
-        http.set_exchanges(broker.exchange_kinds());
+    if let Ok(broker) = &started {
+        users.follow_exchanges(config, broker);
     }
     let started = started.and_then(|broker| {
         crate::empty_dir::remove_marker(&**storage)?;
@@ -196,7 +197,7 @@ pub(crate) fn log_options(sizes: VolumeSizes) -> LogOptions {
         // Above the largest message by what a transaction may add to it.
         entry_bytes_max: storage::ENTRY_BYTES_MAX,
         // All segments that a checkpoint frees are kept for those until the next: a new segment
-        // costs twice the writes, because it is filled with zeros first.
+        // has slower syncs, or costs twice the writes if it is filled with zeros first.
         spares_max: usize::try_from(checkpoint / segment).unwrap_or(usize::MAX).saturating_add(4),
         ..LogOptions::default()
     }

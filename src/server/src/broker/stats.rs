@@ -71,8 +71,10 @@ impl Broker {
             log_appends_total: stats.log_entries,
             log_syncs_total: stats.log_syncs,
             management_hold_max: stats.longest_look,
+            publishers_held: stats.held_times.by_cause().collect(),
             turn_times: histogram(&stats.turn_times),
             sync_times: histogram(&stats.sync_times),
+            housekeeping_times: histogram(&stats.housekeeping_times),
             commit_times: histogram(&stats.commit_times),
             disk_pending: stats.disk_pending,
             cluster: self.broker.membership().map(|membership| {

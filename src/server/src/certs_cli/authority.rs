@@ -8,6 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use isthmus_cli::units::days_in;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
     DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
@@ -60,8 +61,8 @@ pub(crate) struct AuthorityArgs {
     /// The name of the CA
     #[arg(long, value_name = "NAME", default_value = "Isthmus clients")]
     name: String,
-    /// Validity period in days
-    #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(i64).range(1..=36500))]
+    /// Validity period
+    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "3650d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 

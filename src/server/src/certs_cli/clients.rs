@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use isthmus_cli::units::days_in;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, SerialNumber};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -23,8 +24,8 @@ pub(crate) struct ClientArgs {
     names: Names,
     #[command(flatten)]
     directory: Directory,
-    /// Validity period of the certificates in days
-    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(i64).range(1..=36500))]
+    /// Validity period of the certificates
+    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 
@@ -34,11 +35,11 @@ pub(crate) struct RenewArgs {
     names: Names,
     #[command(flatten)]
     directory: Directory,
-    /// Without names: renew the certificates that expire within this many days
-    #[arg(long, value_name = "DAYS", default_value_t = 30, value_parser = clap::value_parser!(i64).range(0..=36500))]
+    /// Without names: renew the certificates that expire within this time
+    #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = days_in(0..=36500))]
     within: i64,
-    /// Validity period of the new certificates in days
-    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(i64).range(1..=36500))]
+    /// Validity period of the new certificates
+    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 
@@ -48,8 +49,8 @@ pub(crate) struct RevokeArgs {
     names: Names,
     #[command(flatten)]
     directory: Directory,
-    /// Days until the revocation list must be signed again
-    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(i64).range(1..=36500))]
+    /// Time until the revocation list must be signed again
+    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "365d", value_parser = days_in(1..=36500))]
     days: i64,
 }
 
@@ -57,8 +58,8 @@ pub(crate) struct RevokeArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     directory: Directory,
-    /// Only certificates that expire within this many days
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i64).range(0..=36500))]
+    /// Only certificates that expire within this time
+    #[arg(long, value_name = "DURATION", value_parser = days_in(0..=36500))]
     within: Option<i64>,
 }
 
@@ -86,7 +87,7 @@ pub(super) fn issue(args: &ClientArgs) -> Result<(), CertsError> {
         "{} in {}. Each client needs its own .pem and .key, and {} to trust the broker if this CA \
          also issued the broker's certificate.\n\
          The broker needs a template for this CA (auth.certificate_templates), or a user for each: \
-         isthmus users add NAME --certificate",
+         isthmus users create NAME --certificate",
         count(names.len(), "certificate"),
         authority.dir().join(CLIENTS).display(),
         authority.dir().join("ca.pem").display(),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 
 use clap::Args;
+use isthmus_cli::units::days_in;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 use rustls::pki_types::DnsName;
 
@@ -24,8 +25,8 @@ pub(crate) struct NodeArgs {
     alias: Vec<String>,
     #[command(flatten)]
     directory: Directory,
-    /// For how many days the certificates are valid
-    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(i64).range(1..=36500))]
+    /// Validity period of the certificates
+    #[arg(long = "validity", alias = "days", value_name = "DURATION", default_value = "825d", value_parser = days_in(1..=36500))]
     days: i64,
     /// Replace existing certificates, to renew them
     #[arg(long)]

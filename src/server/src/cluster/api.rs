@@ -261,6 +261,7 @@ async fn transfer(
     Json(transfer): Json<TransferLeadership>,
 ) -> Result<StatusCode, Refusal> {
     let membership = operations.membership()?;
+    operations.api.flush_audit_log().await;
     membership.hand_over(transfer.member.map(MemberId), HAND_OVER).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -294,6 +295,7 @@ async fn drain(
             return Err(Refusal::Conflict(reason.to_owned()));
         }
         tracing::warn!(address = %peer.address, "an operator is draining the cluster: clients are refused until `isthmus cluster resume`");
+        operations.api.flush_audit_log().await;
         membership.member().set_drain(Drain::Requested).await?;
     }
     Ok(StatusCode::NO_CONTENT)

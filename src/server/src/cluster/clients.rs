@@ -12,7 +12,7 @@ use isthmus_broker::cluster::peer::{BoxedStream, ClientHeader, Dialer, MemberId,
 use isthmus_broker::{Broker, CertificateIdentity, Peer, Stream, Template, TlsPeer};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::control::{Answer, Question, ask};
@@ -51,6 +51,7 @@ struct Way {
     started: Instant,
     standby: StandbyClients,
     is_replica: bool,
+    leader_lost: Notify,
 }
 
 /// Where a client is to be served.
@@ -88,7 +89,16 @@ impl Clients {
         let role_state = broker.membership().map(|membership| membership.member().role_state());
         let started = Instant::now();
         Clients(role_state.map(|role_state| {
-            Arc::new(Way { serves, dialer, role_state, hold, started, standby, is_replica })
+            Arc::new(Way {
+                serves,
+                dialer,
+                role_state,
+                hold,
+                started,
+                standby,
+                is_replica,
+                leader_lost: Notify::new(),
+            })
         }))
     }
 
@@ -107,6 +117,13 @@ impl Clients {
         let refuses = !is_leader && self.0.as_ref()?.standby == StandbyClients::Refuse;
         let reason = "this node is a standby, and cluster.standby_clients is \"refuse\"";
         self.refusal().or(refuses.then_some(reason))
+    }
+
+    /// Disconnects the clients that are passed through, so that they try another node.
+    pub(crate) fn disconnect_forwarded(&self) {
+        if let Some(way) = &self.0 {
+            way.leader_lost.notify_waiters();
+        }
     }
 
     /// Completes at the first change of leadership after this call.
@@ -278,7 +295,7 @@ impl Way {
         !matches!(asked, Ok(Ok((_, Answer::Serves(false)))))
     }
 
-    /// Passes bytes in both directions until both ends have closed, or another node leads.
+    /// Passes bytes in both directions until both ends have closed, or the leader is lost.
     async fn pass<F: Future<Output = bool>>(
         &self,
         member: MemberId,
@@ -294,6 +311,7 @@ impl Way {
             biased;
             // The old leader is gone; the client has to connect again.
             _ = role_state.wait_for(|role_state| !leads(role_state)) => {}
+            () = self.leader_lost.notified() => {}
             () = copy_both(stream, there, is_served) => {}
         }
     }

@@ -2,7 +2,7 @@
 //! versions can add fields.
 
 use bytes::Bytes;
-use isthmus_admin::{EncryptionOperation, EncryptionResult};
+use isthmus_admin::{EncryptionOperation, EncryptionResult, LogLevelOperation, LogLevelResult};
 use isthmus_api::connections::RefusedClient;
 use isthmus_api::nodes::NodeStats;
 use isthmus_broker::cluster::peer::{Dialer, Identity};
@@ -54,6 +54,8 @@ pub(super) enum Question {
     RefusedClients,
     /// Report or rotate your encryption keys.
     Encryption(EncryptionOperation),
+    /// Report or change your log level.
+    LogLevel(LogLevelOperation),
 }
 
 /// A node that asks to be added.
@@ -96,6 +98,8 @@ pub(super) enum Answer {
     RefusedClients(Vec<RefusedClient>),
     /// To [`Question::Encryption`].
     Encryption(EncryptionResult),
+    /// To [`Question::LogLevel`].
+    LogLevel(LogLevelResult),
     /// The request is refused.
     Refused {
         /// Why.

@@ -28,7 +28,7 @@ pub(crate) fn passing(router: Router, operations: Arc<Operations>) -> Router {
 }
 
 /// Whether only the leader can answer. Each node answers for its own health, metrics, alarms and
-/// view of the cluster, and makes a backup of its own data. Changes of the cluster are the
+/// view of the cluster, and makes its own backup and support bundle. Changes of the cluster are the
 /// leader's.
 fn is_for_leader(path: &str) -> bool {
     match path {
@@ -38,6 +38,7 @@ fn is_for_leader(path: &str) -> bool {
         | "/api/cluster/drain"
         | "/api/cluster/resume" => true,
         "/api/backup"
+        | "/api/support-bundle"
         | "/api/health/checks/local-alarms"
         | "/api/health/checks/ready-to-serve-clients"
         | "/api/health/checks/node-is-quorum-critical"
@@ -69,6 +70,11 @@ async fn pass(
     // A node that has just started may lack users and queues. Later requests do not wait, so that
     // the console stays responsive without a leader.
     let leader = clients.leader_after_start(LISTENER, &peer).await;
+    // Only its audit log entry needs the leader, and it is most useful when there is none.
+    if request.uri().path() == "/api/log-level" {
+        let leader = leader.filter(|leader| leader.is_ok() && clients.refusal().is_none());
+        return answer(leader, request, next).await;
+    }
     match clients.refusal() {
         Some(reason) => not_leader(reason),
         None => answer(leader, request, next).await,

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use isthmus_admin::{EncryptionFailure, EncryptionOperation, EncryptionResult, OtherNodes};
+use isthmus_admin::{
+    EncryptionFailure, EncryptionOperation, EncryptionResult, LogLevelOperation, LogLevelResult,
+    OtherNodes,
+};
 use isthmus_api::connections::RefusedClient;
 use isthmus_api::nodes::NodeStats;
 use isthmus_broker::Broker;
@@ -24,6 +27,9 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a node may take to list its data directory.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a node may take to change its log level.
+const LOG_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that was silent for this long is not asked.
 const SILENT_MAX: Duration = Duration::from_secs(3);
@@ -70,10 +76,11 @@ impl Others {
         cached.stats.clone()
     }
 
-    async fn ask_encryption(
+    async fn ask_member(
         &self,
         member: u64,
-        operation: EncryptionOperation,
+        question: &Question,
+        time_limit: Option<Duration>,
     ) -> Result<Answer, String> {
         let peers = self.broker.membership().map(|membership| membership.status().peers);
         let peer = peers.into_iter().flatten().find(|peer| peer.peer.id.0 == member);
@@ -81,14 +88,12 @@ impl Others {
         if let Some(silent) = peer.silent.filter(|silent| *silent >= SILENT_MAX) {
             return Err(format!("the node has not responded for {} s", silent.as_secs()));
         }
-        let question = Question::Encryption(operation);
-        let asking = ask(&self.dialer, &peer.peer.addr, &question);
-        // A rotation waits for the key service, within the dialer's own timeout.
-        let answered = match operation {
-            EncryptionOperation::Status => timeout(STATUS_TIMEOUT, asking)
-                .await
-                .unwrap_or_else(|_| Err("timed out".to_owned())),
-            _ => asking.await,
+        let asking = ask(&self.dialer, &peer.peer.addr, question);
+        let answered = match time_limit {
+            Some(limit) => {
+                timeout(limit, asking).await.unwrap_or_else(|_| Err("timed out".to_owned()))
+            }
+            None => asking.await,
         };
         let (_, answer) =
             answered.map_err(|error| format!("the node does not respond: {error}"))?;
@@ -131,13 +136,33 @@ impl OtherNodes for Others {
         })
     }
 
+    fn log_level(
+        &self,
+        member: u64,
+        operation: LogLevelOperation,
+    ) -> BoxFuture<'_, LogLevelResult> {
+        Box::pin(async move {
+            let question = Question::LogLevel(operation);
+            match self.ask_member(member, &question, Some(LOG_LEVEL_TIMEOUT)).await? {
+                Answer::LogLevel(result) => result,
+                Answer::Refused { reason, .. } if is_unknown_question(&reason) => {
+                    Err("this node runs an earlier release: upgrade it first".to_owned())
+                }
+                Answer::Refused { reason, .. } => Err(reason),
+                _ => Err("unexpected response".to_owned()),
+            }
+        })
+    }
+
     fn encryption(
         &self,
         member: u64,
         operation: EncryptionOperation,
     ) -> BoxFuture<'_, EncryptionResult> {
         Box::pin(async move {
-            match self.ask_encryption(member, operation).await {
+            // A rotation waits for the key service, within the dialer's own timeout.
+            let time_limit = (operation == EncryptionOperation::Status).then_some(STATUS_TIMEOUT);
+            match self.ask_member(member, &Question::Encryption(operation), time_limit).await {
                 Ok(Answer::Encryption(result)) => result,
                 Ok(Answer::Refused { reason, .. }) if is_unknown_question(&reason) => {
                     Err(EncryptionFailure::Unsupported)

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use isthmus_admin::Api;
+use isthmus_admin::{Api, LogFilter};
 use isthmus_broker::cluster::member::{
     ChangeError, ClusterStatus, Drain, MemberAddress, Role, end_of,
 };
@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::clients::{Serve, peer_of};
 use super::control::{Answer, Hello, Join, MALFORMED, Question};
 use super::forming::{Forming, parse};
+use crate::log_filter::ProcessFilter;
 
 /// The interval after which the same refusal of a peer is logged again.
 const SAY_AGAIN_AFTER: Duration = Duration::from_secs(60);
@@ -203,6 +204,7 @@ impl Handling {
                 Some(api) => Answer::Encryption(api.encryption_operation(operation).await),
                 None => refused(STARTS),
             },
+            Question::LogLevel(operation) => Answer::LogLevel(ProcessFilter.apply(&operation)),
             Question::Serves { client } => Answer::Serves(self.passed.lock().contains_key(&client)),
         }
     }

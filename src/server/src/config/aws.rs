@@ -11,13 +11,16 @@ use super::declare::settings;
 use super::value::{Setting, Value};
 
 settings! {
-    /// Settings of all AWS services: see docs/reference/sqs.md.
+    /// Settings of all AWS services: see docs/reference/aws.md.
     struct Aws in "aws" {
         /// The public URL of the listener `aws` if it is behind a proxy, like
         /// "https://queues.example". It is used in queue URLs, and in the links that SNS sends. If
         /// it is empty, queue URLs have the address that each client uses, and links have the
         /// listener's.
         url: Url = "";
+        /// The origins of web pages that may call the listeners `aws` and `awss` (CORS), like
+        /// ["https://app.example.com"]. Pages of other origins are refused.
+        cors_origins: Origins = [];
         /// Account numbers of virtual hosts, like ["123456789012=things"]. The default virtual host
         /// is 000000000000, and every other one has a number derived from its name.
         accounts: Accounts = [];
@@ -72,6 +75,36 @@ impl Setting for Url {
     }
 }
 
+/// Origins as browsers send them: in lower case, and without a default port.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Origins(pub(crate) Vec<String>);
+
+impl Setting for Origins {
+    fn read(value: &Value) -> Result<Self, String> {
+        let is_part = |part: &str| {
+            !part.is_empty()
+                && part.chars().all(|c| c.is_ascii_alphanumeric() || "-._:[]".contains(c))
+        };
+        let read = |text: &String| {
+            let origin = text.to_ascii_lowercase();
+            let parts = origin.split_once("://").filter(|(a, b)| is_part(a) && is_part(b));
+            let default_port = match parts {
+                Some(("http", _)) => ":80",
+                Some(("https", _)) => ":443",
+                Some(_) => "",
+                None => {
+                    return Err(format!(
+                        "`{text}`: write a scheme and a host without a path or a wildcard, like \
+                         \"https://app.example.com\""
+                    ));
+                }
+            };
+            Ok(origin.strip_suffix(default_port).unwrap_or(&origin).to_owned())
+        };
+        Vec::<String>::read(value)?.iter().map(read).collect::<Result<_, _>>().map(Self)
+    }
+}
+
 /// Accounts, with their virtual hosts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Accounts(pub(crate) Vec<(String, String)>);
@@ -122,6 +155,16 @@ impl Setting for VpcEndpoints {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn origins_are_read_as_browsers_send_them() {
+        let read = |text: &str| Origins::read(&Value::Given(text.to_owned()));
+        let origins = read("https://App.example:443, http://[::1]:8080").expect("origins").0;
+        assert_eq!(origins, ["https://app.example", "http://[::1]:8080"]);
+        for bad in ["*", "null", "app.example", "https://*.example", "https://app.example/"] {
+            assert!(read(bad).expect_err(bad).contains("scheme and a host"));
+        }
+    }
 
     #[test]
     fn addresses_and_accounts_are_read() {

@@ -77,9 +77,6 @@ settings! {
         resource_server_id: String = "";
         /// false accepts tokens for any audience.
         verify_aud: bool = true;
-        /// The exchanges at which a scope without a routing key grants no key instead of all, as at
-        /// RabbitMQ's topic exchanges.
-        topic_exchanges: Vec<String> = [];
         /// The required issuer (iss) of tokens; empty for any.
         issuer: String = "";
         /// A file with the provider's public keys (JWKS). It is reloaded when it changes.
@@ -125,7 +122,6 @@ impl OAuth2 {
             resource_server_id: text(&self.resource_server_id),
             resource_server_type: text(&self.resource_server_type),
             verify_aud: self.verify_aud,
-            topic_exchanges: self.topic_exchanges.clone(),
             issuer: text(&self.issuer),
             jwks_file: path(&self.jwks_file),
             jwks_url: text(&self.jwks_url),

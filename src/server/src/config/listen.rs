@@ -39,7 +39,7 @@ pub(crate) struct Configured {
     /// Where it listens.
     pub(crate) addrs: ListenAddrs,
     /// Whether the configuration names the addresses.
-    is_explicit: bool,
+    pub(super) is_explicit: bool,
 }
 
 /// Compares the settings, wherever they came from.
@@ -170,6 +170,12 @@ impl Listeners {
     /// Whether the listener called `name` speaks TLS.
     pub(crate) fn is_tls(&self, name: &str) -> bool {
         self.iter().any(|each| each.listener.name == name && each.is_tls)
+    }
+
+    pub(super) fn use_free_ports(&mut self) {
+        for each in &mut self.all {
+            each.addrs = ListenAddrs::loopback(0);
+        }
     }
 
     /// Has the listener called `name` listen at `addrs`.

@@ -18,6 +18,7 @@ mod declare;
 pub(crate) mod documents;
 mod elsewhere;
 pub(crate) mod encryption;
+mod ephemeral;
 mod image;
 mod keys;
 mod listen;
@@ -28,6 +29,7 @@ mod openwire;
 mod outgoing;
 mod per_listener;
 mod proxies;
+mod redacted;
 pub(crate) mod secret_file;
 mod sources;
 mod sql;
@@ -87,6 +89,7 @@ settings! {
         listeners: Listeners = section;
         tls: Tls = section;
         log: Log = section;
+        audit_log: AuditLog = section;
         auth: Auth = section;
         definitions: Definitions = section;
         limits: Limits = section;
@@ -114,25 +117,47 @@ settings! {
         resume_outgoing: bool;
         /// `--force-standalone`. It has no key, because it is meant for one start.
         force_standalone: bool;
+        /// `--ephemeral`. It has no key, because it changes the defaults of other keys.
+        is_ephemeral: bool;
         /// From the environment. It has no keys, because only the first start uses it.
         default_user: DefaultUser;
+        /// The changed settings without secrets, for support bundles.
+        redacted: serde_json::Map<String, serde_json::Value>;
     }
 }
 
 settings! {
     struct Log in "log" {
         /// off, error, warn, info, debug or trace, optionally with levels for individual modules:
-        /// "info,isthmus_storage=debug".
+        /// "info,isthmus_storage=debug". `isthmus log-level` changes it at run time.
         level: LogLevel = "info";
         /// "text" or "json" (one object per line), on standard error.
         format: LogFormat = "text";
     }
 }
 
+settings! {
+    struct AuditLog in "audit_log" {
+        /// How long entries are kept. The leader's limits apply, so use the same on every node.
+        retention: TimeSpan = "90d", range("1s"..="3650d");
+        /// The maximum size; an entry with one change counts about 700 bytes. Every node keeps the
+        /// entries in memory. See docs/guides/audit-log.md.
+        bytes_max: ByteSize = "4 MiB", range("64 KiB"..="64 MiB");
+    }
+}
+
 /// A level (`info`), optionally followed by levels of single modules
 /// (`info,isthmus_storage=debug`).
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct LogLevel(pub(crate) Targets);
+pub(crate) struct LogLevel {
+    pub(crate) targets: Targets,
+    pub(crate) text: String,
+}
+
+impl LogLevel {
+    pub(crate) const SYNTAX: &str = "off, error, warn, info, debug or trace, \
+        alone or with levels of modules like \"info,isthmus_storage=debug\"";
+}
 
 impl FromStr for LogLevel {
     type Err = ();
@@ -150,15 +175,14 @@ impl FromStr for LogLevel {
         }
         let targets: Targets = text.parse().map_err(drop)?;
         let is_named = text.split(',').any(|part| part.starts_with(RAFT));
-        Ok(Self(if is_named { targets } else { quiet_raft(targets) }))
+        let targets = if is_named { targets } else { quiet_raft(targets) };
+        Ok(Self { targets, text: text.clone() })
     }
 }
 
 impl Setting for LogLevel {
     fn read(value: &Value) -> Result<Self, String> {
-        let words = "off, error, warn, info, debug or trace, \
-                     alone or with levels of modules like \"info,isthmus_storage=debug\"";
-        read_word(value, words)
+        read_word(value, Self::SYNTAX)
     }
 }
 
@@ -356,6 +380,8 @@ settings! {
         /// "*" for any. Clients outside of browsers are accepted if they send no origin, or the IP
         /// address (or localhost) that they have connected to.
         origins: Vec<String> = [];
+        /// Whether those origins are also allowed at the listeners http and https.
+        origins_at_http: bool = true;
     }
 }
 
@@ -396,10 +422,10 @@ settings! {
         /// `isthmus storage init` before the first start, and after replacing a disk.
         require_data: bool = false;
         /// Memory for messages of durable queues. Recent messages are only in the log: when they
-        /// use a tenth of it, they are paged to disk, and at a fifth publishers wait for that. A
-        /// quarter caches pages that were read. The rest is for messages in flight. It is never
-        /// more than a quarter of alarms.memory, so that messages go to disk before that alarm is
-        /// set.
+        /// use a tenth of it, they are paged to disk. At a fifth, publishers that build backlogs
+        /// wait for that, and at two fifths all do. A quarter caches pages that were read. The
+        /// rest is for messages in flight. It is never more than a quarter of alarms.memory, so
+        /// that messages go to disk before that alarm is set.
         body_cache_bytes: ByteSize = "128 MiB", range("8 MiB"..="64 GiB");
         /// The maximum rate at which page files are verified in the background; 0 turns it off. See
         /// docs/reference/storage.md.
@@ -441,11 +467,15 @@ impl Config {
         let (entries, mut problems) = sources.read(&keys);
         let mut config =
             Self { protocols, listeners: Listeners::new(protocols), ..Self::default() };
+        if sources.ephemeral_dir.is_some() {
+            config.set_ephemeral_defaults();
+        }
         for entry in &entries {
             if let Err(message) = keys.apply(&mut config, &entry.key, &entry.value) {
                 problems.push(entry.problem(message));
             }
         }
+        config.redacted = redacted::settings(&keys, &entries);
         config.keep_earlier_data_dir(sources, &entries);
         config.tls.find_mounted();
         if config.cluster.is_node_by_host_name
@@ -454,6 +484,9 @@ impl Config {
                 config.cluster.find_node(&rustix::system::uname().nodename().to_string_lossy())
         {
             problems.push(entry.problem(message));
+        }
+        if let Some(directory) = &sources.ephemeral_dir {
+            problems.extend(config.use_temporary_data(directory, sources, &entries));
         }
         if problems.is_empty() {
             config.check(&entries, &mut problems);
@@ -540,7 +573,7 @@ impl Config {
             let defaults = Listeners::new(self.protocols);
             let pairs = self.listeners.iter().zip(defaults.iter()).filter(|(each, _)| each.is_tls);
             for (each, default) in pairs {
-                if !each.addrs.0.is_empty() && each.addrs != default.addrs {
+                if each.is_explicit && !each.addrs.0.is_empty() && each.addrs != default.addrs {
                     let message = "needs tls.certificate and tls.key, or \"off\"".to_owned();
                     report(&format!("listeners.{}", each.listener.name), message);
                 }

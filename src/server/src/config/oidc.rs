@@ -31,7 +31,7 @@ settings! {
         /// Claims with groups or roles: names, or paths such as "realm_access.roles".
         groups_claims: Vec<String> = ["groups"];
         /// The tags and permissions of each group:
-        /// { admins = "tag:administrator configure:*/* write:*/* read:*/*" }.
+        /// { admins = "tag:administrator configure:*/* write:*/*/* read:*/*/*" }.
         groups: Structured<BTreeMap<String, Scopes>> = {};
         /// Whether claims are also read from the UserInfo endpoint.
         userinfo: bool = true;

@@ -25,6 +25,8 @@ pub(crate) struct Sources {
     pub(crate) environment: Vec<(OsString, OsString)>,
     /// `--data-dir`
     pub(crate) data_dir: Option<PathBuf>,
+    /// The temporary data directory of `--ephemeral`.
+    pub(crate) ephemeral_dir: Option<PathBuf>,
     /// Each `--set KEY=VALUE`.
     pub(crate) set: Vec<String>,
 }

@@ -186,7 +186,7 @@ fn mqtt_session_limits_are_read() {
         ("sys_interval = \"1ms\"", Some("must be from 100ms to 1h, or \"off\", not 1ms")),
         (
             "sys_interval = \"of\"",
-            Some("`of` is not a duration; write it like \"10s\", or \"off\""),
+            Some("`of` is not a duration; write a whole number, like \"10s\", or \"off\""),
         ),
         (
             "session_expiry_max = \"40000d\"",
@@ -366,7 +366,7 @@ fn log_levels_are_not_taken_for_modules() {
 
 #[test]
 fn openraft_logs_errors_only_unless_it_is_named() {
-    let level = |text: &str| text.parse::<super::LogLevel>().expect("a level").0.to_string();
+    let level = |text: &str| text.parse::<super::LogLevel>().expect("a level").targets.to_string();
     assert_eq!(level("debug"), "openraft::raft::=off,openraft=error,debug");
     assert_eq!(level("off"), "openraft::raft::=off,openraft=off,off");
     assert_eq!(level("info,openraft=debug"), "openraft=debug,info");

@@ -77,7 +77,7 @@ const UNSUPPORTED: [(&[&str], &str); 16] = [
     (&["RABBITMQ_ENABLE_LDAP", "RABBITMQ_LDAP_"], "configure [auth.ldap]"),
     (
         &["RABBITMQ_SECURE_PASSWORD", "RABBITMQ_UPDATE_PASSWORD"],
-        "the password is set at the first start only; change it with `isthmus users set-password`",
+        "the password is set at the first start only; change it with `isthmus users update NAME --new-password`",
     ),
     (
         &["ACTIVEMQ_WEB_USER", "ACTIVEMQ_WEB_PASSWORD", "ACTIVEMQ_JMX_"],

@@ -26,7 +26,7 @@ use isthmus_front::first::FirstBytes;
 use isthmus_front::upgrade::Subprotocol;
 
 use crate::config::Config;
-pub(crate) use mqtt::{MQTT, SYSTEM_EXCHANGE, delivery_checks, mqtt_mapping};
+pub(crate) use mqtt::{MQTT, SYSTEM_EXCHANGE, delivery_checks, mqtt_mapping, mqtt_settings};
 pub(crate) use openwire::IDLE_CONNECTIONS;
 pub(crate) use stream::LISTENERS as STREAM;
 

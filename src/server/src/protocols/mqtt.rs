@@ -45,7 +45,7 @@ pub(super) const ROW: Protocol = Protocol {
     can_refer: true,
     sessions: |config, encodings| {
         // Sessions share what is the same for all: there may be hundreds of thousands.
-        let shared = Arc::new(settings(config, encodings));
+        let shared = Arc::new(mqtt_settings(config, encodings));
         let servers =
             Servers { plain: config.mqtt.servers.clone(), tls: config.mqtt.tls_servers.clone() };
         Arc::new(move |client, now| match client.refer_to {
@@ -102,7 +102,7 @@ fn refer(
     Box::new(MqttSession::new(config, now))
 }
 
-fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
+pub(crate) fn mqtt_settings(config: &Config, encodings: Encodings) -> SessionConfig {
     let u16_of = |n: u32| u16::try_from(n).unwrap_or(u16::MAX);
     let u32_of = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
     let settings = &config.mqtt;

@@ -14,18 +14,23 @@ pub(super) fn url<'a>(listening: impl Iterator<Item = (&'static str, &'a str)>) 
     let schemes = [(HTTP.plain.name, "http"), (HTTP.tls.name, "https")];
     let found = listening.filter_map(|(name, addresses)| {
         let (_, scheme) = schemes.iter().find(|(listener, _)| *listener == name)?;
-        let mut address: SocketAddr = addresses.split(',').next()?.trim().parse().ok()?;
-        // A browser cannot open "every address".
-        match address.ip() {
-            ip if !ip.is_unspecified() => {}
-            IpAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-        }
-        Some((scheme, address))
+        Some((scheme, local_address(addresses)?))
     });
     // Plain HTTP first: a certificate names another host than this address.
     let (scheme, address) = found.min_by_key(|(scheme, _)| scheme.len())?;
     Some(format!("{scheme}://{address}/"))
+}
+
+/// Where a client on this machine reaches a listener.
+pub(super) fn local_address(addresses: &str) -> Option<SocketAddr> {
+    let mut address: SocketAddr = addresses.split(',').next()?.trim().parse().ok()?;
+    // A client cannot connect to "every address".
+    match address.ip() {
+        ip if !ip.is_unspecified() => {}
+        IpAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    Some(address)
 }
 
 #[cfg(test)]

@@ -73,6 +73,7 @@ impl Management {
             api.set_single_sign_on(Arc::clone(single_sign_on));
         }
         api.set_metrics(stats.clone());
+        api.set_log_filter(Box::new(crate::log_filter::ProcessFilter));
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
         let router = isthmus_admin::router(admin, super::console::files(), Some(Arc::clone(&api)));
@@ -87,9 +88,10 @@ impl Management {
             }
             None => router,
         };
+        let router = isthmus_admin::with_support_bundle(router, config.redacted.clone().into());
         // Merged behind the layer that passes requests to the leader: a WebSocket is passed as
         // every client is.
-        let websockets = Gate::new(Detection::new(config), connections);
+        let websockets = Gate::new(Detection::at_http(config), connections);
         let router = router.merge(any::router(websockets.clone()));
         let server = HttpServer::start(http, https, tls, &router, config);
         api.set_http_refusals(Arc::clone(&server.refusals));

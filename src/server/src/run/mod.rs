@@ -9,6 +9,7 @@
 //! 3. Recover the data, accept clients, log `ready`.
 
 mod console;
+mod ephemeral;
 mod leading;
 mod management;
 mod readiness;
@@ -136,6 +137,7 @@ async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
     let mut stop_signals = StopSignals::new().map_err(system("catching signals"))?;
     // Caught from the start, though handled later: SIGHUP would end the process otherwise.
     let mut reloads = signals::reloads().map_err(system("catching signals"))?;
+    let abandoned = ephemeral::abandoned().map_err(system("catching signals"))?;
     let manager = ServiceManager::from_environment();
     let data_dir = config.data_dir().display();
     tracing::info!(version = VERSION, %data_dir, "isthmus is starting");
@@ -159,8 +161,25 @@ async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
     tracing::info!("Server startup complete");
     manager.ready();
 
-    let outcome = wait(&mut server, &mut stop_signals, &mut reloads, &manager).await;
-    stop_signals.exit_at_next();
+    if config.is_ephemeral
+        && let Err(error) = ephemeral::announce(&server)
+    {
+        server.stop().await;
+        return Err(system("printing the endpoints")(error));
+    }
+
+    let outcome = tokio::select! {
+        biased;
+        reason = abandoned, if config.is_ephemeral => {
+            tracing::info!("{reason}: stopping");
+            Ok(Then::Exit)
+        }
+        outcome = wait(&mut server, &mut stop_signals, &mut reloads, &manager) => outcome,
+    };
+    // An immediate exit would leave the temporary data behind.
+    if !config.is_ephemeral {
+        stop_signals.exit_at_next();
+    }
     match outcome {
         // systemd kills a process that says it is stopping and does not exit.
         Ok(Then::Restart) => manager.reloading(),

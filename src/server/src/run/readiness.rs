@@ -14,10 +14,15 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// Shorter outages, such as elections, are not logged.
 const LOG_AFTER: Duration = Duration::from_secs(3);
 
+/// How long forwarded clients wait for a lost leader. TCP gives up after the same time, but not if
+/// a proxy between the nodes keeps the connection open.
+const DISCONNECT_AFTER: Duration = Duration::from_secs(10);
+
 /// Runs until it is dropped.
 pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>) {
     let leads = broker.leads();
     let (mut ready_at, mut logged) = (Instant::now(), None);
+    let mut contact_at = ready_at;
     loop {
         let changed = clients.changed();
         // Two statements: `readiness` borrows `leads` too, which deadlocks behind a waiting writer.
@@ -28,6 +33,11 @@ pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>
             problem.or(is_preparing.then_some(NotReady::TakingOver)).map(|it| it.to_string())
         });
         status.set_service(is_leader, reason);
+        if !matches!(problem, Some(NotReady::NoLeader | NotReady::LeaderUnreachable(_))) {
+            contact_at = Instant::now();
+        } else if contact_at.elapsed() >= DISCONNECT_AFTER {
+            clients.disconnect_forwarded();
+        }
         match problem {
             None => {
                 ready_at = Instant::now();

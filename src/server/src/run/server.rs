@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_admin::Status;
+use isthmus_admin::{AuditRetention, Status};
 use isthmus_bridge::Bridges;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{HandOverError, ServiceRunner};
@@ -115,7 +115,11 @@ impl Server {
             ServiceRunner::new(broker.inner().leads(), broker.inner().environment());
         crate::aws::prepare(broker.aws(), &management.api);
         broker.aws().start_topic_routing(&mut leader_services);
+        let limits = &config.audit_log;
+        let retention = AuditRetention { age: limits.retention.0, bytes: limits.bytes_max.0 };
+        let audit_log_writer = Arc::clone(&management.api).audit_log_writer(retention);
         management.set_broker(&broker);
+        leader_services.start(audit_log_writer);
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());
         }
@@ -174,12 +178,14 @@ impl Server {
         if let Some(exporter) = &self.cloudwatch {
             exporter.sample().await;
         }
+        self.management.api.flush_audit_log().await;
         hand_over(&self.broker).await;
         self.accepting.shutdown().await;
         self.close_connections().await;
         if let Some(exporter) = &self.cloudwatch {
             exporter.flush().await;
         }
+        self.management.api.flush_audit_log().await;
         self.leader_services.stop().await;
         self.background.shutdown().await;
         self.broker.stop().await;

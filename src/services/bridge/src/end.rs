@@ -29,7 +29,7 @@ pub enum Cause {
     Message,
 }
 
-/// Why something cannot be done now. The bridge tries again after every failure.
+/// Why something cannot be done now. The bridge tries again, unless a message halts its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The state that operators see meanwhile.
@@ -79,6 +79,11 @@ impl Failure {
     /// Whether it says nothing about the messages that were sent.
     pub(crate) fn is_outage(&self) -> bool {
         self.cause == Cause::Outage || !matches!(self.state, State::Retrying | State::Refused)
+    }
+
+    /// Whether a source stays closed after it, because each attempt uses up deliveries of a message.
+    pub(crate) fn halts(&self) -> bool {
+        self.cause == Cause::Message && self.state == State::Refused
     }
 
     /// Says at which end it happened.

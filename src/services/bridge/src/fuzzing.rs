@@ -48,6 +48,7 @@ fn rabbitmq_message(bytes: &[u8]) {
     forms::origin(&message);
     forms::wrapped(&message);
     forms::convert_to_amqp091(&mut message);
+    crate::rabbitmq::pair::with_binary_properties(&message, bytes);
     forms::unwrapped(bytes, bytes);
 }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::definition::Order;
 use crate::message::Message;
 
-/// A message's group or partition key, if those are kept apart.
+/// A message's shard, partition key or group, if those are kept apart.
 type Key = Option<String>;
 
 /// One lane for each group. A lane with messages in a batch is closed until the batch is answered,
@@ -141,6 +141,10 @@ impl Lanes {
                 break;
             }
             closed.push(key);
+            // A Kinesis event has the records of one shard.
+            if batch[0].shard_record.is_some() {
+                break;
+            }
         }
         if self.order == Order::None {
             self.finish(Closed(std::mem::take(&mut closed)), Vec::new());

@@ -56,5 +56,6 @@ pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};
 pub use manage::Action;
 pub use message::{Id, Message, Receipt};
 pub use meter::State;
+pub use migration::import::{FindOwner, MqttRules};
 pub use outline::End;
 pub use supervisor::{Bridges, Users};

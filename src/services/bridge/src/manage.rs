@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::bridges::{BridgeEndTest, BridgeTestResult};
-use isthmus_broker::{Client, Environment, User};
+use isthmus_broker::{Client, Environment, FORMAT_5, User};
 use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, check_access};
+use crate::definition::migration::ROLLBACK_IDS;
+use crate::definition::openwire::MESSAGE_IDS;
 use crate::definition::{Input, Output};
 use crate::end::Failure;
 use crate::message::text_of;
@@ -94,6 +96,7 @@ fn plan_of(env: &Environment, user: &dyn User, value: Value) -> Result<Plan, Com
         since_ms: Some(env.now_ms()),
         remaining: None,
         resumed_after: None,
+        halt: None,
     })
 }
 
@@ -122,6 +125,19 @@ impl Bridges {
             self.reconcile(restarts.then_some(&key));
             Ok(old.is_some())
         })
+    }
+
+    /// Checks that `user` may change or test a bridge, if it exists.
+    ///
+    /// # Errors
+    /// If its owner is more privileged.
+    pub fn check_change(
+        &self,
+        user: &dyn User,
+        (vhost, name): (&str, &str),
+    ) -> Result<(), CommandError> {
+        let plan = self.shared.plan(&Key::new(vhost, name));
+        plan.map_or(Ok(()), |plan| self.check_owner(user, &plan.owner))
     }
 
     /// Refuses a user who is trusted less than the owner, whose credentials the bridge uses.
@@ -172,11 +188,12 @@ impl Bridges {
                 ..plan_of(&self.shared.env, user, value)?
             },
             (_, None) | (Action::Delete, _) => return Err(not_found(key)),
-            (Action::Restart, old) => return Ok(old),
+            (Action::Restart, Some(old)) => return Ok(Some(Plan { halt: None, ..old })),
             (Action::Pause, Some(old)) => return Ok(Some(Plan { mode: Mode::Paused, ..old })),
             (action @ (Action::Resume | Action::Drain), Some(old)) => Plan {
                 mode: if matches!(action, Action::Drain) { Mode::Draining } else { Mode::Running },
                 resumed_after: self.shared.restore_pause(),
+                halt: None,
                 ..if old.owner == Owner::Nobody {
                     plan_of(&self.shared.env, user, old.value)?
                 } else if old.is_prepared() {
@@ -187,6 +204,13 @@ impl Bridges {
             },
         };
         let cx = self.checked(key, &plan, "").await?;
+        if let Value::Map(keys) = &plan.value
+            && let Some(key) = [MESSAGE_IDS, ROLLBACK_IDS].iter().find(|it| keys.get(it).is_some())
+            && self.shared.broker.format().in_use < FORMAT_5
+        {
+            let text = format!("{key}: finish the cluster's upgrade first");
+            return Err(CommandError::Precondition(text));
+        }
         let mut others = self.shared.plans();
         // Each move must be able to go back.
         let is_rollback = cx.definition.migration.as_ref().is_some_and(|it| it.is_rollback);
@@ -264,6 +288,7 @@ impl Bridges {
             self.check_owner(user, &plan.owner)?;
             let mut cx = self.checked(&key, &plan, &self.shared.origin().await?).await?;
             cx.is_test = true;
+            self.protect_sessions(&cx)?;
             let cx = Arc::new(cx);
             let (source, destination) = tokio::join!(
                 outcome(async { open_source(&cx).await?.close().await }),

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
+use isthmus_amqp091::codec::table;
 use isthmus_aws_mapping::head::Head;
 use isthmus_contract::{jms, typed};
 pub(crate) use isthmus_model::federation::POSSIBLE_DUPLICATE;
 use isthmus_model::{Annotations, EncodingId, Properties, RecordFlags, Value};
 
+use crate::amqp091::head::with_headers;
 use crate::expiry::Expiry;
 
 /// The header by which queues and exchanges deduplicate.
@@ -23,7 +25,10 @@ const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// A message above `limits.message_bytes_max` is still read up to this size, and dead-lettered.
 /// Disconnecting instead would use up its delivery limit at the source.
-pub(crate) const OVERSIZED_BYTES_MAX: u64 = 128 << 20;
+pub const OVERSIZED_BYTES_MAX: u64 = 128 << 20;
+
+/// The longest partition key of Kinesis.
+pub(crate) const KEY_CHARS_MAX: usize = 256;
 
 /// Identifies a message at its source: a redelivery has the same id.
 pub type Id = u128;
@@ -87,6 +92,18 @@ pub struct Message {
     pub(crate) is_suspect: bool,
     /// Only on its way to a function.
     pub(crate) reception: Option<Box<Reception>>,
+    /// Only on its way to a function that gets Kinesis events.
+    pub(crate) shard_record: Option<Box<ShardRecord>>,
+}
+
+/// What `GetRecords` returns about a record, beside its data.
+#[derive(Debug)]
+pub(crate) struct ShardRecord {
+    pub(crate) shard_id: String,
+    pub(crate) sequence_number: String,
+    pub(crate) partition_key: String,
+    /// In Unix time.
+    pub(crate) arrived_ms: u64,
 }
 
 /// What a function is told about the deliveries of a message.
@@ -120,7 +137,8 @@ impl Message {
 
     /// What it stays in order with.
     pub(crate) fn order_key(&self) -> Option<&String> {
-        self.partition_key.as_ref().or(self.properties.group_id.as_ref())
+        let shard = self.shard_record.as_ref().map(|record| &record.shard_id);
+        shard.or(self.partition_key.as_ref()).or(self.properties.group_id.as_ref())
     }
 
     /// Shows this address to the consumers of a local queue, instead of the queue's name.
@@ -163,8 +181,22 @@ impl Message {
 
     /// Tells receivers that they may have got it before.
     pub(crate) fn mark_possible_duplicate(&mut self) {
-        if self.properties.headers.get(POSSIBLE_DUPLICATE) != Some(&Value::Bool(true)) {
-            self.set_header(POSSIBLE_DUPLICATE, Value::Bool(true));
+        let (marker, before) = (Value::Bool(true), self.properties.headers.get(POSSIBLE_DUPLICATE));
+        if before == Some(&marker) {
+            return;
+        }
+        // A head that is encoded anew would lose what the properties do not have.
+        let kept = match &self.head {
+            Some((EncodingId::AMQP_0_9_1, head)) if self.keeps_head && before.is_none() => {
+                let mut entry = Vec::new();
+                table::write_entry(&mut entry, POSSIBLE_DUPLICATE, &marker);
+                with_headers(head, &entry)
+            }
+            _ => None,
+        };
+        self.set_header(POSSIBLE_DUPLICATE, marker);
+        if let Some(head) = kept {
+            (self.head, self.keeps_head) = (Some((EncodingId::AMQP_0_9_1, head.into())), true);
         }
     }
 

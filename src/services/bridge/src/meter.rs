@@ -1,6 +1,7 @@
 //! The state and the statistics of a bridge.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use isthmus_api::bridges::BridgeCounts;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use crate::aws::outbound::History;
 use crate::end::Failure;
 use crate::migration::tally::Tally;
+use crate::rabbitmq::deliveries::Deliveries;
 use crate::recent::Recent;
 
 /// Upper bounds of the histogram of request durations, in seconds.
@@ -69,8 +71,12 @@ pub(crate) struct Stats {
     pub(crate) remaining: Option<u64>,
     /// Whether the last connection to the source ended without progress; `None` before the first.
     pub(crate) was_stuck: Option<bool>,
+    /// Whether a move from RabbitMQ may get another message at its second read than at its first.
+    pub(crate) may_mismatch: bool,
     /// Identifies the session that an MQTT source has had last.
     pub(crate) mqtt_session: Option<u128>,
+    /// Whether a move has yet to reconcile its retained messages. Setting it requests that.
+    pub(crate) is_reconciling: bool,
     /// Whether both ends had answered everything when the bridge last stopped.
     pub(crate) has_stopped_cleanly: bool,
     /// Only a migration's bridge has one.
@@ -87,10 +93,12 @@ pub(crate) struct Meter {
     /// These are kept here because they must outlive connections and workers.
     pub(crate) recent: Mutex<Recent>,
     pub(crate) history: History,
+    pub(crate) deliveries: Mutex<Deliveries>,
     /// The local ends that were found to be streams, by virtual host and name.
     pub(crate) streams: Mutex<BTreeSet<(String, String)>>,
     /// The cluster name that an AMQP 0-9-1 destination has told last.
     pub(crate) destination_cluster: Mutex<Option<String>>,
+    has_confirmation: AtomicBool,
     stats: Mutex<Stats>,
 }
 
@@ -101,8 +109,10 @@ impl Meter {
             env,
             recent: Mutex::default(),
             history: History::default(),
+            deliveries: Mutex::default(),
             streams: Mutex::default(),
             destination_cluster: Mutex::default(),
+            has_confirmation: AtomicBool::new(false),
             stats: Mutex::default(),
         }
     }
@@ -110,6 +120,16 @@ impl Meter {
     /// The time since the bridge was started.
     pub(crate) fn age(&self) -> Duration {
         Duration::from_millis(self.env.now_ms().saturating_sub(self.since_ms))
+    }
+
+    /// The destination has responded to part of a batch.
+    pub(crate) fn note_confirmation(&self) {
+        self.has_confirmation.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it has since the last call.
+    pub(crate) fn take_confirmation(&self) -> bool {
+        self.has_confirmation.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Stats> {
@@ -178,6 +198,6 @@ impl Meter {
         let mut stats = self.lock();
         (stats.failures[Part::DeadLetters as usize], stats.window_bytes) = (None, None);
         (stats.in_flight, stats.oldest, stats.backlog, stats.rate) = (0, None, None, 0.0);
-        stats.lag = None;
+        (stats.lag, stats.may_mismatch) = (None, false);
     }
 }

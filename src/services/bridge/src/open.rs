@@ -40,7 +40,9 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
         }
         Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
         Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
-        Output::OpenWire(uris, to) => Box::pin(openwire::destination::open(cx, uris, to.as_ref())),
+        Output::OpenWire(uris, to, ids) => {
+            Box::pin(openwire::destination::open(cx, uris, to.as_ref(), *ids))
+        }
         Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
         Output::Kinesis(service, bytes_max) => {
             Box::pin(aws::kinesis::destination::open(cx, service, *bytes_max))

@@ -13,6 +13,7 @@ pub use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::definition::{AMQP, Uri};
 use crate::end::Failure;
+pub use crate::message::OVERSIZED_BYTES_MAX;
 pub use crate::uplink::{Echoes, Uplink};
 pub use crate::wire::Wire;
 

@@ -156,7 +156,9 @@ impl Bridges {
             since: last.since_ms,
             at: last.at_ms,
             count: last.count,
-            retry_in_seconds: failure.map(|_| seconds(last.retry_at - Instant::now())),
+            retry_in_seconds: failure
+                .filter(|it| !it.halts())
+                .map(|_| seconds(last.retry_at - Instant::now())),
         });
         let without_progress = stats.progress_at.map_or(meter.age(), |at| at.elapsed());
         let buckets = REQUEST_BUCKETS_S.into_iter().zip(stats.request_buckets).collect();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use isthmus_broker::{Client, RestorePause, Settings};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
+use crate::definition::migration;
 use crate::supervisor::Shared;
 
 const COMPONENT: &str = "shovel";
@@ -20,6 +21,7 @@ const ORIGIN: &str = "bridges.origin";
 const VALUE: &str = "value";
 const OWNER: &str = "owner";
 const EXTERNAL_OWNER: &str = "external-owner";
+const HALT: &str = "halt";
 const MODE: &str = "mode";
 const REMAINING: &str = "remaining";
 const RESUMED_AFTER: &str = "resumed-after";
@@ -88,6 +90,8 @@ pub(crate) struct Plan {
     pub(crate) remaining: Option<u64>,
     /// The pause that no longer applies, because the bridge was created or resumed during it.
     pub(crate) resumed_after: Option<RestorePause>,
+    /// Why a move must not connect again until an operator asks for it.
+    pub(crate) halt: Option<String>,
 }
 
 impl Plan {
@@ -112,6 +116,7 @@ impl Plan {
             since_ms: number(SINCE_MS),
             remaining: number(REMAINING),
             resumed_after: number(RESUMED_AFTER).map(|backup_ms| RestorePause { backup_ms }),
+            halt: text(HALT).map(str::to_owned),
         }
     }
 
@@ -126,6 +131,7 @@ impl Plan {
             (SINCE_MS, self.since_ms.map(Value::Uint)),
             (REMAINING, self.remaining.map(Value::Uint)),
             (RESUMED_AFTER, self.resumed_after.map(|pause| Value::Uint(pause.backup_ms))),
+            (HALT, self.halt.as_deref().map(text)),
         ];
         Table(
             fields
@@ -133,6 +139,10 @@ impl Plan {
                 .filter_map(|(field, value)| Some((field.to_owned(), value?)))
                 .collect(),
         )
+    }
+
+    pub(crate) fn is_move(&self) -> bool {
+        matches!(&self.value, Value::Map(keys) if keys.get(migration::NAME).is_some())
     }
 
     /// Whether it belongs to a move that was prepared, and has not been started.

@@ -17,6 +17,7 @@ use tracing::Instrument;
 use crate::aws::outbound::late_ids;
 use crate::config::Config;
 use crate::meter::{Meter, State};
+use crate::migration::rehearsal::Rehearsals;
 use crate::migration::survey::Surveys;
 use crate::remote::Trust;
 use crate::sharded::checkpoint;
@@ -44,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) endpoint: OnceLock<Box<dyn Notifications>>,
     /// Held while a bridge's setting is read, changed and written back.
     pub(crate) changing: tokio::sync::Mutex<()>,
+    /// Held while a part of an MQTT import is stored.
+    pub(crate) importing: tokio::sync::Mutex<()>,
     pub(crate) surveys: Surveys,
 }
 
@@ -112,6 +115,7 @@ impl LeaderService for Supervisor {
 /// The bridges of a broker.
 pub struct Bridges {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) rehearsals: Rehearsals,
     /// Whether this node serves clients; set by [`Bridges::start`].
     serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
@@ -137,10 +141,12 @@ impl Bridges {
             message_bytes_max,
             endpoint: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
+            importing: tokio::sync::Mutex::default(),
             surveys: Surveys::default(),
         };
         Bridges {
             shared: Arc::new(shared),
+            rehearsals: Rehearsals::default(),
             serves: OnceLock::new(),
             slots: Mutex::new(Some(BTreeMap::new())),
         }

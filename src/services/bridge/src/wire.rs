@@ -7,11 +7,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use isthmus_outbound::Stream;
+use isthmus_outbound::{Stream, transfer_time};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, timeout_at};
 
 use crate::end::Failure;
+use crate::message::Message;
 
 const READ_BYTES: usize = 64 << 10;
 
@@ -23,6 +24,19 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a destination may take for its next confirmation.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The most that kernels and proxies are assumed to buffer. Beyond it, writes show the progress.
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
+
+/// What a slow link may add to the time between two confirmations of `batch`.
+pub(crate) fn longest_transfer(batch: &[Message]) -> Duration {
+    buffered_transfer(batch.iter().map(Message::bytes).max().unwrap_or(0))
+}
+
+/// How long `bytes` may stay in buffers on a slow link.
+pub(crate) fn buffered_transfer(bytes: usize) -> Duration {
+    transfer_time(bytes.min(BUFFERED_BYTES_MAX))
+}
 
 /// A buffered connection. Nothing happens unless [`Wire::exchange`] is awaited.
 pub struct Wire {
@@ -40,6 +54,10 @@ pub struct Wire {
     silence_max: Duration,
     read_at: Instant,
     progress_at: Instant,
+    /// How long a message that was written may still be in buffers on its way.
+    pub(crate) transfer: Duration,
+    /// Whether the server only replies to heartbeats, which then wait behind that message.
+    pub(crate) has_pings: bool,
 }
 
 impl Wire {
@@ -59,6 +77,8 @@ impl Wire {
             silence_max: HANDSHAKE_TIMEOUT,
             read_at: now,
             progress_at: now,
+            transfer: Duration::ZERO,
+            has_pings: false,
         }
     }
 
@@ -87,13 +107,15 @@ impl Wire {
         if !reads {
             self.read_at = now;
         }
+        let silence_max =
+            self.silence_max + if self.has_pings { self.transfer } else { Duration::ZERO };
         match timeout_at(self.heartbeat_at, poll_fn(|cx| self.poll_io(cx, reads))).await {
             Ok(moved) => {
                 moved.map_err(|error| Failure::temporary(format!("connection lost: {error}")))
             }
-            Err(_) if self.read_at.elapsed() < self.silence_max => Ok(()),
+            Err(_) if self.read_at.elapsed() < silence_max => Ok(()),
             Err(_) => {
-                let seconds = self.silence_max.as_secs();
+                let seconds = silence_max.as_secs();
                 Err(Failure::temporary(format!("the server has been silent for {seconds} s")))
             }
         }
@@ -114,10 +136,11 @@ impl Wire {
 
     /// Fails if the server answers heartbeats, but neither reads messages nor confirms them.
     pub(crate) fn check_progress(&self) -> Result<(), Failure> {
-        if self.progress_at.elapsed() < CONFIRM_TIMEOUT {
+        let timeout = CONFIRM_TIMEOUT + self.transfer;
+        if self.progress_at.elapsed() < timeout {
             return Ok(());
         }
-        Err(Failure::temporary(format!("no confirmation within {} s", CONFIRM_TIMEOUT.as_secs())))
+        Err(Failure::temporary(format!("no confirmation within {} s", timeout.as_secs())))
     }
 
     fn poll_io(&mut self, cx: &mut Context<'_>, reads: bool) -> Poll<io::Result<()>> {

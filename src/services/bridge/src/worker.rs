@@ -4,17 +4,17 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{CommandError, Value};
+use isthmus_model::CommandError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backoff::Backoff;
 use crate::context::Context;
-use crate::definition::{Definition, Input, Output, migration};
-use crate::end::Failure;
+use crate::definition::{Definition, Input, Output};
+use crate::end::{Cause, Failure};
 use crate::local::destination::end_session;
 use crate::local::source::Frontier;
-use crate::meter::{Meter, Part};
+use crate::meter::{Meter, Part, State};
 use crate::migration::tally;
 use crate::open::{open_source, retire_source};
 use crate::pump::{Goal, Pump};
@@ -46,23 +46,41 @@ impl Worker {
         if plan.mode == Mode::Draining {
             drain = Goal::Backlog(None);
         }
+        let mut suspected_message = false;
         while !*stop.borrow() {
             let (began, mut first_pause) = (Instant::now(), None);
-            let result = match self.context(plan).await {
-                Ok(cx) => {
+            let result = match (&plan.halt, self.context(plan).await) {
+                (Some(why), _) => Err(Failure::refused(why.clone()).caused_by(Cause::Message)),
+                (None, Ok(cx)) => {
                     first_pause = cx.definition.reconnect_delay;
                     self.attempt(&cx, plan, &mut drain, &mut stop).await
                 }
-                Err(error) => Err(error.into()),
+                (None, Err(error)) => Err(error.into()),
             };
-            let Err(failure) = result else { return };
+            let halt = self.meter.deliveries.lock().end();
+            let Err(mut failure) = result else { return };
+            let suspects_message = failure.cause == Cause::Message;
+            if suspects_message && suspected_message && began.elapsed() < STABLE_AFTER {
+                failure.state = State::Refused;
+            }
+            suspected_message = suspects_message;
+            if let Some(halt) = halt.filter(|_| !failure.halts()) {
+                failure = halt.at(&failure.text);
+            }
             let progressed = self.meter.lock().progress_at.is_some_and(|at| at > began);
             if progressed || began.elapsed() > STABLE_AFTER {
                 backoff.failures = 0;
             }
             let pause = backoff.pause(&self.shared.env, &failure, first_pause);
+            if failure.halts() && plan.is_move() {
+                self.record_halt(plan, Some(&failure)).await.ok();
+            }
             self.meter.let_go();
             self.meter.fail(Part::Source, &failure, pause);
+            if failure.halts() {
+                stop.wait_for(|stops| *stops).await.ok();
+                return;
+            }
             timeout(pause, stop.changed()).await.ok();
         }
     }
@@ -100,7 +118,7 @@ impl Worker {
         result
     }
 
-    /// Stores the progress of a bridge that deletes itself every second, for the next leader.
+    /// Stores what the next leader needs, every second.
     async fn keep_record(&self, cx: &Context, plan: &Plan) -> Infallible {
         let since_ms = plan.since_ms.unwrap_or(self.meter.since_ms);
         let end_ms = cx.definition.lifetime.map(|lifetime| since_ms + lifetime.as_millis() as u64);
@@ -110,7 +128,22 @@ impl Worker {
             let remaining = if is_over { Some(0) } else { self.meter.lock().remaining };
             // A failure is tried again in a second.
             self.record(plan, remaining, false).await.ok();
+            if plan.is_move() {
+                // A crash also ends the connection, and leaves no time to store this.
+                let halt = self.meter.deliveries.lock().after_crash();
+                self.record_halt(plan, halt.as_ref()).await.ok();
+            }
         }
+    }
+
+    /// Stores whether the move stays halted after a restart or failover.
+    async fn record_halt(&self, plan: &Plan, why: Option<&Failure>) -> Result<(), CommandError> {
+        let halt = why.map(|failure| failure.text.to_string());
+        let _changing = self.shared.changing.lock().await;
+        let stored = self.shared.plan(&self.key).filter(|it| it.is_same(plan) && it.halt != halt);
+        let Some(stored) = stored else { return Ok(()) };
+        store(&self.shared.broker.operator().await?, &self.key, Some(&Plan { halt, ..stored }))
+            .await
     }
 
     /// Stores progress, unless the bridge has been defined anew. With nothing `remaining`, it deletes
@@ -144,7 +177,7 @@ impl Worker {
 
     /// Lets a move show its tally while it is paused, or cannot connect.
     pub(crate) async fn load_tally(&self, plan: &Plan) -> Result<(), CommandError> {
-        if matches!(&plan.value, Value::Map(keys) if keys.get(migration::NAME).is_some()) {
+        if plan.is_move() {
             tally::load(&*self.context(plan).await?).await?;
         }
         Ok(())
@@ -182,6 +215,8 @@ impl Worker {
                 crate::stream::forget(&cx).await?;
                 if cx.definition.migration.is_some() {
                     tally::delete(&cx).await?;
+                    let baseline = crate::mqtt::retained::baseline_session(&cx.name);
+                    crate::local::end_session(&cx, &cx.vhost, &baseline).await?;
                 }
             }
             // A restored copy shares its remote queues and sessions with the original.

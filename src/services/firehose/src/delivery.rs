@@ -4,28 +4,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_outbound::aws::Service;
-
 use crate::error_records::ErrorRecord;
-use crate::plan::{Id, Origin};
+use crate::plan::{Id, Origin, Step};
 use crate::processors::{Batch, ITEM_OVERHEAD_BYTES, Item, Processors, Splitter, lambda};
 use crate::retries::{PAUSE_MAX, Retries};
 use crate::settings::{Settings, Target};
 use crate::targets::{http_endpoint, s3, search, splunk, sql};
-use crate::{Invalid, Outcome, Plan, Sinks, blocking};
+use crate::{Invalid, Outcome, Plan, Sinks, blocking, error_output};
 
 /// Parts may always be this large.
 const PART_BYTES_MIN: usize = 16 << 20;
 
+/// New records wait while a redrive retries, and its records lose nothing by failing again.
+const REDRIVE_RETRY_MAX: Duration = Duration::from_secs(15);
+
 pub(crate) struct Delivery<'a> {
     pub(crate) sinks: &'a Sinks,
-    pub(crate) s3: &'a Service,
     pub(crate) settings: &'a Settings,
     pub(crate) plan: Arc<Plan>,
     pub(crate) on_failure: &'a (dyn Fn(&str) + Sync),
     /// For the destination itself.
     pub(crate) retries: Retries<'a>,
     pub(crate) outcome: Outcome,
+    /// Whether error records go to the error queue without trying the error prefix.
+    pub(crate) queues_errors: bool,
+    /// See [`Processors::numbering`].
+    pub(crate) numbering: Id,
 }
 
 impl<'a> Delivery<'a> {
@@ -40,9 +44,32 @@ impl<'a> Delivery<'a> {
             _ => PAUSE_MAX,
         };
         let retries =
-            Retries::new(on_failure, settings.retry_duration, plan.failing_for, pause_max);
-        let (s3, plan, outcome) = (sinks.s3()?, Arc::new(plan), Outcome::default());
-        Ok(Delivery { sinks, s3, settings, plan, on_failure, retries, outcome })
+            Retries::new(on_failure, retry_duration(settings, &plan), plan.failing_for, pause_max);
+        let queues_errors = match &plan.error_queue {
+            Some(queue) => settings.bucket.queues_errors || queue.has_backlog(),
+            None if settings.bucket.queues_errors => {
+                return Err(Invalid("The error queue requires data format 5".into()));
+            }
+            None => false,
+        };
+        let (plan, outcome) = (Arc::new(plan), Outcome::default());
+        let numbering = settings.processors.numbering();
+        Ok(Delivery {
+            sinks,
+            settings,
+            plan,
+            on_failure,
+            retries,
+            outcome,
+            queues_errors,
+            numbering,
+        })
+    }
+
+    pub(crate) fn begin(&self, step: Step) {
+        if let Some(on_step) = &self.plan.on_step {
+            on_step(step);
+        }
     }
 
     pub(crate) async fn run(mut self) -> Result<Outcome, Invalid> {
@@ -50,7 +77,9 @@ impl<'a> Delivery<'a> {
         let weight: usize =
             self.plan.records.iter().map(|record| record.data.len() + ITEM_OVERHEAD_BYTES).sum();
         let part_bytes = (weight + weight / 4).max(PART_BYTES_MIN);
-        if let Some(bucket) = &settings.backup {
+        // Redriven records were backed up by their first delivery.
+        if let Some(bucket) = settings.backup.as_ref().filter(|_| self.plan.queued.is_empty()) {
+            self.begin(Step::Backup);
             let mut splitter = Splitter::new(&self.plan, &Arc::new(Processors::default()));
             while !splitter.is_done() {
                 let part;
@@ -72,15 +101,17 @@ impl<'a> Delivery<'a> {
                 });
             }
             self.outcome.records_dropped += part.dropped;
-            s3::write_errors(&mut self, part.errors).await;
+            error_output::write_unprocessed(&mut self, part.errors).await;
+            error_output::skip_queued(&mut self, &mut part.items);
             if !part.items.is_empty() {
                 self.send(part.items).await?;
             }
         }
-        Ok(self.outcome)
+        Ok(Outcome { records_deaggregated: splitter.added, ..self.outcome })
     }
 
     async fn send(&mut self, items: Vec<Item>) -> Result<(), Invalid> {
+        self.begin(Step::Destination);
         let errors: Vec<ErrorRecord> = match &self.settings.target {
             Target::S3(conversion) => s3::deliver(self, conversion.as_ref(), items).await,
             Target::HttpEndpoint(endpoint) => http_endpoint::deliver(self, endpoint, &items).await,
@@ -88,7 +119,7 @@ impl<'a> Delivery<'a> {
             Target::Splunk(target) => splunk::deliver(self, target, &items).await,
             Target::Database(database) => sql::deliver(self, database, items).await,
         };
-        s3::write_errors(self, errors).await;
+        error_output::write(self, errors).await;
         Ok(())
     }
 
@@ -110,6 +141,12 @@ impl<'a> Delivery<'a> {
             self.outcome.bytes_delivered += item.data.len() as u64;
         }
     }
+}
+
+/// `None` for no limit.
+pub(crate) fn retry_duration(settings: &Settings, plan: &Plan) -> Option<Duration> {
+    let limit = if plan.queued.is_empty() { Duration::MAX } else { REDRIVE_RETRY_MAX };
+    settings.retry_duration.map(|duration| duration.min(limit))
 }
 
 async fn take(mut splitter: Splitter, bytes: usize) -> (Splitter, Batch) {

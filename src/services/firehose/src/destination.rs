@@ -154,7 +154,8 @@ impl Destination {
         let mut description = Map::new();
         if self.kind == Kind::S3 {
             let mut plain = members.clone();
-            plain.retain(|name, _| shapes::BUCKET.iter().any(|(known, ..)| known == name));
+            let members = || shapes::BUCKET_NAME.iter().chain(shapes::BUCKET);
+            plain.retain(|name, _| members().any(|(known, ..)| known == name));
             description.insert("S3DestinationDescription".to_owned(), plain.into());
         }
         description.insert(format!("{}DestinationDescription", self.kind.name()), members.into());
@@ -242,10 +243,27 @@ impl Destination {
 
     /// The buckets that it writes to.
     pub fn buckets(&self) -> Vec<&str> {
-        let all = [&self.settings.bucket].into_iter().chain(&self.settings.backup);
+        let all = self.settings.buckets();
         let mut names = Vec::from_iter(all.map(|bucket| bucket.name.as_str()));
         names.dedup();
         names
+    }
+
+    /// Whether its error records stay in the error queue, rather than go to an error prefix.
+    pub fn queues_errors(&self) -> bool {
+        self.settings.bucket.queues_errors
+    }
+
+    /// The feature that nodes without data format 5 cannot read, if it uses one.
+    pub fn format_5_feature(&self) -> Option<&'static str> {
+        if self.queues_errors() {
+            Some("the error queue")
+        } else if self.settings.processors.query.as_ref().is_some_and(|it| it.needs_format_5) {
+            Some("this MetadataExtractionQuery")
+        } else {
+            let lacks_role = text(&self.config.get("S3Configuration")?["RoleARN"]).is_empty();
+            lacks_role.then_some("an S3Configuration without RoleARN")
+        }
     }
 
     /// The ARN of the function that transforms its records.

@@ -1,13 +1,15 @@
-//! Records that could not be processed or delivered. They go to S3 as JSON lines.
+//! Records that could not be processed or delivered.
 
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::plan::Origin;
-use crate::processors::Item;
+use crate::processors::{Item, Stage};
+use crate::{Plan, QueuedRecord};
 
 /// The `error-output-type` of records that a processor has refused.
 pub(crate) const PROCESSING_FAILED: &str = "processing-failed";
@@ -35,16 +37,35 @@ impl Reason {
     }
 }
 
+/// Why a record in the error queue was not delivered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// The step that failed, such as `processing-failed`.
+    pub error_type: String,
+    /// The `errorCode`.
+    pub code: String,
+    /// It has no secrets.
+    pub message: String,
+    /// How many attempts were made.
+    pub attempts: u32,
+    ended_ms: Option<u64>,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct ErrorRecord {
     pub(crate) origin: Origin,
     pub(crate) data: Bytes,
     pub(crate) reason: Arc<Reason>,
+    /// The last processor that has changed `data` in this delivery.
+    pub(crate) stage: Stage,
+    pub(crate) partition_key: Bytes,
+    pub(crate) keys: Vec<(String, String)>,
 }
 
 impl ErrorRecord {
     pub(crate) fn of(item: &Item, reason: Arc<Reason>) -> ErrorRecord {
-        ErrorRecord { origin: item.origin, data: item.data.clone(), reason }
+        let Item { origin, partition_key, data, keys } = item.clone();
+        ErrorRecord { origin, data, reason, stage: Stage::Raw, partition_key, keys }
     }
 
     pub(crate) fn all<'i>(
@@ -59,9 +80,26 @@ impl ErrorRecord {
         self.data.len() / 3 * 4 + self.reason.message.len() + 256
     }
 
-    /// `function` is the ARN of the Lambda processor.
+    pub(crate) fn to_queued(&self, plan: &Plan) -> QueuedRecord {
+        let Reason { error_type, code, ref message, attempts, ended_ms } = *self.reason;
+        let (error_type, code, message) = (error_type.into(), code.into(), message.clone());
+        let (origin, sequence_number) = plan.in_source(self.origin);
+        QueuedRecord {
+            failure: Failure { error_type, code, message, attempts, ended_ms },
+            stage: self.stage.max(plan.stage_at(self.origin)),
+            origin,
+            sequence_number,
+            partition_key: String::from_utf8_lossy(&self.partition_key).into_owned(),
+            keys: self.keys.clone(),
+            data: self.data.clone(),
+        }
+    }
+}
+
+impl QueuedRecord {
+    /// Its JSON line for S3. `function` is the ARN of the Lambda processor.
     pub(crate) fn write_line(&self, function: Option<&str>, out: &mut Vec<u8>) {
-        let Reason { code, message, attempts, ended_ms, .. } = &*self.reason;
+        let Failure { code, message, attempts, ended_ms, .. } = &self.failure;
         let mut line = json!({
             "attemptsMade": attempts,
             "arrivalTimestamp": self.origin.arrived_ms,

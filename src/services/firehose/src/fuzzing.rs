@@ -15,8 +15,9 @@ use crate::prefix::Prefix;
 use crate::processors::{Processors, Splitter, lambda};
 use crate::settings::Kind;
 use crate::targets::search;
+use crate::targets::sql::column::Column;
 use crate::targets::sql::rows::{RowFormat, tokens};
-use crate::{Destination, Plan, Record, TableSchema};
+use crate::{Destination, Plan, QueuedRecord, Record, TableSchema};
 
 const COLUMNS: &str = r#"[
     {"Name": "a", "Type": "array<struct<a:decimal(9,2),b:map<string,array<timestamp>>>>"},
@@ -45,12 +46,37 @@ pub fn parse(bytes: &[u8]) {
     if let (Ok(query), Ok(record)) = (Query::parse(&setting), serde_json::from_slice(&data)) {
         query.evaluate("a", &record).ok();
     }
+    query_functions(&setting, &data);
+    lambda::decode_base64(&setting);
+    QueuedRecord::decode(&data).ok();
     if let Ok(format) = tokens(&setting).and_then(|options| RowFormat::of(&options)) {
-        format.write(&data, &["a".into()], &mut Vec::new()).ok();
+        let columns = [(false, false), (false, true), (true, false), (true, true)]
+            .map(|(is_array, is_json)| Column { name: "a".into(), is_array, is_json });
+        format.write(&data, &columns, &mut Vec::new()).ok();
     }
     kpl::rekey(&[&b"\xf3\x89\x9a\xc2"[..], &data, &Md5::digest(&data)[..]].concat().into(), "a");
-    search::read_response(&Response::new(data.clone()), 1).ok();
+    search::results::read_response(&Response::new(data.clone()), &[None, Some("a".into())]).ok();
     process(&setting, &data);
+}
+
+/// Random bytes are rarely a query, so `setting` also becomes the argument of each form of jq.
+fn query_functions(setting: &str, data: &[u8]) {
+    let argument = Value::from(setting);
+    let record = serde_json::from_slice::<Value>(data)
+        .unwrap_or_else(|_| String::from_utf8_lossy(data).into());
+    for pipeline in [
+        setting.to_owned(),
+        format!("\"{setting}\""),
+        format!("strptime({argument}) | mktime | todate"),
+        format!("strftime({argument})"),
+        format!("sub({argument}; .a // .b)"),
+        format!("split({argument})[1:] | join({argument})"),
+        format!("ltrimstr({argument}) + rtrimstr({argument})"),
+    ] {
+        if let Ok(query) = Query::parse(&format!("{{a: {pipeline}}}")) {
+            query.evaluate("a", &record).ok();
+        }
+    }
 }
 
 fn process(setting: &str, data: &Bytes) {
@@ -91,6 +117,8 @@ mod tests {
         for input in [
             "map<date,array<binary>>\n{\"a\":{\"2020-01-01\":[\"AA==\"]}}",
             "{a: .a[1:]}\n{\"a\":\"xyz\",\"b\":\"long text\",\"c\":0}",
+            "%d %b %Y %z\n9 Aug 2019 +02:00",
+            "(?<a>é)|\naéb",
             r#"{"S3DestinationConfiguration":{"RoleARN":"r","BucketARN":"arn:aws:s3:::b"}}"#,
         ] {
             super::parse(input.as_bytes());

@@ -8,9 +8,12 @@
 mod compression;
 mod delivery;
 mod destination;
+mod error_output;
+mod error_queue;
 mod error_records;
 #[doc(hidden)]
 pub mod fuzzing;
+mod isolation;
 mod jq;
 mod json;
 mod parquet;
@@ -27,8 +30,10 @@ pub use isthmus_notify as notify;
 pub use isthmus_outbound as outbound;
 
 pub use self::destination::{Destination, Stored};
+pub use self::error_queue::{ErrorQueue, QueuedRecord};
+pub use self::error_records::Failure;
 pub use self::parquet::TableSchema;
-pub use self::plan::{Outcome, Plan, Record, Source};
+pub use self::plan::{Outcome, Plan, Record, Source, Step};
 pub use self::settings::Buffering;
 pub use self::sinks::{Options, S3Options, Sinks};
 

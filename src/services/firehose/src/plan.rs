@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
 
-use crate::TableSchema;
+use crate::{ErrorQueue, QueuedRecord, TableSchema};
 
 /// Records that are delivered together. A repeat must have the same id, time, version and records.
 #[derive(Clone, Default)]
@@ -32,6 +33,45 @@ pub struct Plan {
     pub schema: Option<Arc<TableSchema>>,
     /// In offset order within each shard.
     pub records: Vec<Record>,
+    /// One for each record after [`Plan::decode_queued`], and otherwise empty.
+    pub queued: Vec<QueuedRecord>,
+    /// `None` while some nodes cannot read it; the error prefix is then retried without a limit.
+    pub error_queue: Option<Arc<dyn ErrorQueue>>,
+    /// Whether some of its records may be in the error queue already.
+    pub is_repeat: bool,
+    /// Called when the delivery begins a step.
+    pub on_step: Option<Arc<dyn Fn(Step) + Send + Sync>>,
+}
+
+/// What a delivery can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Its share of the memory of all deliveries.
+    Memory,
+    /// Reading the records.
+    Source,
+    /// The upload of their backup.
+    Backup,
+    /// Their transformation.
+    Function,
+    /// Their destination.
+    Destination,
+    /// The error prefix or the error queue.
+    ErrorOutput,
+}
+
+impl Step {
+    /// Completes "waiting for".
+    pub fn description(self) -> &'static str {
+        match self {
+            Step::Memory => "memory (aws.firehose.memory_bytes)",
+            Step::Source => "the source",
+            Step::Backup => "the backup bucket",
+            Step::Function => "the Lambda function",
+            Step::Destination => "the destination",
+            Step::ErrorOutput => "the error output",
+        }
+    }
 }
 
 /// A Kinesis stream.
@@ -69,14 +109,18 @@ pub struct Outcome {
     pub requests: u64,
     /// Records that a processor dropped.
     pub records_dropped: u64,
-    /// Records that were written under the error prefix.
+    /// Records that deaggregation added to those of the plan.
+    pub records_deaggregated: u64,
+    /// Why the error prefix could not be written.
+    pub error_output_failure: Option<String>,
+    /// Records that were written under the error prefix, or to the error queue.
     pub error_records: u64,
     /// Why the last of them failed.
     pub last_error: Option<String>,
 }
 
 /// Identifies a record after deaggregation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(crate) shard: u32,
     pub(crate) offset: u64,

@@ -30,7 +30,7 @@ enum Piece {
     Key(KeySource, String),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Prefix(Vec<Piece>);
 
 /// What the expressions evaluate to.
@@ -114,8 +114,8 @@ impl Prefix {
     /// Checks that objects with these partition keys stay below the prefix. Some servers and proxies
     /// resolve `..` in a path, or take `\` for `/`.
     pub(crate) fn check_keys(&self, keys: &[String]) -> Result<(), String> {
-        if keys.iter().any(|key| key.split('/').any(str::is_empty)) {
-            return Err("a partition key is empty, or has an empty path segment".into());
+        if keys.iter().any(String::is_empty) {
+            return Err("a partition key is empty".into());
         }
         // A Wednesday in September, when all fields are at their longest.
         let time = Timestamp::constant(1_632_958_000, 0);
@@ -195,9 +195,11 @@ mod tests {
             assert!(Prefix::of_data(text).is_err(), "{text}");
         }
         let prefix = Prefix::of_data("a/!{partitionKeyFromQuery:k}/").expect("valid");
-        for key in ["..", "b/../..", "", "/b", "b//c", "..\\b", "b\n", &"b".repeat(512)] {
+        for key in ["..", "b/../..", "", "/../b", "..\\b", "b\n", &"b".repeat(512)] {
             assert!(prefix.check_keys(&[key.to_owned()]).is_err(), "{key}");
         }
-        assert_eq!(prefix.check_keys(&["2018/08/b..c?d".to_owned()]), Ok(()));
+        for key in ["2018/08/b..c?d", "/aws/lambda/checkout", "b/", "https://b"] {
+            assert_eq!(prefix.check_keys(&[key.to_owned()]), Ok(()), "{key}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_notify::{Guard, Lambda};
@@ -13,10 +14,13 @@ use crate::delivery::Delivery;
 use crate::settings::Target;
 use crate::targets::search::Cluster;
 use crate::targets::url::Url;
-use crate::{Destination, Invalid, Outcome, Plan};
+use crate::{Destination, Invalid, Outcome, Plan, error_output};
 
 /// Enough for a bulk response in which every document failed.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+/// On a slow link, a handshake waits behind other uploads.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `[aws.firehose]` of the configuration.
 pub struct Options {
@@ -26,7 +30,7 @@ pub struct Options {
     pub connector: Connector,
     /// Decides on those addresses.
     pub guard: Arc<Guard>,
-    /// Without it there are no destinations, because each needs a bucket for error records.
+    /// Without it, destinations cannot use buckets.
     pub s3: Option<S3Options>,
     /// The buckets that users may name. A trailing `*` matches any rest.
     pub buckets: Vec<String>,
@@ -70,7 +74,7 @@ pub struct Sinks {
     domains: BTreeMap<String, Url>,
 }
 
-/// Allows nothing.
+/// Allows no bucket, function or address.
 impl Default for Sinks {
     fn default() -> Sinks {
         let network = Network::default();
@@ -104,12 +108,13 @@ impl Sinks {
                 credentials,
                 response_bytes_max: 64 << 10,
             };
-            Service::with_connector(&network, settings, connector)
+            Service::with_connector(&network, settings, connector.with_timeout(CONNECT_TIMEOUT))
         });
         let s3 = s3.transpose().map_err(|why| Invalid::of("aws.firehose.s3_endpoint", why))?;
         let domains = domains.into_iter().map(|(name, url)| {
             Url::with_login(&format!("aws.firehose.domains.{name}"), &url).map(|url| (name, url))
         });
+        let connector = connector.with_timeout(CONNECT_TIMEOUT);
         let [with_tls, without_tls] = [true, false].map(|has_tls| {
             let guard = Arc::clone(&guard);
             let connector = connector.clone().with_check(move |_, to| check(&guard, to, has_tls));
@@ -139,7 +144,9 @@ impl Sinks {
                 "The {what} {name} is not allowed; the operator can add it to aws.firehose.{what}s"
             ))
         };
-        self.s3()?;
+        if !destination.buckets().is_empty() {
+            self.s3()?;
+        }
         destination.check_secret()?;
         let mut buckets = destination.buckets().into_iter();
         if let Some(name) = buckets.find(|name| !is_listed(&self.buckets, name)) {
@@ -192,8 +199,32 @@ impl Sinks {
         })
     }
 
+    /// Makes one attempt to write the [queued records](Plan::decode_queued) of `plan` under the error
+    /// prefix.
+    ///
+    /// # Errors
+    /// If [`Sinks::check`] or an upload fails.
+    #[inline(never)]
+    pub fn export_errors<'a>(
+        &'a self,
+        destination: &'a Destination,
+        plan: Plan,
+    ) -> BoxFuture<'a, Result<(), Invalid>> {
+        Box::pin(async move {
+            self.check(destination)?;
+            let delivery = Delivery::new(self, &destination.settings, plan, &|_| ())?;
+            error_output::export(&delivery).await
+        })
+    }
+
+    /// Whether S3 storage is configured.
+    pub fn has_s3(&self) -> bool {
+        self.s3.is_some()
+    }
+
     pub(crate) fn s3(&self) -> Result<&Service, Invalid> {
-        let fix = "No S3 storage is configured; the operator can set aws.firehose.s3_endpoint";
+        let fix = "No S3 storage is configured; the operator can set aws.firehose.s3_endpoint. \
+                   Error records need none if ErrorOutputPrefix is !{isthmus:error-queue}";
         self.s3.as_ref().ok_or_else(|| Invalid(fix.into()))
     }
 

@@ -94,7 +94,7 @@ impl Lambda {
         let event = envelope.to_event(subscription_arn).into();
         let request = function.invocation("", InvocationType::Event).body(event)?;
         let service = self.service(function.region)?;
-        let response = service.send(request, ATTEMPT_TIMEOUT).await?;
+        let response = service.transfer(request, ATTEMPT_TIMEOUT).await?;
         if response.status().is_success() { Ok(()) } else { Err(failure(&response)) }
     }
 
@@ -102,7 +102,7 @@ impl Lambda {
     /// fails, the response has the header `X-Amz-Function-Error`.
     ///
     /// # Errors
-    /// Unless the endpoint runs the function within `timeout`.
+    /// Unless the endpoint runs the function within `timeout`, not counting the transfers.
     pub async fn call(
         &self,
         function: FunctionArn<'_>,
@@ -110,7 +110,7 @@ impl Lambda {
         timeout: Duration,
     ) -> Result<Response<Bytes>, Failure> {
         let request = function.invocation("", InvocationType::RequestResponse).body(event)?;
-        let response = self.service(function.region)?.send(request, timeout).await?;
+        let response = self.service(function.region)?.transfer(request, timeout).await?;
         if response.status().is_success() { Ok(response) } else { Err(failure(&response)) }
     }
 }

@@ -30,8 +30,11 @@ pub use signer::{Digest, SignatureVersion, Signer, SigningKey};
 pub use undelivered::Undelivered;
 pub use web_hook::{Post, WebHooks, has_login, masked};
 
-/// How long an endpoint has to answer.
+/// How long an endpoint has to respond, apart from the time that a slow link needs.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Concurrent connections to the mail relay. Each takes a thread.
+pub const MAILS_MAX: usize = 8;
 
 /// How much of an answer is read. Nobody gets to see it.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;

@@ -285,7 +285,7 @@ impl HttpGateway {
         let mut request = request.body(Bytes::from(body))?;
         request.headers_mut().extend(self.headers.clone());
         add_default_headers(&mut request);
-        let response = self.client.send(request, ATTEMPT_TIMEOUT).await?;
+        let response = self.client.transfer(request, ATTEMPT_TIMEOUT).await?;
         let status = response.status();
         if !status.is_success() {
             // Not in the error, which users without a grant see: it may quote the message.
@@ -302,7 +302,7 @@ impl HttpGateway {
 
 async fn publish(service: &Service, sms: &Sms) -> Result<(), Undelivered> {
     let request = Request::post("/").header(CONTENT_TYPE, FORM).body(publish_form(sms).into())?;
-    let response = match service.send(request, ATTEMPT_TIMEOUT).await {
+    let response = match service.transfer(request, ATTEMPT_TIMEOUT).await {
         Err(isthmus_outbound::Error::Invalid(why)) => return Err(Undelivered::Credentials(why)),
         response => response?,
     };

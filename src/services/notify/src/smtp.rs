@@ -1,6 +1,10 @@
 //! One SMTP transaction. lettre's transport does not say which command failed, and that decides
 //! whether a mail is retried.
 
+use std::error::Error as _;
+use std::io;
+
+use isthmus_outbound::transfer_time;
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{SmtpConnection, Tls};
@@ -8,7 +12,7 @@ use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::{ClientId, MailBodyParameter, MailParameter};
 use lettre::{Address, Message};
 
-use crate::{ATTEMPT_TIMEOUT, Failure};
+use crate::{ATTEMPT_TIMEOUT, Failure, MAILS_MAX};
 
 /// Enhanced status codes (RFC 3463) about relay access and the sender's address. Postfix reports
 /// these only in reply to `RCPT TO`.
@@ -68,13 +72,21 @@ fn transact(
         let reply = error.to_string();
         failure("recipient", &error, !ABOUT_SENDER.iter().any(|code| reply.contains(code)))
     })?;
+    // The mail may wait in buffers, and shares a slow link with the other mails.
+    connection.set_timeout(Some(ATTEMPT_TIMEOUT + transfer_time(content.len() * MAILS_MAX))).ok();
     let sent = connection.command(Data).and_then(|_| connection.message(&content));
+    connection.set_timeout(Some(ATTEMPT_TIMEOUT)).ok();
     sent.map(drop).map_err(|error| failure("message", &error, true))
 }
 
 /// Only a 55x reply about this mail or its recipient is final. The operator can fix the rest.
 fn failure(what: &str, error: &Error, concerns_mail: bool) -> Failure {
-    let why = format!("the mail relay did not accept the {what}: {error}");
+    // A socket reports its timeout as "Resource temporarily unavailable".
+    let cause = match error.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) if cause.kind() == io::ErrorKind::WouldBlock => "no response".to_owned(),
+        _ => error.to_string(),
+    };
+    let why = format!("the mail relay did not accept the {what}: {cause}");
     let is_final = concerns_mail && error.status().is_some_and(|code| u16::from(code) >= 550);
     if is_final { Failure::Permanent(why) } else { Failure::Temporary(why) }
 }

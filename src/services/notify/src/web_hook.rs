@@ -126,20 +126,28 @@ impl WebHooks {
             }
             false => request.body(envelope.to_json()),
         };
-        outcome(&within(ATTEMPT_TIMEOUT, self.send(request?.map(Bytes::from))).await?)
+        outcome(&self.send(request?.map(Bytes::from)).await?)
+    }
+
+    /// The response's body has a fixed deadline, so that an endpoint cannot hold a request open.
+    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let (head, body) =
+            self.client.open_unless_stalled(request, ATTEMPT_TIMEOUT).await?.into_parts();
+        let body = within(ATTEMPT_TIMEOUT, body.read_unless_stalled(ATTEMPT_TIMEOUT)).await?;
+        Ok(Response::from_parts(head, body))
     }
 
     /// As at Amazon, the URL's login is sent only in response to a challenge.
     async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let Some(login) = Login::of(request.uri()) else {
-            return self.client.send(request, ATTEMPT_TIMEOUT).await;
+            return self.exchange(request).await;
         };
-        let response = self.client.send(request.clone(), ATTEMPT_TIMEOUT).await?;
+        let response = self.exchange(request.clone()).await?;
         let answer = (response.status() == StatusCode::UNAUTHORIZED)
             .then(|| login.answer(response.headers(), request.method(), request.uri()));
         let Some(answer) = answer.flatten() else { return Ok(response) };
         request.headers_mut().insert(AUTHORIZATION, answer);
-        self.client.send(request, ATTEMPT_TIMEOUT).await
+        self.exchange(request).await
     }
 }
 

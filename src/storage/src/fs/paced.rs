@@ -1,12 +1,34 @@
-//! Writes large files without delaying the log, which syncs to the same disk all the time.
+//! Writes and deletes large files without delaying the log, which syncs to the same disk.
 
 use std::{sync::Arc, time::Duration};
 
-use super::{File, write_all_at};
+use super::{File, Storage, sync_dir, write_all_at};
 use crate::{
     error::{Error, Result},
     threads::{Stopwatch, rest},
 };
+
+const DELETION_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Deletions are not paced within this many bytes of a full disk.
+const SHORT_BYTES: u64 = 1 << 30;
+
+/// Runs `delete` and makes it durable. Returns how long to pause before the next deletion.
+///
+/// A file system frees and discards blocks with its next journal commit. Without a sync after each
+/// file, one sync of the log would pay for all of them.
+pub(crate) fn pace_deletion(
+    storage: &dyn Storage,
+    delete: impl FnOnce() -> Result<()>,
+) -> Result<Duration> {
+    let begun = Stopwatch::start();
+    delete()?;
+    sync_dir(storage)?;
+    let is_short = storage.reserve().is_some_and(|reserve| {
+        let options = reserve.options();
+        reserve.available_bytes() < options.bytes + options.headroom_bytes + SHORT_BYTES
+    });
+    Ok(if is_short { Duration::ZERO } else { (begun.elapsed() * 2).min(DELETION_PAUSE_MAX) })
+}
 
 /// Limits how fast a large file is written, so that the log's syncs do not wait long.
 ///

@@ -55,7 +55,7 @@ pub struct LogOptions {
     pub segment_bytes: u64,
     /// Largest payload of an entry in bytes, at most [`ENTRY_BYTES_MAX`]; 64 MiB by default.
     pub entry_bytes_max: usize,
-    /// How many spare segments are made in advance; 2 by default.
+    /// How many spare segments are made in advance while syncs are small; 2 by default.
     pub spares: usize,
     /// How many spare segments are kept when segments are recycled; 8 by default.
     pub spares_max: usize,

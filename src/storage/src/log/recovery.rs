@@ -9,7 +9,7 @@ use super::{
     ENTRY_BYTES_MAX, Log, LogId, LogOptions,
     index::{Index, Placed},
     record::{RecordHeader, RecordKind, record_bytes},
-    rollover::{activate, grows},
+    rollover::{SyncPattern, activate, grows},
     scan::{ScanEnd, Whole, scan_segment},
     segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader, parse_segment_name},
     spare::{Spare, Spares, is_spare_name},
@@ -44,7 +44,7 @@ pub struct Recovered {
 pub struct Extent {
     /// The last entry in it, or in an earlier one if it has none.
     pub last: u64,
-    /// Its size on disk in bytes. For the segment that is being written to, the bytes written so
+    /// Its size, at least that of a full segment. For the current segment, the bytes written so
     /// far.
     pub bytes: u64,
 }
@@ -404,6 +404,9 @@ fn go_on(
         state,
         written: end.offset,
         growing_syncs,
+        size: 0,
+        syncs: SyncPattern::default(),
+        large_write: None,
         buffer: Vec::new(),
         open_at: None,
         placed: Vec::new(),
@@ -454,6 +457,8 @@ impl Log {
             Some(next) => {
                 let bytes = segment.file.size();
                 let bytes = bytes.map_err(|e| Error::io("measure", &segment.name, e))?;
+                // Each kill leaves a short segment, and only their size makes a checkpoint due.
+                let bytes = bytes.max(self.options.segment_bytes);
                 Ok(Extent { last: next.header.previous_index, bytes })
             }
             None => Ok(Extent { last: self.last.index, bytes: self.written }),

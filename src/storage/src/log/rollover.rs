@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    Log, LogId, LogOptions,
+    BLOCK_BYTES, Log, LogId, LogOptions,
     mark::EndMark,
     segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader, segment_name},
     spare::{Spare, Spares},
@@ -18,11 +18,93 @@ use crate::{
 const GROWING_SYNCS_MIN: u64 = 64;
 /// Beside syncs of this many bytes, updating the metadata of a growing segment costs little.
 const LARGE_SYNC_BYTES: u64 = 64 << 10;
+/// How far a growing segment is zero-filled ahead of its records, in bytes.
+const EXTENSION_BYTES: u64 = 256 << 10;
+/// An extension costs a sync of its own, which pays only if this many syncs fit into it.
+const SYNCS_PER_EXTENSION_MIN: u64 = 16;
+
+/// The sizes of the log's syncs. Zero-filling writes every byte twice, so it is done only for small
+/// syncs, which would otherwise spend most of their time on metadata.
+#[derive(Debug, Default)]
+pub(super) struct SyncPattern {
+    unsynced_bytes: u64,
+    /// Bytes of the current segment that were written by syncs below [`LARGE_SYNC_BYTES`].
+    small_bytes: u64,
+    /// Rises with each sync that an extension would pay for, and falls faster with any other.
+    score: u64,
+}
+
+impl SyncPattern {
+    pub(super) fn add_write(&mut self, bytes: u64) {
+        self.unsynced_bytes += bytes;
+    }
+
+    pub(super) fn add_sync(&mut self) {
+        let bytes = std::mem::take(&mut self.unsynced_bytes);
+        if bytes < LARGE_SYNC_BYTES {
+            self.small_bytes += bytes;
+        }
+        self.score = if bytes * SYNCS_PER_EXTENSION_MIN <= EXTENSION_BYTES {
+            (self.score + 1).min(2 * GROWING_SYNCS_MIN)
+        } else {
+            self.score.saturating_sub(SYNCS_PER_EXTENSION_MIN)
+        };
+    }
+}
 
 impl Log {
-    /// Continues in a spare if the current segment grows by many small syncs, each of which also
-    /// has to write metadata. The first segment of a new log grows, and at a low rate it would last
-    /// for days.
+    /// Whether a spare is missing, and small syncs have filled a quarter of the current segment.
+    pub(crate) fn spares_wanted(&self) -> bool {
+        self.syncs.small_bytes >= self.options.segment_bytes / 4
+            && self.spares.ready() < self.options.spares
+    }
+
+    /// Zero-fills the next part of a segment that grows by small syncs, so that they write neither
+    /// metadata nor the end mark.
+    ///
+    /// # Errors
+    /// A write or sync failed, which ends the log. A full disk is not an error.
+    pub fn extend_growing_segment(&mut self) -> Result<()> {
+        self.alive()?;
+        // With unsynced records, the write error that is ignored below could be theirs.
+        let is_due = !self.dirty
+            && self.syncs.score >= GROWING_SYNCS_MIN
+            && self.size < self.options.segment_bytes.min(self.written + BLOCK_BYTES);
+        if !is_due {
+            return Ok(());
+        }
+        let is_disk_full = self.storage.reserve().is_some_and(|reserve| reserve.is_disk_full());
+        let result = match (!is_disk_full).then(|| self.write_zeros()) {
+            Some(Ok(size)) => {
+                (self.size, self.dirty) = (size, true);
+                self.sync_all()
+            }
+            Some(Err(error)) if !error.is_disk_full() => Err(error),
+            _ => {
+                self.syncs.score = 0;
+                Ok(())
+            }
+        };
+        self.guard(result)
+    }
+
+    /// Returns the new size of the file.
+    fn write_zeros(&self) -> Result<u64> {
+        let Segment { name, file, .. } = &*self.current;
+        let end = (self.size + EXTENSION_BYTES).next_multiple_of(BLOCK_BYTES);
+        let end = end.min(self.options.segment_bytes);
+        let mut at = self.size;
+        // Block by block: Linux caches a larger write as one unit, and would charge all of it to the
+        // process at every small sync.
+        while at < end {
+            let len = (BLOCK_BYTES - at % BLOCK_BYTES).min(end - at);
+            fs::write_all_at(&**file, name, &[0; BLOCK_BYTES as usize][..len as usize], at)?;
+            at += len;
+        }
+        Ok(end)
+    }
+
+    /// Continues in a spare, if there is one and the current segment grows by many small syncs.
     ///
     /// # Errors
     /// A write or sync failed, which ends the log.
@@ -85,6 +167,7 @@ impl Log {
         self.current = segment;
         self.written = SEGMENT_HEADER_BYTES as u64;
         self.sealed = false;
+        self.syncs.small_bytes = 0;
         self.mark_segment()
     }
 
@@ -92,6 +175,7 @@ impl Log {
     pub(super) fn mark_segment(&mut self) -> Result<()> {
         let Segment { name, file, header, .. } = &*self.current;
         let bytes = file.size().map_err(|e| Error::io("measure", name, e))?;
+        self.size = bytes;
         let mark = EndMark { incarnation: header.incarnation, bytes };
         if mark == self.state.saved.mark {
             return Ok(());
@@ -102,14 +186,16 @@ impl Log {
 
     /// Turns segments without live entries into spares.
     pub(super) fn recycle(&mut self) -> Result<()> {
+        // The purge that frees them may not be durable yet.
+        self.state.wait()?;
+        self.spares.recycle(self.take_retired())
+    }
+
+    /// Takes the segments without live entries out of the index, each with whether a reader still
+    /// uses it. Such a file must not be written again.
+    pub(super) fn take_retired(&self) -> Vec<(Spare, bool)> {
         let taken = self.index.write().take_purged();
-        if taken.is_empty() {
-            return Ok(());
-        }
-        // The file of a segment that a reader still uses must not be written again.
-        let retired =
-            taken.into_iter().map(|old| (Spare::of(&old), Arc::into_inner(old).is_none()));
-        self.spares.recycle(retired.collect())
+        taken.into_iter().map(|old| (Spare::of(&old), Arc::into_inner(old).is_none())).collect()
     }
 }
 

@@ -1,13 +1,13 @@
 //! Spare segments: recycled files and new ones filled with zeros.
 //!
 //! A sync of a file whose blocks are already written needs no update of metadata; if the file
-//! grows, it takes more than twice as long. So a background thread makes spares in advance, and the
-//! append path only renames one.
+//! grows, it takes more than twice as long. So while syncs are small, a background thread makes
+//! spares in advance, and the append path only renames one.
 //!
 //! A recycled file keeps old records behind the new ones. So it is reused only with the key that it
 //! had, and removed otherwise.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
@@ -23,7 +23,7 @@ use crate::{
 struct Filling {
     /// Zeros written between two pauses, in bytes.
     piece_bytes: u64,
-    /// How many times longer a pause is than writing the piece took.
+    /// How many times longer a pause is than writing the piece, or a sync of the log, took.
     pause: u32,
 }
 
@@ -32,9 +32,12 @@ const SLOWLY: Filling = Filling { piece_bytes: 128 << 10, pause: 3 };
 /// While it has none.
 const QUICKLY: Filling = Filling { piece_bytes: 1 << 20, pause: 1 };
 
+/// Limits how much a slow sync of the log lengthens a pause, which a shutdown waits for.
+const LOG_SYNC_MAX: Duration = Duration::from_millis(100);
+
 /// A segment that grew with its records ends a little before its full size. It is filled up and
 /// reused if it lacks at most one part in this many.
-const LACKING_PARTS: u64 = 16;
+const LACKING_PARTS: u64 = 8;
 
 /// A file of a segment's size without live content.
 #[derive(Debug)]
@@ -73,6 +76,8 @@ struct Pool {
     next_number: u64,
     /// The log is being closed.
     is_stopped: bool,
+    /// The longest sync of the log since the last piece was written.
+    log_sync: Duration,
 }
 
 /// Makes spare segments; a clone can be used on another thread while the log is written.
@@ -147,6 +152,11 @@ impl Spares {
         self.pool.lock().is_stopped = true;
     }
 
+    pub(crate) fn note_log_sync(&self, took: Duration) {
+        let mut pool = self.pool.lock();
+        pool.log_sync = pool.log_sync.max(took.min(LOG_SYNC_MAX));
+    }
+
     /// `None` if it was stopped.
     fn make(&self, name: &str) -> Result<Option<Arc<dyn File>>> {
         let temporary = format!("{name}.tmp");
@@ -183,20 +193,15 @@ impl Spares {
             if self.pool.lock().is_stopped {
                 return Ok(false);
             }
-            rest(begun.elapsed() * pause);
+            let log_sync = std::mem::take(&mut self.pool.lock().log_sync);
+            rest(begun.elapsed().max(log_sync) * pause);
         }
     }
 
     /// Takes a spare for a segment with `key`, or creates an empty file if there is none. Removes
     /// the spares that had another key.
     pub(crate) fn take(&self, key: Option<KeyId>) -> Result<Spare> {
-        let outdated: VecDeque<Spare>;
-        {
-            let ready = &mut self.pool.lock().ready;
-            (*ready, outdated) =
-                std::mem::take(ready).into_iter().partition(|spare| spare.suits(key));
-        }
-        outdated.into_iter().try_for_each(|spare| self.remove(&spare.name))?;
+        self.remove_outdated(key)?;
         let number = {
             let mut pool = self.pool.lock();
             if let Some(spare) = pool.ready.pop_front() {
@@ -208,6 +213,16 @@ impl Spares {
         let name = spare_name(number);
         let file = self.storage.create(&name).map_err(|e| Error::io("create", &name, e))?;
         Ok(Spare { name, file, remains: Remains::Nothing })
+    }
+
+    fn remove_outdated(&self, key: Option<KeyId>) -> Result<()> {
+        let outdated: VecDeque<Spare>;
+        {
+            let ready = &mut self.pool.lock().ready;
+            (*ready, outdated) =
+                std::mem::take(ready).into_iter().partition(|spare| spare.suits(key));
+        }
+        outdated.into_iter().try_for_each(|spare| self.remove(&spare.name))
     }
 
     /// Takes over a spare that an earlier process left.
@@ -245,13 +260,25 @@ impl Spares {
         })
     }
 
-    /// Turns segments without live entries into spares. Removes those that have another size or key,
-    /// are still being read, or exceed the limit.
+    /// Turns segments without live entries into spares, or deletes them without pauses.
+    pub(crate) fn recycle(&self, retired: Vec<(Spare, bool)>) -> Result<()> {
+        let surplus = self.keep(retired)?;
+        surplus.iter().try_for_each(|name| self.remove(name))?;
+        if surplus.is_empty() { Ok(()) } else { fs::sync_dir(&*self.storage) }
+    }
+
+    /// Deletes a segment; returns how long to pause before the next one.
+    pub(crate) fn delete(&self, name: &str) -> Result<Duration> {
+        fs::pace_deletion(&*self.storage, || self.remove(name))
+    }
+
+    /// Turns segments without live entries into spares. Returns the names of those to delete: they
+    /// have another size or key, are still being read, or exceed the limit.
     ///
     /// The new names are durable before a spare can be used. Otherwise a power cut could bring back
     /// the old name while the file already has the header of its next use.
-    pub(crate) fn recycle(&self, retired: Vec<(Spare, bool)>) -> Result<()> {
-        let mut renamed = Vec::new();
+    pub(crate) fn keep(&self, retired: Vec<(Spare, bool)>) -> Result<Vec<String>> {
+        let (mut renamed, mut surplus) = (Vec::new(), Vec::new());
         let key = active_key(&*self.storage);
         let is_disk_full = self.storage.reserve().is_some_and(|reserve| reserve.is_disk_full());
         let kept_max = if is_disk_full { self.wanted } else { self.kept_max };
@@ -260,7 +287,7 @@ impl Spares {
             let Spare { name, file, remains } = spare;
             let room = self.pool.lock().ready.len() + renamed.len() < kept_max;
             if !is_reusable || !room || !self.fill_up(&*file, &name)? {
-                self.remove(&name)?;
+                surplus.push(name);
                 continue;
             }
             let number = {
@@ -272,9 +299,13 @@ impl Spares {
             self.storage.rename(&name, &spare).map_err(|e| Error::io("rename", &name, e))?;
             renamed.push(Spare { name: spare, file, remains });
         }
-        fs::sync_dir(&*self.storage)?;
-        self.pool.lock().ready.extend(renamed);
-        Ok(())
+        if !renamed.is_empty() {
+            fs::sync_dir(&*self.storage)?;
+            self.pool.lock().ready.extend(renamed);
+            // The log may have switched to a new key meanwhile, without seeing these.
+            self.remove_outdated(active_key(&*self.storage))?;
+        }
+        Ok(surplus)
     }
 
     /// Brings a segment to its full size if it lacks little. Returns whether it has that size.
@@ -284,7 +315,8 @@ impl Spares {
             Some(0) => true,
             // On a full disk this fails, and the file is removed.
             Some(lacking) if lacking <= self.segment_bytes / LACKING_PARTS => {
-                file.preallocate(self.segment_bytes).is_ok()
+                // Otherwise the log's thread would sync the zeros.
+                file.preallocate(self.segment_bytes).and_then(|()| file.sync_data()).is_ok()
             }
             _ => false,
         })

@@ -33,12 +33,17 @@
 //! The [`EndMark`] follows the slots, in a block of its own so that writing it cannot tear them.
 //! Earlier releases ignore it.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, mpsc::RecvTimeoutError},
+    time::Duration,
+};
 
 use super::{LogId, mark::EndMark, record::checksum};
 use crate::{
     error::{Error, Result},
     fs::{self, File, Storage},
+    threads::{Receiver, Sender, Threads},
 };
 
 /// Name of the file.
@@ -97,6 +102,32 @@ pub(crate) struct StateFile {
     /// The slots in the order in which they are to be written, by offset.
     order: [u64; 2],
     pub(crate) saved: Saved,
+    /// The result of a [`DeferredSave`]. Until it arrives the file is left alone: the kernel reports
+    /// a lost write only once, possibly to the wrong thread.
+    deferred: Option<Receiver<Result<()>>>,
+}
+
+/// A save that another thread runs.
+pub(crate) struct DeferredSave {
+    file: Arc<dyn File>,
+    slot: Vec<u8>,
+    order: [u64; 2],
+    done: Sender<Result<()>>,
+}
+
+impl DeferredSave {
+    pub(crate) fn run(self) -> Result<()> {
+        let result = write_slots(&*self.file, &self.slot, self.order);
+        drop(self.done.send(result.clone()));
+        result
+    }
+}
+
+fn write_slots(file: &dyn File, slot: &[u8], order: [u64; 2]) -> Result<()> {
+    order.into_iter().try_for_each(|at| {
+        fs::write_all_at(file, STATE_NAME, slot, at)?;
+        file.sync_data().map_err(|e| Error::io("sync", STATE_NAME, e))
+    })
 }
 
 fn number(slot: &[u8], at: usize) -> u64 {
@@ -192,7 +223,7 @@ impl StateFile {
     pub(crate) fn create(storage: &dyn Storage) -> Result<Self> {
         Self::write(storage, STATE_NAME, &Saved::default())?;
         let file = storage.open(STATE_NAME).map_err(|e| Error::io("open", STATE_NAME, e))?;
-        Ok(Self { file, count: 1, order: SLOTS, saved: Saved::default() })
+        Ok(Self { file, count: 1, order: SLOTS, saved: Saved::default(), deferred: None })
     }
 
     /// Opens the file; `None` if there is none.
@@ -211,7 +242,7 @@ impl StateFile {
         let Some((saved, count)) = newest else {
             return Err(Error::corrupt(STATE_NAME, 0, "both copies do not match their checksums"));
         };
-        Ok(Some(Self { file, count, order, saved }))
+        Ok(Some(Self { file, count, order, saved, deferred: None }))
     }
 
     /// Makes `saved` durable in a new file that replaces this one.
@@ -230,6 +261,7 @@ impl StateFile {
 
     /// Writes the mark without a sync.
     pub(super) fn write_mark(&mut self, mark: EndMark) -> Result<()> {
+        self.wait()?;
         self.saved.mark = mark;
         match fs::write_all_at(&*self.file, STATE_NAME, &mark.encode(), MARK_AT as u64) {
             // A node must start on a full disk, where an earlier release's file cannot grow.
@@ -252,12 +284,35 @@ impl StateFile {
 
     /// Makes `saved` durable in both slots.
     pub(crate) fn save(&mut self, saved: Saved) -> Result<()> {
+        self.wait()?;
         let slot = self.next(&saved);
-        for at in self.order {
-            fs::write_all_at(&*self.file, STATE_NAME, &slot, at)?;
-            self.sync()?;
-        }
+        write_slots(&*self.file, &slot, self.order)?;
         self.saved = saved;
         Ok(())
+    }
+
+    /// As [`StateFile::save`], but leaves the writes and syncs to another thread.
+    pub(super) fn defer_save(&mut self, saved: Saved, threads: &Threads) -> Result<DeferredSave> {
+        self.wait()?;
+        let slot = self.next(&saved);
+        let (done, result) = threads.channel();
+        (self.saved, self.deferred) = (saved, Some(result));
+        Ok(DeferredSave { file: Arc::clone(&self.file), slot, order: self.order, done })
+    }
+
+    /// Waits until a deferred save is durable.
+    pub(super) fn wait(&mut self) -> Result<()> {
+        self.deferred.take().map_or(Ok(()), |result| result.recv().unwrap_or(Err(Error::Stopped)))
+    }
+
+    /// Whether a deferred save is still running.
+    pub(super) fn is_busy(&mut self) -> Result<bool> {
+        let Some(deferred) = &self.deferred else { return Ok(false) };
+        match deferred.recv_timeout(Duration::ZERO) {
+            Err(RecvTimeoutError::Timeout) => return Ok(true),
+            result => result.unwrap_or(Err(Error::Stopped))?,
+        }
+        self.deferred = None;
+        Ok(false)
     }
 }

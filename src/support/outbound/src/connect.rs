@@ -285,6 +285,9 @@ fn unreachable(server: &Origin, reason: &dyn Display) -> Error {
 
 fn configure(socket: &TcpStream) -> std::io::Result<()> {
     socket.set_nodelay(true)?;
+    // Megabytes of unsent data would hide a slow link's progress. Some sandboxes lack the option.
+    #[cfg(target_os = "linux")]
+    SockRef::from(socket).set_tcp_notsent_lowat(128 << 10).ok();
     SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE)
 }
 

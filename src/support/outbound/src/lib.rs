@@ -17,7 +17,8 @@ use std::time::Duration;
 
 pub use connect::{Connector, Io, Stream};
 pub use http::{
-    BlockingBody, BlockingClient, Body, HttpClient, Login, add_default_headers, within,
+    BlockingBody, BlockingClient, Body, HttpClient, Login, add_default_headers, transfer_time,
+    within,
 };
 pub use network::{Network, NetworkSettings};
 pub use proxy::Proxy;

@@ -19,7 +19,7 @@ import org.apache.activemq.command.ActiveMQDestination;
  * ARGUMENT…", where a login is NAME:PASSWORD, or "-" for none.
  */
 public class Probe implements AutoCloseable {
-    private static final int WAIT_MS = 1500;
+    private static final int WAIT_MS = 10_000;
 
     private final String url;
     private final List<Connection> connections = new ArrayList<>();

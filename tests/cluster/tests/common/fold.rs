@@ -44,7 +44,7 @@ impl Fold {
 }
 
 fn hash(seed: u64, bytes: &[u8]) -> u64 {
-    // The first bytes differ between all proposals. Hashing more would distort the benchmark.
+    // The first bytes differ between all proposals.
     bytes
         .iter()
         .take(16)

@@ -1,6 +1,5 @@
-//! Helpers for the tests and the benchmark of consensus.
+//! Helpers for the tests of consensus.
 
-// The benchmark does not use all of them.
 #![allow(dead_code)]
 
 pub(crate) mod fold;

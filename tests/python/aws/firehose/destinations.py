@@ -65,6 +65,8 @@ class EndpointHandler(BaseHTTPRequestHandler):
             self.end_headers()
             self.wfile.write(body)
 
+    do_PUT = do_POST
+
     def log_message(self, *_: object) -> None:
         pass
 
@@ -97,8 +99,8 @@ class RedshiftHandler(socketserver.StreamRequestHandler):
         while self.rfile.read(1) == b"Q":
             query = self.read()[:-1].decode()
             self.server.received.put((login, query))
-            if '"missing"' in query:
-                self.write(b"E", b"SERROR\0C42P01\0Mno such table\0\0")
+            if error := self.server.execute(query):
+                self.write(b"E", b"SERROR\0C%b\0M%b\0\0" % error)
             else:
                 self.write(b"C", b"COPY 0\0")
             self.write(b"Z", b"I")
@@ -110,3 +112,7 @@ class Redshift(Server):
     def __init__(self) -> None:
         super().__init__(RedshiftHandler)
         self.url = f"jdbc:redshift://127.0.0.1:{self.port}/dev?sslmode=disable"
+
+    def execute(self, query: str) -> tuple[bytes, bytes] | None:
+        """The SQLSTATE and the message, if the statement fails."""
+        return (b"42P01", b"no such table") if '"missing"' in query else None

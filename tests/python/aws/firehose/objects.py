@@ -17,6 +17,7 @@ ACCOUNT = "000000000000"
 ROLE = f"arn:aws:iam::{ACCOUNT}:role/firehose"
 PATIENCE_S = 60
 NO_BUFFERING = {"SizeInMBs": 1, "IntervalInSeconds": 0}
+ERROR_QUEUE = {"ErrorOutputPrefix": "!{isthmus:error-queue}"}
 
 
 def settings(s3_url: str, lambda_url: str = "") -> dict[str, Any]:

@@ -2,20 +2,15 @@
 
 import contextlib
 import itertools
-import os
 import random
 import re
 import select
-import shutil
 import socket
 import socketserver
-import subprocess
 import threading
 import time
-import urllib.request
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
@@ -28,42 +23,14 @@ from kinesis.objects import Stream
 from ports import Ports
 from sns.servers import Server
 from test_mqtt import api
-from wire import REGION, connect
+from wire import connect
 
 from .objects import PATIENCE_S, Bucket, settings
+from .programs import KEY, running_minio
 from .streams import DeliveryStream, client, from_kinesis, to_bucket
 
 KILLS = 20
-KEY = "firehose-test"
 HIDDEN = "amq.stream.firehose."
-INSTALL = Path(__file__).resolve().parents[4] / "tools/build/conda-install"
-
-
-class Minio:
-    def __init__(self, directory, port):
-        self.directory, self.port, self.url = directory, port, f"http://127.0.0.1:{port}"
-        self.program = os.environ.get("ISTHMUS_TEST_MINIO") or shutil.which("minio")
-        if not self.program:
-            prefix = subprocess.check_output([INSTALL, "minio-server"], text=True)
-            self.program = f"{prefix.strip()}/bin/minio"
-
-    def start(self):
-        environment = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": KEY, "MINIO_REGION": REGION,
-                       "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CI_CD": "on",
-                       "HOME": str(self.directory)}
-        address = f"127.0.0.1:{self.port}"
-        command = [self.program, "server", "--quiet", "--address", address, self.directory / "objects"]
-        self.process = subprocess.Popen(command, env=environment)
-        eventually(self.is_ready, PATIENCE_S)
-
-    def is_ready(self):
-        with contextlib.suppress(OSError), urllib.request.urlopen(f"{self.url}/minio/health/cluster"):
-            return True
-        return False
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
 
 class RelayHandler(socketserver.BaseRequestHandler):
@@ -90,11 +57,8 @@ class Relay(Server):
 
 @pytest.fixture
 def minio(tmp_path):
-    with Ports() as ports:
-        server = Minio(tmp_path, ports.take(1)[0])
-        server.start()
+    with running_minio(tmp_path) as server:
         yield server
-        server.kill()
 
 
 class Producer:

@@ -1,75 +1,25 @@
 """For `make soak`: a real OpenSearch."""
 
-import contextlib
 import json
-import os
 import re
-import shutil
-import subprocess
-import urllib.request
 
 import pytest
 
 from broker import Broker
-from helpers import eventually
-from ports import Ports
 
+from .cost import SHAPES, UNTIL_FLUSHED, assert_linear
 from .destinations import Endpoint, errors
-from .objects import NO_BUFFERING, PATIENCE_S, ROLE, settings
-from .programs import installed, unprivileged
+from .objects import NO_BUFFERING, ROLE, settings
+from .programs import running_opensearch
 from .streams import DeliveryStream, client
 
 pytestmark = pytest.mark.timeout(900)
 
 
-class OpenSearch:
-    def __init__(self, port):
-        self.url = f"http://127.0.0.1:{port}"
-
-    def request(self, method, path, body=None):
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        request = urllib.request.Request(self.url + path, data, {"content-type": "application/json"}, method=method)
-        with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
-            return json.load(response)
-
-    def is_ready(self):
-        with contextlib.suppress(OSError):
-            return self.request("GET", "/_cluster/health")["status"] != "red"
-        return False
-
-    def hits(self, index):
-        self.request("POST", f"/{index}/_refresh")
-        return self.request("GET", f"/{index}/_search?size=1000&sort=n")["hits"]["hits"]
-
-    def numbers(self, index):
-        return [hit["_source"]["n"] for hit in self.hits(index)]
-
-
 @pytest.fixture(scope="module")
 def opensearch(tmp_path_factory):
-    prefix, directory = installed("opensearch=3.5.0", "ISTHMUS_TEST_OPENSEARCH"), tmp_path_factory.mktemp("opensearch")
-    home = prefix / "libexec/opensearch"
-    (home / "plugins").mkdir(exist_ok=True)
-    shutil.copytree(home / "config", directory / "config")
-    environment = os.environ | {
-        "OPENSEARCH_JAVA_HOME": str(prefix / "lib/jvm"),
-        "OPENSEARCH_PATH_CONF": str(directory / "config"),
-        "OPENSEARCH_JAVA_OPTS": "-Xms512m -Xmx512m -XX:TieredStopAtLevel=1 -Xlog:disable",
-    }
-    with Ports() as ports:
-        http, transport = ports.take(2)
-        options = {"network.host": "127.0.0.1", "http.port": http, "transport.port": transport,
-                   "discovery.type": "single-node", "path.data": directory / "data", "path.logs": directory / "logs",
-                   "cluster.routing.allocation.disk.threshold_enabled": "false"}
-        command = [*unprivileged(), home / "bin/opensearch", *(f"-E{key}={value}" for key, value in options.items())]
-        with subprocess.Popen(command, env=environment) as process:
-            try:
-                server = OpenSearch(http)
-                eventually(lambda: process.poll() is not None or server.is_ready(), 600)
-                assert process.poll() is None
-                yield server
-            finally:
-                process.kill()
+    with running_opensearch(tmp_path_factory.mktemp("opensearch")) as server:
+        yield server
 
 
 @pytest.fixture(scope="module")
@@ -118,6 +68,51 @@ def test_a_blocked_index_is_retried(broker, opensearch, bucket, name):
     opensearch.request("PUT", f"/{name}/_settings", {"index.blocks.write": False})
     stream.wait_for(broker, delivered=1, error_records=0)
     assert opensearch.numbers(name) == [1]
+
+
+@pytest.mark.parametrize("ids", ["FIREHOSE_DEFAULT", "NO_DOCUMENT_ID"])
+def test_a_pipeline_refuses_and_drops_documents(broker, opensearch, bucket, name, ids):
+    opensearch.request("PUT", f"/_ingest/pipeline/{name}", {"processors": [
+        {"fail": {"if": "ctx.n % 5 == 1", "message": "no tenant in {{n}}"}},
+        {"drop": {"if": "ctx.n % 5 == 2"}},
+        {"script": {"source": "ctx.share = 1 / (ctx.n % 5 - 3)"}},
+        {"date": {"if": "ctx.n % 5 == 4", "field": "n", "formats": ["yyyy-MM-dd"]}},
+    ]})
+    opensearch.request("PUT", f"/{name}", {"settings": {"index.default_pipeline": name}})
+    stream = to_index(broker, bucket, name, DocumentIdOptions={"DefaultDocumentIdFormat": ids})
+    stream.put(*documents(range(50)))
+    stream.wait_for(broker, delivered=10, dropped=10, error_records=30, failed_attempts=0)
+    assert opensearch.numbers(name) == list(range(0, 50, 5))
+    failed = {json.loads(data)["n"]: error["errorMessage"] for data, error in errors(bucket, 30, "").items()}
+    assert set(failed) == {n for n in range(50) if n % 5 in (1, 3, 4)}
+    assert all(failed[n].endswith(f"no tenant in {n}") for n in range(1, 50, 5))
+
+
+def test_a_missing_pipeline_is_retried(broker, opensearch, bucket, name):
+    opensearch.request("PUT", f"/{name}", {"settings": {"index.default_pipeline": name}})
+    stream = to_index(broker, bucket, name)
+    stream.put(*documents([1]))
+    assert "does not exist" in stream.wait_for(broker, state="retrying")["last_error"]
+    opensearch.request("PUT", f"/_ingest/pipeline/{name}", {"processors": []})
+    stream.wait_for(broker, delivered=1, error_records=0)
+
+
+def test_the_shard_limit_is_retried(broker, opensearch, bucket, name):
+    stream = to_index(broker, bucket, name)
+    opensearch.request("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": 1}})
+    try:
+        stream.put(*documents(range(100)))
+        assert "shards open" in stream.wait_for(broker, state="retrying")["last_error"]
+    finally:
+        opensearch.request("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": None}})
+    stream.wait_for(broker, delivered=100, error_records=0)
+
+
+@SHAPES
+def test_cpu_per_bad_record(broker, opensearch, bucket, name, growth):
+    opensearch.request("PUT", f"/{name}", {"mappings": {"properties": {"n": {"type": "long"}}}})
+    assert_linear(broker, lambda: to_index(broker, bucket, name, **UNTIL_FLUSHED),
+                  lambda hints: {"AmazonopensearchserviceDestinationUpdate": hints}, b'{"n": "x"}', growth)
 
 
 def test_a_repeat_after_a_kill_creates_no_duplicates(broker, opensearch, bucket, name):

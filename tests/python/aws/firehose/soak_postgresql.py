@@ -3,23 +3,21 @@
 import contextlib
 import json
 import select
-import signal
 import socket
 import socketserver
-import subprocess
 import threading
 
 import pytest
 
-from broker import Broker, binary
+from broker import Broker
 from helpers import eventually
 from kinesis.objects import Stream
-from ports import Ports
 from sns.servers import Server
 
+from .cost import SHAPES, UNTIL_FLUSHED, assert_linear, put_at_once
 from .destinations import errors
 from .objects import PATIENCE_S, ROLE, settings
-from .programs import installed, unprivileged
+from .programs import running_postgresql
 from .streams import DESTINATION_ID, DeliveryStream, client, from_kinesis
 
 pytestmark = pytest.mark.timeout(900)
@@ -27,45 +25,10 @@ pytestmark = pytest.mark.timeout(900)
 KILLS = 20
 
 
-class PostgreSql:
-    def __init__(self, programs, directory, port):
-        self.programs, self.directory, self.port = programs, directory, port
-
-    def run(self, statement):
-        command = [self.programs / "psql", "-XAt", "-h", "127.0.0.1", "-p", str(self.port), "-U", "admin",
-                   "-c", statement, "postgres"]
-        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
-
-    def rows(self, query):
-        rows = json.loads(self.run(f"SELECT coalesce(json_agg(q), '[]') FROM ({query}) q"))
-        return [tuple(row.values()) for row in rows]
-
-    def is_ready(self):
-        with contextlib.suppress(subprocess.CalledProcessError):
-            return self.rows("SELECT 1")
-        return False
-
-
 @pytest.fixture(scope="module")
 def database(tmp_path_factory):
-    programs, directory = installed("postgresql", "ISTHMUS_TEST_POSTGRESQL") / "bin", tmp_path_factory.mktemp("postgresql")
-    data, certificates = directory / "data", directory / "certificates"
-    subprocess.run([binary(), "certs", "dev", "--out", certificates], check=True, capture_output=True)
-    subprocess.run([*unprivileged(), programs / "initdb", "--no-sync", "-E", "UTF8", "--no-locale", "-U", "admin", data], check=True)
-    (data / "pg_hba.conf").write_text("host all admin 127.0.0.1/32 trust\nhost all loader 127.0.0.1/32 scram-sha-256\n")
-    with Ports() as ports:
-        [port] = ports.take(1)
-        options = {"listen_addresses": "127.0.0.1", "port": port, "unix_socket_directories": "", "ssl": "on",
-                   "ssl_cert_file": certificates / "server.pem", "ssl_key_file": certificates / "server.key"}
-        command = [*unprivileged(), programs / "postgres", "-D", data, *(f"--{key}={value}" for key, value in options.items())]
-        with subprocess.Popen(command) as process:
-            try:
-                server = PostgreSql(programs, directory, port)
-                eventually(server.is_ready, PATIENCE_S)
-                server.run("CREATE USER loader PASSWORD 's3cret'; CREATE SCHEMA app AUTHORIZATION loader")
-                yield server
-            finally:
-                process.send_signal(signal.SIGQUIT)
+    with running_postgresql(tmp_path_factory.mktemp("postgresql")) as server:
+        yield server
 
 
 @pytest.fixture(scope="module")
@@ -86,11 +49,11 @@ def table(database, name):
     return create
 
 
-def to_table(bucket, address, table, options, columns="", password="s3cret"):
+def to_table(bucket, address, table, options, columns="", password="s3cret", **s3):
     return {"RedshiftDestinationConfiguration": {
         "ClusterJDBCURL": f"jdbc:postgresql://127.0.0.1:{address}", "Username": "loader", "Password": password,
         "CopyCommand": {"DataTableName": table, "DataTableColumns": columns, "CopyOptions": options},
-        "RoleARN": ROLE, "S3Configuration": bucket.destination()}}
+        "RoleARN": ROLE, "S3Configuration": bucket.destination(**s3)}}
 
 
 def test_json_is_loaded_and_only_bad_records_go_to_s3(broker, database, bucket, table):
@@ -118,6 +81,84 @@ def test_no_record_ends_the_data(broker, database, bucket, table, options, recor
     stream.put(*records)
     stream.wait_for(broker, delivered=3)
     assert database.rows(f"SELECT text FROM {name} ORDER BY id") == [("\\.",), ("a\\n",), (None,), ("b,c",)]
+
+
+def to_json_table(broker, database, bucket, name, **more):
+    return DeliveryStream(client(broker), **to_table(bucket, f"{database.port}/postgres", name, "json 'auto'", **more))
+
+
+def flush(hints):
+    return {"RedshiftDestinationUpdate": {"S3Update": hints}}
+
+
+def add_trigger(database, name, body):
+    database.run(f"CREATE OR REPLACE FUNCTION {name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$;"
+                 f"CREATE OR REPLACE TRIGGER t BEFORE INSERT ON {name} FOR EACH ROW EXECUTE FUNCTION {name}()")
+
+
+@pytest.mark.parametrize(("column", "values", "loaded"), [
+    ("n int NOT NULL", [n if n % 25 else None for n in range(5000)], [n for n in range(5000) if n % 25]),
+    ("n int PRIMARY KEY", [*range(500), *range(4500)], [*range(4500)]),
+    ("n int REFERENCES app.known", [1, 2, 1, 3], [1, 1]),
+    ("n ltree", ["a.b", "a & b", "c"], ["a.b", "c"]),
+    ("n ltree", ["a & b"], []),
+], ids=["null", "repeated", "foreign", "extension", "alone"])
+def test_all_good_rows_are_loaded_in_order(broker, database, bucket, table, column, values, loaded):
+    database.run("CREATE EXTENSION IF NOT EXISTS ltree; CREATE TABLE IF NOT EXISTS app.known (n int PRIMARY KEY);"
+                 "INSERT INTO app.known VALUES (1) ON CONFLICT DO NOTHING")
+    name = table(f"id int GENERATED ALWAYS AS IDENTITY, {column}")
+    stream = to_json_table(broker, database, bucket, name, **UNTIL_FLUSHED)
+    put_at_once(broker, stream, [json.dumps({"n": n}).encode() for n in values], flush)
+    stream.wait_for(broker, delivered=len(loaded), error_records=len(values) - len(loaded), failed_attempts=0)
+    assert database.rows(f"SELECT n FROM {name} ORDER BY id") == [(n,) for n in loaded]
+
+
+def test_an_unknown_error_is_blamed_on_a_row_only_if_others_load(broker, database, bucket, table):
+    name = table("n int")
+    add_trigger(database, name, "PERFORM FROM missing")
+    stream = to_json_table(broker, database, bucket, name)
+    stream.put(*(b'{"n": %d}' % n for n in range(200)))
+    assert "42P01" in stream.wait_for(broker, state="retrying", error_records=0)["last_error"]
+    add_trigger(database, name, "IF NEW.n < 100 THEN RAISE SQLSTATE 'U0001'; END IF")
+    stream.wait_for(broker, delivered=100, error_records=100)
+    assert database.rows(f"SELECT n FROM {name} ORDER BY n") == [(n,) for n in range(100, 200)]
+
+
+def test_a_missing_permission_is_retried(broker, database, bucket, table):
+    name = table("n int")
+    database.run(f"REVOKE INSERT ON {name} FROM loader")
+    stream = to_json_table(broker, database, bucket, name)
+    stream.put(b'{"n": 1}', b'{"n": 2}')
+    assert "permission denied" in stream.wait_for(broker, state="retrying")["last_error"]
+    database.run(f"GRANT INSERT ON {name} TO loader")
+    stream.wait_for(broker, delivered=2, error_records=0)
+
+
+def test_a_slow_statement_is_reported_and_may_finish(broker, database, bucket, table):
+    name = table("n int")
+    add_trigger(database, name, "PERFORM pg_sleep(65)")
+    stream = to_json_table(broker, database, bucket, name)
+    stream.put(b'{"n": 1}')
+    eventually(lambda: stream.status(broker)["delivered"], 3 * PATIENCE_S)
+    assert "no response" in stream.wait_for(broker, failed_attempts=1)["last_error"]
+
+
+@pytest.mark.parametrize("columns", ["", "d,c,b,a"])
+def test_arrays_and_json_keep_their_values(broker, database, bucket, table, columns):
+    database.run("DROP DOMAIN IF EXISTS documents CASCADE; CREATE DOMAIN documents AS jsonb[]")
+    name = table("id int GENERATED ALWAYS AS IDENTITY, a text[], b int[], c jsonb, d documents")
+    rows = [(['a,"b"', "\\\t\n{}", "NULL", "", None], [[1, 2], [3, 4]], "hello", ["1", {"a": 1}, [2]]),
+            ([], None, "123", []), (None, [1], 123, None)]
+    stream = to_json_table(broker, database, bucket, name, columns=columns)
+    stream.put(*(json.dumps(dict(zip("abcd", row, strict=True))).encode() for row in rows))
+    stream.wait_for(broker, delivered=3)
+    assert database.rows(f"SELECT a, b, c, d FROM {name} ORDER BY id") == rows
+
+
+@SHAPES
+def test_cpu_per_bad_record(broker, database, bucket, table, growth):
+    name = table("n int NOT NULL")
+    assert_linear(broker, lambda: to_json_table(broker, database, bucket, name, **UNTIL_FLUSHED), flush, b"{}", growth)
 
 
 def test_an_update_fixes_a_wrong_password(broker, database, bucket, table):

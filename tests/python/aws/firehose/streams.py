@@ -96,8 +96,11 @@ class StoreHandler(BaseHTTPRequestHandler):
             return
         bucket, key = unquote(self.path).removeprefix("/").split("/", 1)
         status = 503 if bucket in self.server.down else 200
-        with self.server.lock:
-            self.server.puts.append((bucket, key, body))
+        if key.startswith(self.server.denied):
+            status = 403
+        else:
+            with self.server.lock:
+                self.server.puts.append((bucket, key, body))
         with contextlib.suppress(OSError):
             self.send_response(status)
             self.send_header("content-length", "0")
@@ -114,6 +117,8 @@ class Store(Server):
         super().__init__(StoreHandler)
         self.url = f"http://127.0.0.1:{self.port}"
         self.down: set[str] = set()
+        # Keys with these prefixes are refused, and not kept.
+        self.denied: tuple[str, ...] = ()
         self.puts: list[tuple[str, str, bytes]] = []
         self.lock = threading.Lock()
 

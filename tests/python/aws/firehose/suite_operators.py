@@ -12,6 +12,7 @@ import pytest
 
 from broker import binary
 from helpers import eventually
+from kpl import put_aggregated
 
 from .objects import PATIENCE_S, Bucket, put
 
@@ -126,6 +127,14 @@ def test_the_command_line_manages_a_data_stream(operator, kinesis, name, tmp_pat
     changes = [(change["action"], entry["user"]) for entry in operator.get(f"activity?page=1&name={name}")["items"]
                for change in entry["changes"] if change["kind"] == "data_stream"]
     assert ("changed", "guest") in changes
+
+
+def test_hot_keys_inside_aggregates(operator, kinesis, name):
+    kinesis.create_stream(StreamName=name, ShardCount=1)
+    put_aggregated(kinesis, name, [("hot", b"x")] * 30)
+    kinesis.put_records(StreamName=name, Records=[{"PartitionKey": "plain", "Data": b"x"}] * 10)
+    found = operator.get(f"data-streams/%2F/{name}")["hot_keys"]
+    assert [(one["key"], one["share"]) for one in found] == [("hot", 0.75), ("plain", 0.25)]
 
 
 def test_hot_keys_and_lag_of_kinesis_clients(operator, kinesis, name):

@@ -124,6 +124,11 @@ def test_a_record_far_above_the_average_size_is_returned_with_the_others(single)
     assert data(single.get_records(ShardIterator=start)) == bodies
 
 
+def test_an_iterator_may_be_in_double_quotes(single):
+    put(single, b"a")
+    assert data(single.get_records(ShardIterator=f'"{iterator(single)}"')) == [b"a"]
+
+
 def test_a_dry_run_stores_nothing(single):
     record, start = {"Data": b"a", "PartitionKey": "k"}, iterator(single)
     for call, parameters in [

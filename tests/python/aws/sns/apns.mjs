@@ -1,9 +1,10 @@
 // A mock of APNs by its published contract: HTTP/2 over TLS, with token or certificate authentication.
 // Arguments: the directory of the server's certificate, and the public key of team TEAM in PEM.
-// It prints its port, and then a line of JSON for each request.
+// It prints its port, and then a line of JSON for each request. It throttles while that directory has a
+// file `throttled`.
 
 import { verify } from 'node:crypto'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { createSecureServer } from 'node:http2'
 
 const [directory, publicKey] = process.argv.slice(2)
@@ -18,13 +19,15 @@ function isValid(authorization = '') {
     && verify('sha256', Buffer.from(`${header}.${claims}`), key, Buffer.from(signature, 'base64url'))
 }
 
-function refusal(headers, hasCertificate) {
+function refusal(headers, body, hasCertificate) {
   const token = /^(?:\/sandbox)?\/3\/device\/([0-9a-f]+)$/.exec(headers[':path'])?.[1]
   if (!token) return [404, 'BadPath']
   if (!hasCertificate && !isValid(headers.authorization)) return [403, 'InvalidProviderToken']
   if (!headers['apns-topic']) return [400, 'MissingTopic']
   if (headers['apns-push-type'] === 'background' && headers['apns-priority'] !== '5') return [400, 'BadPriority']
   if (token.startsWith('dead')) return [410, 'Unregistered']
+  if (existsSync(`${directory}/throttled`)) return [429, 'TooManyRequests']
+  if (Buffer.byteLength(body) > 5120) return [413, 'PayloadTooLarge']
   return [200]
 }
 
@@ -35,7 +38,7 @@ const server = createSecureServer({
   let body = ''
   for await (const chunk of request) body += chunk
   const subject = request.socket.getPeerCertificate().subject
-  const [status, reason] = refusal(request.headers, Boolean(subject))
+  const [status, reason] = refusal(request.headers, body, Boolean(subject))
   console.log(JSON.stringify({ headers: request.headers, body, status, subject }))
   response.writeHead(status).end(reason && JSON.stringify({ reason }))
 })

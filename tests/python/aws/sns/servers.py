@@ -106,12 +106,14 @@ class RelayHandler(socketserver.StreamRequestHandler):
                 reply = b"550 no such user"
             elif line.startswith(b"DATA"):
                 self.wfile.write(b"354 go on\r\n")
-                text = b"".join(
-                    row.removeprefix(b".") for row in iter(self.rfile.readline, b".\r\n")
-                )
-                self.server.received.put(
-                    email.message_from_bytes(text, policy=email.policy.default)
-                )
+                rows = []
+                while (row := self.rfile.readline()) != b".\r\n":
+                    if not row:
+                        return
+                    rows.append(row.removeprefix(b"."))
+                mail = email.message_from_bytes(b"".join(rows), policy=email.policy.default)
+                reply = self.server.answer(mail)
+                self.server.received.put(mail)
             self.wfile.write(reply + b"\r\n")
 
 
@@ -124,3 +126,4 @@ class Relay(Server):
         self.login = b""
         # Replies by command; the greeting has the empty key.
         self.refusals: dict[bytes, bytes] = {}
+        self.answer: Callable[[Message], bytes] = lambda _: b"250 ok"

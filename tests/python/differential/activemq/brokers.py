@@ -86,7 +86,13 @@ class ActiveMq(Side):
         )
 
     def start(self) -> None:
-        self.jvm.call("start", file=str(self.file))
+        try:
+            self.jvm.call("start", file=str(self.file))
+        except RuntimeError as error:
+            # Spring rejects a composite queue and a composite topic with the same name.
+            if "is already used in this <beans>" in str(error):
+                raise NotComparable from error
+            raise
 
     def stop(self) -> None:
         if self.jvm.process:

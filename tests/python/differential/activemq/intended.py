@@ -5,11 +5,12 @@ Some change the state of the broker. The comparison then ends at the step that s
 
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator
 from fnmatch import fnmatch
 
 from .clients import Json
-from .run import NO_TARGET
+from .run import NO_TARGET, NOT_CREATED
 
 INTENDED: dict[str, Callable[[Json, Json, Json], None]] = {}
 
@@ -112,6 +113,23 @@ def is_of_topic(dead_letter: Json) -> bool:
 
 
 @intended
+def composite_consumer(run: Outcome) -> None:
+    # This rule comes first, because the others expect only the labels of steps.
+    missing = run.theirs.pop(NOT_CREATED, {})
+    forget(NOT_CREATED, run.ours)
+    created = set()
+    for label, step in run.labelled_steps():
+        names = step.get("destination", "").split(",")
+        if missing.get(label) in created and not run.ours.get(label):
+            run.end_at(label)
+        elif step["do"] == "subscribe" and len(names) > 1 and "://" not in names[0]:
+            if not run.ours.get(label):
+                created.update(names)
+            elif not run.theirs[label] and "authorizationPlugin" in run.xml:
+                run.end_at(label)
+
+
+@intended
 def stomp_nack(run: Outcome) -> None:
     holding = set()
     for label, step in run.labelled_steps():
@@ -191,6 +209,7 @@ def deleted_in_transaction(run: Outcome) -> None:
     for label, theirs, ours in run.lists():
         for it in ours:
             is_extra = "uncommitted" in run.sent(it) and it["body"] not in bodies(theirs)
+            is_extra &= run.clients[run.sent(it)["client"]]["mode"] == "transacted"
             if is_extra and run.has("remove", after=sent_at(it), before=position(label)):
                 run.end_at(label)
 
@@ -284,9 +303,11 @@ def priorities_in_transaction(run: Outcome) -> None:
 
 @intended
 def priorities_for_subscribers(run: Outcome) -> None:
+    has_wildcard = any("durable" in it and {"*", ">"} & set(it["destination"]) for it in run.steps)
     for label, their, our in run.mismatches():
         is_ordered = "topic" in our["destination"] and our["priority"] > their["priority"]
-        if is_ordered and "durable" not in label and re.search("topic=[^>]*prioritized", run.xml):
+        is_ignored = "durable" not in label or has_wildcard and not our["persistent"]
+        if is_ordered and is_ignored and re.search("topic=[^>]*prioritized", run.xml):
             run.accept_order(label)
 
 
@@ -336,6 +357,18 @@ def expiry_for_subscribers(run: Outcome) -> None:
 
 
 @intended
+def expiry_without_subscribers(run: Outcome) -> None:
+    def is_unwanted(message: Json) -> bool:
+        if not is_of_topic(message) or run.sent(message).get("ttl") != "short":
+            return False
+        send = run.steps[sent_at(message)]
+        return bool(send.get("uncommitted")) and not any("durable" in step for step in run.steps)
+
+    for theirs, ours in run.dead_letters():
+        drop_extra(theirs, ours, is_unwanted)
+
+
+@intended
 def original_destination(run: Outcome) -> None:
     for label, their, our in run.pairs():
         is_forwarded = their["destination"].startswith("topic://")
@@ -360,6 +393,16 @@ def redelivered_after_restart(run: Outcome) -> None:
 
 @intended
 def redelivery_count(run: Outcome) -> None:
+    dead = {body for _, ours in run.dead_letters() for body in bodies(ours)}
+    deliveries: Counter[str] = Counter()
+    for label, theirs, ours in run.lists():
+        if client := re.search(r"jms(\d) receive", label):
+            limit = run.clients[int(client[1])]["redeliveries"]
+            rejected = dead & set(bodies(theirs)) - set(bodies(ours))
+            if any(0 <= limit < deliveries[body] for body in rejected):
+                run.end_at(label)
+        if "receive" in label:
+            deliveries.update(bodies(ours))
     seen = set()
     for label, their, our in run.pairs():
         earlier = [at for at, _ in run.subscriptions() if position(at) < position(label)]

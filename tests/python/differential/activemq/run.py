@@ -14,6 +14,8 @@ SHORT_TTL_S = 0.7
 # The client that collects what is left.
 ADMIN = 4
 NO_TARGET = "may not create a queue of a composite destination"
+# For each step that was refused for this reason, the queue.
+NOT_CREATED = "may not create"
 
 
 def reads_several_queues(destination: str) -> bool:
@@ -38,6 +40,7 @@ class Run:
         self.scans = "expireMessagesPeriod" in self.xml
         self.virtual: set[str] = set()
         self.seen: Json = {}
+        self.not_created: dict[str, str] = {}
         self.position = 0
 
     def observe(self) -> Json:
@@ -48,20 +51,23 @@ class Run:
             self.collect()
         finally:
             self.close_all()
-        return self.seen
+        return self.seen | {NOT_CREATED: self.not_created}
 
     def step(self, label: str, do: str, client: int, **arguments: Any) -> None:
         protocol = "stomp" if self.settings[client].get("stomp") else "jms"
+        label = f"{label} {protocol}{client} {do}"
         try:
             result = getattr(self, do)(client, **arguments)
         except Refused as error:
             result = error.args[0]
             created = re.search(r"not authorized to create: queue://([\w.]+)", error.args[1])
+            if created:
+                self.not_created[label] = created[1]
             if created and re.search(f'<composite.*"{created[1]}".*</composite', self.xml):
                 result = NO_TARGET
             if protocol == "stomp":
                 self.close(client)
-        self.seen[f"{label} {protocol}{client} {do}"] = result
+        self.seen[label] = result
         if do in ("send", "subscribe") and any(map(reads_several_queues, self.consuming.values())):
             # Isthmus looks for new queues once per second.
             time.sleep(1 + 0.2 * self.patience)

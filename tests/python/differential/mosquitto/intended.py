@@ -73,6 +73,24 @@ def unverified_names(view: View, scenario: dict) -> bool:
     return is_refused and "acl" in scenario and not scenario["users"]
 
 
+@whole
+def clean_start_after_restart(scenario: dict, theirs: dict, ours: dict) -> None:
+    started_clean = {}
+    for view in views(scenario, theirs, ours):
+        if codes(view)[0] != "0x0":
+            continue
+        since = started_clean.pop(view.session, view.number)
+        is_kept = [it.get("connack", {}).get("present") for it in view.sides] == [False, True]
+        if is_kept and {"do": "restart"} in scenario["steps"][since : view.number]:
+            end_at(view, theirs, ours)
+        if (
+            view.login["version"] == 5
+            and view.login.get("clean")
+            and view.login.get("session_expiry")
+        ):
+            started_clean[view.session] = view.number
+
+
 @rule
 def session_owner(view: View, _scenario: dict) -> bool:
     return view.is_foreign_session and codes(view) in (["0x0", "0x5"], ["0x0", "0x87"])
@@ -204,6 +222,16 @@ def dup_after_restart(view: View, scenario: dict) -> None:
 def shared_after_restart(view: View, scenario: dict) -> bool:
     groups = [it for each in view.ours["messages"] for it in view.matching(each) if it.is_shared]
     return any({"do": "restart"} in scenario["steps"][it.start : view.number] for it in groups)
+
+
+@rule
+def shared_dollar_topic(view: View, scenario: dict) -> bool:
+    def is_extra(message: dict) -> bool:
+        is_shared = any(it.is_shared for it in view.matching(message))
+        return message["topic"].startswith("$") and is_shared
+
+    # With an ACL, an extra delivery could be a forbidden one.
+    return "acl" not in scenario and keeps_more(view) and any(map(is_extra, view.ours["messages"]))
 
 
 @rule

@@ -65,8 +65,7 @@ class Planned(Broker):
     def __init__(self, folder: Path, _port: int) -> None:
         self.plan = Plan(folder, folder.with_name("plan"))
         super().__init__(self.plan.out / "data")
-        flagged = {it["subject"] for it in self.plan.items if it["outcome"] == "manual"}
-        if flagged - {"administrator"}:
+        if any(it["outcome"] == "manual" for it in self.plan.items):
             raise NotComparable
 
     def command(self) -> list:

@@ -97,6 +97,7 @@ def converted_properties(at: Moment, client: str, theirs: Message, ours: Message
         ]
     if sent["protocol"] == "mqtt" and "ttl" in sent["properties"]:
         names += ["timestamp", "creation_time", "ttl"]
+        names += ["expiration"] * (at.source(client) in at.queues(STREAM))
     if sent["properties"].get("ttl") in {"amqp10": [0], "mqtt": [0, SHORT_MS]}.get(
         sent["protocol"], []
     ):
@@ -124,6 +125,13 @@ def transient_marker(_at: Moment, _client: str, theirs: Message, ours: Message) 
         for each in (theirs, ours)
     }
     return ["delivery_mode", "persistent"] * (modes == {"1"})
+
+
+@fields
+def bare_reply_to(at: Moment, _client: str, theirs: Message, ours: Message) -> list[str]:
+    their, our = (each["headers"].get("reply-to") for each in (theirs, ours))
+    is_from_stomp = at.publisher(ours)["protocol"] == "stomp"
+    return ["reply-to"] * (is_from_stomp and their == f"/reply-queue/{our}")
 
 
 @fields
@@ -230,8 +238,10 @@ def error_precedence(at: Moment, theirs: Any, ours: Any) -> bool:
 
 
 @result
-def rolled_back_error(_at: Moment, theirs: Any, ours: Any) -> bool:
-    return (theirs, ours) == ("channel 404", "Tx.RollbackOk")
+def rolled_back_error(at: Moment, theirs: Any, ours: Any) -> bool:
+    is_internal = bool(at.did(do="exchange", exchange=at.step.get("exchange"), internal=True))
+    is_of_routing = theirs == "channel 404" or theirs == "channel 403" and is_internal
+    return is_of_routing and ours == "Tx.RollbackOk"
 
 
 @result
@@ -275,6 +285,17 @@ def quorum_restrictions(at: Moment) -> bool:
     return at.step["do"] in ("get", "drain") and at.step["queue"] in at.queues(
         QUORUM, "single-active-consumer"
     )
+
+
+@divergence
+def quorum_exclusive_consumer(at: Moment) -> bool:
+    queue, pair = at.step.get("queue"), at.results()
+    if not (at.does(do="subscribe") and queue in at.queues(QUORUM) and pair and pair[0] == "ok"):
+        return False
+    if at.does(exclusive=True) and queue in at.queues("single-active-consumer"):
+        return True
+    is_occupied = at.ours["queues"][queue]["consumers"] > 0
+    return is_occupied and bool(at.did(do="subscribe", queue=queue, exclusive=True))
 
 
 @divergence
@@ -366,6 +387,15 @@ def amqp10_zero_ttl(at: Moment) -> bool:
 
 
 @divergence
+def zero_ttl_behind_backlog(at: Moment) -> bool:
+    return not at.results() and any(
+        at.surplus(name) > 0 and at.theirs["queues"][name]["ready"] > 0
+        for name in at.queues(CLASSIC, ("message-ttl", 0))
+        if at.does(do="publish") and isinstance(at.theirs["queues"][name], dict)
+    )
+
+
+@divergence
 def released_limit(at: Moment) -> bool:
     limited = at.queues(QUORUM, "delivery-limit")
     return any(
@@ -423,11 +453,3 @@ def offline_qos0_subscription(at: Moment) -> bool:
         at.does(do="subscribe", protocol="mqtt") or at.does(do="publish") and at.step["exchange"]
     )
     return bool(subscribed and is_affected) and not any(map(at.surplus, at.queues()))
-
-
-@divergence
-def classic_delivery_limit(at: Moment) -> bool:
-    policies = at.did(do="policy", apply_to="classic_queues") if at.queues(CLASSIC) else []
-    return any(
-        step["definition"].keys() & {"delivery-limit", "dead-letter-strategy"} for step in policies
-    )

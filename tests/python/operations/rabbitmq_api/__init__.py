@@ -4,3 +4,4 @@ from pathlib import Path
 
 RECORDING = Path(__file__).with_name("recording.json")
 DIFFERENCES = Path(__file__).with_name("differences.toml")
+WRITE_DIFFERENCES = Path(__file__).with_name("write_differences.toml")

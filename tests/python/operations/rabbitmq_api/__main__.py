@@ -13,6 +13,7 @@ from with_rabbitmq import RabbitMq
 from . import RECORDING
 from .events import observe_events
 from .survey import KINDS, Ports, api, observe, populated
+from .writes import observe_writes
 
 PLUGINS = [
     "prometheus",
@@ -43,6 +44,7 @@ def record(ports: Ports) -> dict[str, object]:
         "version": api(ports, "GET", "version"),
         "fields": {" ".join(alike): fields for fields, alike in routes.items()},
         "events": events,
+        "writes": observe_writes(ports),
     }
 
 

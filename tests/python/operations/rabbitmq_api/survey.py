@@ -29,7 +29,9 @@ MAPS |= {"ets_tables_memory"}
 TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "integer"}
 
 
-def request(port: int, method: str, path: str, body: object = None) -> tuple[int, str]:
+def send(
+    port: int, method: str, path: str, body: object = None
+) -> tuple[http.client.HTTPResponse, str]:
     login = "Basic " + b64encode(b"guest:guest").decode()
     headers = {"authorization": login, "content-type": "application/json"}
     if path.startswith("/metrics"):
@@ -37,7 +39,12 @@ def request(port: int, method: str, path: str, body: object = None) -> tuple[int
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request(method, path, None if body is None else json.dumps(body), headers)
         response = connection.getresponse()
-        return response.status, response.read().decode()
+        return response, response.read().decode()
+
+
+def request(port: int, method: str, path: str, body: object = None) -> tuple[int, str]:
+    response, text = send(port, method, path, body)
+    return response.status, text
 
 
 def api(ports: Ports, method: str, path: str, body: object = None) -> Any:

@@ -68,12 +68,13 @@ pub fn run_mesh(seed: u64, events: u64) -> Result<MeshTrace, Violation> {
 
 fn untouched(_: &SimStorage) {}
 
-fn setup(nodes: usize, rng: &mut Rng) -> Setup {
+fn setup(nodes: usize, events: u64, rng: &mut Rng) -> Setup {
     Setup {
         nodes,
         begins_old: false,
         clocks_apart: Duration::ZERO,
-        clocks_jump: rng.chance(30),
+        // A wrong clock is a fault: its leader steps down.
+        clocks_jump: rng.chance(30) && events > 0,
         power_fails: true,
         disks_fail: false,
         has_reserve: false,
@@ -95,7 +96,7 @@ async fn in_simulation(
     let (mut clusters, mut sites, mut tasks) = (Vec::new(), Vec::new(), JoinSet::new());
     for (member, (_, nodes)) in MEMBERS.into_iter().enumerate() {
         let mut cluster =
-            Cluster::new(setup(nodes, &mut rng), simulation.clone(), &mut rng, &untouched);
+            Cluster::new(setup(nodes, events, &mut rng), simulation.clone(), &mut rng, &untouched);
         sites.push(Site::new(member, &wan, prefetch));
         cluster.site = sites.last().cloned();
         tasks.spawn(add_members(cluster.running.clone(), cluster.members.clone()));

@@ -65,7 +65,22 @@ pub fn simulated<T, F: Future<Output = T>>(
     seed: u64,
     test: impl FnOnce(Simulation) -> F,
 ) -> Result<(T, u64), String> {
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+    // tokio wakes the receivers of a `watch` in a random order. At its default intervals, even one
+    // that does nothing would shift the point at which other work gets a turn.
+    let mut builder = Builder::new_current_thread();
+    simulated_on(builder.event_interval(u32::MAX).global_queue_interval(u32::MAX), seed, test)
+}
+
+/// As [`simulated`], with the scheduler options of `builder`. A seed may then not replay exactly.
+///
+/// # Errors
+/// Those of [`simulated`].
+pub fn simulated_on<T, F: Future<Output = T>>(
+    builder: &mut Builder,
+    seed: u64,
+    test: impl FnOnce(Simulation) -> F,
+) -> Result<(T, u64), String> {
+    let runtime = builder.enable_time().start_paused(true).build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
     let wake = Arc::new(Notify::new());
     let handle = runtime.handle().clone();

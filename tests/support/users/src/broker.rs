@@ -47,6 +47,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         cron_zone: Default::default(),
         own_exchange: None,
         event_vhost: None,
+        fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
         queues_offline_qos0: false,
         mqtt_drops_newest: false,
         name_seed: [1; 32],

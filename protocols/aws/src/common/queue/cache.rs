@@ -96,7 +96,7 @@ impl Queues {
                 %vhost,
                 queue = name,
                 "SQS serves this queue without FIFO order, because it was not created as a FIFO \
-                 queue; convert it with `isthmus queues edit NAME --fifo`"
+                 queue; convert it with `isthmus queues update NAME --fifo`"
             );
         }
         Ok(queue)

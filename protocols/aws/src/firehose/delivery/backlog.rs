@@ -39,7 +39,7 @@ pub(in crate::firehose) struct ShardState {
 }
 
 impl ShardState {
-    fn of(leader: &Leader<'_>, shard: &Shard, offset_name: &str) -> Option<ShardState> {
+    pub(super) fn of(leader: &Leader<'_>, shard: &Shard, offset_name: &str) -> Option<ShardState> {
         let status = leader.dispatcher().stream_status(leader.ledger(), shard.id)?;
         let held = leader.ledger().queue(shard.id).and_then(|queue| queue.stream.as_deref());
         let stream = status.description;
@@ -59,8 +59,21 @@ impl ShardState {
     }
 
     /// The first record that is not delivered. A shard without an offset is read from its beginning.
-    pub(super) fn position(&self) -> Offset {
+    pub(in crate::firehose) fn position(&self) -> Offset {
         self.stored.unwrap_or(0).clamp(self.first, self.next)
+    }
+
+    /// As if its position were stored.
+    pub(super) fn with_offset(self) -> ShardState {
+        ShardState { stored: Some(self.position()), ..self }
+    }
+
+    pub(in crate::firehose) fn lag(&self) -> u64 {
+        self.next - self.position()
+    }
+
+    pub(super) fn bytes_kept(&self) -> u64 {
+        self.bytes.0
     }
 
     pub(super) fn watched(&self) -> Watched {

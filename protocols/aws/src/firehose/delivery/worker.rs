@@ -1,18 +1,25 @@
 //! The task that delivers the records of one delivery stream.
 
+mod errors;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_api::firehose::DeliveryState;
-use isthmus_broker::{Client, RestorePause, Unrestricted};
-use isthmus_firehose::{self as sinks, Destination, Outcome, Record, TableSchema};
+use isthmus_aws_mapping::sequence::Position;
+use isthmus_broker::{Client, FORMAT_5, RestorePause, Unrestricted};
+use isthmus_firehose::{
+    self as sinks, Destination, ErrorQueue, Outcome, Record, Step, TableSchema,
+};
+use isthmus_model::QueueId;
 use isthmus_model::stream::Offset;
 use isthmus_model::timeline::StreamHistory;
-use tokio::sync::{Notify, RwLockReadGuard};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, Cursors, ShardState, look, set_offsets};
+use super::error_queue::ErrorStreams;
 use super::memory::{self, Reservation};
 use super::plan::{self, Plan, Progress, Range};
 use crate::common::error::{Code, Error};
@@ -23,9 +30,8 @@ use crate::firehose::catalog::DeliveryStream;
 use crate::firehose::changes::Change;
 use crate::firehose::definition::{offset_name, to_table};
 use crate::firehose::status::DeliveryError;
-use crate::firehose::{not_found, schemas, service_client};
+use crate::firehose::{schemas, service_client};
 use crate::kinesis::errors::refusal;
-use crate::kinesis::sequence::Position;
 
 /// The longest sleep. Nothing wakes a worker for a reset offset, or a partition that was bound.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -58,17 +64,38 @@ pub(super) struct Worker {
     pause: Duration,
     /// No delivery that is not full starts earlier.
     next_at: Instant,
+    /// Records that are counted as received, and have no outcome yet.
+    outstanding: u64,
+    /// The input of the last delivery. A redrive and the source take turns.
+    input: Input,
+    /// False once the error queue was found empty, which saves a turn of the broker in each step.
+    may_have_errors: bool,
+    /// Where the streams of the error queue ended before the stored plan; empty if that is unknown.
+    errors_before_plan: BTreeMap<QueueId, Offset>,
+    /// Whether records wait because the error queue is full.
+    is_blocked: bool,
+    /// The error prefix is not tried earlier, after a failure.
+    export_at: Instant,
+}
+
+/// Where the records of a delivery come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Source,
+    ErrorQueue,
 }
 
 /// A delivery whose plan is committed.
 struct Delivery {
     plan: Plan,
-    /// By shard, if a function is told the sequence numbers of a Kinesis source.
+    /// By shard, for the sequence numbers of a Kinesis source.
     histories: BTreeMap<u32, StreamHistory>,
     destination: Destination,
     /// The version of the delivery stream when it began.
     version: u64,
     records: Vec<Record>,
+    error_queue: Option<Arc<dyn ErrorQueue>>,
+    is_repeat: bool,
 }
 
 impl Worker {
@@ -86,6 +113,12 @@ impl Worker {
             retry_at: now,
             pause: PAUSES.0,
             next_at: now,
+            outstanding: 0,
+            input: Input::Source,
+            may_have_errors: true,
+            errors_before_plan: BTreeMap::new(),
+            is_blocked: false,
+            export_at: now,
         }
     }
 
@@ -107,6 +140,7 @@ impl Worker {
                 }
             };
             if !sleep.is_zero() {
+                self.stream.activity.report.lock().step = None;
                 drop(tokio::time::timeout(sleep, self.stream.activity.wake.notified()).await);
             }
         }
@@ -119,6 +153,7 @@ impl Worker {
         };
         if current.def.version != self.stream.def.version {
             (self.failing_at, self.retry_at, self.pause) = (None, Instant::now(), PAUSES.0);
+            self.export_at = self.retry_at;
         }
         self.stream = current;
         true
@@ -132,6 +167,7 @@ impl Worker {
 
     /// Makes a delivery if one is due. Returns how long to sleep.
     async fn step(&mut self) -> Result<Duration, Error> {
+        let errors = self.look_at_errors().await?;
         let looked = self.look(&[]).await;
         let settings = self.shared.firehose().catalog.settings();
         let lacks_buffer = self.stream.def.source.is_none()
@@ -152,9 +188,30 @@ impl Worker {
         }
         let pending = self.plan.clone().filter(|plan| plan.is_pending(&shards));
         self.correct_offsets(&mut shards, backlog.overtaken).await?;
-        let wait = self.time_until_due(&backlog);
-        if pending.is_some() || wait.is_zero() {
-            return self.deliver(&shards, &backlog, pending).await;
+        let sealed = errors.sealed.as_slice();
+        let pending_redrive = self.plan.clone().filter(|plan| plan.is_pending(sealed));
+        let is_full = errors.bytes() >= self.shared.firehose().error_queue_bytes;
+        let mut wait = if is_full { SLEEP_MAX } else { self.time_until_due(&backlog) };
+        let input = match (&pending, &pending_redrive) {
+            (Some(_), _) => Some(Input::Source),
+            (_, Some(_)) => Some(Input::ErrorQueue),
+            _ if sealed.is_empty() => wait.is_zero().then_some(Input::Source),
+            _ if wait.is_zero() && self.input == Input::ErrorQueue => Some(Input::Source),
+            _ => Some(Input::ErrorQueue),
+        };
+        self.report_blocked(is_full && input.is_none() && backlog.records > 0);
+        let pending = pending.or(pending_redrive);
+        // A repeat must still find the error records of its earlier runs.
+        if pending.is_none() {
+            wait = wait.min(self.export_errors(&errors).await);
+        }
+        if let Some(input) = input {
+            self.input = input;
+            let (shards, backlog) = match input {
+                Input::Source => (&shards[..], backlog),
+                Input::ErrorQueue => (sealed, Cursors::default().update(sealed, &[], 0).0),
+            };
+            return self.deliver(shards, &backlog, pending).await;
         }
         // Otherwise it would look pending if an operator reset the offsets to its beginning.
         if self.plan.is_some() {
@@ -179,6 +236,14 @@ impl Worker {
         let mut report = activity.report.lock();
         report.backlog = backlog;
         report.counts.received += arrived;
+        self.outstanding += arrived;
+        if held.is_empty() {
+            // Moved offsets and deleted shards change the backlog too.
+            let waiting = backlog.records + backlog.overtaken;
+            report.counts.received += waiting.saturating_sub(self.outstanding);
+            report.counts.skipped += self.outstanding.saturating_sub(waiting);
+            self.outstanding = waiting;
+        }
         Ok((found.ok_or_else(|| no_source(def.source_stream().unwrap_or_default()))?, backlog))
     }
 
@@ -202,6 +267,7 @@ impl Worker {
             );
             let mut report = self.stream.activity.report.lock();
             report.counts.lost += std::mem::take(&mut report.backlog.overtaken);
+            self.outstanding = self.outstanding.saturating_sub(lost);
         }
         Ok(())
     }
@@ -229,6 +295,7 @@ impl Worker {
     ) -> Result<Duration, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
         let (mut plan, destination) = self.prepare(shards, pending.clone())?;
+        let is_repeat = pending.is_some();
         let is_new = pending.is_none_or(|pending| pending.id != plan.id);
         if plan.ranges.is_empty() {
             // The children have records, and the last ones of their parent are not committed yet.
@@ -245,6 +312,7 @@ impl Worker {
             if report.failing_since_ms.is_none() {
                 report.state = DeliveryState::Delivering;
             }
+            report.step = Some(Step::Memory);
             report.state == DeliveryState::Retrying
         };
         let reserving =
@@ -253,8 +321,15 @@ impl Worker {
         let has_room = |records, bytes| {
             !is_new || (bytes < bytes_max && reservation.covers(memory::needed(records, bytes)))
         };
-        let reader = self.reader().await?;
-        let histories = match stream.def.source.is_some() && destination.function().is_some() {
+        stream.activity.report.lock().step = Some(Step::Source);
+        let mut reader = self.reader().await?;
+        if self.input == Input::ErrorQueue {
+            // The owner's rights are checked, but no user can read a hidden stream.
+            reader = service_client(&shared.broker, &stream.key.vhost).await?;
+        }
+        let has_sequence_numbers = stream.def.source.is_some() && self.input == Input::Source;
+        let may_need_them = destination.function().is_some() || destination.queues_errors();
+        let histories = match has_sequence_numbers && may_need_them {
             true => plan::histories(&reader, shards, &plan.ranges).await.map_err(refusal)?,
             false => BTreeMap::new(),
         };
@@ -268,10 +343,11 @@ impl Worker {
             self.store_plan(Some(plan.clone())).await?;
         }
         let (ranges, version) = (plan.ranges.clone(), stream.def.version);
-        let sending =
-            self.send(Delivery { plan, histories, destination, version, records }, reservation);
-        match sending.await? {
-            Some(outcome) => self.complete(&ranges, outcome).await.map(|()| Duration::ZERO),
+        let (count, error_queue) = (records.len() as u64, self.error_writer(is_repeat).await?);
+        let delivery =
+            Delivery { plan, histories, destination, version, records, error_queue, is_repeat };
+        match self.send(delivery, reservation).await? {
+            Some(outcome) => self.complete(&ranges, count, outcome).await.map(|()| Duration::ZERO),
             None if self.stream.def.version != version => Ok(Duration::ZERO),
             None => Ok(self.back_off()),
         }
@@ -346,11 +422,12 @@ impl Worker {
         }
     }
 
-    /// Sends the records, with retries. `None` if that was cancelled, to free its memory or because the
-    /// destination was updated.
+    /// Sends the records, with retries. `None` if that was cancelled, to free its memory, because the
+    /// destination was updated, or because the error queue was purged during its redrive or has
+    /// become available through an upgrade.
     async fn send(
         &mut self,
-        Delivery { plan, histories, destination, version, records }: Delivery,
+        Delivery { plan, histories, destination, version, records, error_queue, is_repeat }: Delivery,
         mut reservation: Reservation<'_>,
     ) -> Result<Option<Outcome>, Error> {
         let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
@@ -360,7 +437,9 @@ impl Worker {
                 histories.get(&shard).map(|history| Position::of(shard, history, offset));
             position.map(|position| position.to_string()).unwrap_or_default()
         });
-        let job = sinks::Plan {
+        let activity = Arc::clone(&stream.activity);
+        let lacks_queue = error_queue.is_none();
+        let mut job = sinks::Plan {
             name: stream.key.name.to_string(),
             arn: stream.arn(&shared),
             stream_id: stream.def.id.clone(),
@@ -371,7 +450,15 @@ impl Worker {
             source: stream.source_arn(&shared).map(|arn| sinks::Source { arn, sequence_number }),
             schema: schema.transpose()?.map(Arc::new),
             records,
+            queued: Vec::new(),
+            error_queue,
+            is_repeat,
+            on_step: Some(Arc::new(move |step| activity.report.lock().step = Some(step))),
         };
+        let is_redrive = self.input == Input::ErrorQueue;
+        if is_redrive {
+            job = job.decode_queued(&destination).await?;
+        }
         let (failed, mut failures) = (Notify::new(), 0);
         let on_failure = |why: &str| {
             report_failure(&shared, &stream, DeliveryState::Retrying, why);
@@ -400,20 +487,35 @@ impl Worker {
                 Some(_) => self.gives_way(&plan, &destination),
                 None => self.stream.def.version != version,
             };
-            if failures > 0 && is_outdated {
+            let is_purged = is_redrive && stream.activity.report.lock().errors.sealed.is_none();
+            let is_upgraded = lacks_queue && shared.broker.format().in_use >= FORMAT_5;
+            if is_purged || (failures > 0 && (is_outdated || is_upgraded)) {
                 return Ok(None);
             }
         }
     }
 
-    /// Commits the offsets of a delivery.
-    async fn complete(&mut self, ranges: &[Range], outcome: Outcome) -> Result<(), Error> {
+    /// Commits the offsets of a delivery that has read `count` records.
+    async fn complete(
+        &mut self,
+        ranges: &[Range],
+        count: u64,
+        outcome: Outcome,
+    ) -> Result<(), Error> {
         // The source may have been created again meanwhile, with the same names.
-        let (shards, _) = self.look(ranges).await?;
+        let shards = match self.input {
+            // If the source is gone, the outcome still counts.
+            Input::Source => match self.look(ranges).await {
+                Err(error) if error.code == Code::INVALID_ARGUMENT => Vec::new(),
+                looked => looked?.0,
+            },
+            Input::ErrorQueue => {
+                Vec::from_iter(ErrorStreams::of(&self.shared, &self.stream.key).await?.sealed)
+            }
+        };
         let end = |shard: &ShardState| ranges.iter().find(|r| r.id() == shard.id).map(|r| r.end);
         let ends = shards.iter().filter_map(|s| Some((Arc::clone(&s.stream), Some(end(s)?))));
         self.store_offsets(ends.collect()).await?;
-        self.cursors.advance(ranges);
         self.pause = PAUSES.0;
         add(&self.shared.counts.firehose_delivered_records, outcome.records_delivered);
         add(&self.shared.counts.firehose_error_records, outcome.error_records);
@@ -423,6 +525,26 @@ impl Worker {
             tracing::info!(vhost = &*key.vhost, name = &*key.name, "Firehose delivery resumed");
         }
         (report.state, report.last_delivery_ms) = (DeliveryState::Delivering, Some(now_ms));
+        match self.input {
+            Input::Source => {
+                self.cursors.advance(ranges);
+                self.outstanding = self.outstanding.saturating_sub(count);
+                report.backlog.records = self.outstanding.saturating_sub(report.backlog.overtaken);
+            }
+            Input::ErrorQueue => report.counts.redriven += count,
+        }
+        if let Some(reason) = outcome.error_output_failure {
+            let (vhost, name) = (&*key.vhost, &*key.name);
+            tracing::warn!(
+                vhost,
+                name,
+                reason,
+                "Firehose error prefix failed; using the error queue"
+            );
+            report.error_prefix_failure = Some(reason);
+            self.export_at = Instant::now() + errors::EXPORT_PAUSE;
+        }
+        report.counts.deaggregated += outcome.records_deaggregated;
         report.counts.delivered += outcome.records_delivered;
         report.counts.delivered_bytes += outcome.bytes_delivered;
         report.counts.deliveries += outcome.requests;
@@ -434,18 +556,10 @@ impl Worker {
         Ok(())
     }
 
-    /// Keeps the delivery stream from being deleted, if it still exists.
-    async fn lock(&self) -> Result<RwLockReadGuard<'_, ()>, Error> {
-        let (firehose, key) = (self.shared.firehose(), &self.stream.key);
-        let guard = firehose.changing.read().await;
-        let missing = || not_found(&self.shared.accounts.of(&key.vhost), &key.name);
-        firehose.catalog.current(&self.stream).map(|_| guard).ok_or_else(missing)
-    }
-
     async fn store_offsets(&self, offsets: Vec<(Arc<str>, Option<Offset>)>) -> Result<(), Error> {
         let key = &self.stream.key;
         let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
-        let _guard = self.lock().await?;
+        let _guard = self.stream.lock(&self.shared).await?;
         set_offsets(&client, &offset_name(&key.name), offsets).await.map_err(refusal)
     }
 
@@ -454,7 +568,7 @@ impl Worker {
             Progress { source: self.stream.def.source_stream().map(str::to_owned), plan };
         let (key, operator) =
             (Progress::key(&self.stream.key), self.shared.broker.operator().await?);
-        let guard = self.lock().await?;
+        let guard = self.stream.lock(&self.shared).await?;
         operator.set(key, Some(to_table(&progress))).await.map_err(refusal)?;
         drop(guard);
         (self.plan, self.failing_at, self.failure_allowance) = (progress.plan, None, 0);

@@ -3,13 +3,22 @@
 use std::time::Duration;
 
 use isthmus_api::aws::HotKey;
+use isthmus_outbound::aws::kpl::UserRecord;
 use tokio::time::Instant;
+
+use super::KEY_CHARS_MAX;
 
 /// The keys that are tracked. Every key with more than 1/16 of the samples is among them.
 const COUNTERS: usize = 16;
 
 /// The most records of one request to one shard that are looked at.
 const SAMPLES_MAX: usize = 8;
+
+/// Unpacking a KPL aggregate costs about as much as storing it, so a shard samples one in this time.
+const AGGREGATE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The most records of that aggregate that are looked at.
+const AGGREGATE_SAMPLES_MAX: usize = 128;
 
 const HALF_LIFE: Duration = Duration::from_secs(30);
 
@@ -33,26 +42,69 @@ pub(super) struct HotKeys {
     halved_at: Instant,
     /// Picks the samples: a fixed stride could coincide with a producer's pattern.
     random: u64,
+    /// The aggregates since the last one that was sampled, and when the next is.
+    aggregates: usize,
+    sample_at: Instant,
 }
 
 impl HotKeys {
     pub(super) fn new(now: Instant) -> HotKeys {
-        HotKeys { counters: Vec::new(), total: 0.0, halved_at: now, random: 0 }
+        HotKeys {
+            counters: Vec::new(),
+            total: 0.0,
+            halved_at: now,
+            random: 0,
+            aggregates: 0,
+            sample_at: now,
+        }
     }
 
     /// Counts `len` records, whose keys `key_at` returns by index.
     pub(super) fn add<'k>(&mut self, len: usize, key_at: impl Fn(usize) -> &'k str, now: Instant) {
         self.decay(now);
-        self.total += len as f64;
-        if len <= SAMPLES_MAX {
-            return (0..len).for_each(|at| self.count(key_at(at), 1.0));
+        self.sample(len, SAMPLES_MAX, 1.0, key_at);
+    }
+
+    /// Notes `len` aggregates. If one is to be sampled, returns its index, and how many it stands for.
+    pub(super) fn pick_aggregate(&mut self, len: usize, now: Instant) -> Option<(usize, usize)> {
+        self.aggregates += len;
+        (len > 0 && now >= self.sample_at).then(|| {
+            self.sample_at = now + AGGREGATE_INTERVAL;
+            (self.pick(len), std::mem::take(&mut self.aggregates))
+        })
+    }
+
+    /// Counts the records of an aggregate that stands for `weight` aggregates.
+    pub(super) fn add_aggregate(&mut self, records: &[UserRecord], weight: usize) {
+        // Nothing has validated the keys inside.
+        self.sample(records.len(), AGGREGATE_SAMPLES_MAX, weight as f64, |at| {
+            let key = &records[at].partition_key;
+            let start = key[..key.len().min(4 * KEY_CHARS_MAX)].utf8_chunks().next();
+            start.map_or("", |chunk| chunk.valid())
+        });
+    }
+
+    fn sample<'k>(
+        &mut self,
+        len: usize,
+        max: usize,
+        weight: f64,
+        key_at: impl Fn(usize) -> &'k str,
+    ) {
+        self.total += weight * len as f64;
+        if len <= max {
+            return (0..len).for_each(|at| self.count(key_at(at), weight));
         }
-        for _ in 0..SAMPLES_MAX {
-            // Knuth's linear congruential generator.
-            self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let at = (self.random >> 33) as usize % len;
-            self.count(key_at(at), len as f64 / SAMPLES_MAX as f64);
+        for _ in 0..max {
+            let at = self.pick(len);
+            self.count(key_at(at), weight * len as f64 / max as f64);
         }
+    }
+
+    fn pick(&mut self, len: usize) -> usize {
+        // Knuth's linear congruential generator.
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.random >> 33) as usize % len
     }
 
     fn count(&mut self, key: &str, weight: f64) {

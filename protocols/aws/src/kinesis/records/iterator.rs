@@ -67,6 +67,8 @@ impl ShardIterator {
     /// If the broker has not issued `text`, or it has expired.
     pub(crate) fn open(keys: &dyn HandleKeys, text: &str, now_ms: u64) -> Result<Self, Error> {
         let malformed = || invalid("Invalid ShardIterator.");
+        // Shell scripts pass on the quotes of the AWS CLI's JSON output, and AWS accepts that.
+        let text = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| malformed())?;
         let (signed, given) = bytes.split_last_chunk::<MAC_BYTES>().ok_or_else(malformed)?;
         let (number, fixed_bytes) = match *signed {

@@ -1,8 +1,7 @@
 //! The sequence numbers of consecutive records, by decimal addition instead of long division.
 
+use isthmus_aws_mapping::sequence::{DIGITS, Series};
 use isthmus_model::stream::Offset;
-
-use crate::kinesis::sequence::{DIGITS, Series};
 
 /// The difference between the numbers of two consecutive records: 2^37.
 const STEP: u64 = 2 << 36;

@@ -1,5 +1,6 @@
 //! The records of one response or event, and how they are written.
 
+use isthmus_aws_mapping::sequence::Series;
 use isthmus_broker::Message;
 use isthmus_model::shards::shard_id;
 use isthmus_model::stream::{Offset, StreamDescription, offset_of};
@@ -12,7 +13,6 @@ use super::shard::ShardReader;
 use crate::common::answer::Answer;
 use crate::common::budget::Reservation;
 use crate::common::protocol::Names;
-use crate::kinesis::sequence::Series;
 use crate::kinesis::shards::write_children;
 
 /// About what a record has in a response beside its data and its key.

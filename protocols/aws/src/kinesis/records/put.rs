@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isthmus_aws_mapping::sequence::Series;
 use isthmus_broker::FORMAT_5;
 use isthmus_model::shards::{Placed, hash_key, shard_id};
 use isthmus_model::stream::StreamOp;
@@ -14,6 +15,7 @@ use isthmus_model::{
     Action, Batch, CommandError, EncodingId, NO_TTL, QueueId, Record, RecordFlags, Reply, Resource,
     Span,
 };
+use isthmus_outbound::aws::kpl;
 use tokio::time::Instant;
 
 use super::numbers::Numbers;
@@ -28,7 +30,6 @@ use crate::common::throttle::retry_while_throttled;
 use crate::common::value::{Blob, Fields};
 use crate::kinesis::errors::invalid;
 use crate::kinesis::lookup::{self, Named};
-use crate::kinesis::sequence::Series;
 use crate::kinesis::validate;
 
 const RECORDS_MAX: usize = 500;
@@ -292,11 +293,12 @@ impl<'p> Put<'p> {
         let (mut rest, now) = (routed, Instant::now());
         for (run, placed) in placed.into_iter().enumerate() {
             let (of_run, after) = rest.split_at(placed.len as usize);
+            let records = &batch.records[routed.len() - rest.len()..][..of_run.len()];
             rest = after;
             for (record, entry) in (0..).zip(of_run) {
                 self.outcomes[entry.at] = Outcome::Stored { run, record };
             }
-            self.count(placed, of_run, now);
+            self.count(placed, &batch, records, now);
             let timeline = match placed.timeline {
                 Some(timeline) => timeline,
                 None => Box::pin(self.committed_timeline(placed)).await?,
@@ -321,19 +323,36 @@ impl<'p> Put<'p> {
         Ok(history.map_err(|error| self.named.refusal(error))?.timelines.of(placed.first))
     }
 
-    fn count(&self, placed: Placed, run: &[Routed], now: Instant) {
+    fn count(&self, placed: Placed, batch: &Batch, run: &[Record], now: Instant) {
         let (shared, records) = (&self.call.connection.shared, u64::from(placed.len));
-        let bytes = run.iter().map(|entry| self.entries[entry.at].size as u64).sum();
+        let bytes =
+            run.iter().map(|record| u64::from(record.routing_key.len + record.body.len)).sum();
         add(&shared.counts.kinesis_put_records, records);
         add(&shared.counts.kinesis_put_bytes, bytes);
-        let key = key_of(&self.named, placed.shard, placed.id);
-        shared.kinesis().records.activity.update(key, now, |shard| {
+        let is_aggregate = |record: &&Record| kpl::has_magic(batch.body(record));
+        let aggregates: Vec<_> = run.iter().filter(is_aggregate).collect();
+        let plain: Cow<'_, [Record]> = match aggregates.is_empty() {
+            true => run.into(),
+            false => run.iter().filter(|record| !is_aggregate(record)).copied().collect(),
+        };
+        let (activity, mut picked) = (&shared.kinesis().records.activity, None);
+        let key = || key_of(&self.named, placed.shard, placed.id);
+        activity.update(key(), now, |shard| {
             shard.totals.records_in += records;
             shard.totals.bytes_in += bytes;
             if !self.named.stream.attributes.auto_distribution {
-                shard.hot_keys.add(run.len(), |at| &self.entries[run[at].at].key, now);
+                shard.hot_keys.add(plain.len(), |at| batch.routing_key(&plain[at]), now);
+                picked = shard.hot_keys.pick_aggregate(aggregates.len(), now);
             }
         });
+        // Unpacked outside the lock, which other shards share.
+        if let Some((at, weight)) = picked {
+            let inner = kpl::deaggregate(&batch.chunk.slice_ref(batch.body(aggregates[at])));
+            activity.update(key(), now, |shard| match &inner {
+                Some(inner) => shard.hot_keys.add_aggregate(inner, weight),
+                None => shard.hot_keys.add(weight, |_| batch.routing_key(aggregates[at]), now),
+            });
+        }
     }
 
     /// Writes where the entry at `at` was stored.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_api::aws::ShardReader as ReaderStats;
 use isthmus_broker::{Consume, Consumer, Message};
 use isthmus_model::shards::{Shard, shard_id};
-use isthmus_model::stream::{Offset, Start, offset_of};
+use isthmus_model::stream::{Offset, STAYS_AT_END, Start, offset_of};
 use isthmus_model::timeline::StreamHistory;
 use isthmus_model::{Attach, AttachMode, CommandError, Table, Value};
 use tokio::time::Instant;
@@ -89,9 +89,10 @@ impl<'c> ShardReader<'c> {
 
     /// Waits until there is a record at `offset` or after it. Operators see a consumer called `tag`.
     pub(super) async fn wait_for(&self, offset: Offset, tag: &Arc<str>) -> Result<(), Error> {
-        let stays = (Attach::KEEPS_BROWSING.to_owned(), Value::Bool(true));
+        let [waits, stays] =
+            [Attach::KEEPS_BROWSING, STAYS_AT_END].map(|name| (name.to_owned(), Value::Bool(true)));
         let (mode, arguments) =
-            (AttachMode::Browse, Table(vec![Start::Offset(offset).to_argument(), stays]));
+            (AttachMode::Browse, Table(vec![Start::Offset(offset).to_argument(), waits, stays]));
         let how =
             Consume { credit: 1, mode, tag: Arc::clone(tag), arguments, ..Consume::default() };
         let consumer = self.named.account.client.consume(&self.shard.stream, how).await;

@@ -1,5 +1,6 @@
 //! Where an iterator or a subscription begins.
 
+use isthmus_aws_mapping::sequence::Position;
 use isthmus_model::stream::{Offset, Start};
 use isthmus_model::timeline::StreamHistory;
 
@@ -7,7 +8,6 @@ use super::shard::ShardReader;
 use crate::common::error::Error;
 use crate::common::value::Fields;
 use crate::kinesis::errors::invalid;
-use crate::kinesis::sequence::Position;
 use crate::kinesis::validate;
 
 const TYPES: [&str; 5] =

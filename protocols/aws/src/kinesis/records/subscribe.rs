@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_aws_mapping::sequence::Position;
 use isthmus_broker::Settings;
 use isthmus_model::stream::Offset;
 use isthmus_model::{Action, Resource};
@@ -25,7 +26,6 @@ use crate::common::value::Fields;
 use crate::kinesis::arn::Address;
 use crate::kinesis::errors::{no_consumer, no_stream};
 use crate::kinesis::lookup::{self, Subject, consumer_at};
-use crate::kinesis::sequence::Position;
 use crate::kinesis::streams::Stream;
 use crate::kinesis::validate;
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use isthmus_broker::FORMAT_4;
 use isthmus_model::{
-    Annotations, Batch, BatchAnnotations, EnqueueOptions, Identity, NO_TTL, RecordFlags, TtlMs,
+    Annotations, Batch, BatchAnnotations, EnqueueOptions, Identity, NO_TTL, RecordFlags, Table,
+    TtlMs, Value,
 };
 use isthmus_notify::Failure;
 
@@ -19,8 +20,13 @@ use crate::sns::subscription::{Protocol, queue_of};
 use crate::sns::{routing, service_client};
 
 impl Courier {
-    /// Stores `entries` in the queue `arn`, in their order.
-    pub(super) async fn enqueue(&self, entries: &[Entry], arn: &str) -> Result<(), Failure> {
+    /// Stores `entries` in the queue `arn`, in their order. Dead letters get their `failure` in a header.
+    pub(super) async fn enqueue(
+        &self,
+        entries: &[Entry],
+        arn: &str,
+        failure: Option<&Failure>,
+    ) -> Result<(), Failure> {
         let (shared, subscription) = (&*self.shared, &*self.subscription);
         routing::check_queue(shared, subscription, arn).await?;
         let (account, name) = queue_of(arn).ok_or_else(Error::no_queue)?;
@@ -41,6 +47,10 @@ impl Courier {
                 "the queue {name} takes one message at a time"
             )));
         }
+        let has_marks = shared.broker.format().in_use >= FORMAT_4;
+        let reason =
+            failure.map(|why| ("x-isthmus-error".to_owned(), Value::String(why.to_string())));
+        let headers = Table(reason.filter(|_| has_marks).into_iter().collect());
         let parts: Vec<_> =
             entries.chunk_by(|one, next| one.0.batch.encoding == next.0.batch.encoding).collect();
         for entries in parts {
@@ -54,12 +64,10 @@ impl Courier {
             // A copy would keep the expiry time in its head, and JMS clients would discard it.
             let expires =
                 |Entry(run): &Entry| run.batch.records[run.record as usize].ttl_ms != NO_TTL;
-            let batch = if shared.broker.format().in_use >= FORMAT_4
-                && !(are_dead_letters && entries.iter().any(expires))
-            {
-                self.copies(entries, &notifications, to.as_ref(), are_dead_letters)?
+            let batch = if has_marks && !(are_dead_letters && entries.iter().any(expires)) {
+                self.copies(entries, &notifications, to.as_ref(), are_dead_letters, &headers)?
             } else {
-                self.rendered(&notifications, to.as_ref(), name)?
+                self.rendered(&notifications, to.as_ref(), name, &headers)?
             };
             let each: Vec<_> = notifications.iter().map(|one| self.options(one, &queue)).collect();
             let stored = retry_while_throttled(|| {
@@ -97,6 +105,7 @@ impl Courier {
         notifications: &[Notification<'_>],
         to: Option<&Addressing<'_>>,
         are_dead_letters: bool,
+        headers: &Table,
     ) -> Result<Arc<Batch>, Failure> {
         let records = entries.iter().map(|Entry(run)| (&*run.batch, run.record, 1));
         let mut batch = Batch::joined(entries[0].0.batch.encoding, records);
@@ -114,7 +123,8 @@ impl Courier {
                 self.subscription.protocol,
                 to,
             )?);
-            let before = run.annotations.as_deref().cloned().unwrap_or_default();
+            let mut before = run.annotations.as_deref().cloned().unwrap_or_default();
+            before.headers.merge(headers);
             marks.push(Arc::new(Annotations { mark, ..before }));
         }
         batch.marks = BatchAnnotations::new(marks.iter().map(Some));
@@ -127,6 +137,7 @@ impl Courier {
         notifications: &[Notification<'_>],
         to: Option<&Addressing<'_>>,
         queue: &str,
+        headers: &Table,
     ) -> Result<Arc<Batch>, Failure> {
         let env = &self.shared.env;
         let mut draft = Draft::new(env, "", queue, notifications.len(), 0);
@@ -134,6 +145,13 @@ impl Courier {
             let message = notification.for_queue(self.subscription.protocol, to)?;
             draft.add(&message, id, notification.text(Field::Sender).unwrap_or("sns"), |_| {});
         }
-        Ok(draft.finish())
+        let mut batch = draft.finish();
+        if !headers.0.is_empty() {
+            let added =
+                Arc::new(Annotations { headers: headers.clone(), ..Annotations::default() });
+            Arc::make_mut(&mut batch).marks =
+                BatchAnnotations::new(notifications.iter().map(|_| Some(&added)));
+        }
+        Ok(batch)
     }
 }

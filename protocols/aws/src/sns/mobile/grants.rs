@@ -59,6 +59,7 @@ impl Grant {
         match reach {
             Reach::Phone(number) => is_among(&self.sms, number.reveal()),
             Reach::Sms => !self.sms.is_empty(),
+            Reach::Push => !self.push.is_empty(),
             Reach::Application(name) => is_among(&self.push, name),
             Reach::Captured => self.read_captured,
         }
@@ -76,6 +77,8 @@ pub(super) enum Reach<'r> {
     Phone(&'r PhoneNumber),
     /// What all phone numbers of a virtual host share.
     Sms,
+    /// Any platform application.
+    Push,
     /// `PLATFORM/NAME`
     Application(&'r str),
     Captured,
@@ -118,6 +121,7 @@ impl<'r> Rights<'r> {
             Reach::Phone(number) => format!("SMS to {number}"),
             Reach::Sms => "SMS".to_owned(),
             Reach::Application(name) => format!("the platform application {name}"),
+            Reach::Push => "platform applications".to_owned(),
             Reach::Captured => "captured messages".to_owned(),
         };
         let text =

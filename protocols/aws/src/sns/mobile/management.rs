@@ -1,12 +1,13 @@
 //! SMS and mobile push for the management API. It needs the same grants as SNS's API.
 
-use isthmus_api::aws::{MobileOperations, Pending, PendingList};
+use isthmus_api::aws::{MobileGrant, MobileOperations, Pending, PendingList};
 use isthmus_api::mobile::{
     CapturedMessages, CursorPage, PlatformApplication, PlatformEndpoint, PutPlatformApplication,
     SetEndpoint, SetSmsAttributes, SetSmsOptOut, SmsOptOut, SmsStatus,
 };
 use isthmus_api::sns::CreatedArn;
 
+use super::grants::Reach;
 use super::outbox::queue_name;
 use super::rows::{self, show_endpoint};
 use super::sms::phone_number;
@@ -140,6 +141,15 @@ impl MobileOperations for Operator {
 
     fn purge_captured(&self) -> Pending<'_, ()> {
         pending(async move { self.actor().purge_captured().await })
+    }
+
+    fn check_grant(&self, grant: MobileGrant) -> Pending<'_, ()> {
+        let reach = match grant {
+            MobileGrant::Sms => Reach::Sms,
+            MobileGrant::Push => Reach::Push,
+            MobileGrant::Captured => Reach::Captured,
+        };
+        pending(async move { self.actor().rights().may_manage(reach) })
     }
 }
 

@@ -208,7 +208,11 @@ struct Courier {
 
 impl Courier {
     async fn handle(self: Arc<Self>, entry: Entry) {
-        let change = entry.change(self.attempt(&entry).await);
+        let change = tokio::select! {
+            biased;
+            end = self.attempt(&entry) => entry.change(end),
+            never = entry.renew(&self.client, &self.place.1) => match never {},
+        };
         // If this fails, the lease runs out and the message is delivered again.
         self.client.change_leases(&self.place.1, vec![change]).await.ok();
     }

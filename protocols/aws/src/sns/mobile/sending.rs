@@ -8,7 +8,7 @@ use isthmus_aws_mapping::Attribute;
 use isthmus_model::{Delivery, SettingKey};
 use isthmus_notify::push::{Content, Lifetime, Provider, Push, Sender};
 use isthmus_notify::sms::{PhoneNumber, Sms};
-use isthmus_notify::{ATTEMPT_TIMEOUT, Failure, Undelivered};
+use isthmus_notify::{Failure, Undelivered};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -190,8 +190,7 @@ async fn in_place<T>(
     request: impl Future<Output = Result<T, Undelivered>>,
 ) -> Result<Result<T, Undelivered>, Miss> {
     let _place = timeout(PLACE_TIMEOUT, places.acquire()).await.map_err(|_| Miss::Deferred)?;
-    let late = |_| Err(Undelivered::Temporary(format!("no response within {ATTEMPT_TIMEOUT:?}")));
-    Ok(timeout(ATTEMPT_TIMEOUT, request).await.unwrap_or_else(late))
+    Ok(request.await)
 }
 
 /// A message that was taken from an outbox.

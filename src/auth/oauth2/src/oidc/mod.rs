@@ -123,7 +123,7 @@ impl Session {
     /// The user's tags and permissions, and when they expire.
     pub fn grant(&self) -> Grant {
         let expires_at = UNIX_EPOCH + Duration::from_secs(self.expires_at);
-        Grant::new(self.name.clone(), expires_at, self.scopes.clone(), &Claims::new(), Vec::new())
+        Grant::new(self.name.clone(), expires_at, self.scopes.clone(), &Claims::new())
     }
 }
 

@@ -68,7 +68,7 @@ fn id_tokens_are_validated() {
 fn groups_grant_tags_and_permissions() {
     let grant = |claims: Value| {
         let scopes = identity::scopes(&config(), &[changed(claims, &json!({}))]).expect("scopes");
-        Grant::new(String::new(), UNIX_EPOCH, scopes, &Claims::new(), Vec::new())
+        Grant::new(String::new(), UNIX_EPOCH, scopes, &Claims::new())
     };
     for claims in [
         json!({ "groups": "Broker Admins" }),

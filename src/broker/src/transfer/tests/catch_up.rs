@@ -46,7 +46,7 @@ impl Node {
         let (pager, mut from) = (self.pager(), 0);
         while let Some((gathered, next)) = self.ledger.gather(QUEUE, from, &scope) {
             from = next;
-            let read = |key| (key, pager.read(key).unwrap().unwrap());
+            let read = |key| (key, pager.read(&mut Default::default(), key).unwrap().unwrap());
             let sources: BTreeMap<_, _> = gathered.sources().map(read).collect();
             let page = gathered.write(Encodings(&[]), |key| sources.get(&key));
             writer.append(page.unwrap().unwrap()).unwrap();
@@ -62,7 +62,9 @@ impl Node {
         let (pager, runs) = (self.pager(), &self.ledger.queue(QUEUE).unwrap().runs);
         let read = |part| match part {
             Part::Here(run) => run,
-            Part::Paged(run) => run.read(&pager.read(run.page.key).unwrap().unwrap()).unwrap(),
+            Part::Paged(run) => run
+                .read(&pager.read(&mut Default::default(), run.page.key).unwrap().unwrap())
+                .unwrap(),
         };
         let messages = (0..=self.applied).filter_map(|at| runs.find(at, 1)).map(read);
         messages

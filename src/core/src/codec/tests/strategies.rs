@@ -19,7 +19,9 @@ use crate::answers::Answer;
 use crate::branches::{Branch, Consumed};
 use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
+use crate::fan_out::{FanOut, FanOutId};
 use crate::leases::Lease;
+use crate::paging::{CopiedRun, OwnState, Source};
 use crate::stream::{Layout, Position, Segment, StreamChange};
 
 fn name() -> impl Strategy<Value = Arc<str>> {
@@ -297,11 +299,49 @@ fn fact() -> impl Strategy<Value = Fact> {
         enqueue.boxed(),
         restore.boxed(),
         moved.boxed(),
+        fan_out().boxed(),
         remembering().boxed(),
         client().boxed(),
         keeping().boxed(),
         invisible().boxed()
     ]
+}
+
+fn fan_out() -> impl Strategy<Value = Fact> {
+    let id = || (number(), number()).prop_map(|(term, number)| FanOutId { term, number });
+    // Few marks, so that neighbours have the same.
+    let marks = vec(option::of(annotations()), 3);
+    let targets = prop::collection::btree_map(number().prop_map(|id| id.max(1)), 0..3usize, 1..8);
+    let begin = (id(), batch(), number().prop_map(Time), marks, targets).prop_map(
+        |(id, batch, published_at, marks, targets)| {
+            let batch = Arc::new(batch.compacted(0, batch.records.len() as u32));
+            let targets = targets.iter().map(|(id, at)| (QueueId(*id), marks[*at].clone()));
+            Fact::FanOut(Arc::new(FanOut { id, batch, published_at, targets: targets.collect() }))
+        },
+    );
+    let place =
+        (id(), any::<(u32, u32)>(), placements(5)).prop_map(|(id, (start, end), placements)| {
+            Fact::Place { id, targets: start..end, placements }
+        });
+    let position = || (number().prop_map(QueueId), 0..u64::MAX / 2);
+    let source = (any::<(u64, u32)>(), position()).prop_map(|(page, (queue, first))| Source {
+        page,
+        queue,
+        first,
+    });
+    let own = (number().prop_map(Time), any::<u32>(), option::of(annotations())).prop_map(
+        |(enqueued_at, delivery_count, annotations)| OwnState {
+            enqueued_at,
+            delivery_count,
+            annotations,
+        },
+    );
+    let copy = (position(), 1..=u32::MAX, source, option::of(own)).prop_map(
+        |((queue, first), len, source, own)| {
+            Fact::Copy(Box::new(CopiedRun { queue, first, len, source, own }))
+        },
+    );
+    prop_oneof![begin.boxed(), place.boxed(), copy.boxed()]
 }
 
 fn invisible() -> impl Strategy<Value = Fact> {

@@ -19,6 +19,7 @@ impl Dispatcher {
             return;
         }
         if self.clients.is_held(id)
+            || self.routing.fan_outs.has_target(id)
             || self.may_get_delayed_messages(id)
             || awaited.get_or_insert_with(|| self.targets_of_transactions()).contains(&id)
         {

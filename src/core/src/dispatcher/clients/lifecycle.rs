@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
+use isthmus_model::publisher::PublishedBy;
 use isthmus_model::{Batch, CommandError, IfOpen, OpenSession, Reply, SessionId, Will};
 
 use super::{ClientManager, ClientSessions, OpenClient};
@@ -153,7 +154,9 @@ impl ClientManager<'_> {
         // A will is its client's own message [MQTT-3.8.3-3]. No QoS 0 queue outlives a connection.
         let no_local = format!("{MQTT_SESSION_PREFIX}{}{MQTT_NO_LOCAL_SUFFIX}", key.client);
         let no_local = self.catalog.topology().queue(&key.vhost, &no_local).ok().map(|it| it.id);
-        for effect in self.ingress().publish_internal(&key.vhost, batch, no_local) {
+        let user = self.clients.persistent.get(key).map(|client| Arc::clone(&client.user));
+        let by = PublishedBy { user: user.as_deref().unwrap_or_default(), client_id: &key.client };
+        for effect in self.ingress().publish_internal(&key.vhost, batch, by, no_local) {
             self.turn.proposals.after_next(effect);
         }
     }

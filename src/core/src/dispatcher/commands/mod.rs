@@ -20,7 +20,7 @@ use isthmus_model::{
 
 use super::Dispatcher;
 use super::clients::CloseOptions;
-use super::ingress::RecallProgress;
+use super::ingress::{PublishProgress, RecallProgress};
 use super::sessions::{Request, ResumeOn, Session};
 use super::turn::{Effect, check_encoding, storable};
 use crate::Ledger;
@@ -119,6 +119,7 @@ impl Dispatcher {
                 Request::Refused { .. }
                 | Request::DeleteVhost(_)
                 | Request::FindQueues(_)
+                | Request::Publish(_)
                 | Request::Leave(_) => false,
                 // No more of it is on its way through the log than one step makes.
                 Request::Recall(_) | Request::Purge(_) => true,
@@ -154,6 +155,12 @@ impl Dispatcher {
             Request::Command(command) => self.execute_now(ledger, id, command),
             Request::Refused { token, error, transaction } => {
                 self.refuse_now(id, token, error, transaction);
+            }
+            Request::Publish(publish) => {
+                // The last copies may not be committed yet.
+                self.sessions.follow_newest_entry(&self.turn, id);
+                self.ingress().continue_publish(ledger, id, *publish);
+                self.clean_up_deleted_queues();
             }
             Request::Recall(recall) => self.ingress().continue_recall(ledger, id, recall),
             Request::Purge(purge) => self.deliverer().continue_purge(ledger, id, purge),
@@ -332,11 +339,8 @@ impl Dispatcher {
             }
             return self.refuse_now(session, token, error, None);
         }
-        let exceptions = self.ingress().publish_batch(ledger, session, &batch);
-        if token == Token::SILENT && exceptions.is_empty() {
-            return;
-        }
-        self.sessions.answer(&mut self.turn, session, token, Ok(Reply::Published { exceptions }));
+        let publish = PublishProgress { token, rest: Some((batch, 0)), exceptions: Vec::new() };
+        self.ingress().continue_publish(ledger, session, publish);
     }
 
     /// Keeps a batch until its transaction is committed.

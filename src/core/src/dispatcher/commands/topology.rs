@@ -11,7 +11,7 @@ use isthmus_model::{
 
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
-use crate::dispatcher::queues::{after_changes, check_attributes};
+use crate::dispatcher::queues::check_attributes;
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::topology::{Declarer, is_of_definitions};
 use crate::topology::TopologyError;
@@ -198,8 +198,7 @@ impl Dispatcher {
         let queue = self.queues.get(id).filter(|_| !changes.is_empty());
         let Some(queue) = queue else { return Ok(Reply::Ok) };
         self.stats.note_defined(queue);
-        let set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
-        if self.queues.replace_attributes(&mut self.turn, id, after_changes(set, changes)) {
+        if self.queues.change_attributes(&mut self.turn, id, changes) {
             self.consumer_manager().update_choosing(id);
         }
         Ok(Reply::Ok)

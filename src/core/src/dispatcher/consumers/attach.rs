@@ -280,6 +280,11 @@ impl ConsumerManager<'_> {
             s.consumers.remove(id);
         }
         self.remove_consumer(key);
-        self.sessions.tell(session, Event::Detached { consumer: id, reason });
+        let event = Event::Detached { consumer: id, reason };
+        match reason {
+            // A consumer can start at the end, and must get the answer to its attach first.
+            DetachReason::ShardEnded => self.sessions.tell_in_order(self.turn, session, event),
+            _ => self.sessions.tell(session, event),
+        }
     }
 }

@@ -77,6 +77,7 @@ impl DeadLetters<'_> {
         annotations: &mut Annotations,
     ) -> Option<QueueId> {
         let id = self.topology_editor().ensure_durable_queue(vhost, name)?;
+        let id = self.catalog.recipient(self.queues, id);
         self.catalog.ensure_policies(self.turn, self.queues, id);
         annotations.exchange = Some("".into());
         annotations.routing_key = Some(name.into());

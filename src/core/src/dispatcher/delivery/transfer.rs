@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Command, CommandError, IdSet, ManageOp, QueueId, Reply, Sequence, SessionId,
+    Annotations, Command, CommandError, IdMap, ManageOp, QueueId, Reply, Sequence, SessionId,
     Token, Transfer,
 };
 
@@ -57,12 +57,13 @@ impl Deliverer<'_> {
     ) -> Result<Option<u64>, CommandError> {
         let (from, _) = self.catalog.usable_queue(self.sessions, session, &transfer.from)?;
         let (to, to_name) = self.catalog.usable_queue(self.sessions, session, &transfer.to)?;
+        let to = self.catalog.recipient(self.queues, to);
         if from == to {
             let text = format!("the messages are in queue '{to_name}' already");
             return Err(CommandError::Invalid(text));
         }
         let parts = self.parts_of(ledger, from, transfer);
-        let pages: IdSet<_> = parts.iter().filter_map(page_of).collect();
+        let pages: IdMap<_, _> = parts.iter().filter_map(page_of).collect();
         match self.queues.pages.hold(&pages) {
             Need::Here => {}
             Need::Awaited => return Ok(None),
@@ -162,10 +163,10 @@ fn too_much() -> CommandError {
     CommandError::Limit("these messages are too large to be moved together".to_owned())
 }
 
-fn page_of(part: &Part) -> Option<crate::paging::PageKey> {
+fn page_of(part: &Part) -> Option<(crate::paging::PageKey, u64)> {
     match part {
         Part::Here(_) => None,
-        Part::Paged(paged) => Some(paged.page.key),
+        Part::Paged(paged) => Some((paged.page.key, paged.page.bytes())),
     }
 }
 

@@ -57,12 +57,16 @@ impl Ingress<'_> {
             return Err(CommandError::Invalid(text));
         }
         let (id, _) = self.catalog.usable_queue(self.sessions, session, &queue)?;
+        let id = self.catalog.recipient(self.queues, id);
         // With strict groups all messages have the queue's delay. The sender's may be out of date.
         let strict = self.queues.get(id).filter(|queue| queue.ready.groups().is_some());
         if let Some(delay_ms) = strict.and_then(|queue| queue.delay_ms()) {
             each.iter_mut().for_each(|options| options.delay_ms = delay_ms);
         }
         let batch = storable(ledger, batch);
+        if !self.routing.fan_outs.jobs.is_empty() {
+            self.catch_up(id);
+        }
         self.stats.counters.published += each.len() as u64;
         self.stats.counters.published_bytes += batch.body_bytes(0, each.len() as u32);
         let protocol = self.sessions.get(session).map_or(0, |session| session.protocol);
@@ -178,6 +182,9 @@ impl Ingress<'_> {
         draft: &mut Draft,
     ) {
         for id in copies.queues.iter().copied().filter(|id| *id != source) {
+            if !self.routing.fan_outs.jobs.is_empty() {
+                self.catch_up(id);
+            }
             match self.router().admit(id, &run.batch, run.record, 1, Checks::DuplicatesOnly) {
                 Admission::Admitted { key, .. } => {
                     let annotations = copies.marks.of(id).cloned();

@@ -8,12 +8,14 @@
 mod announcements;
 mod delayed;
 mod enqueue;
+mod fan_out;
 mod firing;
 mod jobs;
 mod publish;
 mod recall;
 mod recreate;
 mod refusals;
+mod sender;
 mod timetable;
 
 use super::clients::ClientSessions;
@@ -24,7 +26,7 @@ use super::stats::Stats;
 use super::topology::Catalog;
 use super::turn::Turn;
 
-pub(crate) use self::publish::RoutedBatch;
+pub(crate) use self::publish::{PublishProgress, RoutedBatch};
 pub(crate) use self::recall::RecallProgress;
 pub(crate) use self::timetable::Delays;
 

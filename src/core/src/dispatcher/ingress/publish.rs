@@ -7,14 +7,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::federation::Relay;
+use isthmus_model::internal::QUERY_STREAM_PREFIX;
+use isthmus_model::publisher::PublishedBy;
 use isthmus_model::{
     Annotations, Batch, DeathReason, DiscardReason, EncodingId, Overflow, PublishException,
-    PublishRefusal, QueueId, Record, RecordFlags, Sequence, SessionId,
+    PublishRefusal, QueueId, Record, RecordFlags, Reply, Sequence, SessionId, Token,
 };
 
 use super::Ingress;
+use super::sender::Sender;
 use crate::dispatcher::queues::{QueueEffect, delay_lease};
 use crate::dispatcher::routing::{Admission, Checks, Origin, Route, add_placement};
+use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::turn::{Mark, Runs};
 use crate::leases::LeasedRun;
 use crate::{Fact, Ledger, MessageRun, Placement};
@@ -23,34 +27,48 @@ use crate::{Fact, Ledger, MessageRun, Placement};
 #[derive(Default)]
 pub(crate) struct RoutedBatch {
     /// Messages for the log.
-    placements: Vec<Placement>,
+    pub(super) placements: Vec<Placement>,
     /// How messages become ready, durable or not, in the order in which they were published.
-    effects: Vec<QueueEffect>,
+    pub(super) effects: Vec<QueueEffect>,
     /// Messages that were refused.
     pub(crate) exceptions: Vec<PublishException>,
     /// Whether a duplicate was dropped.
     has_duplicates: bool,
-    /// Whether recalled messages of one of its queues wait for a commit.
-    follows_recall: bool,
+    /// Whether a recall or fan-out has messages for one of its queues that wait for a commit.
+    follows_others: bool,
     /// What the broker writes beside the messages.
-    annotations: Option<Arc<Annotations>>,
+    pub(super) annotations: Option<Arc<Annotations>>,
     /// Facts about what exchanges retain.
     retained: Vec<Fact>,
     /// The annotations of the copies that are being enqueued, if their binding has a mark.
-    mark: Option<Arc<Annotations>>,
+    pub(super) mark: Option<Arc<Annotations>>,
+    sender: Sender,
     /// The marked messages among those for the log.
     marked: Vec<(Arc<Annotations>, Runs)>,
     /// The messages for the log that their queues delay.
-    delayed: Vec<(QueueId, LeasedRun)>,
+    pub(super) delayed: Vec<(QueueId, LeasedRun)>,
     /// Which checks of the queues apply.
     checks: Checks,
     /// See [`Route::diverts`].
     diverts: bool,
+    /// The next record to route.
+    next: usize,
+    /// Whether a fan-out has begun. Routing stops there, so that later records follow it.
+    pub(super) has_fan_out: bool,
+}
+
+/// A publish or commit that is not answered yet.
+#[derive(Debug)]
+pub(crate) struct PublishProgress {
+    pub(crate) token: Token,
+    /// The batch and its next record, unless all are routed.
+    pub(crate) rest: Option<(Arc<Batch>, usize)>,
+    pub(crate) exceptions: Vec<PublishException>,
 }
 
 impl RoutedBatch {
-    /// A batch of a two-phase transaction. The limits of queues were checked when it was prepared, and
-    /// its commit must not fail.
+    /// A batch of a two-phase transaction or a fan-out. The limits of queues were checked earlier, and
+    /// it must not fail.
     pub(crate) fn promised() -> RoutedBatch {
         RoutedBatch { checks: Checks::DuplicatesOnly, ..RoutedBatch::default() }
     }
@@ -82,6 +100,42 @@ impl RoutedBatch {
 }
 
 impl Ingress<'_> {
+    /// Publishes a batch and answers. After each fan-out, the session waits until that is placed.
+    pub(crate) fn continue_publish(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        mut publish: PublishProgress,
+    ) {
+        while let Some((batch, mut next)) = publish.rest.take() {
+            let begun = self.routing.fan_outs.begun;
+            publish.exceptions.extend(self.publish_part(ledger, session, &batch, &mut next));
+            publish.rest = (next < batch.records.len()).then_some((batch, next));
+            if self.await_fan_outs(session, begun) {
+                let rest = Request::Publish(Box::new(publish));
+                return self.sessions.suspend(session, rest, ResumeOn::FanOutPlaced);
+            }
+        }
+        let PublishProgress { token, exceptions, .. } = publish;
+        self.sessions.answer(self.turn, session, token, Ok(Reply::Published { exceptions }));
+    }
+
+    /// Whether a session has to wait for the fan-outs after number `begun`. If so, it is resumed
+    /// when they are placed.
+    #[inline]
+    pub(crate) fn await_fan_outs(&mut self, session: SessionId, begun: u64) -> bool {
+        let fan_outs = &mut self.routing.fan_outs;
+        if fan_outs.begun == begun || self.sessions.get(session).is_none_or(|s| s.closing) {
+            return false;
+        }
+        let own = fan_outs.jobs.iter_mut().rev().take((fan_outs.begun - begun) as usize);
+        let mut waits = false;
+        for job in own.filter(|job| !job.progress.is_finished()) {
+            (job.publisher, waits) = (Some(session), true);
+        }
+        waits
+    }
+
     /// Routes a batch of a session and enqueues its messages; returns those that were refused.
     pub(crate) fn publish_batch(
         &mut self,
@@ -89,32 +143,65 @@ impl Ingress<'_> {
         session: SessionId,
         batch: &Arc<Batch>,
     ) -> Vec<PublishException> {
-        let mut routed = RoutedBatch::default();
-        let Ok(vhost) = self.sessions.vhost_of(session) else {
-            // The client must not believe that anything was published.
-            routed.refuse(batch, 0, batch.records.len() as u32, PublishRefusal::NoExchange);
-            return routed.exceptions;
-        };
-        self.publish_in(ledger, session, &vhost, batch, routed)
+        let (mut exceptions, mut next) = (Vec::new(), 0);
+        while next < batch.records.len() {
+            exceptions.extend(self.publish_part(ledger, session, batch, &mut next));
+        }
+        exceptions
     }
 
-    /// The same in `vhost`, which an operator's session is not in.
-    pub(crate) fn publish_in(
+    /// The same from record `next` up to the first fan-out.
+    fn publish_part(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        batch: &Arc<Batch>,
+        next: &mut usize,
+    ) -> Vec<PublishException> {
+        // A link is not the publisher of what it relays.
+        let sender = batch.marks.relay().map_or(Sender::Session(session), |_| Sender::Unknown);
+        let mut routed = RoutedBatch { next: *next, sender, ..RoutedBatch::default() };
+        let Ok(vhost) = self.sessions.vhost_of(session) else {
+            // The client must not believe that anything was published.
+            let (first, len) = (*next as u32, (batch.records.len() - *next) as u32);
+            routed.refuse(batch, first, len, PublishRefusal::NoExchange);
+            *next = batch.records.len();
+            return routed.exceptions;
+        };
+        let mark = self.turn.proposals.mark();
+        self.route_for(ledger, session, &vhost, batch, &mut routed);
+        *next = routed.next;
+        self.apply_routed(ledger, session, mark, batch, routed)
+    }
+
+    /// Publishes a batch of a two-phase transaction in `vhost`, which an operator's session is not in.
+    pub(crate) fn publish_promised(
         &mut self,
         ledger: &Ledger,
         session: SessionId,
         vhost: &Arc<str>,
         batch: &Arc<Batch>,
-        mut routed: RoutedBatch,
     ) -> Vec<PublishException> {
-        let mark = self.turn.proposals.mark();
+        let (mark, mut routed) = (self.turn.proposals.mark(), RoutedBatch::promised());
+        self.route_for(ledger, session, vhost, batch, &mut routed);
+        self.apply_routed(ledger, session, mark, batch, routed)
+    }
+
+    fn route_for(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        vhost: &Arc<str>,
+        batch: &Arc<Batch>,
+        routed: &mut RoutedBatch,
+    ) {
+        let first = routed.next;
         let skipped = self.sessions.get_mut(session).and_then(|session| session.no_local.take());
-        self.route_batch(Some((ledger, session)), vhost, batch, skipped.as_deref(), &mut routed);
+        self.route_batch(Some((ledger, session)), vhost, batch, skipped.as_deref(), routed);
         if let Some(session) = self.sessions.get_mut(session) {
             session.no_local = skipped;
-            self.stats.traffic.protocol(session.protocol).published += batch.records.len() as u64;
+            self.stats.traffic.protocol(session.protocol).published += (routed.next - first) as u64;
         }
-        self.apply_routed(ledger, session, mark, batch, routed)
     }
 
     /// Writes the facts of a routed batch and lets its effects happen in the session's order. Other
@@ -129,9 +216,9 @@ impl Ingress<'_> {
     ) -> Vec<PublishException> {
         self.log_batch(batch, &mut routed);
         self.sessions.follow_facts_since(self.turn, mark, session);
-        if routed.has_duplicates || routed.follows_recall {
+        if routed.has_duplicates || routed.follows_others {
             // The original may still be on its way through the log. Its duplicate is safe only when
-            // the original is. Recalled messages must not be overtaken either.
+            // the original is. Recalls and fan-outs must not be overtaken either.
             self.sessions.follow_newest_entry(self.turn, session);
         }
         for effect in routed.effects {
@@ -149,11 +236,13 @@ impl Ingress<'_> {
         &mut self,
         vhost: &Arc<str>,
         batch: &Arc<Batch>,
+        publisher: PublishedBy<'_>,
         skipped: Option<QueueId>,
     ) -> Vec<QueueEffect> {
-        let mut routed = RoutedBatch::default();
+        let mut routed = RoutedBatch { sender: Sender::known(publisher), ..RoutedBatch::default() };
         let skipped = skipped.map(|queue| BTreeSet::from([queue]));
         self.route_batch(None, vhost, batch, skipped.as_ref(), &mut routed);
+        debug_assert_eq!(routed.next, batch.records.len(), "a will is one message");
         self.log_batch(batch, &mut routed);
         routed.effects
     }
@@ -216,15 +305,14 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let (records, relay) = (&batch.records, batch.marks.relay());
-        self.stats.counters.published += records.len() as u64;
-        self.stats.counters.published_bytes += batch.body_bytes(0, records.len() as u32);
-        let mut first = 0;
-        while first < records.len() {
+        let mut first = routed.next;
+        while first < records.len() && !routed.has_fan_out {
             if let Some(halt) = batch.marks.halt()
                 && (halt.is_set() || !routed.exceptions.is_empty())
             {
                 let rest = (records.len() - first) as u32;
                 routed.refuse(batch, first as u32, rest, PublishRefusal::Full);
+                first = records.len();
                 break;
             }
             let record = &records[first];
@@ -262,7 +350,11 @@ impl Ingress<'_> {
             self.routing.return_buffer(queues);
             first += len;
         }
-        if self.catalog.topology().has_had_filters() {
+        let len = first - routed.next;
+        self.stats.counters.published += len as u64;
+        self.stats.counters.published_bytes += batch.body_bytes(routed.next as u32, len as u32);
+        routed.next = first;
+        if first == records.len() && self.catalog.topology().has_had_filters() {
             // The batch may stay in its queues for long.
             batch.verdicts.replace(None);
         }
@@ -352,13 +444,22 @@ impl Ingress<'_> {
             Some(refusal) => routed.refuse(batch, record, len, refusal),
             None => {
                 if !self.routing.recalls.is_empty() {
-                    routed.follows_recall |=
+                    routed.follows_others |=
                         self.routing.note_published(self.turn, self.queues, queues, batch, record);
                 }
                 let forwarded = batch.marks.of(record).filter(|_| self.routing.logs_stamps());
-                for queue in queues {
-                    routed.mark = route.marks.of(*queue).or(forwarded).cloned();
-                    self.enqueue(*queue, batch, record, len, routed);
+                let targets =
+                    route.marks.of_each(queues).map(|(id, mark)| (id, mark.or(forwarded).cloned()));
+                if queues.len() > self.turn.options.fan_out_slice as usize
+                    && self.turn.logs_fan_outs
+                    && routed.checks == Checks::All
+                {
+                    self.begin_fan_out((batch, record, len), targets.collect(), routed);
+                } else {
+                    for (id, mark) in targets {
+                        routed.mark = mark;
+                        self.enqueue(id, batch, record, len, routed);
+                    }
                 }
             }
         }
@@ -387,6 +488,21 @@ impl Ingress<'_> {
 
     /// Enqueues `len` records from `record` on. Drops duplicates, and refuses what exceeds the limits.
     pub(super) fn enqueue(
+        &mut self,
+        id: QueueId,
+        batch: &Arc<Batch>,
+        record: u32,
+        len: u32,
+        routed: &mut RoutedBatch,
+    ) {
+        if !self.routing.fan_outs.jobs.is_empty() {
+            routed.follows_others |= self.catch_up(id);
+        }
+        self.admit_and_place(id, batch, record, len, routed);
+    }
+
+    #[inline]
+    pub(super) fn admit_and_place(
         &mut self,
         id: QueueId,
         batch: &Arc<Batch>,
@@ -433,11 +549,10 @@ impl Ingress<'_> {
         if !self.turn.sqs_queue_settings || route.refusal.is_some() {
             return;
         }
-        let limit = |id: &QueueId| {
-            // SNS has its own limit for the copies of subscriptions.
-            self.queues.get(*id)?.body_bytes_max().filter(|_| route.marks.of(*id).is_none())
-        };
-        let Some(max) = queues.iter().filter_map(limit).min() else { return };
+        // SNS has its own limit for the copies of subscriptions.
+        let unmarked = route.marks.of_each(queues).filter(|(_, mark)| mark.is_none());
+        let max = unmarked.filter_map(|(id, _)| self.queues.get(id)?.body_bytes_max()).min();
+        let Some(max) = max else { return };
         let is_too_large = records[0].body.len > max;
         let alike = records[..route.len].iter().take_while(|r| (r.body.len > max) == is_too_large);
         route.len = alike.count();
@@ -487,6 +602,9 @@ impl Ingress<'_> {
                 Some(_) => QueueEffect::EnqueueDelayed { queue: id, run },
             });
         };
+        if queue.stream().is_some() && queue.def.name.starts_with(QUERY_STREAM_PREFIX) {
+            routed.sender.mark(self.sessions, &mut routed.mark);
+        }
         let first = placement.first;
         add_placement(&mut routed.placements, placement);
         if let Some(mark) = &routed.mark {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::federation::Relay;
 use isthmus_model::{
-    Batch, DiscardReason, EncodingId, Overflow, PublishException, PublishRefusal, QueueId,
-    SessionId,
+    Batch, DiscardReason, EncodingId, PublishException, PublishRefusal, QueueId, SessionId,
 };
 
 use super::Ingress;
@@ -135,7 +134,9 @@ impl Ingress<'_> {
                 None if route.is_duplicate => {}
                 None => {
                     let is_for = |id: &QueueId| skipped.is_none_or(|queues| !queues.contains(id));
-                    routes.retain(|id| self.may_refuse(*id) && is_for(id));
+                    routes.retain(|id| {
+                        self.queues.get(*id).is_some_and(|queue| queue.may_refuse()) && is_for(id)
+                    });
                     let full = (first..first + len).filter(|record| {
                         !self.have_room_for(&routes, batch, *record as u32, taken)
                     });
@@ -145,15 +146,6 @@ impl Ingress<'_> {
             first += len;
         }
         self.routing.return_buffer(routes);
-    }
-
-    /// Whether a queue is a closed shard, or has limits and refuses messages beyond them.
-    fn may_refuse(&self, id: QueueId) -> bool {
-        self.queues.get(id).is_some_and(|queue| {
-            let options = queue.options();
-            let is_limited = options.length_max.is_some() || options.bytes_max.is_some();
-            queue.is_closed() || is_limited && options.overflow != Overflow::DropHead
-        })
     }
 
     /// Whether all of `queues` have room for a message. It takes up room in all of them or in none.

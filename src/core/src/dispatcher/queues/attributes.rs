@@ -7,7 +7,7 @@ use isthmus_model::{CommandError, QueueId, Table, Value, attributes};
 use super::Queues;
 use super::delivery_delay::{DelayChange, delay_ms_of};
 use super::queue::Queue;
-use super::ttl::{EARLIER_TTLS, EarlierTtls};
+use super::ttl::{EARLIER_TTLS, LoggedTtls, POLICY_TTL};
 use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::turn::{Effect, Turn, check_leases, check_nesting};
 use crate::groups::Groups;
@@ -56,7 +56,7 @@ fn check(set: &Table) -> Result<(), CommandError> {
             attributes::DELIVERY_LIMIT if value.as_i64().is_none_or(|limit| limit < 0) => {
                 return wrong(name, "an integer of 0 or more");
             }
-            DYING | EARLIER_TTLS => return wrong(name, "left to the broker"),
+            DYING | EARLIER_TTLS | POLICY_TTL => return wrong(name, "left to the broker"),
             _ => {}
         }
     }
@@ -64,7 +64,7 @@ fn check(set: &Table) -> Result<(), CommandError> {
 }
 
 /// Attributes after these changes; [`Value::Null`] removes one.
-pub(crate) fn after_changes(mut set: Table, changes: Table) -> Table {
+fn after_changes(mut set: Table, changes: Table) -> Table {
     for (name, value) in changes.0 {
         set.0.retain(|(other, _)| *other != name);
         if value != Value::Null {
@@ -91,7 +91,7 @@ impl Queue {
             set.get(attributes::CREATED).or(set.get(attributes::MODIFIED)).is_some();
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
-        rare.earlier_ttls = EarlierTtls::of(set);
+        rare.ttls = LoggedTtls::of(set);
         rare.delay_ms = delay_ms_of(set);
         let size = set.get(MESSAGE_SIZE).and_then(Value::as_str).and_then(|text| text.parse().ok());
         rare.body_bytes_max = size.filter(|bytes| *bytes < MESSAGE_SIZE_DEFAULT);
@@ -102,11 +102,17 @@ impl Queue {
 }
 
 impl Queues {
-    /// Gives a queue these attributes in place of those that it had. Returns whether it has gained or
-    /// lost sticky groups, which concerns its consumers.
-    pub(crate) fn replace_attributes(&mut self, turn: &mut Turn, id: QueueId, set: Table) -> bool {
+    /// Changes the attributes of a queue. Returns whether it has gained or lost sticky groups, which
+    /// concerns its consumers.
+    pub(crate) fn change_attributes(
+        &mut self,
+        turn: &mut Turn,
+        id: QueueId,
+        changes: Table,
+    ) -> bool {
         let Some(queue) = self.table.get_mut(&id) else { return false };
-        let set = Arc::new(set);
+        let set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
+        let set = Arc::new(after_changes(set, changes));
         let delay_ms = |queue: &Queue| i64::from(queue.delay_ms().unwrap_or(0));
         let before_ms = delay_ms(queue);
         queue.set_attributes(&set);
@@ -132,7 +138,7 @@ impl Queues {
     pub(crate) fn make_sticky(&mut self, turn: &mut Turn, id: QueueId) {
         if turn.logs_attributes && !self.is_stream(id) {
             let sticky = (attributes::GROUPS.to_owned(), Value::String("sticky".to_owned()));
-            self.replace_attributes(turn, id, Table(vec![sticky]));
+            self.change_attributes(turn, id, Table(vec![sticky]));
         }
     }
 

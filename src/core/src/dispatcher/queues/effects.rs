@@ -75,6 +75,16 @@ impl Queues {
             QueueEffect::Annotated { message, annotations } => {
                 self.annotating.committed(message, &annotations);
             }
+            QueueEffect::EnqueueVolatile { .. } | QueueEffect::EnqueueDelayed { .. } => {
+                self.apply_volatile(effect)
+            }
+        }
+    }
+
+    /// The same for messages that are not in the log.
+    #[inline]
+    pub(crate) fn apply_volatile(&mut self, effect: QueueEffect) {
+        match effect {
             QueueEffect::EnqueueVolatile { queue, run } => self.enqueue_volatile(queue, run),
             QueueEffect::EnqueueDelayed { queue, run } => {
                 if let Some(q) = self.table.get_mut(&queue) {
@@ -85,6 +95,7 @@ impl Queues {
                     self.mark_dirty(queue);
                 }
             }
+            _ => unreachable!("an effect that needs the ledger: {effect:?}"),
         }
     }
 

@@ -49,7 +49,7 @@ use crate::dedup::DedupScope;
 use crate::groups::Groups;
 
 pub(crate) use self::annotations::bytes_within_limits;
-pub(crate) use self::attributes::{after_changes, check_attributes};
+pub(crate) use self::attributes::check_attributes;
 pub(crate) use self::browsing::Next;
 pub(crate) use self::checkouts::{Checkout, Holder};
 pub(crate) use self::delivery_delay::{DelayChange, delay_lease};

@@ -74,19 +74,19 @@ impl Pages {
         self.held_bytes = 0;
     }
 
-    /// Asks for all of `needed` to be in memory at once.
-    pub(crate) fn hold(&mut self, needed: &IdSet<PageKey>) -> Need {
-        if needed.iter().all(|key| self.loaded.contains_key(key)) {
+    /// Asks for all of `needed`, which has their sizes, to be in memory at once.
+    pub(crate) fn hold(&mut self, needed: &IdMap<PageKey, u64>) -> Need {
+        if needed.keys().all(|key| self.loaded.contains_key(key)) {
             return Need::Here;
         }
-        let bytes: u64 = needed.iter().map(|key| u64::from(key.len)).sum();
+        let bytes: u64 = needed.values().sum();
         if bytes > HELD_BYTES_MAX && needed.len() > 1 {
             return Need::TooMuch;
         }
         if self.held.is_empty() || self.held_bytes + bytes <= HELD_BYTES_MAX {
-            self.held.extend(needed);
+            self.held.extend(needed.keys());
             self.held_bytes += bytes;
-            let lacking = needed.iter().filter(|key| !self.loaded.contains_key(key));
+            let lacking = needed.keys().filter(|key| !self.loaded.contains_key(key));
             let lacking: Vec<PageKey> = lacking.copied().collect();
             lacking.into_iter().for_each(|key| self.want(key, None));
         }
@@ -257,7 +257,7 @@ impl Queues {
         ledger: &Ledger,
         settlements: &[Settlement],
     ) -> Need {
-        let mut needed: IdSet<PageKey> = IdSet::default();
+        let mut needed = IdMap::default();
         for s in settlements {
             let Some(queue) = self.table.get(&s.queue) else { continue };
             let has_target = queue.has_dead_letter_target();
@@ -280,7 +280,7 @@ impl Queues {
                     let Some(part) = queue.find(ledger, at, end - at) else { break };
                     at = part.end();
                     if let Part::Paged(paged) = part {
-                        needed.insert(paged.page.key);
+                        needed.insert(paged.page.key, paged.page.bytes());
                     }
                 }
             }

@@ -19,7 +19,7 @@ use super::keys::Keys;
 use super::leased::{Attempt, Leased};
 use super::priorities::{Priorities, by_priority};
 use super::ready::Ready;
-use super::ttl::EarlierTtls;
+use super::ttl::LoggedTtls;
 use super::turns::Turns;
 use crate::dedup::DedupOptions;
 use crate::dispatcher::consumers::{Owners, Seniority};
@@ -175,7 +175,7 @@ pub(crate) struct RareState {
     pub(crate) retry: Option<Retry>,
     /// If its messages are deleted after some time.
     pub(crate) retention: Option<Retention>,
-    pub(super) earlier_ttls: EarlierTtls,
+    pub(super) ttls: LoggedTtls,
     /// If a delivery delay was set, in milliseconds.
     pub(super) delay_ms: Option<u32>,
     /// If the size of its messages' bodies is limited.

@@ -1,40 +1,75 @@
 //! As in RabbitMQ, a policy that shortens a queue's TTL does not expire the existing backlog.
+//!
+//! Policies reach queues some turns after their commit. So a durable queue logs the TTL that it has
+//! from a policy, and a shorter one has no effect until then, also under the next leader.
 
 use isthmus_model::{QueueId, Table, Time, Value};
 
-use super::{Queue, Queues, after_changes};
+use super::{Queue, Queues};
 use crate::dispatcher::turn::Turn;
 
-/// The attribute that stores [`EarlierTtls`], as a flat list of times and TTLs.
+/// The attribute that stores earlier TTLs, as a flat list of times and TTLs.
 pub(super) const EARLIER_TTLS: &str = "amq.earlier_ttls";
+
+/// The attribute that stores the TTL that a policy gives to new messages.
+pub(super) const POLICY_TTL: &str = "amq.policy_ttl";
 
 const UNLIMITED: u64 = i64::MAX as u64;
 
-/// Until when, in log time, new messages got which TTL in milliseconds. The oldest entry is first, and
-/// has the longest TTL.
+/// The TTLs in a queue's attributes, in milliseconds.
 #[derive(Clone, Debug, Default)]
-pub(super) struct EarlierTtls(Vec<(Time, u64)>);
+pub(super) struct LoggedTtls {
+    /// Until when, in log time, new messages got which TTL. The oldest entry is first, and has the
+    /// longest TTL.
+    earlier: Vec<(Time, u64)>,
+    by_policy: Option<u64>,
+}
 
-impl EarlierTtls {
-    pub(super) fn of(attributes: &Table) -> EarlierTtls {
-        let Some(Value::List(list)) = attributes.get(EARLIER_TTLS) else { return Self::default() };
-        let mut numbers = list.iter().filter_map(|value| u64::try_from(value.as_i64()?).ok());
-        EarlierTtls(std::iter::from_fn(|| numbers.next().map(Time).zip(numbers.next())).collect())
+impl LoggedTtls {
+    pub(super) fn of(attributes: &Table) -> LoggedTtls {
+        let number = |value: &Value| u64::try_from(value.as_i64()?).ok();
+        let mut earlier = Vec::new();
+        if let Some(Value::List(list)) = attributes.get(EARLIER_TTLS) {
+            let mut numbers = list.iter().filter_map(number);
+            earlier.extend(std::iter::from_fn(|| numbers.next().map(Time).zip(numbers.next())));
+        }
+        LoggedTtls { earlier, by_policy: attributes.get(POLICY_TTL).and_then(number) }
     }
 }
 
 impl Queue {
     /// Whether a shorter TTL could expire anything in it.
-    pub(crate) fn may_hold_messages(&self) -> bool {
+    fn may_hold_messages(&self) -> bool {
         self.waiting().0 + self.unacked() + self.held_dead_letters().0 != 0
             || self.leased().is_some()
+    }
+
+    fn logs_ttl(&self) -> bool {
+        self.policies().spares_backlog && self.is_durable() && self.stream().is_none()
+    }
+
+    fn logged_ttl(&self) -> Option<u64> {
+        self.rare()?.ttls.by_policy
+    }
+
+    fn ttl_to_log(&self) -> Option<u64> {
+        let declared = self.def.options.message_ttl_ms;
+        self.options().message_ttl_ms.filter(|ms| Some(*ms) != declared && self.logs_ttl())
+    }
+
+    /// Whether [`Queues::log_ttl`] is due.
+    pub(crate) fn has_unlogged_ttl(&self) -> bool {
+        self.ttl_to_log() != self.logged_ttl()
     }
 
     /// The queue's TTL for messages that entered it at this time.
     #[inline]
     pub(crate) fn ttl_ms_at(&self, enqueued_at: Time) -> Option<u64> {
-        let current = self.options().message_ttl_ms?;
-        let mut earlier = self.rare().into_iter().flat_map(|rare| &rare.earlier_ttls.0);
+        let mut current = self.options().message_ttl_ms?;
+        if self.logs_ttl() {
+            current = current.max(self.logged_ttl().or(self.def.options.message_ttl_ms)?);
+        }
+        let mut earlier = self.rare().into_iter().flat_map(|rare| &rare.ttls.earlier);
         match earlier.find(|(until, _)| enqueued_at <= *until) {
             Some((_, UNLIMITED)) => None,
             Some((_, ms)) => Some(current.max(*ms)),
@@ -44,20 +79,26 @@ impl Queue {
 }
 
 impl Queues {
-    /// Lets the messages in a queue keep the TTL `before`, if its new one is shorter.
-    pub(crate) fn keep_ttl(&mut self, turn: &mut Turn, id: QueueId, before: Option<u64>) {
+    /// Puts a queue's new TTL into effect. If it is shorter, the backlog keeps the TTL `before`.
+    pub(crate) fn log_ttl(&mut self, turn: &mut Turn, id: QueueId, before: Option<u64>) {
         let Some(queue) = self.get(id) else { return };
-        let before = before.unwrap_or(UNLIMITED);
-        if !queue.may_hold_messages()
-            || queue.options().message_ttl_ms.is_none_or(|ms| ms >= before)
-        {
-            return;
+        let mut changes = Table::default();
+        if queue.has_unlogged_ttl() {
+            let ms = queue.ttl_to_log().map_or(Value::Null, Value::Uint);
+            changes.0.push((POLICY_TTL.to_owned(), ms));
         }
-        let earlier = queue.rare().into_iter().flat_map(|rare| &rare.earlier_ttls.0).copied();
-        let kept = earlier.filter(|(_, ms)| *ms > before).chain([(turn.clock.log, before)]);
-        let list = kept.flat_map(|(until, ms)| [until.0, ms]).map(Value::Uint).collect();
-        let change = Table(vec![(EARLIER_TTLS.to_owned(), Value::List(list))]);
-        let set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
-        self.replace_attributes(turn, id, after_changes(set, change));
+        let before = before.unwrap_or(UNLIMITED);
+        if queue.policies().spares_backlog
+            && queue.options().message_ttl_ms.is_some_and(|ms| ms < before)
+            && queue.may_hold_messages()
+        {
+            let earlier = queue.rare().into_iter().flat_map(|rare| &rare.ttls.earlier).copied();
+            let kept = earlier.filter(|(_, ms)| *ms > before).chain([(turn.clock.log, before)]);
+            let list = kept.flat_map(|(until, ms)| [until.0, ms]).map(Value::Uint).collect();
+            changes.0.push((EARLIER_TTLS.to_owned(), Value::List(list)));
+        }
+        if !changes.is_empty() {
+            self.change_attributes(turn, id, changes);
+        }
     }
 }

@@ -104,6 +104,13 @@ impl Queue {
         self.pending_bytes -= bytes;
     }
 
+    /// Whether it is a closed shard, or has limits and refuses messages beyond them.
+    pub(crate) fn may_refuse(&self) -> bool {
+        let options = self.options();
+        let is_limited = options.length_max.is_some() || options.bytes_max.is_some();
+        self.is_closed() || is_limited && options.overflow != Overflow::DropHead
+    }
+
     /// How many of `len` messages fit within the limits of a queue that refuses when it is full.
     fn room_for(&self, batch: &Batch, record: u32, len: u32) -> u32 {
         let options = self.options();

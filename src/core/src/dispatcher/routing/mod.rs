@@ -6,6 +6,7 @@
 
 mod admission;
 mod dedup;
+mod fan_outs;
 mod forwarding;
 mod marks;
 mod moves;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use isthmus_model::{QueueId, Stamp, Time};
 
 use self::dedup::DedupWindows;
+use self::fan_outs::FanOuts;
 use self::recalls::Recalls;
 use self::retained::RetainedView;
 use super::queues::Queues;
@@ -31,6 +33,7 @@ use crate::dedup::DedupScope;
 use crate::retained::Retained;
 
 pub(crate) use self::admission::{Admission, Checks, add_placement};
+pub(crate) use self::fan_outs::FanOutJob;
 pub(crate) use self::moves::{Origin, Targets};
 pub(crate) use self::recalls::RecallTicket;
 pub(crate) use self::route::{Route, headers_of};
@@ -40,6 +43,7 @@ pub(crate) struct Routing {
     windows: DedupWindows,
     retained: RetainedView,
     pub(crate) recalls: Recalls,
+    pub(crate) fan_outs: FanOuts,
     /// The latest announcement of each key, for all virtual hosts.
     announced: Retained,
     /// The latest stamp; `None` until the log can hold stamps.
@@ -64,6 +68,7 @@ impl Routing {
             windows: DedupWindows::recover(ledger),
             retained: RetainedView::recover(ledger),
             recalls: Recalls::default(),
+            fan_outs: FanOuts::recover(ledger),
             announced: Retained::default(),
             last_stamp: options.first_stamp(ledger, ledger.term()),
             buffer: Vec::new(),

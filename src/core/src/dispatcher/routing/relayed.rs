@@ -129,6 +129,7 @@ impl Router<'_> {
         queues: &mut Vec<QueueId>,
     ) -> Route {
         let id = self.catalog.topology().queue(vhost, name).ok().map(|entry| entry.id);
+        let id = id.map(|id| self.catalog.recipient(self.queues, id));
         let id = id.filter(|id| !self.catalog.is_dying(*id));
         if let Some(id) = id {
             self.catalog.ensure_policies(self.turn, self.queues, id);

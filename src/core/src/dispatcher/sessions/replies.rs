@@ -63,7 +63,13 @@ impl Sessions {
         if token == Token::SILENT && result.is_ok() {
             return;
         }
-        let tell = Effect::Tell { session, event: Event::Done { token, result } };
+        self.tell_in_order(turn, session, Event::Done { token, result });
+    }
+
+    /// Sends an event behind the answers that the session has outstanding.
+    #[inline]
+    pub(crate) fn tell_in_order(&mut self, turn: &mut Turn, session: SessionId, event: Event) {
+        let tell = Effect::Tell { session, event };
         if let Some(Effect::Tell { session, event }) = self.behind(turn, session, tell) {
             self.tell(session, event);
         }

@@ -8,7 +8,7 @@ use super::Sessions;
 use crate::dispatcher::cleanup::Departure;
 use crate::dispatcher::commands::VhostDeletion;
 use crate::dispatcher::delivery::PurgeProgress;
-use crate::dispatcher::ingress::RecallProgress;
+use crate::dispatcher::ingress::{PublishProgress, RecallProgress};
 use crate::dispatcher::topology::QueueSearch;
 
 /// Requests that wait, in the order in which they are executed.
@@ -21,6 +21,8 @@ pub(crate) enum Request {
     Command(Command),
     /// A command that was refused before it came here; it is answered in its turn.
     Refused { token: Token, error: CommandError, transaction: Option<TransactionId> },
+    /// A publish or commit that waits for its fan-out.
+    Publish(Box<PublishProgress>),
     /// A recall that goes on.
     Recall(Box<RecallProgress>),
     /// A purge that goes on.
@@ -42,6 +44,8 @@ pub(crate) enum ResumeOn {
     PagesLoaded,
     /// Once messages may be moved (`Turn::may_move`).
     MovesAllowed,
+    /// Once its fan-out is placed (`Ingress::await_fan_outs`).
+    FanOutPlaced,
 }
 
 impl Sessions {
@@ -54,6 +58,7 @@ impl Sessions {
             ResumeOn::NextTurn => self.suspended.add(id, false),
             ResumeOn::PagesLoaded => self.suspended.add(id, true),
             ResumeOn::MovesAllowed => self.suspended.add_mover(id),
+            ResumeOn::FanOutPlaced => {}
         }
     }
 

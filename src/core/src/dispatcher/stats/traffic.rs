@@ -143,6 +143,8 @@ impl Traffic {
         queues: &[QueueId],
         len: u64,
     ) {
+        self.links.is_partial |= queues.len() > LINKS_MAX;
+        let queues = &queues[..queues.len().min(LINKS_MAX)];
         match (sender, entrance) {
             (Some((sessions, id)), Some(entrance)) => self.count_sent(sessions, id, entrance, len),
             (Some((sessions, id)), None) => {

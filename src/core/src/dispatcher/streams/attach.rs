@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use isthmus_model::stream::{self, Start, sequence_of};
 use isthmus_model::{
-    Attach, AttachMode, CommandError, Credit, LeaseEpoch, QueueId, Sequence, SessionId, Time, Value,
+    Attach, AttachMode, Behaviour, CommandError, Credit, LeaseEpoch, QueueId, Sequence, SessionId,
+    Time, Value,
 };
 
 use super::{Reader, Stream, StreamManager, check_name};
@@ -107,6 +108,9 @@ impl StreamManager<'_> {
         }
         let selection = (values.is_some() || attach.filter.is_some()).then(|| Selection {
             values,
+            skips_only_chunks: attach.filter.is_none()
+                && attach.asks_for(stream::FILTERS_CHUNKS)
+                && ledger.settings().is_enabled(Behaviour::StreamChunkFilters),
             matches_unfiltered: attach.asks_for(stream::MATCH_UNFILTERED),
             filter: attach.filter.clone(),
             typed_selectors: self.turn.typed_selectors,
@@ -133,6 +137,7 @@ impl StreamManager<'_> {
             is_active: true,
             next: next.clamp(stream.first, stream.next),
             end: if ends { stream.next } else { Sequence::MAX },
+            stays: ends || attach.asks_for(stream::STAYS_AT_END),
             seeks_ms: seeks_ms.map(log_ms),
             unsettled: Ranges::default(),
             returned: Ranges::default(),

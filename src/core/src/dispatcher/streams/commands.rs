@@ -38,7 +38,11 @@ impl Dispatcher {
         session: SessionId,
         StreamCommand { token, stream, op }: StreamCommand,
     ) {
+        let is_release = matches!(op, StreamOp::Release(_));
         let result = self.try_stream_op(ledger, session, &stream, op);
+        if is_release {
+            return self.sessions.answer(&mut self.turn, session, token, result);
+        }
         // The answer may depend on what others did, such as the original of a duplicate.
         self.sessions.answer_committed(&mut self.turn, session, token, result);
     }
@@ -59,15 +63,24 @@ impl Dispatcher {
             self.turn.proposals.check_batch_space(batch)?;
         }
         let assigned = self.queues.get(id).map_or(1, |queue| queue.next);
+        let recipient = self.catalog.recipient(&self.queues, id);
         let stream = self.queues.stream_mut(id).ok_or_else(|| not_found(name, &vhost))?;
         match op {
-            StreamOp::Append { .. } | StreamOp::OpenPublisher(_) if stream.control.is_closed => {
+            StreamOp::Append { .. } | StreamOp::OpenPublisher(_)
+                if stream.control.is_closed && recipient == id =>
+            {
                 return Err(CommandError::Precondition(format!(
-                    "stream '{name}' is a closed shard: publish to its super stream"
+                    "stream '{name}' is a closed shard whose super stream was deleted"
                 )));
             }
             StreamOp::Append { batch, publisher } => {
-                return self.stream_manager().append(session, id, &batch, publisher.as_ref());
+                return self.stream_manager().append(
+                    session,
+                    id,
+                    recipient,
+                    &batch,
+                    publisher.as_ref(),
+                );
             }
             StreamOp::OpenPublisher(consumer) => {
                 self.stream_manager().open_publisher(session, id, name, consumer)?;
@@ -107,6 +120,10 @@ impl Dispatcher {
                 let control =
                     Control { age_ms_max: age_ms_max.map(|ms| ms.max(1)), ..stream.control };
                 self.queues.set_stream_control(&mut self.turn, id, control);
+            }
+            StreamOp::Release(offset) => {
+                stream.released = sequence_of(offset).min(assigned);
+                self.queues.mark_dirty(id);
             }
             other => unreachable!("{other:?} is about a super stream"),
         }
@@ -213,11 +230,13 @@ impl StreamManager<'_> {
         self.turn.proposals.after_next(QueueEffect::Ready { queue: id, first, len });
     }
 
-    /// Appends the records that are no duplicates. The publisher's highest id is in the same entry.
+    /// Appends the records that are no duplicates to `recipient`. The publisher's highest id is in the
+    /// same entry. It stays with the stream `id`, since clients count per partition under one name.
     fn append(
         &mut self,
         session: SessionId,
         id: QueueId,
+        recipient: QueueId,
         batch: &Arc<Batch>,
         publisher: Option<&Publisher>,
     ) -> Result<Reply, CommandError> {
@@ -243,7 +262,7 @@ impl StreamManager<'_> {
             }
             stream.set_publisher(self.turn, id, name, highest);
         }
-        let Some(queue) = self.queues.get_mut(id) else { return Ok(Reply::Number(None)) };
+        let Some(queue) = self.queues.get_mut(recipient) else { return Ok(Reply::Number(None)) };
         let (first, mut placements) = (queue.next, Vec::new());
         for (record, len) in fresh.into_iter().filter(|(_, len)| *len > 0) {
             queue.accept(batch, record, len).into_iter().for_each(|placement| {
@@ -254,7 +273,7 @@ impl StreamManager<'_> {
         self.count_published(session, batch);
         if len > 0 {
             self.turn.log_routed(batch, placements, None, Vec::new());
-            self.announce(session, id, first, len);
+            self.announce(session, recipient, first, len);
         }
         Ok(Reply::Number((len > 0).then(|| offset_of(first))))
     }

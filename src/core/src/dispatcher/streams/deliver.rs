@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use isthmus_model::stream::offset_of;
-use isthmus_model::{AttachMode, Delivery, Outcome, QueueId, Sequence, Settlement, Time};
+use isthmus_model::{
+    AttachMode, Behaviour, Delivery, DetachReason, Outcome, QueueId, Sequence, Settlement, Time,
+};
 
 use super::reader::BUFFERS_MAX;
 use super::{Reader, StreamManager, log_change};
@@ -68,7 +70,7 @@ impl<'l> Held<'l> {
             let bytes = room.min(READ_BYTES_MAX);
             return Some(Task::Read { segment: *segment, range, bytes, selection });
         }
-        let selection = selection?;
+        let selection = selection.filter(|selection| !selection.skips_only_chunks)?;
         let runs = self.tail(from).take_while(|run| run.first < from + SELECTED_MAX);
         let runs: Vec<_> = runs.map(|run| run.part(from, SELECTED_MAX)).collect();
         (!runs.is_empty()).then_some(Task::Select { runs, selection })
@@ -105,7 +107,16 @@ impl StreamManager<'_> {
             self.consumers[key].has_turn = false;
             while !self.turn.is_budget_spent() && self.step(ledger, held, key) {}
             self.store_progress(id, key);
-            if self.turn.is_budget_spent() {
+            if held.stream.control.is_closed
+                && !self.turn.is_budget_spent()
+                && self.consumers[key]
+                    .reader
+                    .as_ref()
+                    .is_some_and(|r| r.has_finished(held.queue.next))
+                && ledger.settings().is_enabled(Behaviour::ShardEnd)
+            {
+                self.consumer_manager().cancel_consumer(key, DetachReason::ShardEnded);
+            } else if self.turn.is_budget_spent() {
                 self.consumer_manager().queue_for_turn(key);
                 self.queues.postpone_queue(id);
                 break;
@@ -131,7 +142,7 @@ impl StreamManager<'_> {
             self.stats.counters.stream_trimmed += trimmed;
             self.stats.counters.stream_missed += missed;
         }
-        if !has_grown {
+        if !has_grown && !held.stream.control.is_closed {
             return;
         }
         let waiting = stream.waiting.drain(..);
@@ -198,7 +209,7 @@ impl StreamManager<'_> {
             return None;
         }
         if let Some(ms) = reader.seeks_ms {
-            match held.seek(Target { ms, bytes: 0 }) {
+            match held.seek(Target { ms, bytes: 0, sequence: 0 }) {
                 Ok(found) => self.take_found(held.id, key, found),
                 Err(task) => {
                     self.request(held.id, key, task);

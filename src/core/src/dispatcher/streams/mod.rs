@@ -20,7 +20,7 @@ use isthmus_model::{Batch, CommandError, IdMap, LeaseEpoch, QueueDef, QueueId, S
 
 use self::retention::Trimming;
 use super::consumers::Consumers;
-use super::queues::{Queue, Queues};
+use super::queues::{Queue, QueueEffect, Queues};
 use super::sessions::Sessions;
 use super::stats::Stats;
 use super::turn::Turn;
@@ -59,6 +59,8 @@ pub(crate) struct Stream {
     /// The consumers of each name. The first is active.
     named: BTreeMap<Arc<str>, VecDeque<usize>>,
     trimming: Trimming,
+    /// The next trim removes the messages before it.
+    released: Sequence,
     /// Counts since the term began; see [`StreamStatus`].
     trimmed: u64,
     missed: u64,
@@ -92,6 +94,7 @@ impl Stream {
             waiting: Vec::new(),
             named: BTreeMap::new(),
             trimming: Trimming::Idle,
+            released: 0,
             trimmed: 0,
             missed: 0,
             open_publishers: 0,
@@ -171,6 +174,10 @@ impl Queues {
         stream.control = control;
         queue.set_policies(queue.policies().clone());
         log_change(turn, id, StreamChange::Control(control));
+        if control.is_closed {
+            // Its readers reach the end once this is committed.
+            turn.proposals.after_next(QueueEffect::Ready { queue: id, first: 1, len: 0 });
+        }
         self.mark_dirty(id);
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct Reader {
     pub(super) next: Sequence,
     /// Where a browser stops.
     pub(super) end: Sequence,
+    /// Whether it stays attached at the end of a closed shard.
+    pub(super) stays: bool,
     /// The time at which it starts, until that position is found.
     pub(super) seeks_ms: Option<u64>,
     /// Delivered and not settled.
@@ -69,6 +71,11 @@ impl Reader {
     pub(super) fn progress(&self) -> Sequence {
         let open = [self.unsettled.first(), self.returned.first()].into_iter().flatten();
         open.fold(self.next, |least, (first, _)| least.min(first))
+    }
+
+    /// Whether it has processed all of a closed shard that ends at `end`, and is to be cancelled.
+    pub(super) fn has_finished(&self, end: Sequence) -> bool {
+        !self.stays && self.is_active && self.seeks_ms.is_none() && self.progress() >= end
     }
 
     /// Its buffer that covers `sequence`.

@@ -1,4 +1,4 @@
-//! Removing the oldest messages of a stream, by age and by size.
+//! Removing the oldest messages of a stream, by age, by size, and once they are released.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Trimming {
     Idle,
-    /// The stream was too large when it had received `bytes` in total.
+    /// The stream was too large, or had released messages, when it had received `bytes` in total.
     Waiting {
         until: Time,
         bytes: u64,
@@ -46,7 +46,8 @@ impl StreamManager<'_> {
         let Some(stream) = self.queues.stream_mut(held.id) else { return };
         let (now, options) = (self.turn.clock.log, stream.options);
         let is_too_large = options.bytes_max.is_some_and(|max| stream.bytes > max + max / SLACK);
-        if is_too_large && matches!(stream.trimming, Trimming::Idle) {
+        let is_due = is_too_large || stream.released > stream.first;
+        if is_due && matches!(stream.trimming, Trimming::Idle) {
             stream.trimming = Trimming::Waiting { until: now + GRACE, bytes: held.stream.bytes };
         }
         let (due, bytes) = match (stream.trimming, options.age_ms_max) {
@@ -64,6 +65,7 @@ impl StreamManager<'_> {
         let target = Target {
             ms: options.age_ms_max.map_or(0, |age| now.as_millis().saturating_sub(age)),
             bytes: options.bytes_max.map_or(0, |max| bytes.saturating_sub(max)),
+            sequence: std::mem::take(&mut stream.released),
         };
         match held.seek(target) {
             Ok(found) => self.trim(held, &found),

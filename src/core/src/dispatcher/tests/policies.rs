@@ -203,3 +203,35 @@ fn a_new_ttl_spares_the_backlog_of_a_queue_that_a_new_leader_has_not_matched() {
     rig.run();
     assert_eq!(rig.counts("q2999"), (1, 0));
 }
+
+#[test]
+fn a_new_ttl_spares_the_backlog_if_the_leader_fails_right_after_its_commit() {
+    let ttl = |ms| policy("^q", table(&[("message-ttl", Value::Int(ms))]));
+    for before in [None, Some(60_000)] {
+        let mut rig = Rig::new();
+        rig.open("anna");
+        let (key, value) = (Behaviour::PolicyTtlBacklog.key(), Some(Table::default().into()));
+        rig.manage("anna", ManageOp::Set { key, value });
+        rig.set("anna", SettingKind::Policy, "p", before.map(ttl));
+        rig.run();
+        for name in ["q", "q.empty"] {
+            rig.declare("anna", queue(name));
+        }
+        rig.publish("anna", numbered("q", 1));
+        rig.run();
+        rig.advance_ms(1000);
+        rig.set("anna", SettingKind::Policy, "p", Some(ttl(10)));
+        assert!(rig.propose() && rig.commit());
+        rig.crash();
+        rig.open("anna");
+        rig.publish("anna", numbered("q.empty", 1));
+        rig.run();
+        rig.advance_ms(1000);
+        rig.run();
+        assert_eq!((rig.counts("q"), rig.counts("q.empty")), ((1, 0), (0, 0)));
+        rig.crash();
+        rig.advance_ms(60_000);
+        rig.run();
+        assert_eq!(rig.counts("q"), if before.is_some() { (0, 0) } else { (1, 0) });
+    }
+}

@@ -103,7 +103,7 @@ pub(super) struct Rig {
     /// Payloads of every entry that is committed.
     log: Vec<Bytes>,
     /// The contents of pages that were written.
-    pages: HashMap<PageKey, Bytes>,
+    pub(super) pages: HashMap<PageKey, Bytes>,
     /// Whether pages that are wanted are read at the end of a turn.
     pub(super) reads_pages: bool,
     /// A ledger as a checkpoint has it, and how many entries it has applied.
@@ -140,6 +140,7 @@ impl Rig {
             own_exchange: Some(OWN_EXCHANGE),
             event_vhost: None,
             queues_offline_qos0: false,
+            fan_out_slice: crate::fan_out::FAN_OUT_SLICE,
             mqtt_drops_newest: false,
         };
         let clock = Clock { monotonic: Time::from_millis(5), log: Time::from_millis(1_000_000) };
@@ -174,6 +175,12 @@ impl Rig {
     /// A new term begins with so many bytes for transactions.
     pub(super) fn limit_transactions(&mut self, bytes: u64) {
         self.options.transaction_bytes_max = bytes;
+        self.crash();
+    }
+
+    /// A new term begins that places so many stored copies per turn.
+    pub(super) fn slice_fan_outs(&mut self, copies: u32) {
+        self.options.fan_out_slice = copies;
         self.crash();
     }
 
@@ -296,19 +303,22 @@ impl Rig {
         let (streams, queues): (Vec<_>, Vec<_>) = queues.into_iter().partition(is_stream);
         streams.into_iter().for_each(|stream| self.write_segments(stream, wanted));
         let file = 1 + self.pages.keys().map(|key| key.file).max().unwrap_or(0);
-        let mut offset = 0;
+        let (mut offset, mut originals) = (0, paging::Originals::default());
         for queue in queues {
             let mut from = 0;
             while let Some((gathered, next)) = self.ledger.gather(queue, from, wanted) {
                 from = next;
                 let sources: HashMap<PageKey, PageContent> =
                     gathered.sources().map(|key| (key, self.content(key))).collect();
-                let unwritten =
-                    gathered.write(ENCODINGS, |key| sources.get(&key)).unwrap().unwrap();
+                let mut unwritten = gathered
+                    .write_after(Some(&originals), ENCODINGS, |key| sources.get(&key))
+                    .unwrap()
+                    .unwrap();
                 let content = Bytes::from(unwritten.content.clone());
                 let key = PageKey { file, offset, len: content.len() as u32 };
                 offset += content.len() as u64;
                 self.pages.insert(key, content);
+                unwritten.share(key, &mut originals);
                 let (page, written) = unwritten.stored_at(key);
                 self.ledger.page_out(&page, &written);
                 let sequences = page.first..page.first + u64::from(page.span);
@@ -320,7 +330,9 @@ impl Rig {
     }
 
     fn content(&self, key: PageKey) -> PageContent {
-        paging::read(&self.pages[&key]).unwrap()
+        paging::PageReader::default()
+            .read::<()>(key, &mut |key| Ok(self.pages[&key].clone()))
+            .unwrap()
     }
 
     pub(super) fn read_page(&mut self, key: PageKey) {
@@ -434,8 +446,11 @@ impl Rig {
         let mut lines = Vec::new();
         for fact in facts {
             match fact {
-                Fact::Restore { .. } | Fact::Logged { .. } | Fact::Page(_) | Fact::Paged { .. } => {
-                }
+                Fact::Restore { .. }
+                | Fact::Copy(_)
+                | Fact::Logged { .. }
+                | Fact::Page(_)
+                | Fact::Paged { .. } => {}
                 Fact::Stream { change, .. } if matches!(*change, StreamChange::Segment(_)) => {}
                 Fact::QueueState { id, .. } => {
                     lines.push(format!("{fact:?}"));
@@ -527,7 +542,7 @@ impl Rig {
     }
 }
 
-fn encoded(entry: &LogEntry) -> Bytes {
+pub(super) fn encoded(entry: &LogEntry) -> Bytes {
     let mut payload = Vec::new();
     codec::encode(entry, &mut payload);
     payload.into()

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use isthmus_model::shards::{NewSuperStream, Placed, Shard, ShardMap, even_ranges, hash_key};
 use isthmus_model::stream::{Partition, StreamCommand, StreamDescription, StreamOp};
 use isthmus_model::{
-    Command, CommandError, Event, PublishRefusal, QueueDef, Reply, SettingKey, SettingKind, Table,
-    TopologyChange, Value,
+    Command, CommandError, Event, QueueDef, Reply, SettingKey, SettingKind, Table, TopologyChange,
+    Value,
 };
 
 use super::rig::*;
@@ -101,19 +101,19 @@ fn the_exchange_routes_by_md5_unless_the_key_names_a_shard() {
 }
 
 #[test]
-fn a_split_closes_the_parent_for_everybody_also_after_a_failover() {
+fn a_split_redirects_the_parents_publishers_also_after_a_failover() {
     let mut rig = with_shards();
     rig.put(&[0]);
     let entries = rig.entries();
     rig.op("s", split(rig.map())).unwrap();
     assert_eq!(rig.entries(), entries + 1);
-    for offset in 0..2 {
-        assert_eq!(rig.put(&[0, HALF / 2]), [(2, offset, 1), (3, offset, 1)]);
+    for round in 0..2 {
+        assert_eq!(rig.put(&[0, HALF / 2]), [(2, 3 * round, 1), (3, round, 1)]);
         let append = StreamOp::Append { batch: batch([durable("", "late")]), publisher: None };
-        assert!(matches!(rig.op("s-0", append), Err(CommandError::Precondition(_))));
+        rig.op("s-0", append).unwrap();
         rig.publish("p", [durable("s-0", "late")]);
-        let Ok(Reply::Published { exceptions }) = rig.answer() else { panic!("no confirm") };
-        assert_eq!(exceptions[0].refusal, PublishRefusal::Full);
+        rig.answer().unwrap();
+        assert_eq!(rig.described("s-2").next, 3 * round + 3);
         let parent = rig.described("s-0");
         assert_eq!((parent.next, parent.end, rig.described("s-2").end), (1, Some(1), None));
         rig.take_over();
@@ -121,15 +121,14 @@ fn a_split_closes_the_parent_for_everybody_also_after_a_failover() {
 }
 
 #[test]
-fn a_shard_that_closes_before_the_commit_undoes_the_whole_transaction() {
+fn a_transaction_reaches_the_child_of_a_shard_that_closes_before_the_commit() {
     let mut rig = with_shards();
     rig.begin("p", 1);
     rig.publish_in("p", 1, [durable("s-1", "open"), durable("s-0", "closed")]);
     rig.op("s", split(rig.map())).unwrap();
     rig.commit_tx("p", 1);
-    let Ok(Reply::Published { exceptions }) = rig.answer() else { panic!("no answer") };
-    assert_eq!((exceptions[0].record, exceptions[0].refusal), (1, PublishRefusal::Full));
-    assert_eq!((rig.described("s-0").next, rig.described("s-1").next), (0, 0));
+    rig.answer().unwrap();
+    assert_eq!(["s-0", "s-1", "s-2"].map(|name| rig.described(name).next), [0, 1, 1]);
 }
 
 #[test]

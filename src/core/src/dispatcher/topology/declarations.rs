@@ -13,7 +13,7 @@ use isthmus_model::{
 use super::editor::holding_queue_of;
 use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
-use crate::dispatcher::queues::{after_changes, check_attributes};
+use crate::dispatcher::queues::check_attributes;
 use crate::dispatcher::turn::{check_format, check_nesting};
 use crate::topology::{
     Declared, DeclaredQueue, QueueEntry, SERVICE_STREAM_PREFIX, check_client_queue_name,
@@ -215,11 +215,7 @@ impl Declarations<'_> {
             && !attributes.is_empty()
         {
             let queue = self.catalog.topology.queue(vhost, name)?.id;
-            self.queues.replace_attributes(
-                self.turn,
-                queue,
-                after_changes(Table::default(), attributes),
-            );
+            self.queues.change_attributes(self.turn, queue, attributes);
         }
         Ok(reply)
     }

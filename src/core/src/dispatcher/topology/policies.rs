@@ -14,7 +14,7 @@ use std::time::Duration;
 use isthmus_model::federation::MeshScope;
 use isthmus_model::internal::Internal;
 use isthmus_model::jms::is_pattern;
-use isthmus_model::{Command, ManageOp, QueueId, SessionId, SettingKey, TopologyChange};
+use isthmus_model::{Command, ManageOp, QueueId, SessionId, SettingKey, Time, TopologyChange};
 
 use super::Catalog;
 use crate::Ledger;
@@ -95,12 +95,17 @@ pub(super) struct PolicyRound {
     next: Vec<Change>,
     /// Queues that were not matched with the policies in this term.
     unmatched: BTreeSet<QueueId>,
+    /// Queues whose TTL is not the one in the log, because a leader failed during a round.
+    unlogged_ttls: Vec<QueueId>,
 }
 
 impl PolicyRound {
     /// Whether there is anything left to apply.
     pub(super) fn is_under_way(&self) -> bool {
-        !self.changes.is_empty() || !self.next.is_empty() || !self.unmatched.is_empty()
+        !self.changes.is_empty()
+            || !self.next.is_empty()
+            || !self.unmatched.is_empty()
+            || !self.unlogged_ttls.is_empty()
     }
 }
 
@@ -132,7 +137,7 @@ impl Catalog {
         id: QueueId,
     ) {
         if self.policies.is_empty(vhost) {
-            self.apply_queue_policies(turn, queues, id);
+            self.match_queue(turn, queues, id);
         } else {
             self.policy_round.unmatched.insert(id);
         }
@@ -142,7 +147,7 @@ impl Catalog {
     #[inline]
     pub(crate) fn ensure_policies(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
         if !self.policy_round.unmatched.is_empty() && self.policy_round.unmatched.remove(&id) {
-            self.apply_queue_policies(turn, queues, id);
+            self.match_queue(turn, queues, id);
         }
     }
 
@@ -173,19 +178,6 @@ impl Catalog {
         }
     }
 
-    /// Matches the queues with a backlog before a policy changes, so that their old TTL is known.
-    pub(crate) fn match_backlogs(&mut self, turn: &Turn, queues: &mut Queues) {
-        if !turn.policy_ttl_backlog {
-            return;
-        }
-        let unmatched = self.policy_round.unmatched.iter().copied();
-        let ids: Vec<QueueId> =
-            unmatched.filter(|id| queues.get(*id).is_some_and(|q| q.may_hold_messages())).collect();
-        for id in ids {
-            self.ensure_policies(turn, queues, id);
-        }
-    }
-
     /// A policy was changed or removed, and that is committed: it applies from this turn on.
     pub(crate) fn policy_changed(&mut self, ledger: &Ledger, key: &SettingKey) {
         if MeshScope::is_key(key) {
@@ -212,9 +204,17 @@ impl Catalog {
     pub(crate) fn apply_changed_policies(&mut self, turn: &mut Turn, queues: &mut Queues) {
         let mut comparisons = 0;
         while comparisons < COMPARISONS_MAX && self.policy_round.is_under_way() {
+            if let Some(id) = self.policy_round.unlogged_ttls.pop() {
+                comparisons += APPLYING_COSTS;
+                if let Some(queue) = queues.get(id).filter(|_| !self.is_dying(id)) {
+                    let ttl_ms = queue.ttl_ms_at(Time::NEVER);
+                    queues.log_ttl(turn, id, ttl_ms);
+                }
+                continue;
+            }
             if let Some(id) = self.policy_round.unmatched.pop_first() {
                 comparisons += queues.get(id).map_or(1, |q| self.applying_costs(&q.vhost));
-                self.apply_queue_policies(turn, queues, id);
+                self.match_queue(turn, queues, id);
                 continue;
             }
             if self.policy_round.changes.is_empty() {
@@ -237,10 +237,10 @@ impl Catalog {
             comparisons += changes.iter().map(|change| change.costs(queue)).sum::<usize>();
             if changes.iter().any(|change| change.may_concern(queue)) {
                 comparisons += self.applying_costs(&queue.vhost);
-                let ttl_ms = queue.options().message_ttl_ms;
+                let ttl_ms = queue.ttl_ms_at(Time::NEVER);
                 self.apply_queue_policies(turn, queues, id);
-                if turn.policy_ttl_backlog {
-                    queues.keep_ttl(turn, id, ttl_ms);
+                if !self.is_dying(id) {
+                    queues.log_ttl(turn, id, ttl_ms);
                 }
             }
         }
@@ -265,6 +265,14 @@ impl Catalog {
         self.policy_round.exchanges = names.collect();
         self.policy_round.queues = queues.ids().collect();
         self.policy_round.changes = changes;
+    }
+
+    /// Applies the policies of a queue for the first time in this term.
+    fn match_queue(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
+        self.apply_queue_policies(turn, queues, id);
+        if queues.get(id).is_some_and(Queue::has_unlogged_ttl) {
+            self.policy_round.unlogged_ttls.push(id);
+        }
     }
 
     /// Applies the policies of a queue.

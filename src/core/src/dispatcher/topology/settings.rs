@@ -13,7 +13,7 @@ use super::Declarations;
 use super::definitions::{Definition, DefinitionChange};
 use crate::dispatcher::turn::{
     Effect, check_format, check_kind, check_nesting, check_password_hash, check_permission,
-    check_policy,
+    check_policy, check_query,
 };
 use crate::policy::{Policy, is_quorum};
 use crate::{Fact, Ledger};
@@ -92,6 +92,7 @@ impl Declarations<'_> {
             SettingKind::Behaviour => Behaviour::named(&key.name).map_or(Ok(()), |flag| {
                 check_format(ledger, flag.format(), &format!("the flag {}", flag.name()))
             }),
+            SettingKind::ComponentParameter => check_query(ledger, key, value),
             SettingKind::User => check_password_hash(ledger, value),
             SettingKind::VhostLimit => {
                 let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());

@@ -101,6 +101,13 @@ impl Catalog {
         Ok(Arc::new(ShardRoutes::new(map)))
     }
 
+    /// The queue that gets the messages addressed to `id`: itself, or the successor of a closed shard.
+    #[inline]
+    pub(crate) fn recipient(&self, queues: &Queues, id: QueueId) -> QueueId {
+        let closed = queues.get(id).filter(|queue| queue.is_closed());
+        closed.map_or(id, |queue| self.topology.recipient(&queue.vhost, id))
+    }
+
     /// The super stream that routes hash keys to this stream, if any.
     pub(crate) fn open_shard_of<'q>(&self, queues: &'q Queues, id: QueueId) -> Option<&'q str> {
         let queue = queues.get(id)?;

@@ -11,6 +11,7 @@ use isthmus_model::{
 use super::Coordinator;
 use super::memory::Reservation;
 use crate::Ledger;
+use crate::dispatcher::ingress::PublishProgress;
 use crate::dispatcher::queues::Need;
 use crate::dispatcher::sessions::{Request, ResumeOn, Sessions};
 
@@ -262,7 +263,7 @@ impl Coordinator<'_> {
             let exceptions = refused;
             return self.sessions.answer(self.turn, id, token, Ok(Reply::Published { exceptions }));
         }
-        let mark = self.turn.proposals.mark();
+        let (mark, begun) = (self.turn.proposals.mark(), self.routing.fan_outs.begun);
         let mut exceptions = Vec::new();
         for (_, batch) in &gathered.batches {
             exceptions.extend(self.ingress().publish_batch_except(ledger, id, batch, &refused));
@@ -270,6 +271,10 @@ impl Coordinator<'_> {
         self.deliverer().settle_now(ledger, id, &gathered.settlements);
         let notes = gathered.notes_of_taken(&exceptions);
         self.clients.note_now(self.turn, self.sessions, id, notes);
+        if self.ingress().await_fan_outs(id, begun) {
+            let rest = Box::new(PublishProgress { token, rest: None, exceptions });
+            return self.sessions.suspend(id, Request::Publish(rest), ResumeOn::FanOutPlaced);
+        }
         self.sessions.answer_since(self.turn, mark, id, token, Ok(Reply::Published { exceptions }));
     }
 

@@ -16,7 +16,6 @@ use super::Coordinator;
 use super::local::Transaction;
 use super::memory::{Reservation, TransactionMemory};
 use crate::branches::{Branch, Consumed};
-use crate::dispatcher::ingress::RoutedBatch;
 use crate::dispatcher::queues::{Checkout, IN_DOUBT};
 use crate::dispatcher::turn::check_newest;
 use crate::leases::LeasedRun;
@@ -389,7 +388,7 @@ impl Coordinator<'_> {
         }
         let work = self.take_work(ledger, id, key, false)?;
         for batch in work.batches() {
-            self.ingress().publish_in(ledger, id, &key.vhost, batch, RoutedBatch::promised());
+            self.ingress().publish_promised(ledger, id, &key.vhost, batch);
         }
         self.deliverer().settle_now(ledger, id, &work.settlements);
         Ok(BranchState::Committed)
@@ -481,7 +480,7 @@ impl Coordinator<'_> {
         let commits = matches!(state, BranchState::Committed | BranchState::CommittedByOperator);
         if commits {
             for batch in &branch.batches {
-                self.ingress().publish_in(ledger, id, &key.vhost, batch, RoutedBatch::promised());
+                self.ingress().publish_promised(ledger, id, &key.vhost, batch);
             }
         }
         for (run, delivery) in held {

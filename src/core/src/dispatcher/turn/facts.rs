@@ -108,7 +108,7 @@ impl Turn {
     ) {
         if !placements.is_empty() {
             // A message is written once, however many queues get it.
-            let copies = placements.chunk_by(|a, b| (a.record, a.len) == (b.record, b.len));
+            let copies = placements.chunk_by(Placement::has_same_messages);
             let bytes = copies.map(|copies| {
                 let Placement { record, len, .. } = copies[0];
                 let overheads = u64::from(len) + copies.len() as u64 - 1;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::{
     Batch, Behaviour, CommandError, EncodingId, ExchangeDef, ExchangeKind, NO_TTL, NOT_YET, Record,
-    RecordFlags, SettingKind, Table, TtlMs, Value,
+    RecordFlags, SettingKey, SettingKind, Table, TtlMs, Value,
 };
 use isthmus_pattern::Pattern;
 
@@ -128,6 +128,21 @@ pub(crate) fn check_password_hash(ledger: &Ledger, user: &Table) -> Result<(), C
         return check_format(ledger, FORMAT_4, "password hashes of Mosquitto and Artemis");
     }
     Ok(())
+}
+
+/// Refuses a SQL query that some members of the cluster do not read yet. If one of them led, it would
+/// delete the query's state.
+pub(crate) fn check_query(
+    ledger: &Ledger,
+    key: &SettingKey,
+    parameter: &Table,
+) -> Result<(), CommandError> {
+    match (key.component_and_name(), parameter.get("value")) {
+        (Some(("query", _)), Some(Value::Map(query))) if query.get("semantics").is_some() => {
+            check_format(ledger, crate::FORMAT_5, "the semantics of a query")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refuses a policy that some members of the cluster do not read yet. If one of them led, nothing

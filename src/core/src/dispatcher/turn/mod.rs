@@ -16,12 +16,12 @@ use isthmus_model::{
 
 use self::budget::Budget;
 use crate::filtering::{Chance, Readers, Routed};
-use crate::{Ledger, MessageRun};
+use crate::{FORMAT_5, Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
 pub(crate) use self::formats::{
     check_encoding, check_exchange, check_format, check_kind, check_leases, check_nesting,
-    check_newest, check_password_hash, check_permission, check_policy, has_attributes,
+    check_newest, check_password_hash, check_permission, check_policy, check_query, has_attributes,
     has_jms_dead_letters, storable,
 };
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
@@ -39,14 +39,14 @@ pub(crate) struct Turn {
     pub(crate) proposals: Proposals,
     /// Whether the log may hold attributes of queues, and marks and added headers of messages.
     pub(crate) logs_attributes: bool,
+    /// Whether the log may hold fan-outs.
+    pub(crate) logs_fan_outs: bool,
     /// Whether [`Behaviour::JmsDeadLetters`] is enabled.
     pub(crate) jms_dead_letters: bool,
     /// Whether [`Behaviour::SqsQueueSettings`] is enabled.
     pub(crate) sqs_queue_settings: bool,
     /// Whether [`Behaviour::NonDurableExchanges`] is enabled.
     pub(crate) non_durable_exchanges: bool,
-    /// Whether [`Behaviour::PolicyTtlBacklog`] is enabled.
-    pub(crate) policy_ttl_backlog: bool,
     /// Whether [`Behaviour::QuorumPriorities`] is enabled.
     pub(crate) quorum_priorities: bool,
     /// Whether [`Behaviour::TypedSelectors`] is enabled.
@@ -65,6 +65,8 @@ pub(crate) struct Turn {
     epoch: u64,
     /// Whether memory is too short to move messages between queues.
     holds_moves: bool,
+    /// Whether memory is too short for the stored copies of fan-outs.
+    pub(crate) holds_fan_outs: bool,
 }
 
 impl Turn {
@@ -77,10 +79,10 @@ impl Turn {
             budget: Budget::default(),
             proposals: Proposals::default(),
             logs_attributes: has_attributes(ledger),
+            logs_fan_outs: ledger.format() >= FORMAT_5,
             jms_dead_letters: has_jms_dead_letters(ledger),
             sqs_queue_settings: ledger.settings().is_enabled(Behaviour::SqsQueueSettings),
             non_durable_exchanges: ledger.settings().is_enabled(Behaviour::NonDurableExchanges),
-            policy_ttl_backlog: ledger.settings().is_enabled(Behaviour::PolicyTtlBacklog),
             quorum_priorities: ledger.settings().is_enabled(Behaviour::QuorumPriorities),
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
             link_diversion: ledger.settings().is_enabled(Behaviour::LinkDiversion),
@@ -90,6 +92,7 @@ impl Turn {
             has_alarm: false,
             epoch: 1,
             holds_moves: false,
+            holds_fan_outs: false,
         }
     }
 
@@ -188,6 +191,8 @@ pub struct DispatcherOptions {
     pub outbox_bytes_max: u64,
     /// The same for a client that is not fast.
     pub slow_outbox_bytes_max: u64,
+    /// The stored copies that a fan-out places per turn. A publish to more queues is sliced.
+    pub fan_out_slice: u32,
     /// Bytes of pages that are kept in memory.
     pub page_bytes_max: u64,
     /// Bytes that the exchanges of a virtual host may retain ([`RecordFlags::RETAIN`]), about.

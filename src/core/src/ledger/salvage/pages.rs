@@ -8,10 +8,11 @@ use isthmus_model::{Encodings, QueueId, Sequence, Time};
 
 use super::Salvage;
 use crate::paging::{
-    self, Column, Gathered, IndexRef, Page, PageContent, PageKey, PagedRun, UnwrittenPage,
-    WrittenRun,
+    Column, Gathered, IndexRef, Originals, Page, PageContent, PageKey, PageReader, PagedRun,
+    UnwrittenPage, WrittenRun,
 };
-use crate::{Fact, MessageRun, PagingScope, Part, codec};
+use crate::stream::ReadError;
+use crate::{FORMAT_5, Fact, MessageRun, PagingScope, Part, codec};
 
 /// The page files of a damaged directory.
 pub trait DamagedPages {
@@ -36,17 +37,27 @@ pub(super) fn describe(queue: QueueId, key: PageKey, runs: Vec<MessageRun>) -> O
 }
 
 /// Describes a queue's page without the index of its file.
-fn examine(pages: &mut dyn DamagedPages, key: PageKey) -> Option<PagedRun> {
-    let content = pages.read(key)?;
-    let entry = codec::decode(&content).ok()?;
-    let Some(Fact::Restore { queue, .. }) = entry.facts.first() else { return None };
-    describe(*queue, key, paging::read(&content).ok()?.into_runs())
+fn examine(
+    reader: &mut PageReader,
+    pages: &mut dyn DamagedPages,
+    key: PageKey,
+) -> Option<PagedRun> {
+    let queue = match codec::decode(&pages.read(key)?).ok()?.facts.first()? {
+        Fact::Restore { queue, .. } => *queue,
+        Fact::Copy(copy) => copy.queue,
+        _ => return None,
+    };
+    describe(queue, key, messages(reader, pages, key)?.into_runs())
 }
 
 /// The messages in a queue's page, or in a chunk of an unknown stream.
-fn messages(pages: &mut dyn DamagedPages, key: PageKey) -> Option<PageContent> {
-    let content = pages.read(key)?;
-    paging::read(&content).or_else(|_| codec::decode_chunk(&content).map(PageContent::new)).ok()
+fn messages(
+    reader: &mut PageReader,
+    pages: &mut dyn DamagedPages,
+    key: PageKey,
+) -> Option<PageContent> {
+    let page = reader.read::<()>(key, &mut |key| pages.read(key).ok_or(ReadError::Gone(key)));
+    page.ok().or_else(|| codec::decode_chunk(&pages.read(key)?).map(PageContent::new).ok())
 }
 
 impl Salvage {
@@ -56,8 +67,9 @@ impl Salvage {
             return facts.iter().for_each(|fact| self.ledger.apply_fact(fact));
         }
         let found = pages.find(index.key.file).into_iter();
-        let found: BTreeMap<u64, PagedRun> =
-            found.filter_map(|(number, key)| Some((number, examine(pages, key)?))).collect();
+        let found: BTreeMap<u64, PagedRun> = found
+            .filter_map(|(number, key)| Some((number, examine(&mut self.reader, pages, key)?)))
+            .collect();
         for run in found.values() {
             self.ledger.apply_fact(&Fact::Page(Arc::clone(&run.page)));
         }
@@ -85,6 +97,7 @@ impl Salvage {
             first,
             span,
             count: span,
+            body_bytes: 0,
             sizes: Column::Uniform(0),
             priorities: Column::Uniform(0),
             delivery_counts: Column::Uniform(0),
@@ -110,7 +123,8 @@ impl Salvage {
     pub(super) fn adopt_pages(&mut self, pages: &mut dyn DamagedPages) {
         for file in pages.files() {
             for (_, key) in pages.find(file) {
-                let run = examine(pages, key).filter(|run| run.page.queue.0 >= self.complete_below);
+                let run = examine(&mut self.reader, pages, key)
+                    .filter(|run| run.page.queue.0 >= self.complete_below);
                 run.iter().for_each(|run| self.insert(run.page.queue, run));
             }
         }
@@ -127,15 +141,19 @@ impl Salvage {
         &mut self,
         (id, from): (QueueId, &mut Sequence),
         scope: &PagingScope,
+        originals: Option<&Originals>,
         encodings: Encodings,
         pages: &mut dyn DamagedPages,
     ) -> Option<UnwrittenPage> {
+        self.reader.enlarge_cache();
         while let Some((mut gathered, next)) = self.ledger.gather(id, *from, scope) {
             *from = next;
-            let sources: BTreeMap<_, _> =
-                gathered.sources().filter_map(|key| Some((key, messages(pages, key)?))).collect();
+            let sources: BTreeMap<_, _> = gathered
+                .sources()
+                .filter_map(|key| Some((key, messages(&mut self.reader, pages, key)?)))
+                .collect();
             loop {
-                match gathered.write(encodings, |key| sources.get(&key)) {
+                match gathered.write_after(originals, encodings, |key| sources.get(&key)) {
                     Ok(Some(page)) => return Some(page),
                     Ok(None) => break,
                     Err(key) => self.drop_page(&mut gathered, key),
@@ -169,6 +187,11 @@ impl Salvage {
                 at = part.end();
             }
         });
+    }
+
+    /// Whether new pages should share their bodies.
+    pub fn has_copies(&self) -> bool {
+        self.ledger.format() >= FORMAT_5 && (self.ledger.shares_bodies() || !self.reader.is_empty())
     }
 
     /// Refers to a new page.

@@ -150,15 +150,9 @@ impl Caller {
 
     /// A broker session of this user in `vhost`.
     pub(crate) async fn client(&self, api: &Api, vhost: &str) -> Result<Client, ApiError> {
-        let vhost: Arc<str> = vhost.into();
-        let exists = Arc::clone(&vhost);
-        if !api.inspect(move |leader| leader.dispatcher().has_vhost(&exists)).await? {
-            return Err(ApiError::NotFound);
-        }
+        let vhost = api.existing_vhost(vhost).await?;
         let access = self.user.enter(&vhost).await?;
-        Ok(request::sign(
-            api.broker()?.client_of_protocol(vhost, access, crate::traffic::HTTP).await?,
-        ))
+        api.client_with(vhost, access).await
     }
 
     /// Whether the user may see what is in `vhost`.
@@ -168,10 +162,7 @@ impl Caller {
 
     /// Refuses if `vhost` does not exist or the user may not see what is in it.
     pub(crate) async fn must_see(&self, api: &Api, vhost: &str) -> Result<(), ApiError> {
-        let exists: Arc<str> = vhost.into();
-        if !api.inspect(move |leader| leader.dispatcher().has_vhost(&exists)).await? {
-            return Err(ApiError::NotFound);
-        }
+        api.existing_vhost(vhost).await?;
         if self.sees(vhost).await {
             return Ok(());
         }

@@ -7,6 +7,7 @@ use axum::extract::rejection::{BytesRejection, JsonRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use isthmus_api::common::ErrorResponse;
+use isthmus_api::queries::QueryConflictResponse;
 use isthmus_definitions::Error as DefinitionsError;
 use isthmus_model::CommandError;
 use isthmus_queries::Error as QueryError;
@@ -131,6 +132,10 @@ impl IntoResponse for ApiError {
             ApiError::Query(QueryError::Sql(problem)) => {
                 let body = SqlErrorResponse { body, line: problem.line, column: problem.column };
                 (status, Json(body)).into_response()
+            }
+            ApiError::Query(QueryError::Conflict(losses)) => {
+                (status, Json(QueryConflictResponse { body, losses: losses.clone() }))
+                    .into_response()
             }
             _ => (status, Json(body)).into_response(),
         };

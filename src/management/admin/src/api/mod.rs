@@ -8,6 +8,7 @@
 pub(crate) mod aws;
 pub(crate) mod aws_streams;
 pub(crate) mod body;
+mod browsing;
 pub(crate) mod caller;
 pub(crate) mod columns;
 mod error;
@@ -41,7 +42,7 @@ use hyper_util::service::TowerToHyperService;
 use isthmus_api::aws::{AwsStreams, Sqs, Topics};
 use isthmus_auth::single_sign_on::SingleSignOn;
 use isthmus_auth::{AccessKeys, Hashing, SharedDirectory};
-use isthmus_broker::{Authenticate, Broker, Client, Leader, Settings};
+use isthmus_broker::{Access, Authenticate, Broker, Client, Leader, Settings};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::AwsDefinitions;
 use isthmus_model::{SettingKey, Table};
@@ -54,6 +55,7 @@ use crate::mirror::Mirror;
 use crate::resources::audit_log::AuditLog;
 use crate::resources::bridges::Bridges;
 use crate::resources::cluster::nodes::OtherNodes;
+use crate::resources::diagnostics::log_level::LogFilter;
 use crate::resources::encryption::findings::EncryptionRequests;
 use crate::resources::federation::{self, Federation};
 use crate::resources::login::{Cookies, Failures};
@@ -87,6 +89,7 @@ pub struct Shared {
     pub(crate) cookies: Cookies,
     pub(crate) failures: Failures,
     pub(crate) audit_log: Arc<AuditLog>,
+    pub(crate) log_filter: OnceLock<Box<dyn LogFilter>>,
     pub(crate) directory: SharedDirectory,
     pub(crate) hashing: Hashing,
     pub(crate) access_keys: AccessKeys,
@@ -142,6 +145,7 @@ impl Api {
             cookies: Cookies::new(access_keys.ring().clone()),
             failures: Failures::default(),
             audit_log: Arc::default(),
+            log_filter: OnceLock::new(),
             directory,
             hashing,
             access_keys,
@@ -203,6 +207,23 @@ impl Api {
 
     pub(crate) async fn operator(&self) -> Result<Client, ApiError> {
         Ok(request::sign(self.broker()?.operator().await?))
+    }
+
+    async fn existing_vhost(&self, vhost: &str) -> Result<Arc<str>, ApiError> {
+        let vhost: Arc<str> = vhost.into();
+        let found =
+            self.inspect(move |leader| leader.dispatcher().has_vhost(&vhost).then_some(vhost));
+        found.await?.ok_or(ApiError::NotFound)
+    }
+
+    /// A session of the request's user.
+    async fn client_with(
+        &self,
+        vhost: Arc<str>,
+        access: Box<dyn Access>,
+    ) -> Result<Client, ApiError> {
+        let client = self.broker()?.client_of_protocol(vhost, access, crate::traffic::HTTP);
+        Ok(request::sign(client.await?))
     }
 
     /// Sets or removes a setting.

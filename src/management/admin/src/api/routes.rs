@@ -103,5 +103,10 @@ async fn must_be(
     let caller = Caller::from_request_parts(&mut parts, &api).await?;
     caller.must_be(tag)?;
     parts.extensions.insert(caller);
-    Ok(next.run(Request::from_parts(parts, body)).await)
+    let may_change = !parts.method.is_safe();
+    let response = next.run(Request::from_parts(parts, body)).await;
+    if may_change {
+        api.await_audit_entry().await;
+    }
+    Ok(response)
 }

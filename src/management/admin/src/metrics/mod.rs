@@ -138,8 +138,12 @@ pub struct Snapshot {
     pub management_hold_max: Duration,
     /// How long the turns took in which the broker works on queues, in seconds.
     pub turn_times: Histogram,
+    /// How long any publisher was held, by cause.
+    pub publishers_held: Vec<(&'static str, Duration)>,
     /// How long syncs took, in seconds.
     pub sync_times: Histogram,
+    /// How long deleting, renaming and preallocating files took, in seconds.
+    pub housekeeping_times: Histogram,
     /// How long commits took, in seconds.
     pub commit_times: Histogram,
     /// The age of the oldest disk operation that has not returned.

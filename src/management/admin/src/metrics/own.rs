@@ -155,8 +155,15 @@ fn log(page: &mut Page, now: &Snapshot) {
     page.measure("isthmus_management_hold_max_seconds", help, seconds);
     let help = "Duration of queue processing turns; each turn blocks all clients";
     page.histogram("isthmus_turn_duration_seconds", help, &now.turn_times);
+    let name = "isthmus_publishers_held_seconds_total";
+    page.family(name, Type::Counter, "Time during which backpressure held any publisher, by cause");
+    for (cause, time) in &now.publishers_held {
+        page.sample(name, &[("cause", cause)], time.as_secs_f64());
+    }
     let help = "Duration of syncs in the data directory";
     page.histogram("isthmus_disk_sync_duration_seconds", help, &now.sync_times);
+    let help = "Duration of deleting, renaming and preallocating files in the data directory";
+    page.histogram("isthmus_disk_housekeeping_duration_seconds", help, &now.housekeeping_times);
     let help = "Time from proposing a log entry until it is committed and applied";
     page.histogram("isthmus_commit_duration_seconds", help, &now.commit_times);
     let help = "Age of the oldest disk operation that has not returned";

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 mod compatibility;
 pub(crate) mod connections;
 mod definitions;
+pub(crate) mod diagnostics;
 pub(crate) mod encryption;
 pub(crate) mod exchanges;
 pub(crate) mod federation;
@@ -36,6 +37,7 @@ pub(crate) const ROUTES: &[&[Route]] = &[
     compatibility::ROUTES,
     connections::ROUTES,
     definitions::ROUTES,
+    diagnostics::ROUTES,
     encryption::ROUTES,
     exchanges::ROUTES,
     federation::ROUTES,

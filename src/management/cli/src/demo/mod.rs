@@ -18,7 +18,6 @@ use self::setup::Listeners;
 use super::{Broker, GUEST, ManageError, Target, password, say};
 use crate::Host;
 use crate::api_client::ApiError;
-use isthmus_api::units::TimeSpan;
 
 /// Errors of clients are only printed, so their types do not matter.
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
@@ -28,8 +27,8 @@ pub struct DemoArgs {
     #[command(flatten)]
     target: Target,
     /// Stop after this time, such as 30s or 5m; by default it runs until Ctrl-C
-    #[arg(long, value_name = "TIME")]
-    duration: Option<TimeSpan>,
+    #[arg(long, value_name = "DURATION", value_parser = crate::units::duration)]
+    duration: Option<std::time::Duration>,
     /// Add problems to investigate: a slow consumer, and dead letters
     #[arg(long)]
     faults: bool,
@@ -70,7 +69,7 @@ fn play(broker: &Broker, args: &DemoArgs, url: &str, host: &str) -> Outcome {
     let is_default_login = args.target.user() == GUEST && password(&args.target)? == GUEST;
     let login = if is_default_login { " (user guest, password guest)" } else { "" };
     say(&format!("\nConsole: {}/{login}", url.trim_end_matches('/')));
-    runtime.block_on(traffic::run(&apps, &site, args.duration.map(|span| span.0)))?;
+    runtime.block_on(traffic::run(&apps, &site, args.duration))?;
     say("Stopped. `isthmus demo --remove` deletes the demo's virtual host and users.");
     Ok(())
 }

@@ -16,7 +16,7 @@ use super::setting_keys;
 use super::source::SourceArgs;
 use super::{aws, folder, report};
 use crate::Host;
-use crate::api_client::Reply;
+use crate::api_client::{ApiError, Reply};
 use crate::definitions;
 use crate::table::{cell, printable};
 use crate::{Broker, GUEST, ManageError, Target, say};
@@ -35,6 +35,21 @@ pub(super) struct ApplyArgs {
     overwrite: bool,
 }
 
+/// RabbitMQ has the same port, default user and import.
+fn require_isthmus(broker: &Broker) -> Result<(), ManageError> {
+    let problem = match broker.get::<IgnoredAny>("/api/overview") {
+        Ok(reply) if reply.json[field!(Overview, product_name)] == "Isthmus" => return Ok(()),
+        Ok(_) => "is not Isthmus".to_owned(),
+        // RabbitMQ 4 responds like this for a few seconds after its start.
+        Err(ManageError::Api(ApiError::Refused { status: 500, reason, .. })) => {
+            format!("is not Isthmus, or has failed (500 for /api/overview: {reason})")
+        }
+        Err(error) => return Err(error),
+    };
+    let text = format!("the broker at this address {problem}; give Isthmus's address with --url");
+    Err(ManageError::Usage(text))
+}
+
 pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<(), ManageError> {
     let plan = match args.source.path().filter(|path| folder::is_plan(path)) {
         Some(_) if args.source.accept_wider_access => {
@@ -46,12 +61,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
         None => args.source.plan(host)?,
     };
     let broker = Broker::new(target, host)?;
-    // RabbitMQ has the same port, default user and import.
-    let overview = broker.get::<IgnoredAny>("/api/overview")?.json;
-    if overview[field!(Overview, product_name)] != "Isthmus" {
-        let text = "the broker at this address is not Isthmus; give Isthmus's address with --url";
-        return Err(ManageError::Usage(text.to_owned()));
-    }
+    require_isthmus(&broker)?;
     let operator = broker.get::<CurrentUser>("/api/whoami")?.body.name;
     let before = broker.get::<IgnoredAny>(PATH)?.json;
     aws::check_accounts(&broker, &plan, &before)?;

@@ -4,10 +4,12 @@ mod apply;
 mod aws;
 mod existing;
 mod folder;
+mod import;
 mod moves;
 mod plan;
 mod plan_aws;
 mod progress;
+mod rehearse;
 mod report;
 mod running;
 mod source;
@@ -30,7 +32,7 @@ pub struct MigrateArgs {
 
 #[derive(Debug, Subcommand)]
 enum MigrateCommand {
-    /// Show what becomes of another broker's configuration, and change nothing; exits with 2 if an
+    /// Show how another broker's configuration is mapped, and change nothing; exits with 2 if an
     /// item is manual or unsupported
     Plan(plan::PlanArgs),
     /// Show what this broker's queues and exchanges become in SQS and SNS, and write OpenTofu files;
@@ -39,6 +41,9 @@ enum MigrateCommand {
     /// Create a plan's users, queues and other definitions on a running Isthmus; exits with 2 if
     /// something is left to do
     Apply(apply::ApplyArgs),
+    /// Compare copies of the old broker's live traffic with what this broker would do; exits with 1
+    /// for a no-go, and with 2 if a queue was not observed
+    Rehearse(rehearse::RehearseArgs),
     /// Forward what is published here to the old broker until each queue is moved, so that
     /// applications can move in any order
     #[command(mut_arg("from", |from| from.required_unless_present("to").help("The old broker, as for `move`")))]
@@ -46,6 +51,9 @@ enum MigrateCommand {
     Prepare(moves::MoveArgs),
     /// Move queues with their backlog from the old broker or to SQS, and keep forwarding
     Move(moves::MoveArgs),
+    /// Import persistent sessions and retained messages from mosquitto.db; exits with 2 if something
+    /// was not imported
+    Import(import::ImportArgs),
     /// Show what is left of each move, its counts and checksums, and the old broker's clients
     Status(status::StatusArgs),
     /// Move queues back to the old broker, and keep forwarding what arrives here
@@ -60,8 +68,10 @@ pub(super) fn run(args: &MigrateArgs, host: &dyn Host) -> Result<(), ManageError
         MigrateCommand::Plan(args) => plan::run(args, target.json, host),
         MigrateCommand::PlanAws(args) => plan_aws::run(&Broker::new(target, host)?, args),
         MigrateCommand::Apply(args) => apply::run(args, target, host),
+        MigrateCommand::Rehearse(args) => rehearse::run(&Broker::new(target, host)?, args),
         MigrateCommand::Prepare(args) => moves::prepare(&Broker::new(target, host)?, args),
         MigrateCommand::Move(args) => moves::start(&Broker::new(target, host)?, args),
+        MigrateCommand::Import(args) => import::run(&Broker::new(target, host)?, args),
         MigrateCommand::Status(args) => status::run(&Broker::new(target, host)?, args),
         MigrateCommand::Rollback(args) => moves::roll_back(&Broker::new(target, host)?, args),
         MigrateCommand::Finish(args) => moves::finish(&Broker::new(target, host)?, args),

@@ -1,10 +1,12 @@
 //! `isthmus migrate move`, `rollback` and `finish`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use isthmus_api::migrations::{
-    MoveActionOptions, MoveStatus, OldSubscription, StartMoveResult, StartMoves, TO_SQS,
+    MoveActionOptions, MoveDirection, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
+    TO_SQS,
 };
 use serde_json::{Value, json};
 
@@ -107,6 +109,19 @@ fn lacks_password(uri: &str) -> Option<(&str, &str)> {
     authority.rsplit_once('@').filter(|(login, _)| !login.contains(':'))
 }
 
+/// The passwords for the old broker and for its management API.
+pub(super) fn passwords(
+    from: &[String],
+    management: Option<&String>,
+    file: Option<&PathBuf>,
+) -> Result<[Option<String>; 2], ManageError> {
+    let management_password = std::env::var(MANAGEMENT_PASSWORD_VARIABLE).ok();
+    let management = management.filter(|_| management_password.is_none());
+    let login = from.iter().chain(management).find_map(|uri| lacks_password(uri));
+    let password = login.map(|(user, server)| source_password(file, None, user, server));
+    Ok([password.transpose()?, management_password])
+}
+
 fn option(text: &str) -> Result<(String, Value), ManageError> {
     let usage = || ManageError::Usage("--option needs KEY=VALUE".to_owned());
     let (key, value) = text.split_once('=').ok_or_else(usage)?;
@@ -115,11 +130,8 @@ fn option(text: &str) -> Result<(String, Value), ManageError> {
 
 impl MoveArgs {
     fn request(&self) -> Result<StartMoves, ManageError> {
-        let management_password = std::env::var(MANAGEMENT_PASSWORD_VARIABLE).ok();
-        let management = self.management.iter().filter(|_| management_password.is_none());
-        let login = self.from.iter().chain(management).find_map(|uri| lacks_password(uri));
-        let file = self.source_password_file.as_ref();
-        let password = login.map(|(user, server)| source_password(file, None, user, server));
+        let [password, management_password] =
+            passwords(&self.from, self.management.as_ref(), self.source_password_file.as_ref())?;
         let subscription = |[client_id, name, topic, selector]: [String; 4]| OldSubscription {
             client_id,
             name,
@@ -131,7 +143,7 @@ impl MoveArgs {
         Ok(StartMoves {
             from: self.from.clone(),
             to: None,
-            password: password.transpose()?,
+            password,
             management: self.management.clone(),
             management_password,
             names: self.chosen.names.clone(),
@@ -230,7 +242,7 @@ fn report(results: &Results) -> Result<(), ManageError> {
 }
 
 /// Without `--vhost`, the messages of another virtual host would end up in `/`.
-fn refuse_forgotten_vhost(broker: &Broker, uri: &str) -> Result<(), ManageError> {
+pub(super) fn refuse_forgotten_vhost(broker: &Broker, uri: &str) -> Result<(), ManageError> {
     let rest = uri.strip_prefix("amqp://").or_else(|| uri.strip_prefix("amqps://"));
     let path = rest.and_then(|rest| Some(rest.split('?').next()?.split_once('/')?.1));
     let name = percent_encoding::percent_decode_str(path.unwrap_or_default()).decode_utf8_lossy();
@@ -301,6 +313,19 @@ pub(super) fn roll_back(broker: &Broker, args: &RollbackArgs) -> Result<(), Mana
     args.chosen.follow(broker, &args.chosen.act(broker, "rollback", args.force)?, args.detach)
 }
 
+/// What may still send to the source of a finished move.
+fn unchecked(one: &MoveStatus, args: &FinishArgs) -> &'static str {
+    match (one.direction, &one.to) {
+        _ if args.force => "backlogs and clients, because of --force",
+        (MoveDirection::Forward, Some(_)) | (MoveDirection::Back, None) => {
+            "idle producers here, and queues that dead-letter to these"
+        }
+        (MoveDirection::Back, Some(_)) => "idle producers at AWS",
+        _ if args.chosen.all => "idle producers at the old broker",
+        _ => "idle producers, scheduled jobs and retry queues at the old broker",
+    }
+}
+
 pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageError> {
     if args.chosen.all && !args.force {
         switch_off::require(broker, args.chosen.vhost())?;
@@ -314,10 +339,16 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
         say(&format!("{:#}", json!(finished)));
     } else {
         for one in &finished {
-            say(&format!("{}: finished; {}", cell(&one.name), status::totals(one).join("; ")));
+            let outcome = match (one.direction, &one.to) {
+                (MoveDirection::Forward, _) => "finished",
+                (MoveDirection::Back, None) => "finished, and stays at the old broker",
+                (MoveDirection::Back, Some(_)) => "finished, and stays here",
+            };
+            let details = status::totals(one).into_iter().chain(status::dead_letters(one));
+            say(&format!("{}: {outcome}; {}", cell(&one.name), Vec::from_iter(details).join("; ")));
         }
-        if finished.iter().any(|one| one.to.is_some()) {
-            say("Not checked: idle producers. Their later messages are not forwarded.");
+        for what in BTreeSet::from_iter(finished.iter().map(|one| unchecked(one, args))) {
+            say(&format!("Not checked: {what}. Their messages are no longer forwarded."));
         }
         status::print_old_brokers(finished.iter().map(|one| &one.body));
     }

@@ -73,7 +73,7 @@ fn legs(one: &MoveStatus) -> impl Iterator<Item = (&str, &MoveTotals)> {
 pub(super) fn totals(one: &MoveStatus) -> Vec<String> {
     let lines = legs(one).map(|(name, leg)| {
         let [taken, stored] = counts(leg).map(|count| cell(&count));
-        format!("{name}: {taken} taken, {stored} stored, checksum {}", cell(&checksums(leg)))
+        format!("{name}: {taken} read, {stored} written, checksum {}", cell(&checksums(leg)))
     });
     lines.collect()
 }
@@ -82,19 +82,26 @@ fn client(OldClient { role, name, user, address }: &OldClient) -> String {
     format!("{} {} (user {}, at {})", role.name(), cell(name), cell(user), cell(address))
 }
 
+pub(super) fn dead_letters(one: &MoveStatus) -> impl Iterator<Item = String> {
+    legs(one).filter_map(|(_, leg)| {
+        let [taken, stored] = counts(leg).map(Option::unwrap_or_default);
+        let queue = cell(&leg.dead_letter_queue);
+        (taken > stored).then(|| {
+            format!(
+                "{} dead-lettered to queue '{queue}'; the header x-isthmus-error has the reason",
+                taken - stored
+            )
+        })
+    })
+}
+
 /// What does not fit into the row of a move.
 fn remarks(one: &MoveStatus) -> Vec<String> {
     let mut lines = Vec::from_iter(one.reason.as_deref().map(printable));
     if one.back.is_some() && one.state != MoveState::Prepared {
         lines.extend(totals(one));
     }
-    for (_, leg) in legs(one) {
-        let [taken, stored] = counts(leg).map(Option::unwrap_or_default);
-        if taken > stored {
-            let queue = cell(&leg.dead_letter_queue);
-            lines.push(format!("{} expired or were refused; see queue '{queue}'", taken - stored));
-        }
-    }
+    lines.extend(dead_letters(one));
     if one.state == MoveState::Paused && one.kind != MoveKind::Queue && one.here > Some(0) {
         lines.push("its messages cannot go back; consume them here".to_owned());
     }
@@ -120,12 +127,12 @@ pub(super) fn print(broker: &Broker, moves: &[Reply<MoveStatus>]) {
         "name" => one.name,
         "state" => one.state,
         "old broker" => one.left.filter(|_| one.to.is_none()),
-        "here" => one.here,
+        "this broker" => one.here,
         "rate/s" => one.rate,
-        "taken" => counts(one.totals())[0],
-        "stored" => counts(one.totals())[1],
+        "read" => counts(one.totals())[0],
+        "written" => counts(one.totals())[1],
         "checksums" => checksums(one.totals()),
-        "marked" => one.totals().marked,
+        "possible duplicates" => one.totals().marked,
         "old clients" => one.client_count.filter(|_| one.to.is_none()),
     });
     say(text.trim_end());
@@ -133,6 +140,8 @@ pub(super) fn print(broker: &Broker, moves: &[Reply<MoveStatus>]) {
         remarks(one).iter().for_each(|line| say(&format!("{}: {line}", cell(&one.name))));
     }
     print_old_brokers(moves.iter().map(|one| &one.body));
+    let warnings: BTreeSet<_> = moves.iter().flat_map(|one| &one.warnings).collect();
+    warnings.iter().for_each(|text| say(&printable(text)));
 }
 
 /// Prints once what is the same for all moves from one old broker.

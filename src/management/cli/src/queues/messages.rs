@@ -10,10 +10,10 @@ use isthmus_api::sqs::{
 };
 use serde_json::{Number, json};
 
-use super::settings::seconds;
 use crate::messages::printable;
 use crate::objects::texts;
 use crate::table::cell;
+use crate::units::seconds;
 use crate::{Broker, ManageError, say};
 
 #[derive(Debug, Args)]
@@ -25,11 +25,11 @@ pub(super) struct SendArgs {
     /// The message group; FIFO queues require one
     #[arg(long, value_name = "ID")]
     group_id: Option<String>,
-    /// For FIFO queues: a message with the same id is dropped for five minutes
+    /// For FIFO queues: a message with the same ID is dropped for five minutes
     #[arg(long, value_name = "ID")]
     deduplication_id: Option<String>,
     /// For standard queues: how long the message stays hidden, e.g. 30s
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     delay: Option<u64>,
     /// A message attribute; numbers get the type Number
     #[arg(short, long, value_name = "NAME=VALUE")]
@@ -44,10 +44,10 @@ pub(super) struct ReceiveArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     count: u32,
     /// How long they stay hidden; by default the queue's visibility timeout
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     visibility_timeout: Option<u64>,
     /// How long to wait for a message; at most 20s
-    #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "0s")]
+    #[arg(long, value_name = "DURATION", value_parser = seconds, default_value = "0s")]
     wait: u64,
 }
 

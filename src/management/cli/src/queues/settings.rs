@@ -13,6 +13,7 @@ use crate::ManageError;
 use crate::data_streams::tag_changes;
 use crate::objects::texts;
 use crate::table::cell;
+use crate::units::seconds;
 
 /// The value that removes a setting.
 const NONE: &str = "none";
@@ -24,27 +25,27 @@ pub(super) struct Settings {
     #[arg(long)]
     fifo: bool,
     /// How long a received message stays hidden, e.g. 30s; at most 12h
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     visibility_timeout: Option<u64>,
     /// How long new messages stay hidden; at most 15m
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     delay: Option<u64>,
     /// How long messages are kept, from 1m to 14d, or "none" for no limit
-    #[arg(long, value_name = "TIME", value_parser = retention)]
+    #[arg(long, value_name = "DURATION", value_parser = retention)]
     retention: Option<Value>,
     /// The largest message, e.g. 256KiB; at most 1MiB
     #[arg(long, value_name = "SIZE")]
     max_message_size: Option<ByteSize>,
     /// How long a receive waits for messages; at most 20s
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     receive_wait: Option<u64>,
-    /// Whether a FIFO queue takes equal bodies for duplicates
+    /// Enable content-based deduplication in a FIFO queue
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     content_deduplication: Option<bool>,
     /// The queue for messages that were received too often, or "none"
     #[arg(long, value_name = "NAME")]
     dead_letter_queue: Option<String>,
-    /// Receives before a message goes there
+    /// The number of receives before a message is dead-lettered
     #[arg(long, value_name = "NUMBER", requires = "dead_letter_queue", default_value_t = 10)]
     max_receives: u32,
     /// The queues that may use this one as their dead-letter queue: "all", "none", or their names
@@ -59,15 +60,6 @@ pub(super) struct Settings {
     /// Set a tag
     #[arg(long, value_name = "KEY=VALUE")]
     tag: Vec<String>,
-}
-
-/// A time in whole seconds, as SQS has them.
-pub(super) fn seconds(text: &str) -> Result<u64, String> {
-    let TimeSpan(time) = text.parse()?;
-    match time.subsec_millis() {
-        0 => Ok(time.as_secs()),
-        _ => Err(format!("`{text}` is not a whole number of seconds")),
-    }
 }
 
 fn retention(text: &str) -> Result<Value, String> {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::failure::{Code, Failure, found};
 use super::{Context, non_empty, path};
 use crate::api_client::{ApiClient, ApiError, password_from_terminal};
+use crate::complain;
 
 #[derive(Subcommand)]
 #[command(rename_all = "snake_case")]
@@ -105,7 +106,7 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
         }
         Command::ClearPermissions { user } => {
             output.banner(&format!("Clearing permissions {}", whose(&user)));
-            found(broker.delete(&path("permissions", &[vhost, &user])))?;
+            clear(cx, &path("permissions", &[vhost, &user]))?;
         }
         Command::SetTopicPermissions { user, exchange, write, read } => {
             output.banner(&format!("Setting topic permissions on \"{exchange}\" {}", whose(&user)));
@@ -118,10 +119,18 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
             output.banner(&format!("Clearing topic permissions {on}{}", whose(&user)));
             let mut names = vec![vhost.as_str(), user.as_str()];
             names.extend(exchange.as_deref());
-            found(broker.delete(&path("topic-permissions", &names)))?;
+            clear(cx, &path("topic-permissions", &names))?;
         }
     }
     output.changed(&cx.node);
+    Ok(())
+}
+
+/// RabbitMQ succeeds if there is nothing to clear, but a mistyped name must not go unnoticed.
+fn clear(cx: &Context, path: &str) -> Result<(), Failure> {
+    if found(cx.broker.delete(path))?.is_none() {
+        complain(&"warning: nothing was cleared; check the user and the virtual host");
+    }
     Ok(())
 }
 

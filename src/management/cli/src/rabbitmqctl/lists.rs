@@ -56,7 +56,19 @@ pub(super) enum Command {
     },
     /// List queues
     #[command(name = "list_queues")]
-    Queues(Chosen),
+    Queues {
+        #[command(flatten)]
+        chosen: Chosen,
+        /// Available queues: all, while the broker has a leader
+        #[arg(long)]
+        online: bool,
+        /// Unavailable queues: none, while the broker has a leader
+        #[arg(long)]
+        offline: bool,
+        /// The queues on this node, which has all of them
+        #[arg(long)]
+        local: bool,
+    },
     /// List exchanges
     #[command(name = "list_exchanges")]
     Exchanges(Chosen),
@@ -240,9 +252,14 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
             output.banner(&format!("Listing limits for user \"{user}\""));
             get(&path("user-limits", &[&user])).map(|limits| show_limits(&limits, "{}"))
         }
-        Command::Queues(chosen) => {
+        Command::Queues { chosen, online, offline, local } => {
             let timeout = format!("Timeout: {}.0 seconds ...", cx.timeout_s);
             let banner = format!("{timeout}\nListing queues for vhost {vhost} ...");
+            if offline && !online && !local {
+                // The request fails without a leader.
+                let none = || in_vhost(&path("queues", &[vhost])).map(|_| Vec::new());
+                return list(output, &banner, QUEUES, &chosen, none);
+            }
             objects(&banner, "queues", QUEUES, &chosen)
         }
         Command::Exchanges(chosen) => {

@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use hyper::Uri;
+use isthmus_api::overview::RABBITMQ_VERSION;
 
 use self::failure::{Code, Failure, unsupported};
 use self::output::Output;
 use crate::api_client::{PASSWORD_VARIABLE, segment};
-use crate::{Address, Broker, Host, ManageError, Target, complain};
+use crate::{Address, Broker, Host, ManageError, Target, complain, say};
 
 /// RabbitMQ's commands for an Isthmus broker. They log in with ISTHMUS_USER and ISTHMUS_PASSWORD
 #[derive(Parser)]
@@ -28,7 +29,7 @@ use crate::{Address, Broker, Host, ManageError, Target, complain};
 struct Cli {
     #[command(flatten)]
     address: Address,
-    /// A file containing the password; must be readable only by its owner
+    /// A file containing the password; must not be world-readable
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
     /// The node that is expected at the URL
@@ -53,6 +54,9 @@ struct Cli {
 enum Command {
     /// Show the node's version, alarms, resources and listeners
     Status,
+    /// Show the RabbitMQ version that the management API reports
+    #[command(long_flag = "version")]
+    Version,
     #[command(flatten)]
     Probe(checks::Probe),
     #[command(flatten)]
@@ -97,6 +101,10 @@ pub fn is_invoked() -> bool {
 /// Runs the command in the arguments of the process.
 pub fn main(host: &dyn Host, local: LocalNode) -> ExitCode {
     let result = match Cli::try_parse() {
+        Ok(Cli { command: Command::Version, .. }) => {
+            say(RABBITMQ_VERSION);
+            Ok(())
+        }
         Ok(cli) => run(cli, host, local),
         Err(error) if error.use_stderr() => Err(Code::Usage.with(error)),
         Err(help) => help.exit(),
@@ -154,6 +162,7 @@ impl Context {
     fn execute(&self, command: Command) -> Result<(), Failure> {
         match command {
             Command::Status => status::show(self),
+            Command::Version => unreachable!("it needs no broker"),
             Command::Probe(probe) => checks::probe(self, probe),
             Command::Check(check) => checks::check(self, check),
             Command::Access(command) => access::run(self, command),

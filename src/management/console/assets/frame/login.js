@@ -20,7 +20,7 @@ function guestHelp() {
   return el('div', { class: 'login-help' },
     el('p', {}, 'The user ', el('b', {}, 'guest'), ' may log in only on the broker’s own machine. Open ',
       el('code', {}, local), ' there, or create an administrator there:'),
-    el('pre', {}, 'isthmus users add NAME --tags administrator'))
+    el('pre', {}, 'isthmus users create NAME --tags administrator'))
 }
 
 /** The broker's errors begin in lower case and have no full stop. @param {unknown} failure */

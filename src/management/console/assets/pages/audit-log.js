@@ -1,10 +1,11 @@
 // The audit log: who changed which definitions. Deleted ones can be restored.
 
-import { el } from '../dom.js'
-import { ago, count, counted, date } from '../format.js'
+import { get } from '../api.js'
+import { el, setText } from '../dom.js'
+import { ago, bytes, count, counted, date, duration } from '../format.js'
 import { badge } from '../ui/badge.js'
 import { actions, button } from '../ui/button.js'
-import { card, emptyState, notice } from '../ui/card.js'
+import { card, emptyState, notice, slot } from '../ui/card.js'
 import { ask, inform } from '../ui/dialog.js'
 import { serverList } from '../ui/list.js'
 import { rowsOf } from '../ui/table.js'
@@ -78,8 +79,22 @@ export function auditLog() {
     empty: emptyState({ icon: 'audit', title: 'No changes yet',
       text: 'Changes of queues, exchanges, users, policies and other definitions appear here.' }),
   })
-  return { title: TITLE, content: list.content, refresh: list.refresh, description:
-    'The last 1,000 changes since this node became the leader. The broker’s log has all of them.' }
+  const [description, notices] = [el('span', {}, 'Who changed which definitions.'), slot()]
+
+  async function refresh() {
+    await list.refresh()
+    // A leader with an older release has no status.
+    const status = await /** @type {Promise<Api.AuditLogStatus>} */ (get('activity/status')).catch(() => null)
+    if (!status) return
+    setText(description, `Who changed which definitions. Entries are kept for ${duration(status.retention_seconds)}, ` +
+      `up to ${bytes(status.bytes_max)}; ${bytes(status.bytes)} is in use.`)
+    notices.update(
+      status.dropped > 0 && notice('warning',
+        `${counted(status.dropped, 'entry', 'entries')} could not be stored. See the broker’s log.`),
+      status.evicted > 0 && notice('info',
+        `The size limit has removed ${counted(status.evicted, 'entry', 'entries')}. To keep more, raise audit_log.bytes_max.`))
+  }
+  return { title: TITLE, description, content: [notices.node, ...list.content], refresh }
 }
 
 /** @param {Api.AuditEntry} entry */

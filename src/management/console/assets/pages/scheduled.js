@@ -5,6 +5,7 @@
 import { get, path, vhostNames } from '../api.js'
 import { el, fill, select, setText } from '../dom.js'
 import { bytes, count, counted, date, duration } from '../format.js'
+import { need, needOnTopic, needToPublish } from '../permissions.js'
 import { refreshNow } from '../poll.js'
 import { actions, button } from '../ui/button.js'
 import { card, emptyState } from '../ui/card.js'
@@ -19,6 +20,13 @@ function schedule({ cron, period, repeat }) {
   const every = period < 1000 ? `${period} ms` : duration(period / 1000)
   const repeats = repeat === 0 ? null : repeat < 0 ? `Every ${every}` : `${count(repeat + 1)} times, every ${every}`
   return [cron && `Cron ${cron}`, repeats].filter(Boolean).join(' · ') || 'Once'
+}
+
+/** Deleting a job needs the permission to send to its destination. @param {string} vhost @param {string} destination */
+function needToSend(vhost, destination) {
+  const [, kind, name] = /^(queue|topic):\/\/([^/].*)$/.exec(destination) ?? []
+  if (!kind) return need('write_exchange', { vhost })
+  return kind === 'queue' ? needToPublish({ vhost, name }) : needOnTopic('write', { vhost, name })
 }
 
 /** @param {() => string} vhost */
@@ -41,7 +49,7 @@ function jobRows(vhost) {
       { label: 'Delivered', text: (job) => count(job.fired), isNumber: true, isWide: true },
       { label: 'Size', text: (job) => bytes(job.payload_bytes), isNumber: true, isWide: true },
       { label: '', control: (job) => button('Delete', () => remove(job),
-        { kind: 'quiet danger', name: `Delete ${job.id}` }) },
+        { kind: 'quiet danger', name: `Delete ${job.id}`, needs: () => [needToSend(vhost(), job.destination)] }) },
     ],
   })
 }
@@ -115,6 +123,7 @@ export function scheduled() {
   }
   const toolbar = el('div', { class: 'toolbar' }, el('div', { class: 'filter' }, icon('search'), filter), vhost)
   return { title: 'Scheduled messages', description: 'Delayed and repeating messages, oldest first.', refresh,
-    actions: [button('Delete all', () => removeAll(vhost.value, destination), { kind: 'danger', icon: 'trash' })],
+    actions: [button('Delete all', () => removeAll(vhost.value, destination), { kind: 'danger', icon: 'trash',
+      needs: () => [need('write_exchange', { vhost: vhost.value || undefined })] })],
     content: [card({ isFlush: true }, toolbar, rows.node, pager)] }
 }

@@ -1,7 +1,7 @@
 // Buttons, and links that look like them.
 
 import { el } from '../dom.js'
-import { may } from '../user.js'
+import { addGuard, applyGuard } from '../permissions.js'
 import { icon } from './icons.js'
 import { announce } from './toast.js'
 
@@ -13,24 +13,31 @@ import { announce } from './toast.js'
  */
 
 /**
- * If the user lacks `tag`, the button stays there, greyed out, and says what is missing.
+ * If the user lacks `tag` or one of `needs`, the button is disabled and gives the reason.
  * @param {string} label
  * @param {() => unknown} press an error that it throws is announced
- * @param {Look & { tag?: import('../user.js').Tag }} [options]
+ * @param {Look & import('../permissions.js').Guard} [options]
  */
-export function button(label, press, { tag, kind, name, icon: shape } = {}) {
-  const reason = tag && !may(tag) ? `Requires the ${tag} tag. An administrator can add it.` : null
+export function button(label, press, { tag, needs, kind, name, icon: shape } = {}) {
   const act = async () => {
+    const reason = applyGuard(node)
+    if (reason) return explain(node, reason)
     try {
       await press()
     } catch (error) {
       announce(error instanceof Error ? error.message : String(error))
     }
   }
-  return el('button', {
-    type: 'button', class: kind, 'aria-disabled': reason && 'true', title: reason,
-    'aria-label': name, onclick: () => reason ? announce(reason) : act(),
-  }, shape && icon(shape), label)
+  const node = el('button', { type: 'button', class: kind, 'aria-label': name, onclick: act }, shape && icon(shape), label)
+  if (tag || needs) addGuard(node, { tag, needs })
+  return node
+}
+
+/** A toast would be behind an open dialog. @param {HTMLElement} node @param {string} reason */
+function explain(node, reason) {
+  const error = node.closest('dialog')?.querySelector('.dialog-foot > .error')
+  if (error) error.textContent = reason
+  else announce(reason)
 }
 
 /** @param {string} label @param {string} href @param {Look} [options] */

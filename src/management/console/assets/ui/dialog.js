@@ -32,6 +32,7 @@ import { announce } from './toast.js'
  * @property {string} done what is said afterwards; nothing if it is empty
  * @property {(answers: T[]) => string | null} [check] why it did not do what it was for, though the
  *   broker refused nothing
+ * @property {(error: string) => string} [reword] adapts an error of the broker to this form
  * @property {(answers: T[]) => void} [then] opens another page, say; without it this one is refreshed
  */
 
@@ -54,7 +55,7 @@ function command({ method, path, body, redacted, file }) {
  */
 export function inform({ title, content, isWide }) {
   const close = el('button', { type: 'button', autofocus: true, onclick: () => dialog.close() }, 'Close')
-  const dialog = present(el('div', {}, ...parts(title, content, [close])), isWide)
+  const dialog = present(el('div', {}, ...parts(title, content, [close], el('p', { class: 'error', 'aria-live': 'polite' }))), isWide)
   return dialog
 }
 
@@ -79,7 +80,7 @@ function present(content, isWide) {
  * @param {Question<T>} question
  */
 export function ask(question) {
-  const { title, content, action, isDangerous, isWide, isBatch, typed, requests, done, check, then } = question
+  const { title, content, action, isDangerous, isWide, isBatch, typed, requests, done, check, then, reword = String } = question
   const typing = el('input', { autocomplete: 'off', spellcheck: 'false', required: true })
   const error = el('p', { class: 'error', role: 'alert' })
   const commands = el('pre')
@@ -131,7 +132,7 @@ export function ask(question) {
     } catch (failure) {
       const before = answers.length && answers.length < all.length
         ? `${answers.length} of ${all.length} steps completed. ` : ''
-      fill(error, before + (failure instanceof Error ? failure.message : String(failure)))
+      fill(error, before + reword(failure instanceof Error ? failure.message : String(failure)))
       setText(submit, action)
       submit.disabled = false
       return

@@ -2,6 +2,7 @@
 
 import { ApiError, get } from '../api.js'
 import { el, fill, patch } from '../dom.js'
+import { refreshGuards } from '../permissions.js'
 import { linkButton } from './button.js'
 import { card, emptyState, slot } from './card.js'
 
@@ -65,6 +66,7 @@ export function objectPage({ what, path, back, badges, actions, build }) {
       view = build(() => latest)
       fill(body, ...view.content)
       showButtons()
+      refreshGuards()
     }
     patch(labels, ...badges(latest))
     await view.refresh()

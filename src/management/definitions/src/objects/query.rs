@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use isthmus_api::queries::QuerySemantics;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -25,6 +26,9 @@ const NAME_BYTES_MAX: usize = 200;
 pub struct Query {
     /// Its statements.
     pub sql: String,
+    /// Left out if legacy, so that older releases can read the query.
+    #[serde(default, skip_serializing_if = "QuerySemantics::is_legacy")]
+    pub semantics: QuerySemantics,
     /// Whose permissions it has. Without an owner it is paused until somebody resumes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,

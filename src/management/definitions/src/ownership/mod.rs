@@ -94,7 +94,7 @@ impl Definitions {
 
 /// What to do about a reserved name.
 pub(crate) const RESERVED_ACTION: &str = "remove what is left, choose another name, or hand it over \
-     with `isthmus users add NAME --adopt` (in the API, adopt=true)";
+     with `isthmus users create NAME --adopt` (in the API, adopt=true)";
 
 /// Persistent structures, so that the search does not hold up the broker.
 struct Snapshot {

@@ -68,9 +68,11 @@ pub(super) fn add(
         }
     };
     if transport.starts_with("ws") {
-        let detail =
-            "Browsers are refused unless websocket.origins lists the origin of their page.";
-        plan.note(Outcome::Changed, origin.clone(), format!("{subject}: browsers"), detail);
+        // ActiveMQ accepts every origin, but only on this port, which firewalls often block.
+        let detail = "Browsers are refused until websocket.origins lists their origins, which can \
+                      then also use the OpenWire and console ports. If no browser connects, \
+                      nothing needs to change.";
+        plan.note(Outcome::Manual, origin.clone(), format!("{subject}: browsers"), detail);
     }
     let has_tls = transport == "wss" || scheme.split('+').any(|part| part == "ssl");
     let is_verified = !matches!(transport, "amqp" | "mqtt" | "auto" | "ws" | "wss");

@@ -41,7 +41,7 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
         }
     }
     let detail = "ElasticMQ accepts any credentials, and Isthmus does not. On its machine, use the \
-                  key test with the secret test; elsewhere, a key from `isthmus access-keys add`";
+                  key test with the secret test; elsewhere, a key from `isthmus access-keys create`";
     plan.note(Outcome::Manual, main.origin(), "clients' credentials", detail);
     Ok(plan)
 }

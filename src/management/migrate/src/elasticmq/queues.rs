@@ -77,7 +77,7 @@ impl Planner<'_> {
             true => (
                 Changed,
                 format!(
-                    "a standard queue, as `fifo = true` is missing; `isthmus queues edit {name} --fifo` converts it"
+                    "a standard queue, as `fifo = true` is missing; `isthmus queues update {name} --fifo` converts it"
                 ),
             ),
         };

@@ -244,6 +244,11 @@ impl UserFiles<'_> {
                 // One entry at a time, so that an encrypted password does not fail the others.
                 let end = entries.get(at + 1).map_or(lines.len(), |next| next.line - 1);
                 user.login = password(&lines.get(line - 1..end).unwrap_or_default().join("\n"));
+            } else if !value.contains(['=', '/', '$']) {
+                // Neither a subject, a pattern nor a placeholder: usually a leftover password.
+                let detail = "No certificate has this subject, so the entry was not imported.";
+                plan.note(Outcome::Changed, user.origin, format!("user {key}"), detail);
+                continue;
             } else if value.trim_start().starts_with('/') || !value.to_uppercase().contains("CN=") {
                 let detail = "Its value is not a certificate's subject, so it was not imported.";
                 plan.note(Outcome::Manual, user.origin, format!("user {key}"), detail);

@@ -61,15 +61,17 @@ pub(crate) fn define(
     definition: &Definition,
 ) {
     // A policy needs a key, and this is the default.
-    let definition = match (definition.is_empty(), apply_to) {
+    let mut definition = match (definition.is_empty(), apply_to) {
         (false, _) => json!(definition),
         (true, "topics") => json!({ "prefetch-extension": true }),
         (true, _) => json!({ "delivery-limit": -1 }),
     };
-    // With only RabbitMQ's keys, a policy that has a delivery limit skips classic queues by default.
+    // With only RabbitMQ's keys, a policy that has a delivery limit skips classic queues.
     let has = |key: &str| !definition[key].is_null();
     let may_skip = has("delivery-limit") && !has("dead-letter-queue") && !has("delayed-retry-min");
-    let apply_to = if may_skip && apply_to == "queues" { "classic_queues" } else { apply_to };
+    if may_skip && !has("delayed-retry-type") {
+        definition["delayed-retry-type"] = "disabled".into();
+    }
     let policy = json!({
         "vhost": VHOST, "name": name, "pattern": pattern, "apply-to": apply_to,
         "priority": priority, "definition": definition,

@@ -26,7 +26,8 @@ impl Config {
             Path::new(other) != Path::new(named)
                 && files.find(other, &self.main).as_ref() == Some(&found)
         };
-        let alike = self.entries.iter().filter(|other| other.key == entry.key);
+        let keys = [entry.key.as_str(), "acl_file", "password_file"];
+        let alike = self.entries.iter().filter(|other| keys.contains(&other.key.as_str()));
         let is_ambiguous = alike.filter_map(Entry::text).any(is_other_file);
         (!is_ambiguous).then_some(found)
     }

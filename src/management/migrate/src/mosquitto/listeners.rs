@@ -279,8 +279,8 @@ impl<'a> Planner<'a> {
             (Outcome::Manual, "browsers are refused until websocket.origins lists their origins")
         } else {
             plan.set("websocket.origins", vec!["*"]);
-            let detail = "pages of every origin can connect, as before, and also to the console's \
-                          listener; to restrict them, edit websocket.origins";
+            plan.set("websocket.origins_at_http", false);
+            let detail = "pages of every origin can connect, as before; see websocket.origins";
             (Outcome::Changed, detail)
         };
         for entry in entries {

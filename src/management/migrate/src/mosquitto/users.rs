@@ -108,7 +108,8 @@ pub(super) fn plan(
     plan_devices(&gates, &users, config.main.origin(), plan);
     plan_anonymous(&gates, &users, plan);
     if gates.is_empty() || !gates.iter().all(Gate::is_open) {
-        conf::turn_guest_off(plan, config.main.origin(), false);
+        // Mosquitto has no administrator to migrate, and its clients need none.
+        plan.set("auth.guest", false);
     }
     Ok(())
 }

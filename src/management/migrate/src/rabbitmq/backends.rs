@@ -1,6 +1,5 @@
 //! Authentication backends. One that cannot be translated completely stays off.
 
-use super::definitions::Object;
 use super::ldap;
 use super::source::Source;
 use crate::conf::{Entry, Limit};
@@ -52,17 +51,6 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) -> bool {
     // The list cannot be empty. `users` then imports no passwords.
     plan.set("auth.backends", if backends.is_empty() { vec!["internal"] } else { backends });
     has_internal
-}
-
-/// At these, RabbitMQ grants no routing key to an OAuth 2.0 scope that names none.
-pub(super) fn list_topic_exchanges(objects: &[Object], plan: &mut Plan) {
-    if plan.settings.get("auth").is_some_and(|auth| auth.get("oauth2").is_some()) {
-        let topics = objects.iter().filter(|it| it.is("exchanges") && it.text("type") == "topic");
-        let mut names: Vec<&str> = topics.map(|it| it.text("name")).chain(["amq.topic"]).collect();
-        names.sort_unstable();
-        names.dedup();
-        plan.set("auth.oauth2.topic_exchanges", names);
-    }
 }
 
 fn name<'a>(source: &'a Source, entry: &'a Entry) -> Option<&'a str> {

@@ -179,9 +179,10 @@ fn open<'a>(
         }
         (Ok((address, _)), _) if name.starts_with("any") => {
             plan.set("websocket.origins", vec!["*"]);
+            plan.set("websocket.origins_at_http", false);
             let detail = format!(
                 "{address} becomes listeners.{name}, which serves all protocols. Pages of every origin can \
-                 connect, as before, and also to the console's listener; see websocket.origins"
+                 connect, as before; see websocket.origins"
             );
             (Outcome::Changed, detail)
         }

@@ -43,7 +43,6 @@ fn translate(mut source: Source, plan: &mut Plan) -> Result<(), Error> {
     let has_internal_logins = backends::plan(&source, plan);
     users::plan(&source, &listeners, has_internal_logins, &mut objects, plan);
     objects::add_implied(&mut objects, &source);
-    backends::list_topic_exchanges(&objects, plan);
     keys::report(&source, plan);
     objects::plan(objects, &source, plan)?;
     if !listeners::accepts_passwords(&source) {

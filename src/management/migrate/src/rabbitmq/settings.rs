@@ -105,6 +105,10 @@ fn defaults(source: &Source, plan: &mut Plan) {
     let detail = "there is no default consumer timeout, redeliveries have x-delivery-count, and a restart \
                   marks all queued messages as redelivered; see the guide to the differences from RabbitMQ";
     plan.note(Outcome::Changed, source.origin.clone(), "all queues", detail);
+    if is_enabled(source, "stomp") || is_enabled(source, "web_stomp") {
+        let detail = "is not verified, so STOMP consumers must not trust it";
+        plan.note(Outcome::Changed, source.origin.clone(), "STOMP's user-id header", detail);
+    }
     if is_enabled(source, "mqtt") {
         // RabbitMQ does not limit the queue of a session.
         plan.set("mqtt.queue_messages_max", 1_000_000_000);

@@ -14,8 +14,8 @@ settings! {
     /// Amazon Data Firehose: see docs/reference/firehose.md.
     struct Firehose in "aws.firehose" {
         /// The S3-compatible storage, like "https://s3.eu-west-1.amazonaws.com" or
-        /// "http://minio:9000". Every destination needs it, if only for error records. Empty turns
-        /// Firehose off.
+        /// "http://minio:9000". If empty, only destinations without a bucket can be used, and
+        /// only with the behaviour flag `firehose-without-s3`.
         s3_endpoint: Url = "";
         /// The region of that endpoint, and of the one for Lambda.
         region: String = "us-east-1";
@@ -39,6 +39,9 @@ settings! {
         /// The memory for running deliveries, across all delivery streams. One delivery takes three
         /// times its size and at most half of this, so a smaller value can mean smaller objects.
         memory_bytes: ByteSize = "512 MiB", range("16 MiB"..="64 GiB");
+        /// The size limit of each delivery stream's error queue. While that is full, new records
+        /// wait in their source.
+        error_queue_bytes: ByteSize = "256 MiB", range("1 MiB"..="64 GiB");
         /// Where functions are invoked, like "https://lambda.eu-west-1.amazonaws.com". Empty turns
         /// Lambda off.
         lambda_endpoint as "lambda.endpoint": Url = "";

@@ -46,7 +46,7 @@ pub(crate) struct QueueKind {
 
 pub(crate) struct Connection {
     pub(crate) wire: Wire,
-    decoder: Decoder,
+    pub(super) decoder: Decoder,
     heartbeat: Duration,
     /// The largest payload of a frame that may be sent.
     pub(crate) payload_max: usize,
@@ -222,6 +222,11 @@ impl Connection {
             }
             sleep(CONSUMERS_CHECK_INTERVAL).await;
         }
+    }
+
+    /// The queue's consumers at the last look-up.
+    pub(crate) fn consumers(&self) -> u32 {
+        self.decoder.consumers
     }
 
     /// Finds out what an existing queue is. AMQP tells that only by refusing a declaration that differs.

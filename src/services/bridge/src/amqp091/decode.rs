@@ -52,6 +52,8 @@ pub(crate) struct Decoder {
     pub(crate) rabbitmq: Option<u32>,
     /// From the last `queue.declare-ok`.
     pub(crate) consumers: u32,
+    /// From the last `basic.deliver`, once somebody has set it to `Some`.
+    pub(crate) consumer_tag: Option<Vec<u8>>,
 }
 
 impl From<Malformed> for Failure {
@@ -92,6 +94,7 @@ impl Decoder {
             cluster_name: None,
             rabbitmq: None,
             consumers: 0,
+            consumer_tag: None,
         }
     }
 
@@ -108,6 +111,12 @@ impl Decoder {
     }
 
     fn frame(&mut self, frame: &Frame<'_>) -> Result<Option<Event>, Failure> {
+        if let Some(tag) = self.consumer_tag.as_mut().filter(|_| frame.kind == frame::METHOD) {
+            let r = &mut Reader::new(frame.payload);
+            if (r.u16()?, r.u16()?) == method::DELIVER {
+                r.short_string()?.clone_into(tag);
+            }
+        }
         // Copied, because a message that waits for the destination would pin the read buffer.
         let incoming = self.channel.decode(frame, Bytes::copy_from_slice)?;
         if let Some(size) = self.channel.skipping() {

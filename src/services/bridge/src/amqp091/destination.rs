@@ -1,6 +1,6 @@
 //! Publishes to another broker, with confirms and as mandatory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::Message;
 use crate::meter::{Part, State};
 use crate::migration::address::rollback_exchange;
+use crate::wire::longest_transfer;
 
 const MANDATORY: u8 = 1;
 const DURABLE_AUTO_DELETE: u8 = 0b110;
@@ -34,6 +35,41 @@ struct AmqpDestination {
     has_queue: bool,
     /// The number of the last publish on this channel.
     last_tag: u64,
+    proven: Proven,
+}
+
+/// What the server has confirmed on this connection.
+///
+/// For an oversized message or a missing exchange it closes the channel, and the confirms of earlier
+/// messages are lost. So a message that may cause this begins a new batch, or they would be repeated.
+struct Proven {
+    body_bytes: usize,
+    /// `None` if all messages go to the same exchange.
+    exchanges: Option<BTreeSet<String>>,
+}
+
+impl Proven {
+    /// Servers are assumed to accept this size.
+    const BODY_BYTES_MIN: usize = 64 << 10;
+    const EXCHANGES_MAX: usize = 10_000;
+
+    fn lacks(&self, exchange: &str) -> bool {
+        self.exchanges.as_ref().is_some_and(|known| {
+            !exchange.is_empty() && known.len() < Self::EXCHANGES_MAX && !known.contains(exchange)
+        })
+    }
+
+    fn covers(&self, message: &Message) -> bool {
+        message.body.len() <= self.body_bytes.max(Self::BODY_BYTES_MIN)
+            && !self.lacks(&message.exchange)
+    }
+
+    fn add(&mut self, message: &Message) {
+        self.body_bytes = self.body_bytes.max(message.body.len());
+        if self.lacks(&message.exchange) {
+            self.exchanges.get_or_insert_default().insert(message.exchange.clone());
+        }
+    }
 }
 
 /// By their tags: each message's place in its batch, and the head that it was sent with.
@@ -71,6 +107,10 @@ pub(crate) async fn open(
         connection,
         has_queue: queue.is_some(),
         last_tag: 0,
+        proven: Proven {
+            body_bytes: 0,
+            exchanges: cx.definition.changes.fixed_exchange().is_none().then(BTreeSet::new),
+        },
     }))
 }
 
@@ -93,6 +133,9 @@ impl AmqpDestination {
                 Some(wrapped) => wrapped,
                 None => (head::encode(message, self.cx.definition.trusts_user_id), body.clone()),
             };
+        let exact =
+            goes_back.then(|| crate::rabbitmq::pair::with_binary_properties(message, &head));
+        let head = exact.flatten().unwrap_or(head);
         if exchange.len().max(routing_key.len()) > 255 {
             return Err("its exchange or routing key is longer than 255 bytes");
         }
@@ -120,7 +163,11 @@ impl AmqpDestination {
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
         let mut unconfirmed = Unconfirmed::new();
+        self.connection.wire.transfer = longest_transfer(batch);
         for (at, message) in batch.iter().enumerate() {
+            if !unconfirmed.is_empty() && !self.proven.covers(message) {
+                break;
+            }
             verdicts[at] = match self.write(message) {
                 Ok(head) => {
                     unconfirmed.insert(self.last_tag, (at, head));
@@ -140,11 +187,13 @@ impl AmqpDestination {
                     for (_, (at, _)) in
                         unconfirmed.extract_if(if multiple { 0 } else { tag }..=tag, |_, _| true)
                     {
+                        self.proven.add(&batch[at]);
                         if verdicts[at] == Verdict::InDoubt {
                             verdicts[at] = if is_ack { Verdict::Accepted } else { nacked.clone() };
                         }
                     }
                     self.connection.wire.note_progress();
+                    self.cx.meter.note_confirmation();
                 }
                 // Opening the destination again declares the queue.
                 Some(Event::Content(_)) if self.has_queue => {

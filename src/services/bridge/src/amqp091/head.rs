@@ -21,6 +21,13 @@ pub(crate) fn encode(message: &Message, trusts_user_id: bool) -> Vec<u8> {
     }
 }
 
+/// `head` with more encoded entries in its table of headers.
+pub(crate) fn with_headers(head: &[u8], entries: &[u8]) -> Option<Vec<u8>> {
+    let fields = Fields::read(head).ok()?;
+    let headers = [fields.headers.unwrap_or_default(), entries].concat();
+    Some(Fields { headers: Some(&headers), ..fields }.write())
+}
+
 /// Takes from the `original` head what the neutral form blurs: the width of integers in unchanged
 /// headers (Java tells `Integer` from `Long`), and ids that are not text.
 fn restore(

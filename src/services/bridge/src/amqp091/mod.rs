@@ -6,3 +6,4 @@ pub(crate) mod decode;
 pub(crate) mod destination;
 pub(crate) mod head;
 pub(crate) mod source;
+pub(crate) mod tap;

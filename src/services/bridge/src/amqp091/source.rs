@@ -3,6 +3,7 @@
 //! AMQP does not confirm acknowledgements. But a channel works in order, so the reply to a later
 //! look-up of the queue says that the server has processed them. It also tells the backlog.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::definition::{Consuming, Order, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Message, Receipt, Unread};
-use crate::rabbitmq;
+use crate::rabbitmq::{self, deliveries};
 use crate::stream::{self, OFFSET, Position};
 
 /// The bridge's own binding is made again after this many seconds, in case somebody removed it.
@@ -52,6 +53,15 @@ struct AmqpSource {
     /// Acknowledged before the look-up that is under way.
     confirming: Option<Vec<Id>>,
     ticks: u64,
+    /// Whether it moves a queue, and so must stay below that queue's delivery limit.
+    counts_deliveries: bool,
+    delivery_limit: Option<u64>,
+    /// The tags of its unacknowledged redeliveries.
+    returned: BTreeSet<u64>,
+    /// Whether a message was acknowledged since the last look-up.
+    has_progressed: bool,
+    /// Whether the look-up that is under way confirms progress, with no redelivery left.
+    confirms_progress: bool,
 }
 
 /// Bridges of several clusters may have one name, so their own queues get the cluster's mark.
@@ -102,6 +112,12 @@ pub(crate) async fn open(
     if !cx.is_test && (kind.may_be_stream || stream_argument(&from.arguments).is_some()) {
         position = Some(Position::load(cx, &from.queue.name, &from.arguments).await?);
     }
+    let counts_deliveries = cx.definition.migration.is_some() && !is_stream;
+    let mut delivery_limit = None;
+    if counts_deliveries {
+        let here = deliveries::describe(cx, &from.queue.name).await.ok();
+        delivery_limit = deliveries::limit(cx, here.as_ref());
+    }
     Ok(Box::new(AmqpSource {
         connection,
         from,
@@ -118,6 +134,11 @@ pub(crate) async fn open(
         acknowledged: Vec::new(),
         confirming: None,
         ticks: 0,
+        counts_deliveries,
+        delivery_limit,
+        returned: BTreeSet::new(),
+        has_progressed: false,
+        confirms_progress: false,
     }))
 }
 
@@ -174,6 +195,15 @@ impl AmqpSource {
         let tag = content.tag.filter(|tag| *tag > self.last_tag);
         self.last_tag =
             tag.ok_or_else(|| Failure::temporary("the server reused a delivery tag"))?;
+        if self.counts_deliveries {
+            let headers = content.redelivered.then(|| to_neutral(&content.head).headers);
+            let returns = deliveries::returns(|name| headers.as_ref()?.get(name)?.as_i64());
+            self.cx.meter.deliveries.lock().receive(returns);
+            if returns > 0 {
+                self.returned.insert(self.last_tag);
+                self.confirms_progress = false;
+            }
+        }
         let mut message = message(&self.cx, content);
         if let Some(position) = &mut self.position {
             position.deliver(&mut message);
@@ -191,6 +221,9 @@ impl AmqpSource {
     /// Creates the first consumer, and waits for the server's reply.
     async fn consume(&mut self) -> Result<(), Failure> {
         (self.consumer, self.is_started) = (Consumer::new(self.kind.may_auto_delete), true);
+        if self.counts_deliveries {
+            self.cx.meter.deliveries.lock().begin(self.delivery_limit, 1, self.backlog);
+        }
         if self.adjust_consumer() {
             // The reply to any look-up is discarded meanwhile.
             self.confirming = None;
@@ -201,6 +234,8 @@ impl AmqpSource {
 
     fn acknowledge(&mut self) {
         for tag in self.accepted.drain(..) {
+            self.returned.remove(&tag);
+            self.has_progressed = true;
             deliver::ack(&mut self.connection.wire.output, CHANNEL, tag, false);
         }
     }
@@ -209,6 +244,8 @@ impl AmqpSource {
         self.acknowledge();
         if self.confirming.is_none() {
             self.confirming = Some(std::mem::take(&mut self.acknowledged));
+            self.confirms_progress =
+                std::mem::take(&mut self.has_progressed) && self.returned.is_empty();
             self.connection.look_up(&self.from.queue.name);
         }
     }
@@ -243,11 +280,18 @@ impl Source for AmqpSource {
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
             self.acknowledge();
+            let converts =
+                self.cx.definition.migration.is_some() && self.connection.rabbitmq() >= Some(4);
+            let explain = |it| if converts { rabbitmq::explain_crash(it) } else { it };
             loop {
-                match self.connection.poll()? {
+                match self.connection.poll().map_err(explain)? {
                     Some(Event::Content(content)) => self.deliver(content)?,
                     Some(Event::Method(method::DECLARE_OK, backlog)) => {
                         self.backlog = backlog;
+                        if std::mem::take(&mut self.confirms_progress) {
+                            let is_empty = backlog == 0 && self.consumer.unacknowledged == 0;
+                            self.cx.meter.deliveries.lock().confirm(is_empty);
+                        }
                         return Ok(Received::Confirmed(self.confirming.take().unwrap_or_default()));
                     }
                     Some(Event::Method(method::CANCEL, _)) => {

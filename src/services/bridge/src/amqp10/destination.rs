@@ -21,6 +21,7 @@ use crate::end::{Destination, Failure, Verdict, Work};
 use crate::expiry::TOLERANCE;
 use crate::message::Message;
 use crate::meter::{Part, State};
+use crate::wire::longest_transfer;
 
 /// After so long without credit the bridge shows as blocked.
 const BLOCKED_AFTER: Duration = Duration::from_secs(5);
@@ -176,6 +177,7 @@ impl Sender {
         let is_meant = |id: &u32, _: &mut usize| id.wrapping_sub(first) <= last.wrapping_sub(first);
         for (_, at) in self.unsettled.extract_if(searched, is_meant) {
             verdicts[at] = verdict.clone();
+            self.cx.meter.note_confirmation();
             self.connection.wire.note_progress();
         }
         if !told.settled {
@@ -229,6 +231,7 @@ impl Sender {
 impl Destination for Sender {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(async move {
+            self.connection.wire.transfer = longest_transfer(batch);
             let began = tokio::time::Instant::now();
             for (at, message) in batch.iter().enumerate() {
                 self.wait_for_credit(verdicts).await?;

@@ -5,14 +5,61 @@ use std::time::Duration;
 use isthmus_model::Table;
 
 use super::keys::{Keys, Spelling};
-use super::{Input, Order, Sending, Service};
+use super::{Definition, Input, Order, Output, Sending, Service};
 
 /// The longest that a function can run.
 const FUNCTION_TIMEOUT_MAX_S: u64 = 900;
 
+const EVENT_FORMAT: &str = "dest-event-format";
+
+/// The event source that a function is written for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EventFormat {
+    Sqs,
+    Kinesis,
+}
+
+impl Definition {
+    /// Whether its destination is a function that gets Kinesis events.
+    pub(crate) fn sends_kinesis_events(&self) -> bool {
+        matches!(&self.output, Output::Lambda(_, how) if how.format == EventFormat::Kinesis)
+    }
+
+    /// Refuses the keys that contradict Kinesis events, and keeps aggregates whole, as AWS does.
+    pub(super) fn fit_event_format(mut self, keys: &Keys<'_>) -> Result<Definition, String> {
+        if !self.sends_kinesis_events() {
+            return Ok(self);
+        }
+        match &mut self.input {
+            Input::Kinesis(_, how) => how.deaggregates = false,
+            Input::SuperStream(_, from) => from.deaggregates = false,
+            _ => {
+                let problem = "Kinesis events need a source with shards: a super stream or Kinesis";
+                return Err(keys.error(EVENT_FORMAT, problem));
+            }
+        }
+        let (key, problem) = if keys.flag("src-deaggregate")? {
+            ("src-deaggregate", "Kinesis events have whole aggregates: unpack them in the function")
+        } else if self.order == Order::None {
+            ("order", "Kinesis events are ordered per shard: use batch or strict")
+        } else if self.changes.group.is_some() {
+            ("dest-group", "Kinesis events are ordered per shard, and have no message group")
+        } else if self.changes_content() {
+            (
+                EVENT_FORMAT,
+                "Kinesis events have no headers or properties: remove the keys that change them",
+            )
+        } else {
+            return Ok(self);
+        };
+        Err(keys.error(key, problem))
+    }
+}
+
 /// How a function is invoked. The settings are those of an event source mapping.
 #[derive(Clone)]
 pub(crate) struct Invoking {
+    pub(crate) format: EventFormat,
     pub(crate) batch_size: usize,
     pub(crate) batching_window: Duration,
     pub(crate) concurrency: usize,
@@ -30,7 +77,9 @@ impl Invoking {
     pub(super) fn read(keys: &Keys<'_>, service: &Service) -> Result<Invoking, String> {
         let seconds = |key, range| keys.number(key, range).map(|s| s.map(Duration::from_secs));
         let function_timeout = seconds("dest-function-timeout", 1..=FUNCTION_TIMEOUT_MAX_S)?;
+        let formats = [("sqs", EventFormat::Sqs), ("kinesis", EventFormat::Kinesis)];
         Ok(Invoking {
+            format: keys.word(EVENT_FORMAT, &formats)?.unwrap_or(EventFormat::Sqs),
             batch_size: keys.number("dest-batch-size", 1..=10_000)?.unwrap_or(10) as usize,
             batching_window: seconds("dest-batching-window", 0..=300)?.unwrap_or_default(),
             concurrency: keys.number("dest-max-concurrency", 1..=1_000)?.unwrap_or(10) as usize,

@@ -1,11 +1,14 @@
 //! The keys that make a bridge part of a migration.
 
 use super::keys::Keys;
+use super::openwire::MessageIds;
 use super::uri::{HTTP, Uri};
 
 pub(crate) const NAME: &str = "migration";
 pub(crate) const IS_ROLLBACK: &str = "migration-rollback";
+pub(crate) const ROLLBACK_IDS: &str = "migration-rollback-ids";
 pub(crate) const MANAGEMENT: &str = "migration-management-uri";
+pub(crate) const RECONCILE: &str = "migration-reconcile-retained";
 pub(crate) const PROTOCOL: &str = "migration-protocol";
 pub(crate) const DELIVERY_LIMIT: &str = "migration-delivery-limit";
 pub(crate) const STREAM_PORT: &str = "migration-stream-port";
@@ -64,6 +67,12 @@ pub(crate) struct Migration {
     /// What is moved, as the operator names it.
     pub(crate) name: String,
     pub(crate) is_rollback: bool,
+    /// Otherwise a move from an MQTT broker copies retained messages only when it subscribes.
+    pub(crate) reconciles_retained: bool,
+    /// The operator has disabled that, because a second connection would end the move's session.
+    pub(crate) has_one_client_id: bool,
+    /// The operator's choice for messages that go back to ActiveMQ.
+    pub(crate) rollback_ids: Option<MessageIds>,
     /// The old broker's management API.
     pub(crate) management: Option<Uri>,
     /// Moves that were started before format 5 have none, and read over AMQP 0-9-1.
@@ -73,9 +82,19 @@ pub(crate) struct Migration {
 impl Migration {
     pub(super) fn read(keys: &Keys<'_>) -> Result<Option<Migration>, String> {
         let Some(name) = keys.text(NAME)? else { return Ok(None) };
+        let reconciles_retained = keys.flag(RECONCILE)?;
+        if reconciles_retained && keys.text("src-protocol")? != Some("mqtt") {
+            return Err(keys.error(RECONCILE, "is only for moves from an MQTT broker"));
+        }
         Ok(Some(Migration {
             name: name.to_owned(),
             is_rollback: keys.flag(IS_ROLLBACK)?,
+            reconciles_retained,
+            has_one_client_id: !reconciles_retained && keys.get(RECONCILE).is_some(),
+            rollback_ids: match keys.text("src-protocol")? {
+                Some("openwire") => MessageIds::read(keys, ROLLBACK_IDS)?,
+                _ => None,
+            },
             management: keys.parsed(MANAGEMENT, |text| Uri::parse_remote(text, HTTP))?,
             reading: Reading::read(keys)?,
         }))

@@ -29,7 +29,7 @@ use self::capabilities::{DestinationCapabilities, SourceCapabilities};
 pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
-pub(crate) use self::lambda::Invoking;
+pub(crate) use self::lambda::{EventFormat, Invoking};
 use self::migration::Migration;
 pub(crate) use self::openwire::JmsSource;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
@@ -94,7 +94,7 @@ pub(crate) enum Output {
     Amqp10(Vec<Uri>, String),
     Mqtt(MqttServer),
     /// With the destination, if it is the same for all messages.
-    OpenWire(Vec<Uri>, Option<jms::Destination>),
+    OpenWire(Vec<Uri>, Option<jms::Destination>, openwire::MessageIds),
     Aws(Box<Service>, Sending),
     /// With the size limit of a record, if the definition sets one.
     Kinesis(Box<Service>, Option<u64>),
@@ -290,7 +290,7 @@ impl Definition {
             Output::Local(place, Some(queue)) => (place.vhost.clone(), queue.name.clone()),
             Output::Amqp091(uris, Some(queue)) => (remote(uris)?, queue.name.clone()),
             Output::Amqp10(uris, address) => (remote(uris)?, address.clone()),
-            Output::OpenWire(uris, Some(to)) if to.is_queue() => (remote(uris)?, to.name()),
+            Output::OpenWire(uris, Some(to), _) if to.is_queue() => (remote(uris)?, to.name()),
             Output::Local(place, None) => exchange(place, self.changes.fixed_exchange()?),
             Output::Aws(service, _) | Output::Kinesis(service, _) => {
                 (service.endpoint.origin(), service.resource.clone())
@@ -330,7 +330,7 @@ impl Definition {
         let to = match &self.output {
             Output::Amqp091(uris, _)
             | Output::Amqp10(uris, _)
-            | Output::OpenWire(uris, _)
+            | Output::OpenWire(uris, ..)
             | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
             _ => &[],
         };

@@ -8,6 +8,21 @@ use super::keys::Keys;
 
 const ADDRESS: &str = "src-address";
 const SUBSCRIPTIONS: &str = "src-subscriptions";
+pub(crate) const MESSAGE_IDS: &str = "dest-message-ids";
+
+/// Which `JMSMessageID` a destination sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MessageIds {
+    Keep,
+    /// Only these can be acknowledged by ActiveMQ's STOMP consumers.
+    New,
+}
+
+impl MessageIds {
+    pub(super) fn read(keys: &Keys<'_>, key: &str) -> Result<Option<MessageIds>, String> {
+        keys.word(key, &[("keep", MessageIds::Keep), ("new", MessageIds::New)])
+    }
+}
 
 /// What a source reads.
 pub(crate) enum JmsSource {

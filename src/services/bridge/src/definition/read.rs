@@ -13,6 +13,7 @@ use super::capabilities::{DestinationCapabilities, SourceCapabilities};
 use super::declares_stream;
 use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
+use super::openwire::{MESSAGE_IDS, MessageIds};
 use super::sharded::kinesis_output;
 use super::stream::{consumer_arguments, link_arguments, stream_argument};
 use super::uri::{AMQP, MQTT, OPENWIRE, Scheme};
@@ -152,7 +153,7 @@ impl Reader<'_> {
         let seconds = |key, max| {
             Ok::<_, String>(keys.number(key, 0..=max)?.filter(|s| *s > 0).map(Duration::from_secs))
         };
-        Ok(Definition {
+        let definition = Definition {
             prefetch: self.prefetch(&output, input.can_lease(leaves_unselected))?,
             link_arguments: match input {
                 Input::Amqp10(..) => link_arguments(keys)?,
@@ -178,7 +179,8 @@ impl Reader<'_> {
             destination: DestinationCapabilities::of(&output),
             input,
             output,
-        })
+        };
+        definition.fit_event_format(&self.keys)
     }
 
     fn prefetch(&self, output: &Output, can_lease: bool) -> Result<u16, String> {
@@ -313,7 +315,8 @@ impl Reader<'_> {
             changes.exchange = Some(Template::literal(&to.exchange));
             changes.routing_key = Some(Template::literal(&to.key));
         }
-        Ok(Output::OpenWire(self.remote("dest", uris)?, to))
+        let ids = MessageIds::read(&self.keys, MESSAGE_IDS)?.unwrap_or(MessageIds::Keep);
+        Ok(Output::OpenWire(self.remote("dest", uris)?, to, ids))
     }
 
     pub(super) fn sqs_source(&mut self) -> Result<Input, String> {

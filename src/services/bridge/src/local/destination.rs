@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_amqp10::convert::Foreign;
+use isthmus_amqp10::convert::{Foreign, moved};
 use isthmus_aws_mapping::edits::rewrite;
 use isthmus_broker::{Client, FORMAT_4};
 use isthmus_model::federation::Relay;
@@ -112,7 +112,7 @@ pub(crate) async fn end_session(cx: &Context, place: &Place) -> Result<(), Comma
 }
 
 /// The encoding in which the first of `messages` is stored, and how many in a row have it.
-pub(super) fn first_run<'m>(
+pub(crate) fn first_run<'m>(
     cx: &Context,
     messages: impl IntoIterator<Item = &'m Message>,
 ) -> (EncodingId, usize) {
@@ -129,7 +129,7 @@ pub(super) fn first_run<'m>(
 }
 
 /// A batch of `messages`, which all have this `encoding`.
-pub(super) fn batch_of(cx: &Context, encoding: EncodingId, messages: &[&Message]) -> Arc<Batch> {
+pub(crate) fn batch_of(cx: &Context, encoding: EncodingId, messages: &[&Message]) -> Arc<Batch> {
     relayed_batch_of(cx, encoding, messages, None)
 }
 
@@ -151,7 +151,7 @@ fn relayed_batch_of(
             (Some(flags), false) => flags,
             (flags, _) => RecordFlags::MANDATORY.with(flags.unwrap_or_default()),
         };
-        let options = RecordOptions {
+        let mut options = RecordOptions {
             ttl_ms: properties.expiry_ms.map_or(NO_TTL, |ms| TtlMs::new(ms.min(TTL_MS_MAX))),
             priority: properties.priority.unwrap_or(0),
             flags: if properties.durable { flags.with(RecordFlags::DURABLE) } else { flags },
@@ -173,6 +173,10 @@ fn relayed_batch_of(
                 None => head::encode(message, trusts_user_id),
             },
         };
+        // Without the flag, consumers would see the header that carries its AMQP 1.0 form.
+        if trusts_user_id && moved::may_carry(encoding, head) {
+            options.flags = options.flags.with(RecordFlags::MORE_KEYS);
+        }
         let address = match (&message.origin, &relay) {
             (Some(origin), Some(Relay::MeshQueue(_))) => {
                 batch.address(&origin.exchange, &origin.key)

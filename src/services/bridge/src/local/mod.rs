@@ -13,7 +13,7 @@ use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError, Lifetime, QueueId, Topol
 use crate::context::Context;
 use crate::definition::{Queue, declares_stream};
 
-async fn change(client: &Client, change: TopologyChange) -> Result<(), CommandError> {
+pub(crate) async fn change(client: &Client, change: TopologyChange) -> Result<(), CommandError> {
     client.ask(|token| Command::Topology { token, change }).await.map(drop)
 }
 

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_aws_mapping::sequence;
 use isthmus_broker::{Client, Consume, Consumer, Message as Delivered, Unrestricted, User};
 use isthmus_contract::Command;
-use isthmus_model::shards::Shard;
-use isthmus_model::stream::{Offset, Start, StreamCommand, StreamDescription, StreamOp, offset_of};
-use isthmus_model::{Action, CommandError, Outcome, Reply, Resource, Settlement, Table};
+use isthmus_model::shards::{Shard, shard_id};
+use isthmus_model::stream::{
+    Offset, STAYS_AT_END, Start, StreamCommand, StreamDescription, StreamOp, offset_of,
+};
+use isthmus_model::timeline::StreamHistory;
+use isthmus_model::{Action, CommandError, Outcome, Reply, Resource, Settlement, Table, Value};
 use isthmus_outbound::aws::kpl::{self, UserRecord};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -17,7 +21,7 @@ use super::source::convert;
 use crate::context::{Context, check_access};
 use crate::definition::{Input, Place, SuperStream};
 use crate::end::{Failure, Source, Work};
-use crate::message::{Message, Receipt, hash};
+use crate::message::{KEY_CHARS_MAX, Message, Receipt, ShardRecord, hash};
 use crate::sharded::checkpoint::Checkpoint;
 use crate::sharded::{
     self, Cursor, Feed, Fetched, Listed, Listing, Position, ShardReader, Tracker,
@@ -36,8 +40,8 @@ const CHUNK_MAX: usize = 256;
 /// How often the shards are listed, and an idle reader looks whether its shard has ended.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The name and the contents of each shard's stream, by the shard's id.
-type Streams = BTreeMap<Arc<str>, (Arc<str>, StreamDescription)>;
+/// Each shard and the contents of its stream, by the shard's id.
+type Streams = BTreeMap<Arc<str>, (Shard, StreamDescription)>;
 
 struct SuperStreamFeed {
     cx: Arc<Context>,
@@ -104,7 +108,7 @@ async fn list(client: &Client, name: &str) -> Result<(Listing, Streams), Command
             let parents = shard.parents.iter().filter_map(|number| routes.map.get(*number));
             let (id, parents) = (id_of(shard), parents.map(id_of).collect());
             let offsets = Some(stream.first..stream.next);
-            streams.insert(Arc::clone(&id), (Arc::clone(&shard.stream), *stream));
+            streams.insert(Arc::clone(&id), (shard.clone(), *stream));
             shards.push(Listed { id, parents, offsets, end: None });
         }
     }
@@ -112,9 +116,9 @@ async fn list(client: &Client, name: &str) -> Result<(Listing, Streams), Command
 }
 
 impl SuperStreamFeed {
-    fn stream_name(&self, shard: &str) -> Result<Arc<str>, CommandError> {
-        let name = self.streams.lock().get(shard).map(|(name, _)| Arc::clone(name));
-        name.ok_or_else(|| CommandError::NotFound("it was deleted".to_owned()))
+    fn shard(&self, id: &str) -> Result<Shard, CommandError> {
+        let shard = self.streams.lock().get(id).map(|(shard, _)| shard.clone());
+        shard.ok_or_else(|| CommandError::NotFound("it was deleted".to_owned()))
     }
 }
 
@@ -124,7 +128,7 @@ impl Feed for SuperStreamFeed {
             let (listing, streams) = list(&self.client, &self.name).await?;
             // The broker checks a consumer only when it attaches, and a bridge stays for ever.
             let needed: Vec<_> =
-                streams.values().map(|(name, _)| (Action::Read, Resource::Queue(name))).collect();
+                streams.values().map(|(s, _)| (Action::Read, Resource::Queue(&s.stream))).collect();
             check_access(&*self.user, &self.vhost, &needed).await?;
             *self.streams.lock() = streams;
             Ok(listing)
@@ -137,7 +141,7 @@ impl Feed for SuperStreamFeed {
 
     fn seek<'a>(&'a self, shard: &'a str, ms: u64) -> Work<'a, Option<Offset>> {
         Box::pin(async move {
-            let (name, start) = (self.stream_name(shard)?, Start::Time(ms.cast_signed()));
+            let (name, start) = (self.shard(shard)?.stream, Start::Time(ms.cast_signed()));
             let found = self.client.browse_stream(&name, start, 1, None).await?.next_if_any().await;
             let found = found.map_err(|end| Failure::temporary(end.to_string()))?;
             Ok(found.map(|message| offset_of(message.delivery().first)))
@@ -163,6 +167,7 @@ impl Feed for SuperStreamFeed {
             parts: VecDeque::new(),
             taken: Vec::new(),
             is_idle: false,
+            numbering: None,
         })
     }
 }
@@ -186,18 +191,21 @@ struct Reader {
     taken: Vec<Settlement>,
     /// Whether it has reported that there is no backlog.
     is_idle: bool,
+    /// Only for Kinesis events: the shard's number, and a history that covers `delivered`.
+    numbering: Option<(u32, StreamHistory)>,
 }
 
 impl Reader {
     async fn attach(&self) -> Result<Consumer, CommandError> {
-        let name = self.feed.stream_name(&self.shard)?;
+        let name = self.feed.shard(&self.shard)?.stream;
         let start = self.since_ms.map(|ms| Start::Time(ms.cast_signed()));
+        let stays = (STAYS_AT_END.to_owned(), Value::Bool(true));
         let how = Consume {
             credit: 2 * self.chunk as u32,
             // Replaces the consumer timeout: waiting for the destination is no failure.
             lease: Some(Duration::MAX),
             tag: format!("bridge.{}", self.feed.cx.name).into(),
-            arguments: Table(vec![start.unwrap_or(Start::Offset(self.next)).to_argument()]),
+            arguments: Table(vec![start.unwrap_or(Start::Offset(self.next)).to_argument(), stays]),
             ..Consume::default()
         };
         self.feed.client.consume(&name, how).await
@@ -229,6 +237,16 @@ impl Reader {
         let (cx, delivery) = (&self.feed.cx, delivered.delivery());
         let mut message = convert(delivery, cx.shared.broker.encodings(), cx.env().now_ms());
         let offset = offset_of(delivery.first);
+        if let Some((number, history)) = &self.numbering {
+            let shard_id = shard_id(*number);
+            let key = if message.routing_key.is_empty() { &shard_id } else { &message.routing_key };
+            message.shard_record = Some(Box::new(ShardRecord {
+                partition_key: key.chars().take(KEY_CHARS_MAX).collect(),
+                shard_id,
+                sequence_number: sequence::Position::of(*number, history, offset).to_string(),
+                arrived_ms: delivery.appended_at.unwrap_or_default().as_millis(),
+            }));
+        }
         if self.parts.is_empty() {
             self.skip_to(offset);
             (self.next, self.since_ms, self.is_idle) = (offset + 1, None, false);
@@ -257,6 +275,11 @@ impl Reader {
     async fn fetch(&mut self, consumer: &mut Consumer) -> Result<Fetched, Failure> {
         loop {
             if !self.delivered.is_empty() {
+                if self.feed.cx.definition.sends_kinesis_events() {
+                    let Shard { number, stream, .. } = self.feed.shard(&self.shard)?;
+                    self.numbering =
+                        Some((number, self.feed.client.stream_history(&stream).await?));
+                }
                 let records = (0..self.chunk).map_while(|_| self.take()).collect();
                 return Ok(Fetched { records, ..Fetched::default() });
             }

@@ -12,6 +12,7 @@ use serde_json::{Map, Value as Json};
 
 use super::{Kind, Leg, Move, bridge_name, tally, topics};
 use crate::context::Context;
+use crate::definition::openwire::MESSAGE_IDS;
 use crate::definition::{Definition, Output};
 use crate::local::destination::end_session;
 use crate::local::ensure_queue;
@@ -106,7 +107,7 @@ impl Acting<'_> {
         let refuse = |why: &str| {
             Err(CommandError::Precondition(format!(
                 "messages may be at both brokers, because {why}; let bridge '{}' settle them \
-                 first, or use --force and accept duplicates without a marker",
+                 first, or force it (--force) and accept duplicates without a marker",
                 leg.key.name
             )))
         };
@@ -183,6 +184,12 @@ impl Acting<'_> {
             }
             _ => {}
         }
+        if let Some(leg) = found.as_ref().map(|it| &it.forward) {
+            let failure = leg.meter.lock().failures[Part::Source as usize].clone();
+            if failure.is_some_and(|it| it.halts()) {
+                self.stop(leg).await?;
+            }
+        }
         if let Some(keys) = keys {
             self.act(&bridge, Action::Define(value(keys))).await?;
         }
@@ -210,7 +217,7 @@ impl Acting<'_> {
         if self.refuse_second_forwarding(&found).await.is_err() {
             return Err(CommandError::Precondition(
                 "it stays paused, because a composite queue at ActiveMQ would copy each message \
-                 again; move its consumers first, or accept that with `rollback --force`"
+                 again; move its consumers first, or force the rollback (--force)"
                     .into(),
             ));
         }
@@ -285,8 +292,16 @@ impl Acting<'_> {
     }
 
     async fn run_back(&self, found: &Move) -> Result<(), CommandError> {
+        if found.forward.has_one_client_id() {
+            let text = "it only forwards to this broker: a second connection could end the \
+                        session of a move with migration-reconcile-retained=false";
+            return Err(CommandError::Precondition(text.into()));
+        }
         let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
-        let Some(keys) = self.keys_back(found).await? else { return Ok(()) };
+        let Some(mut keys) = self.keys_back(found).await? else { return Ok(()) };
+        if self.needs_new_ids(found).await {
+            keys.insert(MESSAGE_IDS.to_owned(), "new".into());
+        }
         self.act(&bridge, Action::Define(value(keys))).await?;
         if found.back.is_some() {
             self.act(&bridge, Action::Resume).await?;
@@ -324,7 +339,9 @@ impl Acting<'_> {
 
     async fn finish(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
         if !is_forced && let Some(reason) = self.bridges.why_unfinished(found).await {
-            return Err(CommandError::Precondition(format!("{reason}; --force finishes anyway")));
+            return Err(CommandError::Precondition(format!(
+                "{reason}; force it (--force) to finish anyway"
+            )));
         }
         for leg in found.back.iter().chain([&found.forward]) {
             self.act(&leg.key.name, Action::Delete).await?;

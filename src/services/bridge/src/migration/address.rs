@@ -55,7 +55,7 @@ pub(crate) fn relay(cx: &Context) -> Option<Relay> {
 /// The `originalDestination` that a JMS consumer here would see, for a message that goes back.
 pub(crate) fn origin(cx: &Context, delivery: &Delivery) -> Option<Box<Destination>> {
     cx.definition.migration.as_ref()?;
-    let Output::OpenWire(_, Some(to)) = &cx.definition.output else { return None };
+    let Output::OpenWire(_, Some(to), _) = &cx.definition.output else { return None };
     let (batch, record) = (&delivery.batch, &delivery.batch.records[delivery.record as usize]);
     let death = delivery.annotations.as_ref().and_then(|it| it.first_death());
     let origin = match death.filter(|it| Internal::of_name(&it.queue).is_none()) {

@@ -6,7 +6,12 @@
 mod actions;
 pub(crate) mod address;
 mod definitions;
+pub(crate) mod fingerprints;
+pub(crate) mod import;
 pub(crate) mod itself;
+mod message_ids;
+pub(crate) mod rehearsal;
+mod retained;
 mod start;
 mod status;
 pub(crate) mod survey;
@@ -15,6 +20,7 @@ pub(crate) mod tally;
 mod terms;
 pub(crate) mod to_sqs;
 pub(crate) mod topics;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

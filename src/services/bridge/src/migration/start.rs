@@ -5,7 +5,7 @@ mod results;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
-use isthmus_broker::{Client, FORMAT_4, Unrestricted, User};
+use isthmus_broker::{Client, FORMAT_4, FORMAT_5, Unrestricted, User};
 use isthmus_contract::Command;
 use isthmus_contract::jms::{
     Destination, Setup, Step, Subscription, SubscriptionName, virtual_topic,
@@ -21,7 +21,7 @@ use super::definitions::{Protocol, add, with_password};
 use super::survey::{self, Product, Survey};
 use super::{Move, names};
 use crate::context::check_access;
-use crate::definition::migration::{MANAGEMENT, NAME};
+use crate::definition::migration::{MANAGEMENT, NAME, RECONCILE};
 use crate::definition::{AMQP, HTTP, Input, JmsSource, Uri, declares_stream, openwire};
 use crate::supervisor::Bridges;
 
@@ -36,12 +36,12 @@ pub(super) struct Starting<'a> {
     pub(super) client: Client,
 }
 
-fn invalid(text: impl Into<String>) -> CommandError {
+pub(super) fn invalid(text: impl Into<String>) -> CommandError {
     CommandError::Invalid(text.into())
 }
 
 /// Checks `request`, and adds its passwords to its URIs.
-fn prepare(request: &mut StartMoves) -> Result<Protocol, CommandError> {
+pub(super) fn prepare(request: &mut StartMoves) -> Result<Protocol, CommandError> {
     let first = request.from.first().ok_or_else(|| invalid("name the old broker in `from`"))?;
     let protocol = Protocol::of(first).map_err(invalid)?;
     let password = request.password.as_deref();
@@ -138,7 +138,7 @@ impl Bridges {
                 let error = result.await.err().map(|error| error.to_string());
                 results.push(StartMoveResult { error, ..outcome });
             }
-            results.extend(starting.temporary_queues());
+            results.extend(starting.omitted_queues());
             Ok(results)
         })
     }
@@ -159,7 +159,10 @@ impl Starting<'_> {
                 return Err(invalid("to move all queues, give the management URL (--management)"));
             }
             (true, protocol, Some(survey)) => {
-                let persistent = survey.queues.iter().filter(|(_, queue)| !queue.is_temporary);
+                let persistent = survey
+                    .queues
+                    .iter()
+                    .filter(|(_, queue)| !queue.is_temporary && !queue.is_internal);
                 names.extend(persistent.map(|(name, _)| name.clone()));
                 names.extend(survey.subscriptions.iter().map(of_client));
                 let has_jobs = protocol == Protocol::OpenWire && !names.is_empty();
@@ -185,7 +188,12 @@ impl Starting<'_> {
         );
         keys.extend(management.clone().map(|uri| (MANAGEMENT.to_owned(), uri.into())));
         let ends = match self.protocol {
-            Protocol::Mqtt => json!({ "src-topics": [name] }),
+            Protocol::Mqtt => {
+                // Earlier releases refuse the key.
+                let reconciles = self.acting.bridges.shared.broker.format().in_use >= FORMAT_5
+                    && !options.contains_key(RECONCILE);
+                json!({ "src-topics": [name], RECONCILE: reconciles.then_some(true) })
+            }
             Protocol::Sqs => {
                 self.local_queue(name).await?;
                 let url = format!("{}/{name}", from[0].trim_end_matches('/'));
@@ -255,7 +263,8 @@ impl Starting<'_> {
     async fn local_queue(&self, name: &str) -> Result<bool, CommandError> {
         match self.client.describe_queue(name).await {
             Err(CommandError::NotFound(_)) => Err(CommandError::NotFound(format!(
-                "vhost '{}' has no such queue; check --vhost, or create it with `migrate apply`",
+                "vhost '{}' has no such queue; check the virtual host (--vhost), create the queue, \
+                 or import the old broker's definitions (`migrate apply`)",
                 self.acting.vhost
             ))),
             queue => Ok(declares_stream(&queue?.arguments)),
@@ -275,7 +284,9 @@ impl Starting<'_> {
         if entries.is_empty() {
             return Err(CommandError::NotFound(match self.survey {
                 Some(_) => "the old broker has no durable subscription of this client id".into(),
-                None => "give --management, or describe each --subscription".into(),
+                None => {
+                    "give the management URL (--management, or describe each --subscription)".into()
+                }
             }));
         }
         Ok(json!({ "src-client-id": client_id, "src-subscriptions": entries }))

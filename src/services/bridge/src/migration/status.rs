@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::survey::{self, Product, Survey, Surveyed};
 use super::tally::Tally;
-use super::{Kind, Leg, Move, bridge_name, names, topics};
+use super::{Kind, Leg, Move, bridge_name, names, topics, warnings};
 use crate::definition::Uri;
 use crate::end::Failure;
 use crate::local::scheduled::may_arrive;
@@ -44,7 +44,7 @@ impl Leg {
     }
 
     /// Whether it has nothing to move. If it `gets_echoes`, those keep it from being idle.
-    async fn is_quiet(&self, gets_echoes: bool) -> bool {
+    pub(super) async fn is_quiet(&self, gets_echoes: bool) -> bool {
         let taken = || self.stats().tally.map(Tally::taken);
         let (before, deadline) = (taken(), Instant::now() + IDLE_WITHIN);
         while self.stats().state != State::Idle && taken() == before {
@@ -104,6 +104,7 @@ impl Move {
         let leg = self.rollback().unwrap_or(&self.forward);
         let (stats, left) = (leg.stats(), self.rollback().map_or(left, Leg::left));
         match (stats.state, left, stats.lag) {
+            _ if self.forward.meter.lock().is_reconciling => false,
             // What an idle bridge has left is held by other consumers, or is about to fire.
             (State::Idle, ..) => true,
             (State::Running, Some(left), _) => {
@@ -113,6 +114,17 @@ impl Move {
             (State::Running, None, None) => self.kind() == Kind::Topic && stats.rate > 0.0,
             _ => false,
         }
+    }
+
+    /// The warnings that it shares with those of `all` from the same old broker.
+    fn warnings(&self, all: &[Move], surveyed: &Surveyed) -> Vec<String> {
+        let Ok(survey) = &**surveyed else { return Vec::new() };
+        let Leg { key, definition, .. } = &self.forward;
+        let related = all.iter().filter(|Move { forward, .. }| {
+            forward.key.vhost == key.vhost
+                && forward.definition.shown("src-uri") == definition.shown("src-uri")
+        });
+        warnings::of(&related.collect::<Vec<_>>(), survey)
     }
 
     fn failure(&self) -> Option<Failure> {
@@ -157,6 +169,7 @@ impl Move {
             clients: clients.map(|all| all.into_iter().take(CLIENTS_MAX).cloned().collect()),
             publishers: publishers.map(|all| all.iter().take(CLIENTS_MAX).cloned().collect()),
             stranded: Vec::new(),
+            warnings: Vec::new(),
             survey_error: surveyed.and_then(|result| result.as_ref().as_ref().err()).cloned(),
         }
     }
@@ -169,25 +182,31 @@ impl Bridges {
     pub fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<MoveStatus>> {
         Box::pin(async move {
             let (mut all, mut surveys) = (Vec::new(), HashMap::new());
-            for each in self.moves(vhost, None) {
+            let moves = self.moves(vhost, None);
+            for each in &moves {
                 if let Some(queue) = each.queue_for_sqs() {
-                    all.push(self.status_to_sqs(&each, queue).await);
+                    all.push(self.status_to_sqs(each, queue).await);
                     continue;
                 }
                 let (vhost, mut surveyed) = (&each.forward.key.vhost, None);
-                if let Some((uri, product)) = self.trusted_management(&each) {
+                if let Some((uri, product)) = self.trusted_management(each) {
                     let key = survey::key(vhost, uri, product);
                     if !surveys.contains_key(&key) {
                         let made = survey::recent(&self.shared, vhost, uri, product).await;
                         let stranded = self.stranded(vhost, &made).await.unwrap_or_default();
-                        surveys.insert(key.clone(), (made, stranded));
+                        let warnings = each.warnings(&moves, &made);
+                        surveys.insert(key.clone(), (made, stranded, warnings));
                     }
                     surveyed = surveys.get(&key);
                 }
-                let here = self.messages_here(&each).await;
+                let here = self.messages_here(each).await;
+                let mut warnings =
+                    surveyed.map(|(.., texts)| Vec::clone(texts)).unwrap_or_default();
+                warnings.extend(warnings::of_mismatch(each));
                 all.push(MoveStatus {
-                    stranded: surveyed.map(|(_, queues)| Vec::clone(queues)).unwrap_or_default(),
-                    ..each.status(surveyed.map(|(survey, _)| survey), here)
+                    stranded: surveyed.map(|(_, queues, _)| Vec::clone(queues)).unwrap_or_default(),
+                    warnings,
+                    ..each.status(surveyed.map(|(survey, ..)| survey), here)
                 });
             }
             all
@@ -242,7 +261,9 @@ impl Bridges {
         if !leg.is_running() {
             return Some("it is paused".to_owned());
         }
-        if !leg.is_quiet(each.rollback().is_some() && each.kind() == Kind::Topic).await {
+        let is_two_way = each.rollback().is_some() && each.kind() == Kind::Topic;
+        // Deleting a topic's bridge forward also deletes its backlog at the old broker.
+        if !leg.is_quiet(is_two_way).await || is_two_way && !each.forward.is_quiet(true).await {
             return Some("messages are still being moved".to_owned());
         }
         if let Some(queue) = each.queue_for_sqs() {
@@ -254,12 +275,30 @@ impl Bridges {
                 if scheduled.await.unwrap_or(true) {
                     return Some("scheduled messages may still arrive here".to_owned());
                 }
+                // One is the bridge back.
+                if self.queue(&each.forward.key.vhost, queue).await.is_ok_and(|it| it.consumers > 1)
+                {
+                    return Some(
+                        "it forwards to the old broker, but has consumers here".to_owned(),
+                    );
+                }
             }
             return match self.messages_here(each).await {
                 Some(here @ 1..) => Some(format!("{here} messages are still here")),
                 None if each.kind() != Kind::Topic => Some("its queue cannot be read".to_owned()),
                 _ => None,
             };
+        }
+        match self.why_retained_remain(each).await {
+            Ok(None) => {}
+            Ok(reason) => return reason,
+            Err(failure) => {
+                return Some(failure.at("comparing retained messages").text.to_string());
+            }
+        }
+        // A bridge's backlog has only the visible messages.
+        if let Some(count @ 1..) = self.messages_at_sqs(&each.forward).await {
+            return Some(format!("{count} messages are still in SQS"));
         }
         let mut surveyed = None;
         if let Some((uri, product)) = self.trusted_management(each) {
@@ -272,6 +311,11 @@ impl Bridges {
         };
         if let Some(left) = each.left(survey).filter(|left| *left > 0) {
             return Some(format!("{left} messages are still at the old broker"));
+        }
+        if each.kind() == Kind::Queue && !survey?.queues.contains_key(&each.name) {
+            return Some(
+                "the management API does not list its queue; check the management URL (--management)".to_owned(),
+            );
         }
         let client = *each.clients(survey?).first()?;
         let address = client.address.as_deref().unwrap_or("an unknown address");

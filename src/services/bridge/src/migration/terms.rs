@@ -87,9 +87,12 @@ impl Starting<'_> {
         keys: &mut Keys,
         terms: &Terms,
     ) -> Result<Option<String>, CommandError> {
-        let lost = |why: &str| Ok(Some(format!("its messages get new timestamps: {why}")));
+        let what = "its messages get new timestamps, and those of stream clients may be converted";
+        let lost = |why: &str| Ok(Some(format!("{what}: {why}")));
         let Some(port) = self.request.stream_port.or(terms.stream_port) else {
-            return lost("to keep them, enable RabbitMQ's stream plugin and give --stream-port");
+            return lost(
+                "to keep them, enable RabbitMQ's stream plugin and give the stream port (--stream-port)",
+            );
         };
         keys.insert(STREAM_PORT.into(), port.into());
         if let Err(error) = self.acting.test(name, keys).await {
@@ -98,11 +101,12 @@ impl Starting<'_> {
             }
             // The reported port may be behind a firewall or a port mapping.
             keys.remove(STREAM_PORT);
-            return lost(&format!("{error}; to keep them, give --stream-port"));
+            return lost(&format!("{error}; to keep them, give the stream port (--stream-port)"));
         }
         let is_new = self.acting.bridges.moves(Some(self.acting.vhost), Some(name)).is_empty();
         if is_new && self.client.describe_stream(name).await?.next > 0 {
-            return lost("the stream here has messages already, and timestamps cannot decrease");
+            let why = "the stream here has messages already, and timestamps cannot decrease";
+            return Ok(Some(format!("its messages get new timestamps: {why}")));
         }
         Ok(None)
     }
@@ -129,8 +133,12 @@ impl Starting<'_> {
         let definition = Value::Map(convert::table(keys.clone()));
         let cx = self.acting.bridges.trial(self.acting.user, &key, definition).await?;
         let expires = rabbitmq::does_first_expire(&cx).await;
-        expires
-            .map_err(|failure| CommandError::Invalid(format!("the old broker: {}", failure.text)))
+        expires.map_err(|failure| {
+            CommandError::Invalid(format!(
+                "cannot check whether it is a retry queue ({}); move it by name",
+                failure.text
+            ))
+        })
     }
 }
 
@@ -149,7 +157,7 @@ impl Acting<'_> {
         match broker.inspect(move |leader| leader.dispatcher().forwards(id)).await {
             Some(true) => Err(CommandError::Precondition(
                 "its policy has forward-to, and a composite queue at ActiveMQ would copy each \
-                 message again; consume the messages here and remove the policy, or use --force and \
+                 message again; consume the messages here and remove the policy, or force it (--force) and \
                  accept duplicates without a marker".into(),
             )),
             _ => Ok(()),

@@ -22,6 +22,7 @@ use super::{Leg, Move, bridge_name};
 use crate::context::Context;
 use crate::definition::migration::{IS_ROLLBACK, NAME};
 use crate::definition::{Input, Output, declares_stream};
+use crate::local::scheduled::may_arrive;
 use crate::message::{DEDUPLICATION, Message};
 use crate::meter::{Meter, Part};
 use crate::supervisor::Bridges;
@@ -90,7 +91,11 @@ fn length(queue: &QueueDescription) -> u64 {
 }
 
 impl Bridges {
-    async fn queue(&self, vhost: &str, name: &str) -> Result<QueueDescription, CommandError> {
+    pub(super) async fn queue(
+        &self,
+        vhost: &str,
+        name: &str,
+    ) -> Result<QueueDescription, CommandError> {
         let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
         client.describe_queue(name).await
     }
@@ -126,6 +131,9 @@ impl Bridges {
         if let Some(other) = moves.iter().find(|other| other.local_queues().contains(&name)) {
             return Some(format!("the move '{}' still fills its queue", other.name));
         }
+        if may_arrive(&self.shared.broker, vhost, name).await.unwrap_or(true) {
+            return Some("scheduled messages may still arrive here".to_owned());
+        }
         match self.queue(vhost, name).await.map(|it| (length(&it), each.other_consumers(&it))) {
             Ok((0, 0)) => None,
             Ok((0, count)) => Some(format!("{count} consumers are still here")),
@@ -134,10 +142,11 @@ impl Bridges {
         }
     }
 
-    async fn messages_at_sqs(&self, back: &Leg) -> Option<u64> {
+    /// `None` also if the source of `leg` is not SQS.
+    pub(super) async fn messages_at_sqs(&self, leg: &Leg) -> Option<u64> {
         let (shared, meter) = (&self.shared, Arc::new(Meter::new(self.shared.env.clone())));
         let origin = shared.origin().await.ok()?;
-        let cx = Arc::new(Context::new(shared, &back.key, &back.plan, &origin, meter).ok()?);
+        let cx = Arc::new(Context::new(shared, &leg.key, &leg.plan, &origin, meter).ok()?);
         let Input::Sqs(service, _) = &cx.definition.input else { return None };
         crate::aws::depth::of(&cx, service).await.ok()?
     }
@@ -224,7 +233,8 @@ impl Acting<'_> {
         }
         let (bridge, definition) = (bridge_name(&name, false), value(keys.clone()));
         let test = self.bridges.test(self.user, (self.vhost, &bridge), Some(definition)).await?;
-        match test.source.error.or(test.destination.error.map(|error| format!("SQS: {error}"))) {
+        let here = test.source.error.map(|error| format!("reading the queue here: {error}"));
+        match here.or(test.destination.error.map(|error| format!("SQS: {error}"))) {
             Some(error) => refuse(&error),
             None => Ok(keys),
         }

@@ -1,5 +1,8 @@
 //! Publishes to an MQTT broker.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use isthmus_mqtt::ReasonCode;
 use isthmus_mqtt::codec::{AckKind, Packet, Properties, PropertiesBuf, Property, Publish, Qos};
 use isthmus_mqtt::convert::disallowed::is_disallowed;
@@ -12,21 +15,23 @@ use crate::definition::MqttServer;
 use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::Message;
 use crate::meter::State;
+use crate::wire::longest_transfer;
 
 struct MqttDestination {
+    cx: Arc<Context>,
     connection: Connection,
     terms: Terms,
 }
 
 pub(crate) async fn open(
-    cx: &Context,
+    cx: &Arc<Context>,
     server: &MqttServer,
 ) -> Result<Box<dyn Destination>, Failure> {
     let (connection, terms) = Connection::open(cx, server, Role::Publisher).await?;
     if !terms.has_qos_1 {
         return Err(Failure::refused("the server has only QoS 0, so it cannot confirm messages"));
     }
-    Ok(Box::new(MqttDestination { connection, terms }))
+    Ok(Box::new(MqttDestination { cx: Arc::clone(cx), connection, terms }))
 }
 
 fn verdict(reason: ReasonCode, message: &Message) -> Verdict {
@@ -121,6 +126,7 @@ impl MqttDestination {
                         end = next;
                     }
                     in_flight -= 1;
+                    self.cx.meter.note_confirmation();
                     self.connection.wire.note_progress();
                 }
                 Some(_) => {}
@@ -137,7 +143,9 @@ impl MqttDestination {
 impl Destination for MqttDestination {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(async move {
+            self.connection.wire.transfer = longest_transfer(batch);
             let result = self.publish(batch, verdicts).await;
+            self.connection.wire.transfer = Duration::ZERO;
             // Without this, a message for which the server disconnects would be sent for ever.
             if let (Err(failure), true) = (&result, self.connection.was_packet_refused) {
                 Verdict::blame(verdicts, failure);

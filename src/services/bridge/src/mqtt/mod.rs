@@ -1,8 +1,10 @@
 //! Ends at MQTT brokers, with QoS 1. Packets and properties use the server's codec.
 
 pub(crate) mod destination;
+pub(crate) mod retained;
 pub(crate) mod source;
 pub(crate) mod statistics;
+pub(crate) mod tap;
 
 use std::time::Duration;
 
@@ -35,6 +37,8 @@ enum Role {
     /// Ends that session.
     Leaver,
     Publisher,
+    /// Reads retained messages, beside the bridge's other connections.
+    Reader,
 }
 
 /// What the server allows, by its CONNACK.
@@ -124,7 +128,9 @@ impl Connection {
             .client_id
             .clone()
             .unwrap_or_else(|| format!("isthmus-{}-{}-{direction}", cx.name, cx.vhost_mark));
-        if cx.is_test {
+        if role == Role::Reader {
+            client_id += &format!("-{:08x}", u32::from_le_bytes(cx.env().random()));
+        } else if cx.is_test {
             // The same id would disconnect the running bridge.
             client_id.push_str("-test");
         }
@@ -134,6 +140,8 @@ impl Connection {
         if lasts && version.has_properties() {
             properties.push(Property::SessionExpiryInterval(u32::MAX))?;
             properties.push(Property::ReceiveMaximum(cx.definition.prefetch))?;
+        } else if role == Role::Reader && version.has_properties() {
+            properties.push(Property::ReceiveMaximum(u16::MAX))?;
         }
         let packet_bytes_max = (cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX)
             + PACKET_OVERHEAD_BYTES)
@@ -163,6 +171,7 @@ impl Connection {
                 _ => Err(Failure::temporary("the server did not begin with CONNACK")),
             });
             if let Some(terms) = terms? {
+                this.wire.has_pings = true;
                 this.wire.keep_alive(&PINGREQ, Duration::from_secs(terms.keep_alive_s.into()));
                 crate::migration::itself::refuse(cx, &client_id).await?;
                 return Ok((this, terms));

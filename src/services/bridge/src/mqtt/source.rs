@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::EncodingId;
+use isthmus_model::{Batch, EncodingId};
 use isthmus_mqtt::ReasonCode;
 use isthmus_mqtt::codec::{
     Ack, AckKind, FiltersBuf, Packet, Properties, Publish, Qos, RetainHandling, Subscribe,
@@ -14,6 +14,8 @@ use isthmus_mqtt::codec::{
 };
 use isthmus_mqtt::convert::{properties, stored};
 
+use super::retained::reconciler::Reconciler;
+use super::retained::value_of;
 use super::{Connection, Role};
 use crate::context::Context;
 use crate::definition::{Input, MqttServer};
@@ -30,6 +32,7 @@ const UNCONFIRMED_MAX: usize = 2_000;
 struct MqttSource {
     connection: Connection,
     inbox: Inbox,
+    reconciler: Option<Reconciler>,
     /// Acknowledged since the last PINGREQ that asks for confirmation.
     acknowledged: Vec<Id>,
     /// That PINGREQ's number, and what was acknowledged before it.
@@ -38,40 +41,59 @@ struct MqttSource {
 
 /// What the server has sent.
 #[derive(Default)]
-struct Inbox {
+pub(crate) struct Inbox {
     topics: Vec<String>,
     is_subscribed: bool,
     /// Whether retained messages are old news. MQTT 3.1.1 sends them at every SUBSCRIBE.
     skips_retained: bool,
-    unread: Unread,
-    last_tag: u64,
+    pub(super) unread: Unread,
+    pub(super) last_tag: u64,
     /// By their tags: packet id, and the receipt once the bridge has accepted the message.
     unacknowledged: BTreeMap<u64, (u16, Option<Receipt>)>,
-    pongs: u64,
+    pub(super) pongs: u64,
+    /// The QoS 1 messages so far, and the most that were unacknowledged at once.
+    pub(super) received: u64,
+    pub(super) in_flight_peak: u64,
+    /// For a [`Reconciler`]: tag, routing key and value of the new retained messages.
+    pub(super) retained: Option<Vec<(u64, String, Option<u64>)>>,
     message_bytes_max: u64,
     /// For a move, what recognises the messages that a restarted server sends again, and the prefetch.
     recent: Option<(Arc<Meter>, u16)>,
 }
 
 pub(crate) async fn open(
-    cx: &Context,
+    cx: &Arc<Context>,
     server: &MqttServer,
     topics: &[String],
 ) -> Result<Box<dyn Source>, Failure> {
     let (mut connection, terms) = Connection::open(cx, server, Role::Subscriber).await?;
     let (mut subscriptions, is_5) = (SubscriptionsBuf::default(), server.version == Version::V5);
+    let reconciles = cx.definition.migration.as_ref().is_some_and(|it| it.reconciles_retained);
+    if reconciles && !terms.has_session {
+        check_second_connection(cx, server, &mut connection).await?;
+    }
+    let reconciles = reconciles && !cx.is_test;
+    cx.meter.lock().is_reconciling &= reconciles || cx.is_test;
+    let reconciler =
+        if reconciles { Some(Reconciler::open(cx, terms.has_session).await?) } else { None };
+    let retain_handling = match (is_5, reconciles) {
+        (true, true) => RetainHandling::DoNotSend,
+        (true, false) => RetainHandling::SendIfNew,
+        (false, _) => RetainHandling::Send,
+    };
     for filter in topics {
         subscriptions.push(&Subscription {
             filter,
             qos: Qos::AtLeastOnce,
             no_local: false,
             retain_as_published: is_5,
-            retain_handling: if is_5 { RetainHandling::SendIfNew } else { RetainHandling::Send },
+            retain_handling,
         })?;
     }
     let mut inbox = Inbox {
         topics: topics.to_vec(),
-        skips_retained: terms.has_session && !is_5,
+        skips_retained: (terms.has_session || reconciles) && !is_5,
+        retained: reconciles.then(Vec::new),
         message_bytes_max: cx.shared.message_bytes_max,
         recent: (cx.definition.migration.as_ref())
             .map(|_| (Arc::clone(&cx.meter), cx.definition.prefetch)),
@@ -92,7 +114,36 @@ pub(crate) async fn open(
             }
         }
     }
-    Ok(Box::new(MqttSource { connection, inbox, acknowledged: Vec::new(), confirming: None }))
+    Ok(Box::new(MqttSource {
+        connection,
+        inbox,
+        reconciler,
+        acknowledged: Vec::new(),
+        confirming: None,
+    }))
+}
+
+/// Fails if comparing retained messages would end the session, while that has nothing to lose.
+async fn check_second_connection(
+    cx: &Context,
+    server: &MqttServer,
+    first: &mut Connection,
+) -> Result<(), Failure> {
+    Connection::open(cx, server, Role::Reader).await?.0.close().await?;
+    let ping = async {
+        first.send(&Packet::PingReq)?;
+        while first.poll(|_| Ok(()))?.is_none() {
+            first.wire.exchange(true).await?;
+        }
+        Ok(())
+    };
+    ping.await.map_err(|_: Failure| {
+        Failure::refused(
+            "the server closed the connection when a second one was opened; if it allows one \
+             client ID per user (use_username_as_clientid), add \
+             --option migration-reconcile-retained=false",
+        )
+    })
 }
 
 /// Without its session, the server has kept nothing for the bridge. After a restart of this broker,
@@ -147,6 +198,18 @@ pub(crate) async fn retire(
     }
 }
 
+fn message_of(batch: &Batch) -> Message {
+    let record = &batch.records[0];
+    Message {
+        exchange: TOPIC_EXCHANGE.to_owned(),
+        routing_key: batch.routing_key(record).to_owned(),
+        properties: properties::to_neutral(batch.head(record)).unwrap_or_default(),
+        head: Some((EncodingId::MQTT, batch.chunk.slice_ref(batch.head(record)))),
+        body: batch.chunk.slice_ref(batch.body(record)),
+        ..Message::default()
+    }
+}
+
 impl Inbox {
     fn read(&mut self, packet: &Packet<'_>) -> Result<(), Failure> {
         match packet {
@@ -185,28 +248,42 @@ impl Inbox {
         if publish.qos == Qos::AtLeastOnce {
             self.unacknowledged
                 .insert(self.last_tag, (publish.packet_id, is_skipped.then(Receipt::default)));
+            self.received += 1;
+            self.in_flight_peak = self.in_flight_peak.max(self.in_flight());
         }
         if is_skipped {
             return;
         }
         let batch = stored::store(&stored::Message::published(publish, publish.topic), "");
-        let record = &batch.records[0];
-        let mut message = Message {
-            exchange: TOPIC_EXCHANGE.to_owned(),
-            routing_key: batch.routing_key(record).to_owned(),
-            properties: properties::to_neutral(batch.head(record)).unwrap_or_default(),
-            head: Some((EncodingId::MQTT, batch.chunk.slice_ref(batch.head(record)))),
-            body: batch.chunk.slice_ref(batch.body(record)),
-            retain: publish.retain,
-            redelivered: publish.dup,
-            ..Message::default()
-        };
+        let mut message =
+            Message { retain: publish.retain, redelivered: publish.dup, ..message_of(&batch) };
         let id = message.publishers_id().filter(|_| publish.qos == Qos::AtLeastOnce);
         message.receipt = Receipt { tag: self.last_tag, id };
         if let Some((meter, prefetch)) = &self.recent {
             message.redelivered |= meter.recent.lock().add(&message, *prefetch);
         }
+        self.push(message);
+    }
+
+    pub(super) fn in_flight(&self) -> u64 {
+        self.unacknowledged.len() as u64
+    }
+
+    /// Adds a retained message that was read on another connection.
+    pub(super) fn push_copy(&mut self, batch: &Batch) {
+        self.last_tag += 1;
+        let receipt = Receipt { tag: self.last_tag, id: None };
+        self.push(Message { receipt, retain: true, ..message_of(batch) });
+    }
+
+    fn push(&mut self, mut message: Message) {
         message.check_size(self.message_bytes_max);
+        if let Some(retained) = &mut self.retained
+            && message.retain
+            && message.rejection.is_none()
+        {
+            retained.push((self.last_tag, message.routing_key.clone(), value_of(&message.body)));
+        }
         message.start_expiry();
         self.unread.push(message);
     }
@@ -252,15 +329,28 @@ impl Source for MqttSource {
                 {
                     return Ok(Received::Confirmed(ids));
                 }
-                if let Some(messages) = self.inbox.unread.take(room) {
+                let wire = &mut self.connection.wire;
+                let taken = match &mut self.reconciler {
+                    Some(reconciler) => reconciler.take(&mut self.inbox, wire, room).await?,
+                    None => self.inbox.unread.take(room),
+                };
+                if let Some(messages) = taken {
                     return Ok(Received::Messages(messages));
                 }
-                self.connection.wire.exchange(self.inbox.unread.has_room()).await?;
+                let reconciler = self.reconciler.as_mut();
+                tokio::select! {
+                    biased;
+                    Some(result) = async { Some(reconciler?.compared().await) } => result?,
+                    result = wire.exchange(self.inbox.unread.has_room()) => result?,
+                }
             }
         })
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
+        if let Some(reconciler) = &mut self.reconciler {
+            reconciler.accept(receipts);
+        }
         for receipt in receipts {
             self.inbox
                 .unacknowledged
@@ -271,6 +361,9 @@ impl Source for MqttSource {
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
         self.ask_for_confirmation(1);
+        if let Some(reconciler) = &mut self.reconciler {
+            reconciler.tick();
+        }
         Box::pin(async { Ok(None) })
     }
 

@@ -29,16 +29,33 @@ pub(crate) struct Statistics {
     pub(crate) retained: Option<u64>,
 }
 
-/// Waits for the next update, because the retained counts may predate a client's connection.
-pub(crate) async fn current(cx: &Context, server: &MqttServer) -> Result<Statistics, Failure> {
-    let found = tokio::time::timeout(UPDATE_TIMEOUT, read(cx, server)).await.unwrap_or(Ok(None))?;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// The last update, which may predate a client's connection.
+    Last,
+    /// Waits for the next update.
+    Next,
+}
+
+pub(crate) async fn get(
+    cx: &Context,
+    server: &MqttServer,
+    freshness: Freshness,
+) -> Result<Statistics, Failure> {
+    let found = tokio::time::timeout(UPDATE_TIMEOUT, read(cx, server, freshness))
+        .await
+        .unwrap_or(Ok(None))?;
     found.ok_or_else(|| {
         Failure::temporary("no statistics arrived; allow the move's user to read $SYS/#, and set sys_interval to 10")
     })
 }
 
-async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Statistics>, Failure> {
-    let (mut connection, _) = Connection::open(cx, server, Role::Publisher).await?;
+async fn read(
+    cx: &Context,
+    server: &MqttServer,
+    freshness: Freshness,
+) -> Result<Option<Statistics>, Failure> {
+    let (mut connection, _) = Connection::open(cx, server, Role::Reader).await?;
     let mut subscriptions = SubscriptionsBuf::default();
     subscriptions.push(&Subscription {
         filter: "$SYS/#",
@@ -52,7 +69,7 @@ async fn read(cx: &Context, server: &MqttServer) -> Result<Option<Statistics>, F
         properties: Properties::NONE,
         subscriptions: subscriptions.as_subscriptions(),
     }))?;
-    let (mut connected, mut total, mut is_updated) = (None, None, false);
+    let (mut connected, mut total, mut is_updated) = (None, None, freshness == Freshness::Last);
     // Mosquitto counts its own topics among the retained messages.
     let (mut retained, mut own) = (None, HashSet::new());
     // An update begins with the uptime, and is complete before the response to a later ping.

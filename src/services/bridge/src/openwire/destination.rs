@@ -6,9 +6,10 @@ use std::sync::Arc;
 use isthmus_contract::jms::{self, Kind};
 use isthmus_openwire::client::Event;
 
-use super::{Connection, head_of};
+use super::{Connection, head_of, is_about_size};
 use crate::context::Context;
 use crate::definition::Uri;
+use crate::definition::openwire::MessageIds;
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::Message;
 
@@ -21,8 +22,12 @@ pub(crate) async fn open(
     cx: &Arc<Context>,
     uris: &[Uri],
     to: Option<&jms::Destination>,
+    ids: MessageIds,
 ) -> Result<Box<dyn Destination>, Failure> {
     let mut connection = Connection::open(cx, uris, None).await?;
+    if ids == MessageIds::New {
+        connection.commands.replace_ids();
+    }
     // A producer creates its destination.
     connection.call(|it, out| it.open_producer(out, to.filter(|_| !cx.is_test))).await?;
     Ok(Box::new(OpenWireDestination { cx: Arc::clone(cx), connection }))
@@ -66,10 +71,14 @@ impl Destination for OpenWireDestination {
                 if let Event::Response(id, result) = self.connection.event(&frame)?
                     && let Some(at) = awaited.remove(&id)
                 {
-                    verdicts[at] = result.map_or_else(
-                        |refusal| Verdict::Retry(refusal.into()),
-                        |()| Verdict::Accepted,
-                    );
+                    verdicts[at] = match result {
+                        Ok(()) => Verdict::Accepted,
+                        Err(refusal) if is_about_size(&refusal.text) => {
+                            Verdict::Rejected(refusal.text)
+                        }
+                        Err(refusal) => Verdict::Retry(refusal.into()),
+                    };
+                    self.cx.meter.note_confirmation();
                 }
             }
             Ok(())

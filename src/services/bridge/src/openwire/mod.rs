@@ -1,5 +1,6 @@
 //! Ends at ActiveMQ and other servers of OpenWire. Frames and messages use the server's codec.
 
+pub(crate) mod browser;
 pub(crate) mod destination;
 mod jobs;
 pub(crate) mod source;
@@ -38,10 +39,15 @@ impl From<Malformed> for Failure {
     }
 }
 
+/// Isthmus refuses an oversized message with the same exception as one for a full queue.
+fn is_about_size(refusal: &str) -> bool {
+    refusal.ends_with("(limits.message_bytes_max)")
+}
+
 impl From<Refusal> for Failure {
     fn from(Refusal { class, text }: Refusal) -> Failure {
         let state = match class.as_str() {
-            "ResourceAllocationException" => State::Full,
+            "ResourceAllocationException" if !is_about_size(&text) => State::Full,
             "InvalidDestinationException" | "InvalidSelectorException" => State::Refused,
             class if class.ends_with("SecurityException") => State::Refused,
             _ => State::Retrying,

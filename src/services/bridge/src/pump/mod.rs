@@ -424,12 +424,16 @@ impl<'g> Pump<'g> {
     }
 
     fn stalled_after(&self) -> Duration {
-        STALLED_AFTER + self.pace.allowance() + self.cx.definition.linger
+        STALLED_AFTER + self.pace.allowance(self.held_bytes) + self.cx.definition.linger
     }
 
     async fn tick(&mut self) -> Result<(), Failure> {
         self.cx.check_owner().await?;
         let backlog = self.source.tick().await?;
+        // On a slow link, one batch can take minutes.
+        if self.cx.meter.take_confirmation() && self.batches > 0 {
+            self.active_at = Instant::now();
+        }
         let (now, quiet) = (Instant::now(), self.active_at.elapsed());
         let is_idle = self.held.is_empty() && self.destination.is_some() && quiet >= IDLE_AFTER;
         // What a selector leaves in the queue is never moved.

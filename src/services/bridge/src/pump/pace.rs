@@ -11,6 +11,7 @@ use crate::end::Failure;
 use crate::link::{Link, Transfer};
 use crate::message::Message;
 use crate::meter::State;
+use crate::wire::{buffered_transfer, longest_transfer};
 
 /// Roughly what a request to AWS, and each of its entries, adds to the messages.
 const REQUEST_BYTES: usize = 700;
@@ -21,6 +22,8 @@ pub(super) struct Pace {
     link: Option<Link>,
     /// How long a function may run.
     function_timeout: Duration,
+    /// What a slow link to a broker may add to the wait for the next confirmation.
+    transfer: Duration,
     backoff: Backoff,
     /// Nothing is sent before this time.
     pub(super) resume_at: Instant,
@@ -48,6 +51,7 @@ impl Pace {
             shrinks_batches: destination.shrinks_batches,
             link: destination.uses_uplink.then(|| cx.uplink.clone()),
             function_timeout: destination.function.map_or(Duration::ZERO, |limits| limits.timeout),
+            transfer: Duration::ZERO,
             backoff: Backoff::default(),
             resume_at: Instant::now(),
             batch,
@@ -71,13 +75,19 @@ impl Pace {
     }
 
     /// Counts a batch against the window.
-    pub(super) fn start(&self, batch: &[Message]) -> Option<Transfer> {
+    pub(super) fn start(&mut self, batch: &[Message]) -> Option<Transfer> {
+        self.transfer = longest_transfer(batch);
         Some(self.link.as_ref()?.start(request_bytes(batch), Instant::now()))
     }
 
     /// How much longer than usual the batches in flight may take.
-    pub(super) fn allowance(&self) -> Duration {
-        self.link.as_ref().map_or(self.function_timeout, |link| link.allowance(0))
+    pub(super) fn allowance(&self, held_bytes: usize) -> Duration {
+        match &self.link {
+            Some(link) => link.allowance(0),
+            None if self.function_timeout.is_zero() => self.transfer,
+            // A function responds only to a whole batch, and its invocations share the link.
+            None => self.function_timeout + buffered_transfer(held_bytes),
+        }
     }
 
     pub(super) fn keeps_failing(&self) -> bool {

@@ -139,12 +139,12 @@ impl Policy {
 pub(super) fn keep_order(order: Order, batch: &[Message], verdicts: &mut [Verdict]) {
     let mut failed = HashSet::new();
     for (message, verdict) in batch.iter().zip(verdicts).filter(|_| order != Order::None) {
-        let group = &message.properties.group_id;
+        let group = message.order_key();
         match verdict {
             Verdict::Failed(_) => {
                 failed.insert(group);
             }
-            Verdict::Accepted if failed.contains(group) => *verdict = Verdict::InDoubt,
+            Verdict::Accepted if failed.contains(&group) => *verdict = Verdict::InDoubt,
             _ => {}
         }
     }

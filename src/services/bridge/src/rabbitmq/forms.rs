@@ -1,5 +1,7 @@
 //! RabbitMQ's conversions between AMQP 0-9-1 and 1.0 (<https://www.rabbitmq.com/docs/conversions>).
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use isthmus_amqp10::codec::{
     Binary, Compound, Described, Encode, Encoded, Item, Properties, Sections, Symbol, code,
@@ -19,22 +21,25 @@ const ENCODED_BODY: &[u8] = b"amqp-1.0";
 
 /// The headers that hold the other sections, in their order. RabbitMQ 3 writes them, and 3 and 4 read
 /// them.
-const SECTION_HEADERS: [&str; 3] =
+pub(super) const SECTION_HEADERS: [&str; 3] =
     ["x-amqp-1.0-message-annotations", "x-amqp-1.0-properties", "x-amqp-1.0-app-properties"];
 const FOOTER_HEADER: &str = "x-amqp-1.0-footer";
 
 pub(super) const DEATHS: &str = "x-opt-deaths";
+
+/// Until the year 10000. RabbitMQ's conversion overflows for an AMQP 0-9-1 timestamp in nanoseconds.
+pub(super) const TIMES_MS: Range<i64> = 0..253_402_300_800_000;
 
 /// What the AMQP 1.0 form of a message says about its publisher's protocol.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// It has something that AMQP 0-9-1 cannot express.
     Amqp10,
-    /// Its AMQP 0-9-1 form has all of it, and perhaps more.
+    /// It may be a conversion, so its AMQP 0-9-1 form may have more.
     Either,
 }
 
-fn sections(message: &Message) -> Option<Sections<'_>> {
+pub(super) fn sections(message: &Message) -> Option<Sections<'_>> {
     Sections::read(&message.head.as_ref().filter(|(id, _)| *id == EncodingId::AMQP_1_0)?.1).ok()
 }
 
@@ -122,7 +127,7 @@ fn write_deaths(out: &mut Vec<u8>, deaths: Item<'_>) {
 }
 
 /// The AMQP 0-9-1 headers, and whether they have all annotations and application properties.
-fn headers(sections: &Sections<'_>) -> (Vec<u8>, bool) {
+pub(super) fn headers(sections: &Sections<'_>) -> (Vec<u8>, bool) {
     let (mut out, mut is_exact) = (Vec::new(), true);
     for (key, value) in sections.annotations.entries() {
         match key.as_str().unwrap_or_default() {
@@ -153,7 +158,7 @@ fn are_basic(all: &Properties<'_>) -> bool {
     all.to.or(all.subject).or(all.reply_to_group_id).is_none()
         && all.group_sequence.is_none()
         && all.absolute_expiry_time.is_none()
-        && all.creation_time.is_none_or(|at| at.0 % 1000 == 0)
+        && all.creation_time.is_none_or(|at| at.0 % 1000 == 0 || !TIMES_MS.contains(&at.0))
         && all.group_id.is_none_or(|id| id.len() < 256)
         // RabbitMQ 4.0 and 4.1 leave the name of a reply queue as it is.
         && all.reply_to.is_none_or(|to| !to.starts_with("/exchanges/"))
@@ -212,7 +217,9 @@ fn basic_head(message: &Message) -> Option<Vec<u8>> {
 pub(crate) fn convert_to_amqp091(message: &mut Message) {
     if let Some(head) = basic_head(message) {
         (message.properties, message.keeps_head) = (to_neutral(&head), true);
-        message.head = Some((EncodingId::AMQP_0_9_1, head.into()));
+        if let Some((_, first)) = message.head.replace((EncodingId::AMQP_0_9_1, head.into())) {
+            super::pair::join(message, &Sections::read(&first).unwrap_or_default());
+        }
     }
 }
 
@@ -237,7 +244,7 @@ fn encoded(sections: &Sections<'_>, is_marked: bool) -> [Vec<u8>; 3] {
     all.map(|(descriptor, section)| encoded_section(descriptor, section))
 }
 
-fn encoded_section(descriptor: u64, section: Item<'_>) -> Vec<u8> {
+pub(super) fn encoded_section(descriptor: u64, section: Item<'_>) -> Vec<u8> {
     if section.is_null() { Vec::new() } else { Encoded::of(&Described(descriptor, section)).0 }
 }
 
@@ -269,15 +276,17 @@ pub(super) fn remove_delivery_counts(head: &mut Vec<u8>) {
     }
 }
 
-/// Whether RabbitMQ has visibly converted this AMQP 0-9-1 head from AMQP 1.0.
-pub(super) fn has_encoded_body(head: &[u8]) -> bool {
-    Fields::read(head).is_ok_and(|fields| fields.kind == Some(ENCODED_BODY))
+fn has_decimal(value: &Value) -> bool {
+    match value {
+        Value::List(items) => items.iter().any(has_decimal),
+        Value::Map(entries) => entries.0.iter().any(|(_, value)| has_decimal(value)),
+        value => matches!(value, Value::Decimal { .. }),
+    }
 }
 
-/// Whether it has a header that RabbitMQ cannot convert to AMQP 1.0.
-pub(super) fn has_decimal(head: &[u8]) -> bool {
-    let headers = Fields::read(head).ok().and_then(|fields| fields.headers).unwrap_or_default();
-    Entries::new(headers).map_while(Result::ok).any(|entry| entry.kind == b'D')
+/// Whether RabbitMQ fails to convert this header to AMQP 1.0. It skips most tables and arrays.
+pub(super) fn is_unconvertible((name, value): &(String, Value)) -> bool {
+    matches!(value, Value::Decimal { .. }) || name.starts_with("x-") && has_decimal(value)
 }
 
 /// The AMQP 0-9-1 head and body from which RabbitMQ restores an AMQP 1.0 message.

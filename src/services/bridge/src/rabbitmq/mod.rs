@@ -1,8 +1,10 @@
 //! Sources for moves from RabbitMQ, which converts each message to its consumer's protocol and loses
 //! something in either direction.
 
+pub(crate) mod deliveries;
 pub(crate) mod forms;
 mod offsets;
+pub(crate) mod pair;
 mod queue;
 mod readers;
 mod stream;
@@ -17,12 +19,33 @@ use crate::amqp091::connection::Connection;
 use crate::context::Context;
 use crate::definition::migration::{Published, Reading};
 use crate::definition::{Consuming, Input, Uri, stream_argument};
-use crate::end::{Failure, Source};
+use crate::end::{Cause, Failure, Source};
 use crate::expiry::Expiry;
 use crate::message::Message;
 
 /// That of RabbitMQ 4's quorum queues.
 pub(crate) const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+
+/// The way forward for messages that cannot be read in both versions of AMQP.
+const NAME_THE_PROTOCOL: &str = "repeat the command with --option migration-protocol=amqp091 or amqp10, \
+    whichever its publishers use; if they use both, consume these messages at RabbitMQ first";
+
+/// Whether RabbitMQ's channel or session has crashed, as it does when it cannot convert a message.
+fn is_crash(failure: &Failure) -> bool {
+    failure.text.contains("amqp:internal-error") || &*failure.text == "541 INTERNAL_ERROR"
+}
+
+/// Attributes such a crash to the next message.
+pub(crate) fn explain_crash(failure: Failure) -> Failure {
+    if !is_crash(&failure) {
+        return failure;
+    }
+    let text = format!(
+        "RabbitMQ reports an internal error, probably because it cannot convert a message between \
+         AMQP 0-9-1 and 1.0 (see its log); {NAME_THE_PROTOCOL}"
+    );
+    Failure::temporary(text).caused_by(Cause::Message)
+}
 
 /// How the bridge reads, if it is a move from RabbitMQ.
 pub(crate) fn reading(cx: &Context) -> Option<&Reading> {

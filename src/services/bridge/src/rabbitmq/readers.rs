@@ -73,7 +73,7 @@ pub(super) async fn fetch(
 pub(super) struct Link {
     pub(super) connection: amqp10::connection::Connection,
     address: String,
-    is_attached: bool,
+    pub(super) is_attached: bool,
     /// When credit was last granted, and how much.
     delivery_count: u32,
     credit: u32,
@@ -168,7 +168,9 @@ impl Link {
 
     /// Ends the consumer, which returns its messages to the queue.
     pub(super) async fn detach(&mut self) -> Result<(), Failure> {
-        self.is_attached = false;
+        if !std::mem::take(&mut self.is_attached) {
+            return Ok(());
+        }
         self.connection.send(&Detach { closed: true, ..Detach::default() });
         self.connection.expect(descriptor::DETACH).await.map(drop)
     }

@@ -115,7 +115,7 @@ fn destination_address(cx: &Context, message: &Message) -> Option<String> {
         Output::Local(place, _) => Some(address([&cx.vhost_mark, &place.vhost, exchange, key])),
         Output::Amqp091(uris, _) => remote_address(uris, exchange, key),
         Output::Amqp10(uris, topic) => topic_address(uris, topic, key),
-        Output::OpenWire(uris, _) if !exchange.is_empty() => {
+        Output::OpenWire(uris, ..) if !exchange.is_empty() => {
             remote_address(uris, TOPIC_EXCHANGE, key)
         }
         Output::Mqtt(server) => remote_address(&server.uris, "", key),

@@ -4,10 +4,7 @@ use isthmus_outbound::aws::kpl;
 
 use crate::context::Context;
 use crate::definition::{Definition, Order, Output};
-use crate::message::{Message, hash};
-
-/// The longest key of Kinesis.
-const KEY_CHARS_MAX: usize = 256;
+use crate::message::{KEY_CHARS_MAX, Message, hash};
 
 /// The result of `dest-partition-key`. Call it before the message is changed.
 pub(super) fn by_template(definition: &Definition, message: &Message) -> Option<String> {

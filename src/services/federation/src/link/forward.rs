@@ -11,6 +11,7 @@ use isthmus_model::federation::{Diverted, Relay};
 use isthmus_model::{Batch, BatchAnnotations, BatchBuilder, Halt, PublishRefusal};
 
 use super::convert::{Converter, Message};
+use super::poison::{self, DeadLetterQueue};
 use super::recent::Recent;
 use super::{Link, replies};
 use crate::amqp::{Channel, Delivery, Server};
@@ -31,6 +32,7 @@ pub(super) struct Forwarder<'l> {
     client: Arc<Client>,
     converter: Converter,
     recent: &'l mut Recent,
+    dead_letters: DeadLetterQueue,
     /// The tag of the last delivery that is stored and not acknowledged.
     stored_upto: Option<u64>,
 }
@@ -45,37 +47,28 @@ impl<'l> Forwarder<'l> {
         let broker = &link.shared.options.broker;
         let echoes = Echoes::new(broker, &link.plan.key.vhost);
         let converter = Converter::new(&link.plan, server, broker.encodings(), Some(echoes));
-        Ok(Forwarder { link, client, converter, recent, stored_upto: None })
+        let dead_letters = DeadLetterQueue::default();
+        Ok(Forwarder { link, client, converter, recent, dead_letters, stored_upto: None })
     }
 
     /// Stores the deliveries that have arrived, and returns how many there were.
     pub(super) async fn store(&mut self, channel: &mut Channel) -> Result<usize, Failure> {
         let (deliveries, mut held) = channel.take().split();
-        let (mut messages, mut count, mut poison) = (Vec::with_capacity(deliveries.len()), 0, None);
-        for delivery in &deliveries {
-            let converted = match convert(&self.converter, delivery) {
-                Ok(converted) => converted,
-                Err(failure) => {
-                    poison = Some(failure);
-                    break;
-                }
-            };
-            let is_known = |message: &Message<'_>| {
-                message.redelivered && message.id.is_some_and(|id| self.recent.contains(&id))
-            };
-            messages.extend(converted.filter(|message| !is_known(message)));
-            count += 1;
-        }
-        let dropped = (count - messages.len()) as u64;
+        let count = deliveries.iter().take_while(|each| each.skipped_bytes.is_none()).count();
+        let mut left = convert(self.link, &self.converter, &deliveries[..count], self.recent);
+        let dropped = (count - left.len()) as u64;
         self.link.meter.update(|status| status.dropped += dropped);
         let mut pause = PAUSES[0];
         // Fetching them again instead would use up their delivery limit upstream.
-        while let before @ 1.. = messages.len()
-            && let Some(failure) =
-                publish(self.link, &self.client, &self.converter.relay, &mut messages, self.recent)
+        while let before @ 1.. = left.len() {
+            let refusal = if left.messages.is_empty() {
+                self.dead_letters.store(self.link, &mut left.dead_letters).await?
+            } else {
+                publish(self.link, &self.client, &self.converter.relay, &mut left, self.recent)
                     .await?
-        {
-            if messages.len() < before {
+            };
+            let Some(failure) = refusal else { continue };
+            if left.len() < before {
                 pause = PAUSES[0];
             } else if pause >= FULL_AT_PAUSE {
                 self.link.fail(&failure);
@@ -92,10 +85,15 @@ impl<'l> Forwarder<'l> {
             self.link.recover();
             self.stored_upto = Some(last.tag);
         }
-        let Some(failure) = poison else { return Ok(count) };
+        let Some(bytes) = deliveries.get(count).and_then(|next| next.skipped_bytes) else {
+            return Ok(count);
+        };
         self.acknowledge(channel);
         self.link.is_stuck.store(true, Ordering::Relaxed);
-        Err(failure)
+        Err(Failure::refused(format!(
+            "a message has {bytes} bytes; raise limits.message_bytes_max, or remove the message \
+             upstream and restart the link"
+        )))
     }
 
     /// Acknowledges what is stored.
@@ -118,25 +116,49 @@ impl<'l> Forwarder<'l> {
     }
 }
 
-/// Fails if the message can never be stored here.
-fn convert<'d>(
-    converter: &'d Converter,
-    delivery: &'d Delivery,
-) -> Result<Option<Message<'d>>, Failure> {
-    let problem = match (delivery.skipped_bytes, converter.convert(delivery)) {
-        (Some(bytes), _) => format!("a message has {bytes} bytes; raise limits.message_bytes_max"),
-        (None, Err(malformed)) => format!("the upstream sent a {malformed}; upgrade this broker"),
-        (None, Ok(message)) => return Ok(message),
-    };
-    Err(Failure::refused(format!("{problem}, or remove the message upstream and restart the link")))
+/// What is not stored yet.
+struct Unstored<'d> {
+    messages: Vec<Message<'d>>,
+    dead_letters: Vec<Message<'d>>,
 }
 
-/// Publishes `messages`, and leaves those that were refused. Returns why the first of them was.
+impl Unstored<'_> {
+    fn len(&self) -> usize {
+        self.messages.len() + self.dead_letters.len()
+    }
+}
+
+/// Leaves out duplicates, and messages in a loop.
+fn convert<'d>(
+    link: &Link,
+    converter: &'d Converter,
+    deliveries: &'d [Delivery],
+    recent: &Recent,
+) -> Unstored<'d> {
+    let (mut messages, mut dead_letters) = (Vec::with_capacity(deliveries.len()), Vec::new());
+    for delivery in deliveries {
+        let bytes = delivery.body.len() as u64;
+        match converter.convert(delivery) {
+            Ok(None) => {}
+            Ok(Some(Message { redelivered: true, id: Some(id), .. })) if recent.contains(&id) => {}
+            Ok(Some(message)) if bytes > link.shared.options.message_bytes_max => {
+                let reason = format!("its {bytes} bytes exceed limits.message_bytes_max");
+                dead_letters.push(poison::dead_letter(message, &reason));
+            }
+            Ok(Some(message)) => messages.push(message),
+            Err(malformed) => dead_letters.push(poison::unreadable(delivery, malformed)),
+        }
+    }
+    Unstored { messages, dead_letters }
+}
+
+/// Publishes `messages`, and leaves those that were refused. Returns why the first of them must wait,
+/// unless it has become a dead letter.
 async fn publish(
     link: &Link,
     client: &Client,
     relay: &Relay,
-    messages: &mut Vec<Message<'_>>,
+    Unstored { messages, dead_letters }: &mut Unstored<'_>,
     recent: &mut Recent,
 ) -> Result<Option<Failure>, Failure> {
     let shortage = client.shortage();
@@ -156,10 +178,7 @@ async fn publish(
         first += batch.records.len();
     }
     report_diverted(link, &halt.diverted());
-    let failure = messages
-        .iter()
-        .zip(&refusals)
-        .find_map(|(message, refusal)| Some(explain(link, (*refusal)?, message)));
+    let first_refusal = refusals.iter().find_map(|refusal| *refusal);
     let (mut forwarded, mut bytes, mut repeated, mut refusals) = (0, 0, 0, refusals.into_iter());
     messages.retain(|message| {
         if refusals.next().flatten().is_some() {
@@ -176,7 +195,13 @@ async fn publish(
         status.bytes += bytes;
         status.repeated += repeated;
     });
-    Ok(failure)
+    let Some(refusal) = first_refusal else { return Ok(None) };
+    let failure = explain(link, refusal, &messages[0]);
+    if !poison::is_at_fault(link, &messages[0], refusal).await {
+        return Ok(Some(failure));
+    }
+    dead_letters.push(poison::dead_letter(messages.remove(0), failure.text()));
+    Ok(None)
 }
 
 fn report_diverted(link: &Link, diverted: &Diverted) {
@@ -238,6 +263,9 @@ fn explain(link: &Link, refusal: PublishRefusal, message: &Message<'_>) -> Failu
                 "a queue here for routing key '{key}' is full and refuses messages; empty it, or raise its limit"
             ),
         ),
+        PublishRefusal::TooLarge => {
+            Failure::refused("it exceeds the MaximumMessageSize of a queue here")
+        }
         PublishRefusal::Forbidden => {
             let user = link.plan.upstream.user.as_deref().unwrap_or_default();
             Failure::refused(format!(

@@ -10,6 +10,7 @@ mod flow;
 mod forward;
 pub mod fuzzing;
 mod plan;
+mod poison;
 mod queue;
 mod recent;
 mod record;
@@ -129,7 +130,7 @@ struct Link {
     inputs: Arc<Inputs>,
     meter: Arc<Meter>,
     stop: Arc<Signal>,
-    /// Whether the next message can never be stored. Each attempt would count against the delivery
+    /// Whether the next message is too large to read. Each attempt would count against the delivery
     /// limit of all messages in flight, so the link waits for an operator.
     is_stuck: AtomicBool,
 }

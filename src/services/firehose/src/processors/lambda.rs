@@ -1,21 +1,23 @@
 //! Transformation by a Lambda function.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use isthmus_notify::{Failure, Lambda};
 use isthmus_outbound::aws::FunctionArn;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Batch, Item, Parameters};
+use super::{Batch, Item, Parameters, Stage};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, PROCESSING_FAILED, Reason};
-use crate::plan::Origin;
+use crate::isolation::{Blame, Refusal, Sender, send_all};
+use crate::plan::{Origin, Step};
 use crate::retries::{PAUSE_MAX, Problem, Retries, quote};
 use crate::settings::{Kind, text};
 use crate::{Invalid, Plan, blocking};
@@ -69,6 +71,10 @@ pub(crate) async fn transform(
 ) -> Result<Batch, Invalid> {
     let (lambda, items) = (delivery.sinks.lambda()?, std::mem::take(&mut batch.items));
     batch.weight = batch.errors.iter().map(ErrorRecord::weight).sum();
+    let is_transformed = |item: &Item| delivery.plan.stage_at(item.origin) == Stage::Transformed;
+    let (transformed, items): (Vec<_>, Vec<_>) = items.into_iter().partition(is_transformed);
+    let earlier_errors = batch.errors.len();
+    delivery.begin(Step::Function);
     // JSON may write a byte of a key as six.
     let weight =
         |item: &Item| item.data.len() + 4 * item.partition_key.len() + RECORD_OVERHEAD_BYTES;
@@ -77,9 +83,16 @@ pub(crate) async fn transform(
     {
         let mut invocations = Vec::new();
         for items in group {
-            invocations.push(invoke(delivery, lambda, function, Arc::from(*items)));
+            invocations.push(invoke(delivery, lambda, function, items));
         }
         join_all(invocations).await.into_iter().for_each(|result| batch.append(result));
+    }
+    let stage = delivery.settings.processors.unpacked_stage();
+    batch.errors[earlier_errors..].iter_mut().for_each(|error| error.stage = stage);
+    if !transformed.is_empty() {
+        transformed.into_iter().for_each(|item| batch.push(item));
+        // A redrive has one shard.
+        batch.items.sort_by_key(|item| item.origin.offset);
     }
     Ok(batch)
 }
@@ -88,58 +101,75 @@ async fn invoke(
     delivery: &Delivery<'_>,
     lambda: &Lambda,
     function: &Function,
-    items: Arc<[Item]>,
+    items: &[Item],
 ) -> Batch {
-    let id = delivery.id("invocation", items.iter().map(|item| item.origin)).uuid();
-    let (plan, given) = (Arc::clone(&delivery.plan), Arc::clone(&items));
-    let event = blocking(move || event(&plan, &id, &given)).await;
     // A repeat counts attempts from the start. If it were cancelled at a report too, it would never
     // reach the last one.
     let on_failure =
         if delivery.plan.failing_for.is_zero() { delivery.on_failure } else { &|_: &str| () };
-    let mut retries = Retries::new(on_failure, None, Duration::ZERO, PAUSE_MAX);
-    loop {
-        let attempts = retries.attempts() + 1;
-        let result = match call(lambda, &function.arn, event.clone()).await {
-            Ok(body) => {
-                let items = Arc::clone(&items);
-                blocking(move || read_result(&body, &items, attempts)).await
-            }
-            Err(problem) => Err(problem),
-        };
-        let problem = match result {
-            Ok(batch) => return batch,
-            Err(problem) => problem.final_if(attempts > function.retries),
-        };
-        if let Err(reason) = retries.failed(PROCESSING_FAILED, problem).await {
-            let mut batch = Batch::default();
-            ErrorRecord::all(&*items, &reason).into_iter().for_each(|it| batch.push_error(it));
-            return batch;
-        }
+    let retries = Retries::new(on_failure, None, Duration::ZERO, PAUSE_MAX);
+    let mut calls = Calls { delivery, lambda, function, items, retries, results: BTreeMap::new() };
+    let errors = send_all(&mut calls, PROCESSING_FAILED, items).await.into_errors();
+    let mut batch = Batch::default();
+    calls.results.into_values().for_each(|result| batch.append(result));
+    errors.into_iter().for_each(|error| batch.push_error(error));
+    batch
+}
+
+/// The invocations for one batch: more than one if a record makes the function fail.
+struct Calls<'c> {
+    delivery: &'c Delivery<'c>,
+    lambda: &'c Lambda,
+    function: &'c Function,
+    items: &'c [Item],
+    retries: Retries<'c>,
+    /// By the index of their first record, which keeps the order.
+    results: BTreeMap<usize, Batch>,
+}
+
+impl<'c> Sender<'c> for Calls<'c> {
+    fn send(&mut self, range: Range<usize>) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let (start, items) = (range.start, Arc::<[Item]>::from(&self.items[range]));
+            let id = self.delivery.id("invocation", items.iter().map(|item| item.origin)).uuid();
+            let (plan, given) = (Arc::clone(&self.delivery.plan), Arc::clone(&items));
+            let event = blocking(move || event(&plan, &id, &given)).await;
+            let attempts = self.retries.attempts() + 1;
+            let is_last = attempts > self.function.retries;
+            let body = call(self.lambda, &self.function.arn, event).await;
+            let body = body.map_err(|(blame, problem)| (blame, problem.final_if(is_last)))?;
+            let batch = blocking(move || read_result(&body, &items, attempts)).await;
+            let batch = batch.map_err(|problem| (Blame::Crash, problem.final_if(is_last)))?;
+            self.results.insert(start, batch);
+            Ok(())
+        })
+    }
+
+    fn retries(&mut self) -> &mut Retries<'c> {
+        &mut self.retries
     }
 }
 
-async fn call(lambda: &Lambda, arn: &str, event: Bytes) -> Result<Bytes, Problem> {
+async fn call(lambda: &Lambda, arn: &str, event: Bytes) -> Result<Bytes, Refusal> {
     let function = FunctionArn::parse(arn).expect("the settings are checked");
     let name = function.name;
     if event.len() > PAYLOAD_BYTES_MAX {
         let why = format!("the record is too large for an event of {PAYLOAD_BYTES_MAX} bytes");
-        return Err(Problem::new("Lambda.RequestTooLarge", why).final_if(true));
+        return Err((Blame::Records, Problem::new("Lambda.RequestTooLarge", why)));
     }
     let response = lambda.call(function, event, TIMEOUT).await.map_err(|failure| {
-        Problem::new("Lambda.InvocationFailed", format!("cannot invoke {name}: {failure}"))
-            .final_if(matches!(failure, Failure::Permanent(_)))
+        let problem =
+            Problem::new("Lambda.InvocationFailed", format!("cannot invoke {name}: {failure}"));
+        (Blame::Destination, problem.final_if(matches!(failure, Failure::Permanent(_))))
     })?;
     if response.body().len() > PAYLOAD_BYTES_MAX {
-        let why = format!(
-            "the result of {name} exceeds {PAYLOAD_BYTES_MAX} bytes; lower BufferSizeInMBs"
-        );
-        return Err(Problem::new("Lambda.FunctionError", why).final_if(true));
+        let why = format!("the result of {name} exceeds {PAYLOAD_BYTES_MAX} bytes");
+        return Err((Blame::Records, Problem::new("Lambda.FunctionError", why)));
     }
     if response.headers().contains_key("x-amz-function-error") {
         let error: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let why = format!("the function {name} failed{}", quote(text(&error["errorMessage"]), ""));
-        return Err(Problem::new("Lambda.FunctionError", why));
+        return Err((Blame::Crash, Problem::new("Lambda.FunctionError", why)));
     }
     Ok(response.into_body())
 }
@@ -158,17 +188,18 @@ fn event(plan: &Plan, id: &str, items: &[Item]) -> Bytes {
         head["sourceKinesisStreamArn"] = source.arn.as_str().into();
     }
     let records = items.iter().map(|Item { origin, partition_key, data, .. }| {
+        let (id, (origin, sequence_number)) = (record_id(*origin), plan.in_source(*origin));
         let mut record = json!({
-            "recordId": record_id(*origin),
+            "recordId": id,
             "approximateArrivalTimestamp": origin.arrived_ms,
             "data": BASE64_STANDARD.encode(data),
         });
-        if let Some(source) = &plan.source {
+        if plan.source.is_some() {
             record["kinesisRecordMetadata"] = json!({
                 "shardId": format!("shardId-{:012}", origin.shard),
                 "partitionKey": String::from_utf8_lossy(partition_key),
                 "approximateArrivalTimestamp": origin.arrived_ms,
-                "sequenceNumber": (source.sequence_number)(origin.shard, origin.offset),
+                "sequenceNumber": sequence_number,
                 "subsequenceNumber": origin.subsequence,
             });
         }
@@ -241,9 +272,21 @@ pub(crate) fn read_result(body: &[u8], items: &[Item], attempts: u32) -> Result<
     Ok(batch)
 }
 
+/// Functions append `Cg==` to padded text to add a line feed, and some encoders wrap their lines.
+pub(crate) fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    if let Ok(data) = BASE64_STANDARD.decode(text) {
+        return Some(data);
+    }
+    let (text, mut data) = (text.replace(['\r', '\n'], ""), Vec::new());
+    for part in text.as_bytes().chunk_by(|a, b| *a != b'=' || *b == b'=') {
+        BASE64_STANDARD.decode_vec(part, &mut data).ok()?;
+    }
+    Some(data)
+}
+
 impl Returned {
     fn transformed(&self, item: &Item) -> Option<Item> {
-        let data = BASE64_STANDARD.decode(self.data.as_ref()?).ok()?.into();
+        let data = decode_base64(self.data.as_ref()?)?.into();
         let keys = self.metadata.iter().filter_map(|it| it.partition_keys.as_ref()).flatten();
         let keys = keys.filter_map(|(name, value)| match value {
             Value::String(text) => Some((name.clone(), text.clone())),

@@ -9,23 +9,35 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub(crate) use self::split::Splitter;
 use crate::Invalid;
 use crate::error_records::ErrorRecord;
 use crate::jq::Query;
-use crate::plan::Origin;
+use crate::plan::{Id, Origin};
 use crate::settings::{Kind, enabled, list, text};
 
 /// What a record takes in memory beside its data.
 pub(crate) const ITEM_OVERHEAD_BYTES: usize = size_of::<Item>();
 
+/// The last processor that has changed a record. A redrive applies only the later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    Raw,
+    Decompressed,
+    Extracted,
+    Deaggregated,
+    Transformed,
+}
+
 /// A record on its way through the processors.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) origin: Origin,
-    /// Kinesis's partition key, if a function needs it.
+    /// Kinesis's partition key, until a function has transformed the record.
     pub(crate) partition_key: Bytes,
     pub(crate) data: Bytes,
     /// The keys for dynamic partitioning that a function has returned.
@@ -129,6 +141,26 @@ impl Processors {
             return Err(Invalid::of("CloudWatchLogProcessing", "it requires Decompression"));
         }
         Ok(processors)
+    }
+
+    /// The stage of the records that a function gets.
+    fn unpacked_stage(&self) -> Stage {
+        match self {
+            Processors { sub_records: Some(_), .. } => Stage::Deaggregated,
+            Processors { extracts_log_messages: true, .. } => Stage::Extracted,
+            Processors { decompresses: true, .. } => Stage::Decompressed,
+            _ => Stage::Raw,
+        }
+    }
+
+    pub(crate) fn last_stage(&self) -> Stage {
+        if self.lambda.is_some() { Stage::Transformed } else { self.unpacked_stage() }
+    }
+
+    /// Identifies the settings that determine which sub-record an [`Origin`] refers to.
+    pub(crate) fn numbering(&self) -> Id {
+        let Processors { decompresses, extracts_log_messages, sub_records, .. } = self;
+        Id::default().derive(&format!("{decompresses} {extracts_log_messages} {sub_records:?}"), [])
     }
 
     fn add(&mut self, kind: Kind, name: &str, given: &mut Parameters<'_>) -> Result<(), String> {

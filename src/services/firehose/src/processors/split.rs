@@ -9,7 +9,7 @@ use flate2::bufread::MultiGzDecoder;
 use isthmus_outbound::aws::kpl;
 use serde::Deserialize;
 
-use super::{Batch, Item, Processors, SubRecords};
+use super::{Batch, Item, Processors, Stage, SubRecords};
 use crate::error_records::{ErrorRecord, PROCESSING_FAILED, Reason};
 use crate::plan::Origin;
 use crate::{Plan, json};
@@ -30,6 +30,8 @@ pub(crate) struct Splitter {
     pending: std::vec::IntoIter<(Bytes, Bytes)>,
     /// The origin of the next item.
     origin: Origin,
+    /// How many more records have come out than have gone in.
+    pub(crate) added: u64,
 }
 
 impl Splitter {
@@ -41,6 +43,7 @@ impl Splitter {
             next: 0,
             pending: Vec::new().into_iter(),
             origin: Origin::default(),
+            added: 0,
         }
     }
 
@@ -54,16 +57,20 @@ impl Splitter {
         while batch.weight < weight
             && let Some((partition_key, data)) = self.next_user_record()
         {
-            match self.processors.unpack(&data) {
+            let keys = self.plan.queued_at(self.origin).map(|queued| queued.keys.clone());
+            let keys = keys.unwrap_or_default();
+            match self.processors.unpack(&data, self.plan.stage_at(self.origin)) {
                 Ok(parts) if parts.is_empty() => batch.dropped += 1,
                 Ok(parts) => {
+                    self.added += parts.len() as u64 - 1;
                     for data in parts {
                         let (origin, partition_key) = (self.next_origin(), partition_key.clone());
-                        batch.push(Item { origin, partition_key, data, keys: Vec::new() });
+                        batch.push(Item { origin, partition_key, data, keys: keys.clone() });
                     }
                 }
                 Err(reason) => {
-                    batch.push_error(ErrorRecord { origin: self.next_origin(), data, reason })
+                    let item = Item { origin: self.next_origin(), partition_key, data, keys };
+                    batch.push_error(ErrorRecord::of(&item, reason));
                 }
             }
         }
@@ -84,32 +91,33 @@ impl Splitter {
         self.next += 1;
         let (shard, offset, arrived_ms) = (record.shard, record.offset, record.arrived_ms);
         self.origin = Origin { shard, offset, subsequence: 0, arrived_ms };
-        if let Some(all) = self.plan.source.as_ref().and_then(|_| kpl::deaggregate(&record.data)) {
+        let source = self.plan.source.as_ref().filter(|_| self.plan.queued.is_empty());
+        if let Some(all) = source.and_then(|_| kpl::deaggregate(&record.data)) {
+            self.added += all.len() as u64 - 1;
             let all = all.into_iter().map(|record| (record.partition_key, record.data));
             self.pending = Vec::from_iter(all).into_iter();
             return self.pending.next();
         }
-        let key = self.processors.lambda.as_ref().map(|_| record.partition_key.clone().into());
-        Some((key.unwrap_or_default(), record.data.clone()))
+        Some((record.partition_key.clone().into(), record.data.clone()))
     }
 }
 
 impl Processors {
     /// The records within `data`; none if it is dropped.
-    fn unpack(&self, data: &Bytes) -> Result<Vec<Bytes>, Arc<Reason>> {
+    fn unpack(&self, data: &Bytes, done: Stage) -> Result<Vec<Bytes>, Arc<Reason>> {
         let mut data = data.clone();
-        if self.decompresses {
-            let failed =
-                |why| Reason::of_record("decompression-failed", "Decompression.Failed", why);
+        let failed = |why| Reason::of_record("decompression-failed", "Decompression.Failed", why);
+        if self.decompresses && done < Stage::Decompressed {
             data = decompress(&data).map_err(failed)?;
-            if self.extracts_log_messages {
-                data = log_messages(&data).map_err(failed)?;
-                if data.is_empty() {
-                    return Ok(Vec::new());
-                }
+        }
+        if self.extracts_log_messages && done < Stage::Extracted {
+            data = log_messages(&data).map_err(failed)?;
+            if data.is_empty() {
+                return Ok(Vec::new());
             }
         }
-        let Some(sub_records) = &self.sub_records else { return Ok(vec![data]) };
+        let sub_records = self.sub_records.as_ref().filter(|_| done < Stage::Deaggregated);
+        let Some(sub_records) = sub_records else { return Ok(vec![data]) };
         sub_records
             .split(&data)
             .map_err(|why| Reason::of_record(PROCESSING_FAILED, "RecordDeAggregation.Failed", why))

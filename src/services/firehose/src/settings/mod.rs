@@ -85,7 +85,13 @@ impl Settings {
         let s3 = if kind == Kind::S3 { config } else { &config["S3Configuration"] };
         let bucket = Arc::new(Bucket::read(s3)?);
         let backup = match (text(&config["S3BackupMode"]), config.get("S3BackupConfiguration")) {
-            ("Enabled", Some(backup)) => Some(Arc::new(Bucket::read(backup)?)),
+            ("Enabled", Some(backup)) => match Bucket::read(backup)? {
+                Bucket { queues_errors: true, .. } => {
+                    let fix = "select the error queue in the destination's ErrorOutputPrefix";
+                    return Err(Invalid::of("S3BackupConfiguration", fix));
+                }
+                backup => Some(Arc::new(backup)),
+            },
             ("Enabled", None) => {
                 return Err(Invalid::of("S3BackupMode", "Enabled requires S3BackupConfiguration"));
             }
@@ -118,6 +124,10 @@ impl Settings {
             },
             retry_duration: retry_options.map(|options| seconds(&options["DurationInSeconds"])),
         };
+        if settings.buckets().any(|bucket| bucket.name.is_empty()) {
+            let why = "it is required for Redshift, and for a backup of all records";
+            return Err(Invalid::of("S3Configuration.BucketARN", why));
+        }
         settings.check_partitioning(partitioning.is_some())?;
         if matches!(settings.target, Target::S3(Some(_)))
             && settings.bucket.compression != Compression::None
@@ -127,6 +137,17 @@ impl Settings {
             return Err(Invalid::of("CompressionFormat", fix));
         }
         Ok(settings)
+    }
+
+    /// The buckets that it writes to.
+    pub(crate) fn buckets(&self) -> impl Iterator<Item = &Arc<Bucket>> {
+        let has_data = match &self.target {
+            Target::S3(_) => true,
+            Target::Database(database) => database.is_redshift(),
+            _ => false,
+        };
+        let own = (has_data || !self.bucket.queues_errors).then_some(&self.bucket);
+        own.into_iter().chain(&self.backup)
     }
 
     fn check_partitioning(&self, is_enabled: bool) -> Result<(), Invalid> {

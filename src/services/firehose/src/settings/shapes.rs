@@ -100,11 +100,15 @@ const ENCRYPTION: Shape = Object(&[&[
     ("KMSEncryptionConfig", Object(&[&[("AWSKMSKeyARN", Text(512), Required)]]), Optional),
 ]]);
 
+pub(crate) const BUCKET_NAME: &[Member] = &[ROLE, ("BucketARN", Text(2_048), Required)];
+
+/// Without a bucket, error records go to the error queue.
+const OPTIONAL_BUCKET: Shape =
+    Object(&[&[("RoleARN", Text(512), Optional), ("BucketARN", Text(2_048), Optional)], BUCKET]);
+
 pub(crate) const BUCKET: &[Member] = &[
-    ROLE,
     LOGGING,
     buffering!(128, 900, "300"),
-    ("BucketARN", Text(2_048), Required),
     ("Prefix", Text(1_024), Optional),
     ("ErrorOutputPrefix", Text(1_024), Optional),
     (
@@ -117,11 +121,12 @@ pub(crate) const BUCKET: &[Member] = &[
 
 const BACKUP: &[Member] = &[
     ("S3BackupMode", OneOf(&["Disabled", "Enabled"]), Default(r#""Disabled""#)),
-    ("S3BackupConfiguration", Object(&[BUCKET]), Optional),
+    ("S3BackupConfiguration", Object(&[BUCKET_NAME, BUCKET]), Optional),
 ];
 
 /// What all destinations but S3 have.
-const COMMON: &[Member] = &[LOGGING, PROCESSING, ("S3Configuration", Object(&[BUCKET]), Required)];
+const COMMON: &[Member] =
+    &[LOGGING, PROCESSING, ("S3Configuration", OPTIONAL_BUCKET, Default("{}"))];
 
 const TABLE: Shape = Object(&[&[
     ("DatabaseName", Text(255), Required),
@@ -169,6 +174,7 @@ const CONVERSION: Shape = Object(&[&[
 ]]);
 
 pub(crate) const EXTENDED_S3: Shape = Object(&[
+    BUCKET_NAME,
     BUCKET,
     BACKUP,
     &[

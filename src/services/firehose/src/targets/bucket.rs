@@ -23,17 +23,32 @@ use crate::{Invalid, Plan};
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// An upload may take this long, and longer by its size at [`UPLOAD_BYTES_PER_SECOND_MIN`].
+/// How long an upload may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(30);
-const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 
 /// The errors of S3 and MinIO that concern the key.
 const INVALID_KEY: [&str; 2] = ["KeyTooLongError", "XMinioInvalidObjectName"];
 
+/// Errors with status 400 or 403 that concern the link or the broker's credentials, not a partition.
+const TEMPORARY: [&str; 6] = [
+    "ExpiredToken",
+    "IncompleteBody",
+    "InvalidAccessKeyId",
+    "RequestTimeTooSkewed",
+    "RequestTimeout",
+    "SignatureDoesNotMatch",
+];
+
+/// The `ErrorOutputPrefix` that keeps error records in the broker. SDKs cannot omit the bucket.
+const ERROR_QUEUE: &str = "!{isthmus:error-queue}";
+
 pub(crate) struct Bucket {
+    /// Empty without a `BucketARN`.
     pub(crate) name: String,
     pub(crate) prefix: Prefix,
     pub(crate) error_prefix: Prefix,
+    /// Whether error records go to the error queue instead.
+    pub(crate) queues_errors: bool,
     pub(crate) compression: Compression,
     /// `FileExtension`, which replaces that of the format.
     pub(crate) extension: Option<String>,
@@ -60,6 +75,7 @@ impl Bucket {
         };
         let arn = text(&config["BucketARN"]).strip_prefix("arn:");
         let name = arn.and_then(|arn| Some(arn.split_once(":s3:::")?.1)).filter(is_name);
+        let name = name.or(config["BucketARN"].is_null().then_some(""));
         let name = name.ok_or_else(|| Invalid::of("BucketARN", "expected arn:aws:s3:::BUCKET"))?;
 
         let extension = Some(text(&config["FileExtension"])).filter(|it| !it.is_empty());
@@ -76,11 +92,23 @@ impl Bucket {
         };
         let kms_key = config["EncryptionConfiguration"]["KMSEncryptionConfig"].get("AWSKMSKeyARN");
         let prefix = text(&config["Prefix"]);
+        let errors = text(&config["ErrorOutputPrefix"]);
+        let has_object_settings = !prefix.is_empty()
+            || !matches!(errors, "" | ERROR_QUEUE)
+            || kms_key.is_some()
+            || config["CompressionFormat"] != "UNCOMPRESSED";
+        if name.is_empty() && has_object_settings {
+            let why = "it is required with a prefix, compression or encryption";
+            return Err(Invalid::of("BucketARN", why));
+        }
+        let queues_errors = name.is_empty() || errors == ERROR_QUEUE;
+        let error_prefix =
+            if queues_errors { Ok(Prefix::default()) } else { Prefix::of_errors(errors, prefix) };
         Ok(Bucket {
             name: name.to_owned(),
             prefix: Prefix::of_data(prefix).map_err(|why| Invalid::of("Prefix", why))?,
-            error_prefix: Prefix::of_errors(text(&config["ErrorOutputPrefix"]), prefix)
-                .map_err(|why| Invalid::of("ErrorOutputPrefix", why))?,
+            queues_errors,
+            error_prefix: error_prefix.map_err(|why| Invalid::of("ErrorOutputPrefix", why))?,
             compression: Compression::named(text(&config["CompressionFormat"])),
             extension: extension.map(str::to_owned),
             zone,
@@ -138,16 +166,15 @@ impl Object {
 
     /// Makes one attempt.
     pub(crate) async fn put(&self, s3: &Service) -> Result<(), PutFailure> {
-        let timeout =
-            TIMEOUT + Duration::from_secs(self.size() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
         let problem =
             |why: &str| Problem::new("S3.PutFailed", format!("cannot write {}: {why}", self.url));
-        match s3.send(self.request.clone(), timeout).await {
+        match s3.transfer(self.request.clone(), TIMEOUT).await {
             Ok(response) if response.status().is_success() => Ok(()),
             Ok(response) => {
                 let code = error_code(&response);
                 let problem = problem(&responded("S3", &response, code, ""));
-                let is_refusal = matches!(response.status().as_u16(), 400 | 403);
+                let is_refusal =
+                    matches!(response.status().as_u16(), 400 | 403) && !TEMPORARY.contains(&code);
                 Err(PutFailure {
                     problem: problem.final_if(INVALID_KEY.contains(&code)),
                     is_refusal,

@@ -1,21 +1,24 @@
 //! HTTP endpoints, by version 1.0 of Firehose's delivery protocol.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::url::Url;
-use super::{header, is_too_large, responded};
+use super::{header, responded};
 use crate::compression::Compression;
 use crate::delivery::{Delivery, runs};
 use crate::error_records::ErrorRecord;
+use crate::isolation::{Blame, Refusal, Sender, send_all};
 use crate::plan::now_ms;
 use crate::processors::Item;
-use crate::retries::Problem;
+use crate::retries::{Problem, Retries};
 use crate::settings::{list, text};
 use crate::{Invalid, blocking};
 
@@ -78,26 +81,44 @@ pub(crate) async fn deliver(
     let bytes_max = delivery.settings.buffering.bytes.min(BODY_BYTES_MAX / 10 * 7);
     let mut errors = Vec::new();
     for items in runs(items, RECORDS_MAX, bytes_max, |item| item.data.len() + delimiter.len()) {
-        let id = delivery.id("request", items.iter().map(|item| item.origin)).uuid();
-        let given = (id.clone(), items.to_vec(), delimiter.clone(), endpoint.is_compressed);
-        let body = blocking(move || body(&given.0, &given.1, &given.2, given.3)).await;
-        loop {
-            let Err(problem) = post(delivery, endpoint, &id, body.clone()).await else {
-                delivery.retries.succeeded();
-                delivery.count(items);
-                break;
-            };
-            if let Err(reason) = delivery.retries.failed("http-endpoint-failed", problem).await {
-                errors.extend(ErrorRecord::all(items, &reason));
-                break;
-            }
-        }
+        let mut batch = Batch { delivery, endpoint, items, time_ms: now_ms() };
+        errors.extend(send_all(&mut batch, "http-endpoint-failed", items).await.into_errors());
     }
     errors
 }
 
-fn body(id: &str, items: &[Item], delimiter: &[u8], is_compressed: bool) -> Bytes {
-    let mut json = format!(r#"{{"requestId":"{id}","timestamp":{},"records":["#, now_ms());
+struct Batch<'b, 'd> {
+    delivery: &'b mut Delivery<'d>,
+    endpoint: &'b HttpEndpoint,
+    items: &'b [Item],
+    /// Fixed, so that a retry has the same body.
+    time_ms: u64,
+}
+
+impl<'d> Sender<'d> for Batch<'_, 'd> {
+    fn send(&mut self, range: Range<usize>) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let items = &self.items[range];
+            let id = self.delivery.id("request", items.iter().map(|item| item.origin));
+            let delimiter = self.delivery.settings.processors.delimiter.clone();
+            let (given, time_ms, is_compressed) =
+                (items.to_vec(), self.time_ms, self.endpoint.is_compressed);
+            let body =
+                blocking(move || body(&id.uuid(), time_ms, &given, &delimiter, is_compressed))
+                    .await;
+            post(self.delivery, self.endpoint, &id.uuid(), body).await?;
+            self.delivery.count(items);
+            Ok(())
+        })
+    }
+
+    fn retries(&mut self) -> &mut Retries<'d> {
+        &mut self.delivery.retries
+    }
+}
+
+fn body(id: &str, time_ms: u64, items: &[Item], delimiter: &[u8], is_compressed: bool) -> Bytes {
+    let mut json = format!(r#"{{"requestId":"{id}","timestamp":{time_ms},"records":["#);
     for (index, item) in items.iter().enumerate() {
         json.push_str(if index == 0 { r#"{"data":""# } else { r#",{"data":""# });
         BASE64_STANDARD.encode_string([&item.data[..], delimiter].concat(), &mut json);
@@ -115,7 +136,7 @@ async fn post(
     endpoint: &HttpEndpoint,
     id: &str,
     body: Bytes,
-) -> Result<(), Problem> {
+) -> Result<(), Refusal> {
     let mut head = Request::post(endpoint.url.uri.clone())
         .header(CONTENT_TYPE, "application/json")
         .header(USER_AGENT, "Amazon Kinesis Data Firehose Agent/1.0")
@@ -129,9 +150,10 @@ async fn post(
         head = head.header(CONTENT_ENCODING, "gzip");
     }
     const FAILED: &str = "HttpEndpoint.ConnectionFailed";
-    let request = head.body(body).map_err(|error| Problem::new(FAILED, error))?;
-    let response = delivery.sinks.http(&endpoint.url).send(request, TIMEOUT).await;
-    let response = response.map_err(|error| Problem::new(FAILED, error))?;
+    let request =
+        head.body(body).map_err(|error| (Blame::Destination, Problem::new(FAILED, error)))?;
+    let response = delivery.sinks.http(&endpoint.url).transfer(request, TIMEOUT).await;
+    let response = response.map_err(|error| (Blame::Destination, Problem::new(FAILED, error)))?;
     let body = Some(response.body()).filter(|body| body.len() <= RESPONSE_BYTES_MAX);
     let answer: Value = body.and_then(|body| serde_json::from_slice(body).ok()).unwrap_or_default();
     if response.status() != StatusCode::OK {
@@ -141,13 +163,19 @@ async fn post(
             text(&answer["errorMessage"]),
             &endpoint.access_key,
         );
-        return Err(Problem::new("HttpEndpoint.DestinationException", why)
-            .final_if(is_too_large(&response)));
+        let blame = match response.status().as_u16() {
+            413 => Blame::Records,
+            400 | 422 => Blame::Unknown,
+            500 => Blame::Crash,
+            _ => Blame::Destination,
+        };
+        return Err((blame, Problem::new("HttpEndpoint.DestinationException", why)));
     }
     if answer["requestId"] != id || answer["timestamp"].is_null() {
         let why =
             "the endpoint's response must be JSON with the request's requestId and a timestamp";
-        return Err(Problem::new("HttpEndpoint.InvalidResponseFromDestination", why));
+        let problem = Problem::new("HttpEndpoint.InvalidResponseFromDestination", why);
+        return Err((Blame::Destination, problem));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Objects in S3: delivered records, backups and error records. An object's key follows from the
+//! Objects in S3: delivered records and backups. An object's key follows from the
 //! plan's id and the records in it, so a repeat overwrites it with the same bytes.
 
 use std::collections::BTreeMap;
@@ -10,19 +10,16 @@ use serde_json::Value;
 
 use super::bucket::{Bucket, KeyParts, Object, PutFailure};
 use crate::compression::Compression;
-use crate::delivery::{Delivery, runs};
+use crate::delivery::{Delivery, retry_duration};
 use crate::error_records::{ErrorRecord, PROCESSING_FAILED, Reason};
 use crate::parquet::Conversion;
 use crate::plan::Id;
 use crate::prefix::{KeySource, Prefix};
 use crate::processors::{Item, Processors, delimited};
-use crate::retries::{PAUSE_MAX, Retries};
+use crate::retries::{PAUSE_MAX, Problem, Retries};
 use crate::{Plan, blocking};
 
 const CONCURRENT_UPLOADS: usize = 8;
-
-/// The size of an object with error records, before compression.
-const ERROR_OBJECT_BYTES_MAX: usize = 16 << 20;
 
 /// The records with the same partition keys.
 type Partition = (Vec<String>, Vec<Item>);
@@ -128,7 +125,7 @@ async fn deliver_partition(
         })
         .await;
     let Some(object) = object else { return (items, errors) };
-    let Some(duration) = delivery.settings.retry_duration else {
+    let Some(duration) = retry_duration(delivery.settings, &delivery.plan) else {
         put(delivery, &object).await;
         return (items, errors);
     };
@@ -157,16 +154,21 @@ pub(super) fn joined(
     bucket.object(&bucket.key(plan, parts), body, bucket.compression)
 }
 
+pub(crate) async fn put_once(delivery: &Delivery<'_>, object: &Object) -> Result<(), PutFailure> {
+    let missing = |why| PutFailure { problem: Problem::new("S3.PutFailed", why), is_refusal: true };
+    object.put(delivery.sinks.s3().map_err(missing)?).await
+}
+
 /// Uploads `object`, however long that takes.
-pub(super) async fn put(delivery: &Delivery<'_>, object: &Object) {
+pub(crate) async fn put(delivery: &Delivery<'_>, object: &Object) {
     let mut retries = delivery.endless_retries();
-    while let Err(failure) = object.put(delivery.s3).await {
+    while let Err(failure) = put_once(delivery, object).await {
         retries.pause(&failure.problem.message, PAUSE_MAX).await;
     }
 }
 
-/// Gives up on a partition that S3 has been refusing for `duration`. An outage does not count: error
-/// records could not be written either, and the object may exist.
+/// Gives up on a partition that S3 has been refusing for `duration`. An outage does not count: it is
+/// not caused by the records, and the object may exist.
 async fn put_unless_refused(
     delivery: &Delivery<'_>,
     object: &Object,
@@ -175,7 +177,7 @@ async fn put_unless_refused(
     let mut outages = delivery.endless_retries();
     let mut refusals =
         Retries::new(delivery.on_failure, Some(duration), delivery.plan.failing_for, PAUSE_MAX);
-    while let Err(PutFailure { problem, is_refusal }) = object.put(delivery.s3).await {
+    while let Err(PutFailure { problem, is_refusal }) = put_once(delivery, object).await {
         if is_refusal {
             refusals.failed(PROCESSING_FAILED, problem).await?;
         } else {
@@ -190,36 +192,4 @@ pub(crate) async fn back_up(delivery: &Delivery<'_>, bucket: &Arc<Bucket>, items
     let (plan, bucket) = (Arc::clone(&delivery.plan), Arc::clone(bucket));
     let object = blocking(move || joined(&plan, &bucket, "backup", &[], &items, &[])).await;
     put(delivery, &object).await;
-}
-
-pub(crate) async fn write_errors(delivery: &mut Delivery<'_>, mut errors: Vec<ErrorRecord>) {
-    errors.sort_by_key(|error| error.reason.error_type);
-    let by_type = errors.chunk_by(|a, b| a.reason.error_type == b.reason.error_type);
-    let by_object =
-        by_type.flat_map(|all| runs(all, usize::MAX, ERROR_OBJECT_BYTES_MAX, ErrorRecord::weight));
-    for errors in Vec::from_iter(by_object) {
-        let (plan, bucket) = (Arc::clone(&delivery.plan), Arc::clone(&delivery.settings.bucket));
-        let (processors, owned) = (Arc::clone(&delivery.settings.processors), errors.to_vec());
-        let object = blocking(move || error_object(&plan, &bucket, &processors, &owned)).await;
-        put(delivery, &object).await;
-        delivery.outcome.error_records += errors.len() as u64;
-        delivery.outcome.last_error = errors.last().map(|error| error.reason.message.clone());
-    }
-}
-
-fn error_object(
-    plan: &Plan,
-    bucket: &Bucket,
-    processors: &Processors,
-    errors: &[ErrorRecord],
-) -> Object {
-    let (function, mut lines) = (processors.lambda.as_ref().map(|it| it.arn.as_str()), Vec::new());
-    errors.iter().for_each(|error| error.write_line(function, &mut lines));
-    let error_type = errors.first().map_or("", |error| error.reason.error_type);
-    let id = Id(plan.id).derive(error_type, errors.iter().map(|error| error.origin));
-    let extension = bucket.compression.extension();
-    let parts =
-        KeyParts { prefix: &bucket.error_prefix, id, error_type, partition_keys: &[], extension };
-    let body = bucket.compression.compress(&id.uuid(), [&lines[..]].into_iter());
-    bucket.object(&bucket.key(plan, parts), body, bucket.compression)
 }

@@ -1,25 +1,25 @@
 //! OpenSearch and Elasticsearch, by their bulk API. A document's id follows from its position in the
-//! stream, so a repeat creates nothing new.
+//! stream, so a repeat creates nothing new in the same index.
+
+pub(crate) mod results;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use hyper::Request;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Request, Response};
 use isthmus_outbound::HttpClient;
 use jiff::tz::TimeZone;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::results::{Fate, read_response};
 use super::url::Url;
-use super::{is_too_large, responded};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, Reason};
 use crate::plan::{Id, timestamp};
 use crate::processors::Item;
-use crate::retries::{Problem, quote};
+use crate::retries::Problem;
 use crate::settings::{Kind, text};
 use crate::time_pattern::us_week;
 use crate::{Invalid, blocking, json};
@@ -31,8 +31,8 @@ const DOCUMENTS_MAX: usize = 5_000;
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// Keeps the response small.
-const BULK: &str =
-    "/_bulk?filter_path=error,items.*.status,items.*.error.type,items.*.error.reason";
+const BULK: &str = "/_bulk?filter_path=error,items.*._id,items.*.status,items.*.result,\
+    items.*.error.type,items.*.error.reason,items.*.error.header.processor_type";
 
 pub(crate) enum Cluster {
     Endpoint(Url),
@@ -118,15 +118,15 @@ impl Search {
         format!("{index}{}", time.strftime(suffix))
     }
 
-    /// The two lines for `item`. `stream` is the basis of its id.
-    fn lines(&self, stream: Id, item: &Item) -> Result<Vec<u8>, String> {
+    /// The two lines for `item`.
+    fn lines(&self, id: Option<&str>, item: &Item) -> Result<Vec<u8>, String> {
         let mut objects = json::objects(&item.data);
         let (Some(document), None) = (objects.next().transpose()?, objects.next()) else {
             return Err("the record must be exactly one JSON object".into());
         };
         let mut target = json!({ "_index": self.index_at(item.origin.arrived_ms) });
-        if self.has_ids {
-            target["_id"] = format!("{:032x}", stream.derive("document", [item.origin]).0).into();
+        if let Some(id) = id {
+            target["_id"] = id.into();
         }
         if let Some(name) = &self.type_name {
             target["_type"] = name.as_str().into();
@@ -139,8 +139,12 @@ impl Search {
     }
 }
 
-/// A record, and its lines in a request.
-type Document = (Item, Vec<u8>);
+struct Document {
+    item: Item,
+    id: Option<String>,
+    /// Its part of a request.
+    lines: Vec<u8>,
+}
 
 pub(crate) async fn deliver(
     delivery: &mut Delivery<'_>,
@@ -153,24 +157,31 @@ pub(crate) async fn deliver(
     let mut errors = Vec::new();
     for items in runs(items, DOCUMENTS_MAX, bytes_max, |item| item.data.len()) {
         let (shared, items) = (Arc::clone(search), items.to_vec());
-        let (mut pending, invalid) = blocking(move || documents(&shared, stream, items)).await;
+        let (valid, invalid) = blocking(move || documents(&shared, stream, items)).await;
         errors.extend(invalid);
-        while !pending.is_empty() {
-            let problem = match post(url, http, &pending).await {
-                Ok(results) => settle(delivery, search, &mut pending, results, &mut errors),
-                Err(problem) => Some(problem),
-            };
-            match problem {
-                None => delivery.retries.succeeded(),
-                Some(problem) => {
-                    if let Err(reason) = delivery.retries.failed(search.error_type, problem).await {
-                        errors.extend(ErrorRecord::all(
-                            pending.iter().map(|(item, _)| item),
-                            &reason,
-                        ));
-                        break;
-                    }
+        let mut requests = vec![valid];
+        while let Some(sent) = requests.pop() {
+            if sent.is_empty() {
+                continue;
+            }
+            let problem = match post(url, http, &sent).await {
+                Ok(fates) => settle(
+                    delivery,
+                    search,
+                    sent.into_iter().zip(fates),
+                    &mut requests,
+                    &mut errors,
+                ),
+                Err(problem) => {
+                    requests.push(sent);
+                    Some(problem)
                 }
+            };
+            if let Some(problem) = problem
+                && let Err(reason) = delivery.retries.failed(search.error_type, problem).await
+            {
+                let failed = requests.pop().unwrap_or_default();
+                errors.extend(ErrorRecord::all(failed.iter().map(|it| &it.item), &reason));
             }
         }
     }
@@ -180,8 +191,10 @@ pub(crate) async fn deliver(
 fn documents(search: &Search, stream: Id, items: Vec<Item>) -> (Vec<Document>, Vec<ErrorRecord>) {
     let (mut documents, mut errors) = (Vec::new(), Vec::new());
     for item in items {
-        match search.lines(stream, &item) {
-            Ok(lines) => documents.push((item, lines)),
+        let id =
+            search.has_ids.then(|| format!("{:032x}", stream.derive("document", [item.origin]).0));
+        match search.lines(id.as_deref(), &item) {
+            Ok(lines) => documents.push(Document { item, id, lines }),
             Err(why) => {
                 let reason = Reason::of_record(search.error_type, "OS.MalformedData", why);
                 errors.push(ErrorRecord::of(&item, reason));
@@ -191,113 +204,60 @@ fn documents(search: &Search, stream: Id, items: Vec<Item>) -> (Vec<Document>, V
     (documents, errors)
 }
 
-/// Leaves in `pending` what is worth another attempt, and returns why.
+/// Adds to `requests` what must be sent again. If it returns a problem, the last of them has it.
 fn settle(
     delivery: &mut Delivery<'_>,
     search: &Search,
-    pending: &mut Vec<Document>,
-    results: Vec<Result<(), Problem>>,
+    results: impl Iterator<Item = (Document, Fate)>,
+    requests: &mut Vec<Vec<Document>>,
     errors: &mut Vec<ErrorRecord>,
 ) -> Option<Problem> {
-    let (mut created, mut temporary) = (Vec::new(), None);
-    for (document, result) in std::mem::take(pending).into_iter().zip(results) {
-        match result {
-            Ok(()) => created.push(document.0),
-            Err(problem) if problem.is_final => {
+    let (mut created, mut unknown, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut temporary = None;
+    for (document, fate) in results {
+        match fate {
+            Fate::Indexed => created.push(document.item),
+            Fate::Dropped => delivery.outcome.records_dropped += 1,
+            Fate::Unknown => unknown.push(document),
+            Fate::Failed(problem) if problem.is_final => {
                 let reason =
                     problem.into_reason(search.error_type, delivery.retries.attempts() + 1);
-                errors.push(ErrorRecord::of(&document.0, reason));
+                errors.push(ErrorRecord::of(&document.item, reason));
             }
-            Err(problem) => {
-                pending.push(document);
+            Fate::Failed(problem) => {
+                failed.push(document);
                 temporary = Some(problem);
             }
         }
     }
     if !created.is_empty() {
         delivery.count(&created);
+        if failed.is_empty() {
+            delivery.retries.succeeded();
+        }
     }
+    requests.extend([unknown.split_off(unknown.len() / 2), unknown, failed]);
     temporary
 }
 
-/// Returns a result for each document.
-async fn post(
-    url: &Url,
-    http: &HttpClient,
-    documents: &[Document],
-) -> Result<Vec<Result<(), Problem>>, Problem> {
+async fn post(url: &Url, http: &HttpClient, documents: &[Document]) -> Result<Vec<Fate>, Problem> {
     const FAILED: &str = "OS.ConnectionFailed";
     let mut head = Request::post(url.base() + BULK).header(CONTENT_TYPE, "application/x-ndjson");
     if let Some(login) = url.authorization() {
         head = head.header(AUTHORIZATION, login);
     }
-    let body = Vec::from_iter(documents.iter().map(|(_, lines)| &lines[..])).concat();
+    let body = Vec::from_iter(documents.iter().map(|document| &document.lines[..])).concat();
     let request = head.body(body.into()).map_err(|error| Problem::new(FAILED, error))?;
     let response =
-        http.send(request, TIMEOUT).await.map_err(|error| Problem::new(FAILED, error))?;
-    let count = documents.len();
-    blocking(move || read_response(&response, count)).await
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Bulk {
-    error: Cause,
-    items: Vec<Action>,
-}
-
-#[derive(Deserialize)]
-struct Action {
-    #[serde(alias = "index")]
-    create: Status,
-}
-
-#[derive(Deserialize)]
-struct Status {
-    status: u16,
-    #[serde(default)]
-    error: Cause,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Cause {
-    r#type: String,
-    reason: Option<String>,
-}
-
-impl Cause {
-    fn text(&self) -> String {
-        format!("{} {}", self.r#type, self.reason.as_deref().unwrap_or_default()).trim().to_owned()
-    }
-}
-
-pub(crate) fn read_response(
-    response: &Response<Bytes>,
-    count: usize,
-) -> Result<Vec<Result<(), Problem>>, Problem> {
-    let bulk: Bulk = serde_json::from_slice(response.body()).unwrap_or_default();
-    if !response.status().is_success() {
-        let why = responded("the cluster", response, &bulk.error.text(), "");
-        return Err(Problem::new("OS.ServiceException", why).final_if(is_too_large(response)));
-    }
-    if bulk.items.len() != count {
-        return Err(Problem::new("OS.InvalidResponse", "the response is not that of the bulk API"));
-    }
-    let result = |Action { create: Status { status, error } }| match status {
-        // A conflict means that an earlier attempt has created the document.
-        200..300 | 409 => Ok(()),
-        _ => {
-            let why = format!("a document was refused with {status}{}", quote(&error.text(), ""));
-            let is_about_document = status == 400 && error.r#type != "index_closed_exception";
-            Err(Problem::new("OS.DocumentRejected", why).final_if(is_about_document))
-        }
-    };
-    Ok(bulk.items.into_iter().map(result).collect())
+        http.transfer(request, TIMEOUT).await.map_err(|error| Problem::new(FAILED, error))?;
+    let ids = Vec::from_iter(documents.iter().map(|document| document.id.clone()));
+    blocking(move || read_response(&response, &ids)).await
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::plan::Origin;
 
@@ -319,8 +279,10 @@ mod tests {
     fn a_record_cannot_add_an_action() {
         let lines = |data: &'static str| {
             let (origin, partition_key) = (Origin::default(), Bytes::new());
-            search("NoRotation")
-                .lines(Id(1), &Item { origin, partition_key, data: data.into(), keys: Vec::new() })
+            search("NoRotation").lines(
+                Some("1"),
+                &Item { origin, partition_key, data: data.into(), keys: Vec::new() },
+            )
         };
         assert!(lines("{}\n{\"delete\":{}}").is_err() && lines("").is_err());
         assert!(

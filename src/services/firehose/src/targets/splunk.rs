@@ -1,5 +1,7 @@
 //! Splunk's HTTP Event Collector, with indexer acknowledgement.
 
+mod batch;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,11 +13,10 @@ use tokio::time::{Instant, sleep};
 use super::url::Url;
 use super::{header, is_too_large, responded};
 use crate::Invalid;
-use crate::compression::Compression;
 use crate::delivery::{Delivery, runs};
 use crate::error_records::ErrorRecord;
 use crate::plan::Id;
-use crate::processors::{Item, delimited};
+use crate::processors::Item;
 use crate::retries::Problem;
 use crate::settings::{seconds, text};
 
@@ -28,6 +29,9 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The collector's codes for faults of the events: no data, an invalid format, a missing or blank
 /// event field, and invalid indexed fields.
 const INVALID_EVENTS: [u64; 5] = [5, 6, 12, 13, 15];
+
+/// The code for an index that the token may not use. An event or the URL can name it.
+const INCORRECT_INDEX: u64 = 7;
 
 pub(crate) struct Splunk {
     pub(crate) url: Url,
@@ -64,31 +68,68 @@ pub(crate) async fn deliver(
     for items in
         runs(items, usize::MAX, settings.buffering.bytes, |item| item.data.len() + delimiter.len())
     {
-        let body = Bytes::from(Compression::None.compress("", delimited(items, delimiter)));
-        loop {
-            let Err(problem) = index(delivery, splunk, body.clone()).await else {
-                delivery.retries.succeeded();
-                delivery.count(items);
-                break;
-            };
-            if let Err(reason) = delivery.retries.failed("splunk-failed", problem).await {
-                errors.extend(ErrorRecord::all(items, &reason));
-                break;
-            }
-        }
+        errors.extend(batch::deliver(delivery, splunk, items).await);
     }
     errors
 }
 
-/// Sends events, and waits until they are indexed.
-async fn index(delivery: &Delivery<'_>, splunk: &Splunk, events: Bytes) -> Result<(), Problem> {
-    let response = post(delivery, splunk, &splunk.endpoint, "", events).await?;
+/// A response that a retry would not change.
+enum Answer {
+    Indexed,
+    /// Nothing is indexed.
+    TooLarge(Problem),
+    BadEvent(BadEvent),
+}
+
+struct BadEvent {
+    problem: Problem,
+    code: u64,
+    /// Its number in the request, if the events before it are indexed.
+    number: Option<usize>,
+}
+
+/// Sends the `events` of so many `records`, and waits until they are indexed.
+async fn index(
+    delivery: &Delivery<'_>,
+    splunk: &Splunk,
+    events: &Bytes,
+    records: usize,
+) -> Result<Answer, Problem> {
+    let response = post(delivery, splunk, &splunk.endpoint, "", events.clone()).await?;
+    let body = response.body();
+    if response.status().is_success() {
+        if body["code"] != 0 && !body["ackId"].is_u64() {
+            let why = "the response is not that of an HTTP Event Collector";
+            return Err(Problem::new("Splunk.InvalidResponse", why));
+        }
+        return acknowledged(delivery, splunk, &response).await.map(|()| Answer::Indexed);
+    }
+    let (problem, code) = (refusal(splunk, &response), body["code"].as_u64().unwrap_or_default());
+    if is_too_large(&response) {
+        return Ok(Answer::TooLarge(problem));
+    }
+    let is_json = splunk.endpoint == "event";
+    let is_about_event = INVALID_EVENTS.contains(&code)
+        || code == INCORRECT_INDEX && is_json && events.windows(7).any(|it| it == b"\"index\"");
+    if response.status() != 400 || !is_about_event {
+        return Err(problem);
+    }
+    let mut number =
+        body["invalid-event-number"].as_u64().filter(|_| is_json).map(|it| it as usize);
+    if records > 1 && number > Some(0) && acknowledged(delivery, splunk, &response).await.is_err() {
+        number = None;
+    }
+    let problem = Problem::new("Splunk.InvalidDataFormat", problem.message);
+    Ok(Answer::BadEvent(BadEvent { problem, code, number }))
+}
+
+async fn acknowledged(
+    delivery: &Delivery<'_>,
+    splunk: &Splunk,
+    response: &Response<Value>,
+) -> Result<(), Problem> {
     // A token without indexer acknowledgement gives no id, and nothing to wait for.
-    let Some(id) = response.body()["ackId"].as_u64() else {
-        let why = "the response is not that of an HTTP Event Collector";
-        let is_success = response.body()["code"] == 0;
-        return if is_success { Ok(()) } else { Err(Problem::new("Splunk.InvalidResponse", why)) };
-    };
+    let Some(id) = response.body()["ackId"].as_u64() else { return Ok(()) };
     // A load balancer must send the polls to the indexer that has the events.
     let cookies = response.headers().get_all(SET_COOKIE).iter();
     let cookies =
@@ -100,7 +141,8 @@ async fn index(delivery: &Delivery<'_>, splunk: &Splunk, events: Bytes) -> Resul
         pause = POLL_PAUSE_MAX.min(pause * 2);
         match post(delivery, splunk, "ack", &cookies, query.clone()).await {
             Ok(response) if response.body()["acks"][id.to_string()] == true => return Ok(()),
-            Ok(_) => {}
+            Ok(response) if response.status().is_success() => {}
+            Ok(response) => (delivery.on_failure)(&refusal(splunk, &response).message),
             Err(problem) => (delivery.on_failure)(&problem.message),
         }
     }
@@ -130,20 +172,17 @@ async fn post(
         head = head.header(COOKIE, cookies);
     }
     let request = head.body(body).map_err(|error| Problem::new(FAILED, error))?;
-    let response = delivery.sinks.http(&splunk.url).send(request, TIMEOUT).await;
-    let response = response.map_err(|error| Problem::new(FAILED, error))?.map(|body| {
+    let response = delivery.sinks.http(&splunk.url).transfer(request, TIMEOUT).await;
+    Ok(response.map_err(|error| Problem::new(FAILED, error))?.map(|body| {
         serde_json::from_slice::<Value>(&body[..body.len().min(RESPONSE_BYTES_MAX)])
             .unwrap_or_default()
-    });
-    if response.status().is_success() {
-        return Ok(response);
+    }))
+}
+
+fn refusal(splunk: &Splunk, response: &Response<Value>) -> Problem {
+    let why = responded("Splunk", response, text(&response.body()["text"]), &splunk.token);
+    match response.status().as_u16() {
+        401 | 403 => Problem::new("Splunk.InvalidToken", why),
+        _ => Problem::new("Splunk.ServerError", why),
     }
-    let why = responded("Splunk", &response, text(&response.body()["text"]), &splunk.token);
-    Err(match (response.status().as_u16(), response.body()["code"].as_u64()) {
-        (400, Some(code)) if INVALID_EVENTS.contains(&code) => {
-            Problem::new("Splunk.InvalidDataFormat", why).final_if(true)
-        }
-        (401 | 403, _) => Problem::new("Splunk.InvalidToken", why),
-        _ => Problem::new("Splunk.ServerError", why).final_if(is_too_large(&response)),
-    })
 }

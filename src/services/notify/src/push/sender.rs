@@ -170,7 +170,7 @@ impl Sender {
         timeout: Duration,
     ) -> Result<(StatusCode, Value), Undelivered> {
         add_default_headers(&mut request);
-        let response = self.client.send(request, timeout).await?;
+        let response = self.client.transfer(request, timeout).await?;
         Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
     }
 

@@ -16,6 +16,9 @@ pub struct Poll {
     pub name: String,
     /// How many queries it runs at most. Checks and previews do not count.
     pub queries_max: u32,
+    /// It obeys [`Job::semantics`]. Older workers get only legacy jobs.
+    #[serde(default)]
+    pub knows_semantics: bool,
     /// The tokens of the jobs that it has started, and not reported as ended.
     pub running: Vec<String>,
     /// Jobs whose process has ended. The worker repeats them until a poll succeeds.
@@ -55,6 +58,20 @@ pub struct Job {
     pub sql: String,
     /// The most memory that its process may allocate.
     pub memory_limit_bytes: u64,
+    /// How the SQL is evaluated.
+    #[serde(default)]
+    pub semantics: Semantics,
+}
+
+/// How a query's SQL is evaluated. A query keeps its semantics until its user changes them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Semantics {
+    /// As documented before 0.4.0: functions and casts are DataFusion's.
+    #[default]
+    Legacy,
+    /// Flink's result or an error, and watermarks never pass the arrival time.
+    Flink,
 }
 
 /// What a job does with its SQL.

@@ -11,22 +11,25 @@
 //! | `restore` | [`Restore`] | [`Restored`]; the tail is a part of the state |
 //! | `read` | [`Read`] | [`Fetched`]; the tail has the records |
 //! | `stage` | `null`; the tail is a part of the state | `null` |
-//! | `commit` | [`Commit`]; the tail has the results, then the last part of the state | `null` |
+//! | `commit` | [`Commit`]; the tail has the results, then the last part of the state | `null`, or [`Shrink`] |
 //! | `fail` | [`Problem`] | `null` |
 //!
 //! Bodies are [frames](frame). Any status but 200 has the management API's JSON with a `reason`.
 //! After 429 nothing has happened, and the request is repeated. Any other error ends the job; its
 //! successor starts from the last commit.
+//!
+//! Brokers and workers are upgraded separately, so new fields have defaults.
 
 pub mod frame;
 mod jobs;
 mod plan;
 mod runs;
 
-pub use self::jobs::{Assignment, Ended, Job, JobKind, Poll, Problem};
+pub use self::jobs::{Assignment, Ended, Job, JobKind, Poll, Problem, Semantics};
 pub use self::plan::{Column, Endpoint, Format, Input, Output, Plan, Start};
 pub use self::runs::{
-    Commit, Counts, Fetched, Opened, Partition, Position, Read, Restore, Restored, Section, Wanted,
+    Commit, Counts, Fetched, Metadata, Needs, Opened, Partition, Position, Read, Restore, Restored,
+    Section, Shrink, Wanted,
 };
 
 /// The version of this protocol. The broker refuses workers with another one.

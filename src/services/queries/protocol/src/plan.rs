@@ -11,6 +11,8 @@ pub struct Plan {
     pub outputs: Vec<Output>,
     /// Whether it has windows or joins, whose contents a change of the SQL discards.
     pub is_stateful: bool,
+    /// The same for SQL that differs only in comments and layout.
+    pub fingerprint: Option<String>,
 }
 
 /// A table that is read.
@@ -35,6 +37,10 @@ pub struct Output {
     pub format: Format,
     /// The columns of a result's body.
     pub columns: Vec<Column>,
+    /// Whether a column sets the keys of its results; `None` from older workers.
+    pub has_key: Option<bool>,
+    /// The unbounded inputs that its statement reads; `None` stands for all inputs.
+    pub inputs: Option<Vec<usize>>,
 }
 
 /// A column of a result.

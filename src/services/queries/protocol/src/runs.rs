@@ -2,6 +2,8 @@
 //!
 //! To the broker, the state is a string of bytes. A commit appends to it, or replaces it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Where a job starts.
@@ -12,6 +14,9 @@ pub struct Opened {
     pub positions: Vec<Position>,
     /// The length of the committed state; 0 if there is none, or the SQL has changed since.
     pub state_bytes: u64,
+    /// The committed event-time watermark of each input. It outlasts a change of the SQL.
+    #[serde(default)]
+    pub watermarks: Vec<Option<i64>>,
 }
 
 /// The next record to read in a partition.
@@ -48,6 +53,31 @@ pub struct Read {
     pub wait_ms: u64,
     /// About how many bytes to return, shared fairly by the partitions; at least one record.
     pub bytes_max: u64,
+    /// One for each input.
+    #[serde(default)]
+    pub needs: Vec<Needs>,
+}
+
+/// What an input needs of its messages beside time, key and body.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub struct Needs {
+    /// The records of a KPL aggregate instead of the aggregate.
+    pub unpacking: bool,
+    /// [`Metadata::client_id`] and [`Metadata::user`].
+    pub publisher: bool,
+    /// [`Metadata::headers`].
+    pub headers: bool,
+}
+
+/// What the broker knows of a message.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Metadata {
+    /// The client ID of the connection that published it.
+    pub client_id: Option<String>,
+    /// The user of that connection.
+    pub user: Option<String>,
+    /// The publisher's headers, as a JSON object.
+    pub headers: Option<String>,
 }
 
 /// A partition in a [`Read`].
@@ -81,12 +111,21 @@ pub struct Partition {
     pub name: String,
     /// The offset of the first record here: the one asked for, unless retention has removed that.
     pub first: u64,
-    /// How many records it has in the tail. Their offsets have no gaps.
+    /// How many messages it has in the tail. Their offsets have no gaps.
     pub count: u64,
+    /// The number of records of each unpacked message, by its offset. Any other is one record.
+    #[serde(default)]
+    pub unpacked: BTreeMap<u64, usize>,
+    /// One for each message, if its input [needs](Needs) any.
+    #[serde(default)]
+    pub metadata: Vec<Metadata>,
     /// The offset that the next record to arrive gets.
     pub end: u64,
     /// No more records will arrive.
     pub is_closed: bool,
+    /// It is a shard whose parents have not been read to their end.
+    #[serde(default)]
+    pub waits_for_parents: bool,
 }
 
 /// Stores results, positions and state: all or nothing.
@@ -107,6 +146,22 @@ pub struct Commit {
     pub memory_bytes: u64,
     /// All inputs are bounded and have been read, and these are the last results.
     pub is_finished: bool,
+    /// The event-time watermark of each input.
+    #[serde(default)]
+    pub watermarks: Vec<Option<i64>>,
+    /// How many results remain in the state.
+    #[serde(default)]
+    pub unsent: u64,
+    /// The job understands [`Shrink`].
+    #[serde(default)]
+    pub can_shrink: bool,
+}
+
+/// Nothing was committed, because the targets have no room for so many results. Staged parts remain.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct Shrink {
+    /// How many of the first results to try next: at least one, and fewer than before.
+    pub results: usize,
 }
 
 /// Results with one destination.
@@ -131,7 +186,7 @@ pub struct Counts {
     pub late: u64,
     /// Rejected, because they do not fit their table.
     pub unreadable: u64,
-    /// Rejected, because an expression failed on them or the result is too large.
+    /// Rejected, because an expression failed on them or the result cannot be written.
     pub failed: u64,
     /// Removed by retention before they were read.
     pub missed: u64,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_api::queries::QuerySemantics;
 use isthmus_query_protocol::Problem;
 use tokio::time::Instant;
 
@@ -28,11 +29,22 @@ pub(crate) type WorkerId = (Option<Arc<str>>, String);
 pub(crate) struct Worker {
     pub(crate) name: String,
     pub(crate) queries_max: u32,
+    pub(crate) knows_semantics: bool,
     pub(crate) seen: Instant,
     pub(crate) seen_ms: u64,
     /// The tokens of its jobs.
     pub(crate) queries: Vec<String>,
     pub(crate) trials: Vec<String>,
+}
+
+impl Worker {
+    pub(crate) fn runs(&self, semantics: QuerySemantics) -> bool {
+        self.knows_semantics || semantics.is_legacy()
+    }
+
+    fn room(&self) -> usize {
+        (self.queries_max as usize).saturating_sub(self.queries.len())
+    }
 }
 
 /// How a job has ended.
@@ -81,11 +93,15 @@ impl Board {
     /// The responsive worker with the lowest `load`, which is `None` for one that is full.
     fn least_loaded(
         &mut self,
+        semantics: QuerySemantics,
         load: impl Fn(&Worker) -> Option<usize>,
     ) -> Option<(&WorkerId, &mut Worker)> {
         let able = self.workers.iter_mut().filter(|(_, it)| it.seen.elapsed() < SILENT_AFTER);
-        // On a tie the broker's own machine is spared.
-        let loads = able.filter_map(|(id, it)| Some(((load(it)?, id.0.is_none()), (id, it))));
+        let able = able.filter(|(_, it)| it.runs(semantics));
+        // Older workers lack newer syntax. On a tie the broker's own machine is spared.
+        let loads = able.filter_map(|(id, it)| {
+            Some(((!it.knows_semantics, load(it)?, id.0.is_none()), (id, it)))
+        });
         loads.min_by_key(|(load, _)| *load).map(|(_, worker)| worker)
     }
 }
@@ -109,7 +125,7 @@ impl Term {
             Subject::Query(query) => query,
         };
         let mut live = query.live.lock();
-        (live.job, live.is_open) = (None, false);
+        (live.job, live.is_open, live.samples) = (None, false, Arc::default());
         match outcome {
             Outcome::Stopped => {}
             Outcome::Lost => live.restarts += 1,
@@ -147,8 +163,11 @@ impl Term {
             let live = query.live.lock();
             live.stored.is_some() || !live.is_settled || Arc::strong_count(query) > 1
         });
-        for query in board.queries.values().cloned().collect::<Vec<_>>() {
-            is_waiting |= self.assign_query(board, &query);
+        let mut queries: Vec<_> = board.queries.values().cloned().collect();
+        queries.sort_by_cached_key(|query| query.live.lock().rank());
+        let mut reserved = 0;
+        for query in queries {
+            is_waiting |= self.assign_query(board, &query, &mut reserved);
         }
         let is_busy = board.jobs.values().any(|(_, worker)| matches!(worker, Some((None, _))));
         let is_needed = is_waiting || is_busy;
@@ -159,22 +178,34 @@ impl Term {
 
     /// Returns whether any is left without a worker.
     fn assign_trials(&self, board: &mut Board) -> bool {
-        while let Some((token, _)) = board.jobs.iter().find(|(_, (_, worker))| worker.is_none()) {
-            let token = token.clone();
+        let waiting = board.jobs.values().filter(|(_, worker)| worker.is_none());
+        for job in waiting.map(|(job, _)| Arc::clone(job)).collect::<Vec<_>>() {
+            let (token, semantics) = (job.token.clone(), job.definition.semantics);
             let load = |worker: &Worker| Some(worker.trials.len());
-            let Some((id, worker)) = board.least_loaded(load) else { return true };
+            let Some((id, worker)) = board.least_loaded(semantics, load) else { continue };
             worker.trials.push(token.clone());
             let id = id.clone();
             board.jobs.entry(token).and_modify(|(_, worker)| *worker = Some(id));
             self.assignments.send_replace(());
         }
-        false
+        board.jobs.values().any(|(_, worker)| worker.is_none())
     }
 
-    /// Returns whether it is left without a worker.
-    fn assign_query(self: &Arc<Self>, board: &mut Board, query: &Arc<Query>) -> bool {
+    /// Returns whether it is left without a worker. `reserved` counts the earlier queries that keep
+    /// their place while they are loaded or wait for a retry.
+    fn assign_query(
+        self: &Arc<Self>,
+        board: &mut Board,
+        query: &Arc<Query>,
+        reserved: &mut usize,
+    ) -> bool {
         let mut live = query.live.lock();
-        if live.job.is_some() || live.retry_at.is_some_and(|at| at > Instant::now()) {
+        if live.job.is_some() {
+            return false;
+        }
+        let is_backing_off = live.retry_at.is_some_and(|at| at > Instant::now());
+        *reserved += usize::from(live.is_wanted() && (is_backing_off || !live.is_settled));
+        if is_backing_off {
             return false;
         }
         if !live.is_settled {
@@ -183,13 +214,17 @@ impl Term {
             }
             return false;
         }
-        let wanted = live.stored.as_ref().filter(|it| !it.is_paused(live.restore));
-        let Some(stored) = wanted.filter(|_| !live.is_finished()) else { return false };
+        let Some(stored) = live.stored.as_ref().filter(|_| live.is_wanted()) else { return false };
         if self.shared.broker.membership().is_some() && self.began.elapsed() < GATHER_FOR {
             return false;
         }
-        let load = |it: &Worker| Some(it.queries.len()).filter(|n| *n < it.queries_max as usize);
-        let Some((id, worker)) = board.least_loaded(load) else { return true };
+        if board.workers.values().map(Worker::room).sum::<usize>() <= *reserved {
+            return true;
+        }
+        let load = |it: &Worker| (it.room() > 0).then_some(it.queries.len());
+        let Some((id, worker)) = board.least_loaded(stored.definition.semantics, load) else {
+            return true;
+        };
         let job = Arc::new(Job::of_query(self, query, &stored.definition));
         worker.queries.push(job.token.clone());
         live.job = Some(job.token.clone());

@@ -1,6 +1,4 @@
 //! The streams that the service creates.
-//!
-//! Only retention removes records from a buffer, since a stream cannot be trimmed to an offset.
 
 use std::sync::Arc;
 
@@ -10,7 +8,7 @@ use isthmus_model::{Command, QueueDef, TopologyChange, Value};
 
 use crate::Error;
 
-/// The retention of buffers and of rejected records.
+/// The retention of unread messages and of rejected records.
 const RETENTION: &str = "7D";
 pub(crate) const RETENTION_BYTES: i64 = 1 << 30;
 pub(crate) const PREVIEW_RETENTION_BYTES: i64 = 16 << 20;

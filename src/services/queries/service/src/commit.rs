@@ -4,17 +4,19 @@
 //! own. The successor's `open` takes the same lock, so it sees the outcome.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::Client;
-use isthmus_model::stream::Offset;
-use isthmus_query_protocol::{Commit, Position};
+use isthmus_model::stream::{Offset, StreamOp};
+use isthmus_query_protocol::{Commit, Counts, Position, Shrink};
 
 use crate::Error;
 use crate::job::{Job, Run};
 use crate::query::Query;
-use crate::store::Checkpoint;
-use crate::targets::{Tail, Writer, check_part};
+use crate::results::{Tail, Unwritable, check_part, explain, number_of};
+use crate::store::{Checkpoint, Store};
+use crate::targets::Writer;
 use crate::term::Term;
 
 /// The stored state may be this many times the memory limit: it has a full copy and changes.
@@ -54,47 +56,135 @@ impl Job {
         run: &Run,
         commit: &Commit,
         tail: &Tail<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Shrink>, Error> {
         wait_for_room(&run.client).await?;
         let mut locked = self.lock(term, query).await?;
         let store = locked.store()?;
         let old = store.checkpoint.clone().unwrap_or_default();
         let kept_bytes = if commit.replaces_state { 0 } else { old.state_bytes };
         self.check_state(store.staged_bytes() + tail.part.len() as u64, kept_bytes)?;
-        let (mut access, mut counts) = (self.owner.access(term, &self.vhost).await?, commit.counts);
-        let mut writer =
-            Writer { term, client: &run.client, key: &query.key, access: &mut *access };
-        let results = writer.batches(&run.plan.outputs, tail, &mut counts).await?;
-        let mut totals = old.counts;
-        totals.add(&counts);
-        let checkpoint = Checkpoint {
+        let mut access = self.owner.access(term, &self.vhost).await?;
+        let writer = Writer { term, client: &run.client, key: &query.key, access: &mut *access };
+        let looping = term.looping_results(query, tail).await?;
+        let attempt = run.attempt(store, writer, (commit, tail), looping).await;
+        {
+            let mut live = query.live.lock();
+            live.checkpoint = store.checkpoint.clone();
+            let is_current = live.job.as_ref() == Some(&self.token);
+            match attempt? {
+                Attempt::Stored(counts) => live.counts.add(&counts),
+                // Older releases cannot restore the state of a commit that has shrunk.
+                Attempt::NoRoom { results: results @ 1.., .. }
+                    if commit.can_shrink && term.has_format_5() =>
+                {
+                    return Ok(Some(Shrink { results }));
+                }
+                Attempt::NoRoom { why, .. } => {
+                    let error = Error::Busy(why);
+                    if is_current {
+                        live.error = Some(error.problem());
+                    }
+                    return Err(error);
+                }
+            }
+            if is_current {
+                live.forget_failures();
+            }
+        }
+        run.trim_buffers(&commit.positions).await;
+        Ok(None)
+    }
+}
+
+enum Attempt {
+    Stored(Counts),
+    /// Nothing was stored. So many `results` might fit.
+    NoRoom {
+        why: String,
+        results: usize,
+    },
+}
+
+impl Run {
+    /// Stores a commit, with rejected records in place of the results that can never be written.
+    async fn attempt(
+        &self,
+        store: &mut Store,
+        mut writer: Writer<'_>,
+        (commit, tail): (&Commit, &Tail<'_>),
+        mut unwritable: Unwritable,
+    ) -> Result<Attempt, Error> {
+        let old = store.checkpoint.clone().unwrap_or_default();
+        loop {
+            let written = writer.batches(&self.plan.outputs, tail, &mut unwritable).await?;
+            let (mut counts, rejected) = (commit.counts, unwritable.len());
+            counts.written = counts.written.saturating_sub(rejected as u64);
+            counts.failed = counts.failed.saturating_add(rejected as u64);
+            let mut checkpoint = self.checkpoint(writer.term, &old, commit)?;
+            checkpoint.counts.add(&counts);
+            let batches = written.iter().map(|(batch, _)| Arc::clone(batch)).collect();
+            let refused =
+                match store.commit(checkpoint, batches, tail.part, commit.replaces_state).await {
+                    Err(Error::Busy(why)) => {
+                        let results = tail.results.values().map(Vec::len).sum::<usize>() / 2;
+                        return Ok(Attempt::NoRoom { why, results });
+                    }
+                    other => other?,
+                };
+            let Some(first) = refused.first() else { return Ok(Attempt::Stored(counts)) };
+            unwritable.extend(writer.unwritable(&refused, &written).await?);
+            if unwritable.len() > rejected {
+                continue;
+            }
+            let fitting =
+                refused.iter().filter_map(|it| number_of(it, &written)).min().unwrap_or(0);
+            // Later results of another output may have taken the room of the first.
+            let results = fitting.max(usize::from(tail.results.len() > 1));
+            return match explain(first, true) {
+                Error::Busy(why) => Ok(Attempt::NoRoom { why, results }),
+                error => Err(error),
+            };
+        }
+    }
+
+    fn checkpoint(
+        &self,
+        term: &Term,
+        old: &Checkpoint,
+        commit: &Commit,
+    ) -> Result<Checkpoint, Error> {
+        // Older workers report only the lowest watermark.
+        let reported =
+            |at: usize| commit.watermarks.get(at).copied().unwrap_or(commit.watermark_ms);
+        let watermarks = self.sources.iter().enumerate().filter_map(|(at, source)| {
+            Some((source.id.clone(), reported(at).max(old.watermarks.get(&source.id).copied())?))
+        });
+        Ok(Checkpoint {
             sql: old.sql.clone(),
-            positions: run.positions(&commit.positions)?,
-            counts: totals,
+            fingerprint: old.fingerprint.clone(),
+            semantics: old.semantics,
+            positions: self.positions(&commit.positions)?,
+            counts: old.counts,
             watermark_ms: commit.watermark_ms,
+            watermarks: watermarks.collect(),
+            unsent: commit.unsent,
             memory_bytes: commit.memory_bytes,
             committed_ms: Some(term.shared.env.now_ms()),
             is_finished: commit.is_finished,
             ..Checkpoint::default()
-        };
-        let committed = store.commit(checkpoint, results, tail.part, commit.replaces_state).await;
-        {
-            let mut live = query.live.lock();
-            live.checkpoint = store.checkpoint.clone();
-            if committed.is_ok() {
-                live.counts.add(&counts);
-            }
-            match &committed {
-                _ if live.job.as_ref() != Some(&self.token) => {}
-                Ok(()) => live.forget_failures(),
-                Err(error) => live.error = matches!(error, Error::Busy(_)).then(|| error.problem()),
+        })
+    }
+
+    /// Releases the messages before these committed positions. The next commit repeats it.
+    async fn trim_buffers(&self, positions: &[Position]) {
+        for (input, source) in self.sources.iter().enumerate() {
+            let offset = positions.iter().filter(|it| it.input == input).map(|it| it.offset).min();
+            if let Some(offset) = offset.filter(|_| source.binding.is_some()) {
+                self.client.ask_stream(&source.stream, StreamOp::Release(offset)).await.ok();
             }
         }
-        committed
     }
-}
 
-impl Run {
     /// Positions as a checkpoint has them.
     fn positions(
         &self,

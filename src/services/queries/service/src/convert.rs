@@ -4,9 +4,18 @@
 
 use isthmus_api::queries::{
     QueryColumn, QueryConnector, QueryCounts, QueryEndpoint, QueryInput, QueryOutput, QueryProblem,
-    QueryStart,
+    QuerySemantics, QueryStart,
 };
-use isthmus_query_protocol::{Column, Counts, Endpoint, Format, Input, Output, Problem, Start};
+use isthmus_query_protocol::{
+    Column, Counts, Endpoint, Format, Input, Output, Problem, Semantics, Start,
+};
+
+pub(crate) fn semantics(semantics: QuerySemantics) -> Semantics {
+    match semantics {
+        QuerySemantics::Legacy => Semantics::Legacy,
+        QuerySemantics::Flink => Semantics::Flink,
+    }
+}
 
 pub(crate) fn counts(counts: Counts) -> QueryCounts {
     let Counts { read, written, late, unreadable, failed, missed } = counts;
@@ -26,7 +35,7 @@ pub(crate) fn input(Input { table, source, start }: Input) -> QueryInput {
     QueryInput { table, source: endpoint(source), start }
 }
 
-pub(crate) fn output(Output { table, target, format, columns }: Output) -> QueryOutput {
+pub(crate) fn output(Output { table, target, format, columns, .. }: Output) -> QueryOutput {
     let format = match format {
         Format::Json => "json",
         Format::Csv => "csv",

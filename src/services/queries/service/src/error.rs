@@ -1,5 +1,6 @@
 //! Why a request about queries fails.
 
+use isthmus_api::queries::QueryLosses;
 use isthmus_model::CommandError;
 use isthmus_query_protocol::Problem;
 use isthmus_query_protocol::frame::Malformed;
@@ -10,9 +11,9 @@ pub enum Error {
     /// A worker has refused the SQL.
     #[error("{0}")]
     Sql(Problem),
-    /// The change would discard state, and that was not allowed.
+    /// The change would discard something, and that was not allowed.
     #[error("{0}")]
-    Conflict(String),
+    Conflict(QueryLosses),
     /// Nothing has happened, and the request can be repeated later.
     #[error("{0}")]
     Busy(String),

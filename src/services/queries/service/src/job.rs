@@ -7,21 +7,23 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use isthmus_broker::Client;
 use isthmus_definitions::objects::query::Query as Definition;
+use isthmus_model::Behaviour;
 use isthmus_query_protocol::frame::{decode, encode};
 use isthmus_query_protocol::{
     self as protocol, Commit, JobKind, Opened, Plan, Position, Problem, Restore, Restored,
 };
 
 use crate::board::Outcome;
+use crate::edits::Allowed;
 use crate::owner::Owner;
 use crate::query::{Locked, Query};
+use crate::results::Tail;
 use crate::sources::Source;
 use crate::store::Checkpoint;
-use crate::stored::{Hidden, Progress};
-use crate::targets::Tail;
+use crate::stored::Progress;
 use crate::term::Term;
 use crate::trials::Trial;
-use crate::{Error, Queries, detached, random_id};
+use crate::{Error, Queries, convert, detached, random_id};
 
 /// The longest message of a worker that is kept.
 const PROBLEM_BYTES_MAX: usize = 4_096;
@@ -38,7 +40,8 @@ pub(crate) struct Job {
     pub(crate) subject: Subject,
     pub(crate) vhost: Arc<str>,
     pub(crate) owner: Owner,
-    sql: String,
+    /// A trial has only SQL and semantics.
+    pub(crate) definition: Definition,
     pub(crate) memory_limit_bytes: u64,
     is_opening: AtomicBool,
     run: OnceLock<Run>,
@@ -96,15 +99,16 @@ impl Job {
         subject: Subject,
         vhost: &Arc<str>,
         owner: Owner,
-        sql: &str,
+        definition: &Definition,
     ) -> Job {
+        let default_limit = term.shared.config.memory_limit_bytes;
         Job {
             token: random_id(&term.shared.env),
             subject,
             vhost: Arc::clone(vhost),
             owner,
-            sql: sql.to_owned(),
-            memory_limit_bytes: term.shared.config.memory_limit_bytes,
+            definition: definition.clone(),
+            memory_limit_bytes: definition.memory_limit_bytes.unwrap_or(default_limit),
             is_opening: AtomicBool::new(false),
             run: OnceLock::new(),
         }
@@ -112,9 +116,7 @@ impl Job {
 
     pub(crate) fn of_query(term: &Term, query: &Arc<Query>, definition: &Definition) -> Job {
         let (subject, owner) = (Subject::Query(Arc::clone(query)), Owner::of(term, definition));
-        let mut job = Job::new(term, subject, &query.key.vhost, owner, &definition.sql);
-        job.memory_limit_bytes = definition.memory_limit_bytes.unwrap_or(job.memory_limit_bytes);
-        job
+        Job::new(term, subject, &query.key.vhost, owner, definition)
     }
 
     pub(crate) fn for_worker(&self, is_running: bool) -> protocol::Job {
@@ -123,11 +125,12 @@ impl Job {
             Subject::Trial(trial) => (trial.kind, ""),
         };
         protocol::Job {
+            semantics: convert::semantics(self.definition.semantics),
             token: self.token.clone(),
             kind,
             vhost: self.vhost.to_string(),
             name: name.to_owned(),
-            sql: if is_running { String::new() } else { self.sql.clone() },
+            sql: if is_running { String::new() } else { self.definition.sql.clone() },
             memory_limit_bytes: self.memory_limit_bytes,
         }
     }
@@ -178,7 +181,11 @@ impl Job {
                 let (run, (commit, tail)) = (run()?, decode::<Commit>(frame)?);
                 let tail = Tail::read(&commit, tail, run.plan.outputs.len())?;
                 match subject {
-                    Subject::Query(query) => self.commit(term, query, run, &commit, &tail).await?,
+                    Subject::Query(query) => {
+                        if let Some(shrink) = self.commit(term, query, run, &commit, &tail).await? {
+                            return Ok(encode(&shrink));
+                        }
+                    }
                     Subject::Trial(trial) => trial.show(&commit, &tail)?,
                 }
                 if commit.is_finished {
@@ -201,14 +208,11 @@ impl Job {
                 return Ok(Opened::default());
             }
             Subject::Trial(trial) => {
-                let sources = Source::of_plan(config, &plan, Hidden::Preview, &trial.id)?;
+                let sources = Source::of_trial(config, &plan, &trial.id)?;
                 let positions = trial.prepare(term, self, &client, &sources).await?;
                 (sources, Arc::new(Checkpoint { positions, ..Checkpoint::default() }))
             }
-            Subject::Query(query) => {
-                let checkpoint = self.prepare(term, query, &plan).await?;
-                (Source::of_plan(config, &plan, Hidden::Input, &query.key.name)?, checkpoint)
-            }
+            Subject::Query(query) => self.prepare(term, query, &plan).await?,
         };
         let mut positions = Vec::new();
         for (input, source) in sources.iter().enumerate() {
@@ -231,7 +235,12 @@ impl Job {
         if let Subject::Trial(trial) = &self.subject {
             trial.open(run.plan.clone());
         }
-        Ok(Opened { positions, state_bytes: checkpoint.state_bytes })
+        let watermarks = run.sources.iter().map(|it| checkpoint.watermarks.get(&it.id).copied());
+        Ok(Opened {
+            positions,
+            state_bytes: checkpoint.state_bytes,
+            watermarks: watermarks.collect(),
+        })
     }
 
     /// Checks the plan of a query, and returns where it continues.
@@ -240,19 +249,25 @@ impl Job {
         term: &Term,
         query: &Query,
         plan: &Plan,
-    ) -> Result<Arc<Checkpoint>, Error> {
+    ) -> Result<(Vec<Source>, Arc<Checkpoint>), Error> {
         term.shared.config.check_memory_limit(self.memory_limit_bytes)?;
         let mut locked = self.lock(term, query).await?;
         // Otherwise any worker could read and write all that the owner may.
         let targets = |plan: &Plan| Vec::from_iter(plan.outputs.iter().map(|it| it.target.clone()));
-        let approved = Progress::plan_of(&term.settings(), &query.key, &self.sql);
+        let approved =
+            Progress::of_sql(&term.settings(), &query.key, &self.definition.sql).map(|it| it.plan);
         if approved.is_some_and(|it| it.inputs != plan.inputs || targets(&it) != targets(plan)) {
             return Err(Error::invalid(
                 "the worker names other tables than when the query was created; save it again",
             ));
         }
         self.owner.check(term, &query.key, plan).await?;
-        locked.prepare(&self.sql, plan).await?;
+        term.check_loops(&query.key, self.definition.semantics, plan, false).await?;
+        if term.settings().is_enabled(Behaviour::SqlSemantics) {
+            // An import of definitions changes a query without a confirmation.
+            locked.check_losses(&self.definition, plan, Allowed::default()).await?;
+        }
+        let sources = locked.prepare(&self.definition, plan).await?;
         let checkpoint = locked.store()?.checkpoint.clone().unwrap_or_default();
         let mut live = query.live.lock();
         live.is_open = live.job.as_ref() == Some(&self.token);
@@ -261,7 +276,7 @@ impl Job {
             // The last commit of its predecessor was still in flight when this job was assigned.
             term.end_job(&self.token, Outcome::Stopped);
         }
-        self.check_valid(term).map(|()| checkpoint)
+        self.check_valid(term).map(|()| (sources, checkpoint))
     }
 
     async fn read(&self, term: &Term, run: &Run, frame: &[u8]) -> Result<Vec<u8>, Error> {

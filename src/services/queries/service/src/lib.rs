@@ -7,8 +7,10 @@
 //! | `term`, `query` | what the leader knows of all queries, and of one |
 //! | `board`, `workers` | which worker has which job; polls |
 //! | `job`, `commit`, `owner` | the requests of a job, and whose permissions they have |
-//! | `sources`, `reading`, `buffers` | inputs; the hidden streams of topics and exchanges |
-//! | `targets` | outputs |
+//! | `sources`, `reading`, `records`, `buffers` | inputs; the hidden streams of topics and exchanges |
+//! | `targets`, `results` | outputs; the results of a commit, and those that are refused |
+//! | `loops` | results that would return to their own statement |
+//! | `edits` | what a change of the SQL keeps and discards |
 //! | `store` | checkpoints and state, committed together with results |
 //! | `manage`, `trials`, `status`, `convert` | what operators do and see; checks and previews |
 
@@ -16,12 +18,16 @@ mod board;
 mod buffers;
 mod commit;
 mod convert;
+mod edits;
 mod error;
 mod job;
+mod loops;
 mod manage;
 mod owner;
 mod query;
 mod reading;
+mod records;
+mod results;
 mod sources;
 mod status;
 mod store;
@@ -43,7 +49,7 @@ use tokio::sync::watch;
 
 pub use self::error::Error;
 pub use self::manage::Action;
-pub use self::targets::fuzz_commit;
+pub use self::results::fuzz_commit;
 use self::term::Term;
 
 /// How long a request waits for a new leader to start this service.
@@ -59,6 +65,8 @@ pub struct Config {
     pub memory_limit_bytes: u64,
     /// The highest limit that a query may set.
     pub memory_limit_bytes_max: u64,
+    /// How many queries the local worker runs, if it can be started.
+    pub local_queries_max: u32,
     /// The exchange of MQTT's topics.
     pub topic_exchange: Arc<str>,
     /// Converts a topic to a routing key, or back.

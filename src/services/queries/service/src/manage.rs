@@ -9,8 +9,10 @@ use isthmus_api::queries::PutQuery;
 use isthmus_broker::{Client, FORMAT_4, RestorePause, User};
 use isthmus_definitions::objects::query::Query as Definition;
 use isthmus_model::{CommandError, NOT_YET};
+use isthmus_query_protocol::Plan;
 
 use crate::board::Outcome;
+use crate::edits::Allowed;
 use crate::owner::Owner;
 use crate::stored::{Key, Progress, Stored};
 use crate::term::Term;
@@ -139,12 +141,17 @@ impl Request {
     fn decide(&self, change: &PutQuery) -> Result<(Option<Stored>, Stored), Error> {
         let (settings, old) = (self.term.settings(), self.current()?);
         let mut new = old.clone().unwrap_or_else(|| Stored {
-            definition: Definition::default(),
+            definition: Definition {
+                semantics: self.term.default_semantics(),
+                ..Definition::default()
+            },
+            started_ms: 0,
             resumed_after: RestorePause::of(&settings),
         });
         let query = &mut new.definition;
         self.choose_owner(query, change.owner.as_deref())?;
         query.sql = change.sql.clone();
+        query.semantics = change.semantics.unwrap_or(query.semantics);
         query.paused = change.paused.unwrap_or(query.paused);
         query.memory_limit_bytes = change.memory_limit_bytes.or(query.memory_limit_bytes);
         query.check(&self.key.name).map_err(Error::invalid)?;
@@ -156,22 +163,26 @@ impl Request {
     }
 
     async fn put(&self, change: &PutQuery) -> Result<bool, Error> {
-        let (term, key, sql) = (&self.term, &self.key, &change.sql);
+        let (term, key) = (&self.term, &self.key);
         if term.shared.broker.format().in_use < FORMAT_4 {
             let why = format!("queries are not available yet: {NOT_YET}");
             return Err(CommandError::DefinitionNeedsUpgrade(why).into());
         }
         let query = term.query(key);
-        self.decide(change)?;
-        let plan = term.plan(&self.user, &key.vhost, sql).await?;
+        let (before, Stored { definition: checked, .. }) = self.decide(change)?;
+        let plan = term.plan(&self.user, &key.vhost, &checked).await?;
+        let plan_before = self.plan_again(before.as_ref(), &checked).await;
         let mut locked = query.lock(term).await?;
         // It may have changed during the check.
         let (old, new) = self.decide(change)?;
-        Owner::of(term, &new.definition).check(term, key, &plan).await?;
+        let definition = &new.definition;
+        Owner::of(term, definition).check(term, key, &plan).await?;
+        let is_new_sql = old.as_ref().is_none_or(|old| old.definition.sql != definition.sql);
+        term.check_loops(key, definition.semantics, &plan, is_new_sql).await?;
         let Some(old) = old else {
             locked.clean_up().await?;
             let created = async {
-                locked.prepare(sql, &plan).await?;
+                locked.prepare(definition, &plan).await?;
                 self.store(Some(&new)).await
             };
             return match created.await {
@@ -185,26 +196,44 @@ impl Request {
                 }
             };
         };
-        let old_plan = Progress::plan_of(&term.settings(), key, &old.definition.sql);
-        let is_changed = old.definition.sql != *sql;
-        if is_changed && !change.discard_state && old_plan.as_ref().is_some_and(|it| it.is_stateful)
+        // Its successor opens once the lock is free.
+        let end_job = || {
+            let job = query.live.lock().job.clone();
+            job.iter().for_each(|token| term.end_job(token, Outcome::Stopped));
+        };
+        if let Some(plan_before) = plan_before
+            && plan_before.fingerprint == plan.fingerprint
+            && before.as_ref() == Some(&old)
+            && locked.checkpoint().await?.is_of(&old.definition)
         {
-            return Err(Error::Conflict(format!(
-                "changing the SQL of query '{}' discards its open windows and joins; set \
-                 discard_state (--discard-state) to allow that",
-                key.name
-            )));
+            end_job();
+            locked.prepare(&old.definition, &plan_before).await?;
         }
+        let allowed = Allowed { state: change.discard_state, backlog: change.discard_backlog };
+        locked.check_losses(definition, &plan, allowed).await?;
+        let is_prepared = locked.checkpoint().await?.is_of(definition)
+            && Progress::of_sql(&term.settings(), key, &definition.sql)
+                .is_some_and(|it| it.plan == plan);
         if new != old {
             self.store(Some(&new)).await?;
         }
-        if is_changed || old_plan.as_ref() != Some(&plan) {
-            // Its successor opens once the lock is free.
-            let job = query.live.lock().job.clone();
-            job.iter().for_each(|token| term.end_job(token, Outcome::Stopped));
-            locked.prepare(sql, &plan).await?;
+        if !is_prepared {
+            end_job();
+            locked.prepare(definition, &plan).await?;
+            query.live.lock().forget_failures();
         }
         Ok(true)
+    }
+
+    /// The plan of the old SQL, if an older release has stored it without a fingerprint.
+    async fn plan_again(&self, old: Option<&Stored>, new: &Definition) -> Option<Plan> {
+        let old = &old?.definition;
+        let stored = Progress::of_sql(&self.term.settings(), &self.key, &old.sql)?;
+        if old.sql == new.sql || stored.plan.fingerprint.is_some() {
+            return None;
+        }
+        let plan = self.term.plan(&self.user, &self.key.vhost, old).await.ok();
+        plan.filter(|plan| plan.fingerprint.is_some() && plan.inputs == stored.plan.inputs)
     }
 
     async fn pause(&self, paused: bool) -> Result<(), Error> {
@@ -232,7 +261,12 @@ impl Request {
 
     /// Stores the parameter, and ends the job if it is outdated.
     async fn store(&self, stored: Option<&Stored>) -> Result<(), Error> {
-        self.operator.set(self.key.parameter(), stored.map(Stored::table)).await?;
+        let mut stored = stored.cloned();
+        let has_turn = self.term.query(&self.key).live.lock().is_wanted();
+        if let Some(stored) = stored.as_mut().filter(|_| !has_turn) {
+            stored.started_ms = self.term.shared.env.now_ms();
+        }
+        self.operator.set(self.key.parameter(), stored.as_ref().map(Stored::table)).await?;
         self.term.follow_settings();
         Ok(())
     }

@@ -9,7 +9,7 @@ use isthmus_query_protocol::Plan;
 
 use crate::Error;
 use crate::sources::Source;
-use crate::stored::{Hidden, Key};
+use crate::stored::Key;
 use crate::targets::Writer;
 use crate::term::Term;
 
@@ -51,7 +51,7 @@ impl Owner {
     pub(crate) async fn check(&self, term: &Term, key: &Key, plan: &Plan) -> Result<(), Error> {
         let (client, mut access) =
             (term.client(&key.vhost).await?, self.access(term, &key.vhost).await?);
-        for source in Source::of_plan(&term.shared.config, plan, Hidden::Input, &key.name)? {
+        for source in Source::of_trial(&term.shared.config, plan, "")? {
             source.check(term, &client, &key.vhost, &mut *access).await?;
         }
         Writer { term, client: &client, key, access: &mut *access }.check(&plan.outputs).await

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Client, RestorePause};
+use isthmus_definitions::objects::query::Query as Definition;
 use isthmus_model::{CommandError, Table, backoff};
 use isthmus_query_protocol::{Counts, Plan, Problem};
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
+use crate::loops::{Samples, Wiring};
+use crate::results::explain;
 use crate::sources::Source;
 use crate::store::{Checkpoint, Store};
-use crate::stored::{Hidden, Key, Progress, Stored, digest};
+use crate::stored::{Hidden, Key, Progress, Stored};
 use crate::term::Term;
 use crate::{Error, buffers};
 
@@ -40,6 +43,9 @@ pub(crate) struct Live {
     pub(crate) is_settled: bool,
     pub(crate) is_settling: bool,
     pub(crate) checkpoint: Option<Arc<Checkpoint>>,
+    /// Its stored progress, and what was parsed from it.
+    pub(crate) wiring: Option<(Arc<Table>, Arc<Wiring>)>,
+    pub(crate) samples: Arc<Samples>,
     /// The token of its job.
     pub(crate) job: Option<String>,
     pub(crate) is_open: bool,
@@ -65,14 +71,26 @@ impl Live {
 
     pub(crate) fn is_finished(&self) -> bool {
         let both = self.checkpoint.as_ref().zip(self.stored.as_ref());
-        both.is_some_and(|(at, stored)| at.is_finished && at.sql == digest(&stored.definition.sql))
+        both.is_some_and(|(at, stored)| at.is_finished && at.is_of(&stored.definition))
+    }
+
+    /// Whether it should have a worker.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.stored.as_ref().is_some_and(|it| !it.is_paused(self.restore)) && !self.is_finished()
+    }
+
+    /// The order in which queries get a worker: those that have run, then the oldest.
+    pub(crate) fn rank(&self) -> (bool, u64) {
+        let has_run =
+            self.checkpoint.as_ref().map_or(!self.is_settled, |it| it.committed_ms.is_some());
+        (!has_run, self.stored.as_ref().map_or(0, |stored| stored.started_ms))
     }
 }
 
 /// The exclusive right to change a query and its streams.
 pub(crate) struct Locked<'a> {
-    term: &'a Term,
-    query: &'a Query,
+    pub(crate) term: &'a Term,
+    pub(crate) query: &'a Query,
     pub(crate) store: MutexGuard<'a, Option<Store>>,
 }
 
@@ -128,41 +146,63 @@ impl Locked<'_> {
         Ok((self.store.insert(store), streams))
     }
 
-    /// Creates what `sql` needs, and fixes the start positions of its new sources. If the SQL has
-    /// changed, it discards the state and the old sources. The query must have no other open job.
-    pub(crate) async fn prepare(&mut self, sql: &str, plan: &Plan) -> Result<(), Error> {
+    /// The last checkpoint, or an empty one.
+    pub(crate) async fn checkpoint(&mut self) -> Result<Arc<Checkpoint>, Error> {
+        // A job that is open has staged parts, which loading would delete.
+        if !self.query.live.lock().is_open {
+            self.load().await?;
+        }
+        Ok(self.store()?.checkpoint.clone().unwrap_or_default())
+    }
+
+    /// Creates what `definition` needs, fixes the start positions of its new sources, and returns all
+    /// sources. If its meaning has changed, it discards the state and the old sources. The query must
+    /// have no other open job.
+    pub(crate) async fn prepare(
+        &mut self,
+        definition: &Definition,
+        plan: &Plan,
+    ) -> Result<Vec<Source>, Error> {
         let Locked { term, query, .. } = *self;
         let (key, shared) = (&query.key, &term.shared);
-        let progress = Progress { sql: digest(sql), plan: plan.clone() };
-        if Progress::of(&term.settings(), key).as_ref() != Some(&progress) {
+        let before = Progress::of(&term.settings(), key).unwrap_or_default();
+        let progress = before.changed(term, key, &definition.sql, plan);
+        if progress != before {
             shared.broker.operator().await?.set(key.progress(), Some(progress.table())).await?;
         }
         let (store, mut unused) = self.load().await?;
         let client = store.client.clone();
         ensure_rejected_stream(&client, key).await?;
-        let old = store.checkpoint.clone();
-        let mut new = old.as_deref().cloned().unwrap_or_default();
-        let mut known = std::mem::take(&mut new.positions);
-        for source in Source::of_plan(&shared.config, plan, Hidden::Input, &key.name)? {
+        let (old, sources) =
+            (store.checkpoint.clone().unwrap_or_default(), progress.sources(&shared.config, key)?);
+        let (mut positions, mut watermarks) = (BTreeMap::new(), BTreeMap::new());
+        for source in &sources {
             source.provide(&client).await?;
+            source.unbind_others(term, &client, &key.vhost).await?;
             unused.retain(|buffer| *buffer != source.stream);
-            let positions: BTreeMap<_, _> = match known.remove(&source.id) {
-                Some(positions) => positions,
+            let own = match old.positions.get(&source.id) {
+                Some(own) => own.clone(),
                 None => source.start(term, &client, &key.vhost).await?,
             };
-            new.positions.insert(source.id, positions);
+            positions.insert(source.id.clone(), own);
+            watermarks
+                .extend(old.watermark_for(source, &sources).map(|ms| (source.id.clone(), ms)));
         }
-        let is_changed = new.sql != progress.sql;
+        let is_changed = !old.suits(definition, plan);
+        let mut new = Checkpoint::clone(&old);
         if is_changed {
-            let Checkpoint { positions, counts, committed_ms, .. } = new;
-            let sql = progress.sql;
-            new = Checkpoint { sql, positions, counts, committed_ms, ..Checkpoint::default() };
+            let Checkpoint { counts, committed_ms, .. } = new;
+            new = Checkpoint { counts, committed_ms, watermarks, ..Checkpoint::default() };
         }
-        if old.as_deref() != Some(&new) {
-            store.commit(new, Vec::new(), &[], is_changed).await?;
+        (new.sql, new.semantics, new.positions) = (progress.sql, definition.semantics, positions);
+        new.fingerprint = plan.fingerprint.clone().or(new.fingerprint);
+        if *old != new {
+            if let Some(refused) = store.commit(new, Vec::new(), &[], is_changed).await?.first() {
+                return Err(explain(refused, false));
+            }
             query.live.lock().checkpoint = store.checkpoint.clone();
         }
-        buffers::delete(&client, unused).await
+        buffers::delete(&client, unused).await.map(|()| sources)
     }
 
     /// Removes what is left of a query that is not defined. Rejected records stay, if there are any.

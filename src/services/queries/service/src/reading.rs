@@ -8,12 +8,12 @@ use std::time::Duration;
 use isthmus_broker::{Client, Message};
 use isthmus_model::stream::{Offset, Start, StreamDescription, offset_of};
 use isthmus_model::{Calendar, CommandError, QueueId, Time};
-use isthmus_query_protocol::frame::{self, Record};
-use isthmus_query_protocol::{self as protocol, Endpoint, Fetched, Read};
+use isthmus_query_protocol::{self as protocol, Endpoint, Fetched, Read, frame};
 use tokio::time::{Instant, sleep_until};
 
 use crate::Error;
 use crate::job::{Job, Run};
+use crate::records::Records;
 use crate::sources::Partition;
 use crate::term::Term;
 
@@ -66,6 +66,7 @@ struct Cursor {
     next: Offset,
     /// It is neither paused nor waiting for its parents.
     is_wanted: bool,
+    waits: bool,
 }
 
 impl Cursor {
@@ -99,34 +100,42 @@ impl Run {
         let now_ms = self.now_ms.fetch_max(now_ms, Ordering::Relaxed).max(now_ms);
         let now_ms = calendar.to_unix(Time::from_millis(now_ms)).as_millis();
         let mut readers = cursors.iter().filter(|cursor| cursor.has_records()).count() as u64;
-        let (mut partitions, mut tail) = (Vec::new(), Vec::new());
+        let (mut partitions, mut tails, mut used) = (Vec::new(), Vec::new(), 0);
         let bytes_max = read.bytes_max.min(BYTES_MAX);
         // Large records may exhaust the budget early, so the first partition to be read varies.
         let turn = self.reads.fetch_add(1, Ordering::Relaxed) % cursors.len().max(1);
-        let mut parts = vec![(0, 0, 0..0); cursors.len()];
+        let mut parts: Vec<_> = cursors.iter().map(|it| Records::starting_at(it.next)).collect();
         for at in (turn..cursors.len()).chain(0..turn) {
-            let (cursor, start) = (&cursors[at], tail.len());
-            let (mut first, mut count) = (cursor.next, 0);
-            if cursor.has_records() && (tail.is_empty() || (start as u64) < bytes_max) {
-                let share = bytes_max.saturating_sub(start as u64) / readers;
-                (first, count) = self.fetch(term, cursor, share, &mut tail).await?;
-                readers -= 1;
+            if cursors[at].has_records() && (used == 0 || used < bytes_max) {
+                let share = bytes_max.saturating_sub(used) / readers;
+                parts[at] = self.fetch(term, &cursors[at], share, read).await?;
+                (used, readers) = (used + parts[at].bytes(), readers - 1);
             }
-            parts[at] = (first, count, start..tail.len());
         }
-        for (Cursor { input, partition, .. }, &(first, count, _)) in cursors.iter().zip(&parts) {
+        for (Cursor { input, partition, waits, .. }, part) in cursors.iter().zip(parts) {
+            let Records { first, count, tail, unpacked, metadata, .. } = part;
+            tails.push(tail);
             let name = match &self.sources[*input].input.source {
                 Endpoint::Topic { name } | Endpoint::Exchange { name, .. } => name.clone(),
                 _ => partition.stream.to_string(),
             };
             let (id, end, is_closed) = (partition.id(), partition.held.next, partition.is_closed());
             let input = *input;
-            partitions.push(protocol::Partition { input, id, name, first, count, end, is_closed });
+            partitions.push(protocol::Partition {
+                input,
+                id,
+                name,
+                first,
+                count,
+                unpacked,
+                metadata,
+                end,
+                is_closed,
+                waits_for_parents: *waits,
+            });
         }
-        let mut frame = frame::encode(&Fetched { partitions, now_ms });
-        frame.reserve_exact(tail.len());
-        parts.into_iter().for_each(|(_, _, bytes)| frame.extend_from_slice(&tail[bytes]));
-        Ok((frame, !tail.is_empty()))
+        tails.insert(0, frame::encode(&Fetched { partitions, now_ms }));
+        Ok((tails.concat(), used > 0))
     }
 
     /// All partitions now, if the owner may read them.
@@ -148,37 +157,30 @@ impl Run {
                     unfinished.insert(partition.held.id);
                 }
                 let is_wanted = !waits && !asked.is_some_and(|it| it.is_paused);
-                cursors.push(Cursor { input, partition, next, is_wanted });
+                cursors.push(Cursor { input, partition, next, is_wanted, waits });
             }
         }
         Ok(cursors)
     }
 
-    /// Appends about `bytes` of records to `tail`. Returns the offset of the first, and their number.
+    /// The next records of a partition, about `bytes` of them.
     async fn fetch(
         &self,
         term: &Term,
         cursor: &Cursor,
         bytes: u64,
-        tail: &mut Vec<u8>,
-    ) -> Result<(Offset, u64), Error> {
-        let is_topic = matches!(self.sources[cursor.input].input.source, Endpoint::Topic { .. });
-        let (mut first, mut count, full) = (cursor.next, 0, tail.len() + bytes as usize);
+        read: &Read,
+    ) -> Result<Records, Error> {
+        let needs = read.needs.get(cursor.input).copied().unwrap_or_default();
+        let mut records = Records::starting_at(cursor.next);
         let take = |offset, message: &Message| {
-            let delivery = message.delivery();
-            let moved = delivery.annotations.as_ref().and_then(|it| it.routing_key.as_deref());
-            let key = moved.unwrap_or(message.routing_key());
-            let topic = is_topic.then(|| (term.shared.config.swap_topic)(key));
-            let time_ms = delivery.appended_at.map_or(0, |at| at.as_millis());
-            Record { time_ms, key: topic.as_deref().unwrap_or(key), body: message.body() }
-                .write(tail);
-            (first, count) = (offset - count, count + 1);
-            tail.len() < full
+            records.add(&term.shared, (&self.sources[cursor.input], needs), offset, message);
+            records.bytes() < bytes
         };
         let Partition { stream, held, .. } = &cursor.partition;
         match browse(&self.client, (stream, held), cursor.next, bytes, take).await {
             // The next read sees that it is gone.
-            Ok(()) | Err(CommandError::NotFound(_)) => Ok((first, count)),
+            Ok(()) | Err(CommandError::NotFound(_)) => Ok(records),
             Err(error) => Err(error.into()),
         }
     }

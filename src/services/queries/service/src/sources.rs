@@ -13,7 +13,7 @@ use isthmus_model::{
 };
 use isthmus_query_protocol::{Endpoint, Input, Plan, Start};
 
-use crate::stored::{Hidden, digest};
+use crate::stored::{Hidden, Key, Progress, digest};
 use crate::term::Term;
 use crate::{Config, Error, buffers};
 
@@ -107,11 +107,35 @@ pub(crate) async fn find_exchange(client: &Client, name: &Arc<str>) -> Result<()
     buffers::change(client, TopologyChange::LookUpExchange { name: Arc::clone(name) }).await
 }
 
+/// What identifies the source of an input.
+pub(crate) fn origin(input: &Input) -> (&Endpoint, Option<Start>) {
+    (&input.source, matches!(input.source, Endpoint::Stream { .. }).then_some(input.start))
+}
+
+/// An id for the source of `input`. Two tables over one stream have a position each.
+pub(crate) fn new_id(input: &Input, taken: &[String]) -> String {
+    let what = serde_json::json!(origin(input));
+    let mut ids = (0..=taken.len()).map(|count| digest(&format!("{what}{count}")));
+    ids.find(|id| !taken.contains(id)).unwrap_or_default()
+}
+
+impl Progress {
+    pub(crate) fn sources(&self, config: &Config, key: &Key) -> Result<Vec<Source>, Error> {
+        Source::with_ids(config, &self.plan, self.ids.clone(), Hidden::Input, &key.name)
+    }
+}
+
 impl Source {
+    /// The sources of a check, or of the preview with this id.
+    pub(crate) fn of_trial(config: &Config, plan: &Plan, id: &str) -> Result<Vec<Source>, Error> {
+        Source::with_ids(config, plan, Vec::new(), Hidden::Preview, id)
+    }
+
     /// The sources of `plan`. Their buffers are of the kind `hidden`, and belong to `query`.
-    pub(crate) fn of_plan(
+    fn with_ids(
         config: &Config,
         plan: &Plan,
+        mut ids: Vec<String>,
         hidden: Hidden,
         query: &str,
     ) -> Result<Vec<Source>, Error> {
@@ -120,18 +144,15 @@ impl Source {
                 "a query has at most {TABLES_MAX} inputs and outputs"
             )));
         }
-        let mut seen = BTreeMap::<String, u32>::new();
-        let source = |input: &Input| {
-            let start = matches!(input.source, Endpoint::Stream { .. }).then_some(input.start);
-            let what = serde_json::json!((&input.source, start)).to_string();
-            // Two tables over one stream have a position each.
-            let count = seen.entry(what.clone()).and_modify(|count| *count += 1).or_default();
-            let id = digest(&format!("{what}{count}"));
+        for input in plan.inputs.iter().skip(ids.len()) {
+            ids.push(new_id(input, &ids));
+        }
+        let source = |(input, id): (&Input, String)| {
             let buffer = hidden.stream(&id, query);
             let source = Source::new(config, input, id, buffer, hidden == Hidden::Preview);
             source.map_err(|error| error.of_table(&input.table))
         };
-        plan.inputs.iter().map(source).collect()
+        plan.inputs.iter().zip(ids).map(source).collect()
     }
 
     fn new(
@@ -220,6 +241,25 @@ impl Source {
         buffers::declare(client, &self.stream, self.buffer_bytes).await?;
         let bound = buffers::change(client, TopologyChange::Bind(binding.clone())).await;
         bound.map_err(|error| error.of_table(&self.input.table))
+    }
+
+    /// Removes the binding of a filter that was widened.
+    pub(crate) async fn unbind_others(
+        &self,
+        term: &Term,
+        client: &Client,
+        vhost: &str,
+    ) -> Result<(), Error> {
+        let Some(own) = &self.binding else { return Ok(()) };
+        let others: Vec<BindingDef> = {
+            let topology = term.topology().await?;
+            let all = topology.bindings_to(vhost, &own.destination).into_iter().flatten();
+            all.filter(|other| other.routing_key != own.routing_key).cloned().collect()
+        };
+        for other in others {
+            buffers::change(client, TopologyChange::Unbind(other)).await?;
+        }
+        Ok(())
     }
 
     /// Its partitions now, parents first.

@@ -9,7 +9,7 @@ use isthmus_query_protocol::Problem;
 use crate::query::Query;
 use crate::sources::Source;
 use crate::store::Checkpoint;
-use crate::stored::{Hidden, Key, Progress};
+use crate::stored::{Key, Progress};
 use crate::term::Term;
 use crate::{Error, Queries, convert, detached};
 
@@ -51,7 +51,13 @@ impl Queries {
 
 impl Term {
     async fn status(&self, query: &Query) -> Option<QueryStatus> {
-        let (key, no_worker) = (&query.key, self.why_no_worker());
+        let key = &query.key;
+        let (semantics, is_waiting) = {
+            let live = query.live.lock();
+            (live.stored.as_ref()?.definition.semantics, live.job.is_none() && live.is_wanted())
+        };
+        let why = || self.why_no_worker(semantics).or_else(|| self.why_no_room());
+        let no_worker = is_waiting.then(why).flatten();
         let (mut status, checkpoint) = {
             let (board, live) = (self.board.lock(), query.live.lock());
             let (stored, at) = (live.stored.as_ref()?, live.checkpoint.clone().unwrap_or_default());
@@ -72,6 +78,7 @@ impl Term {
                 vhost: key.vhost.to_string(),
                 name: key.name.to_string(),
                 sql: definition.sql.clone(),
+                semantics: definition.semantics,
                 owner: definition.owner.clone(),
                 paused,
                 memory_limit_bytes: definition.memory_limit_bytes.unwrap_or(default_limit),
@@ -79,7 +86,7 @@ impl Term {
                 error: error.map(convert::problem),
                 worker: worker.and_then(|id| board.workers.get(id)).map(|it| it.name.clone()),
                 restarts: live.restarts,
-                lag: 0,
+                lag: at.unsent,
                 watermark_ms: at.watermark_ms,
                 last_commit_ms: at.committed_ms,
                 state_bytes: at.state_bytes,
@@ -92,18 +99,23 @@ impl Term {
             };
             (status, at)
         };
-        let plan = Progress::plan_of(&self.settings(), key, &status.sql).unwrap_or_default();
-        let sources = Source::of_plan(&self.shared.config, &plan, Hidden::Input, &key.name);
+        let progress = Progress::of_sql(&self.settings(), key, &status.sql).unwrap_or_default();
+        let sources = progress.sources(&self.shared.config, key);
         for source in sources.unwrap_or_default() {
             let lag = self.lag(key, &source, &checkpoint).await;
-            status.lag += lag.unwrap_or(0);
+            status.lag = status.lag.saturating_add(lag.unwrap_or(0));
             status.inputs.push(QueryInputStatus { input: convert::input(source.input), lag });
         }
-        status.outputs = plan.outputs.into_iter().map(convert::output).collect();
+        status.outputs = progress.plan.outputs.into_iter().map(convert::output).collect();
         Some(status)
     }
 
-    async fn lag(&self, key: &Key, source: &Source, checkpoint: &Checkpoint) -> Option<u64> {
+    pub(crate) async fn lag(
+        &self,
+        key: &Key,
+        source: &Source,
+        checkpoint: &Checkpoint,
+    ) -> Option<u64> {
         let positions = checkpoint.positions.get(&source.id)?;
         let client = self.client(&key.vhost).await.ok()?;
         let partitions = source.partitions(self, &client, &key.vhost).await.ok()?;

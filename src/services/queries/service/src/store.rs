@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_api::queries::QuerySemantics;
 use isthmus_broker::Client;
 use isthmus_model::federation::Relay;
 use isthmus_model::stream::{Offset, StreamOp};
@@ -20,8 +21,8 @@ use isthmus_query_protocol::{Counts, PART_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::reading::browse;
+use crate::results::explain;
 use crate::stored::{Hidden, Key};
-use crate::targets::explain;
 use crate::{Error, buffers};
 
 /// A full copy that is not staged begins a new generation if the current one has this many bytes.
@@ -34,6 +35,10 @@ const TRANSACTION: TransactionId = TransactionId(1);
 pub(crate) struct Checkpoint {
     /// The digest of the SQL that the state belongs to.
     pub(crate) sql: String,
+    /// See [`isthmus_query_protocol::Plan::fingerprint`].
+    pub(crate) fingerprint: Option<String>,
+    #[serde(default)]
+    pub(crate) semantics: QuerySemantics,
     /// The next offsets, by source and partition.
     pub(crate) positions: BTreeMap<String, BTreeMap<String, Offset>>,
     /// The generation and offset at which the state begins.
@@ -41,6 +46,12 @@ pub(crate) struct Checkpoint {
     pub(crate) state_bytes: u64,
     pub(crate) counts: Counts,
     pub(crate) watermark_ms: Option<i64>,
+    /// By source. They outlast the state.
+    #[serde(default)]
+    pub(crate) watermarks: BTreeMap<String, i64>,
+    /// The results in the state.
+    #[serde(default)]
+    pub(crate) unsent: u64,
     pub(crate) memory_bytes: u64,
     /// When a job last committed.
     pub(crate) committed_ms: Option<u64>,
@@ -159,14 +170,14 @@ impl Store {
     }
 
     /// Publishes `results`, and stores `part` and `checkpoint`, in one log entry or not at all. It
-    /// fills in the checkpoint's `base` and `state_bytes`.
+    /// fills in the checkpoint's `base` and `state_bytes`. If it returns refusals, nothing was stored.
     pub(crate) async fn commit(
         &mut self,
         mut checkpoint: Checkpoint,
         mut results: Vec<Arc<Batch>>,
         part: &[u8],
         replaces: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<PublishException>, Error> {
         let kept = self.checkpoint.clone().filter(|old| !replaces && old.state_bytes > 0);
         let is_large = self.staged.is_none() && self.bytes >= GENERATION_BYTES;
         if self.generations.is_empty() || (kept.is_none() && is_large) {
@@ -187,15 +198,16 @@ impl Store {
         let (records, bytes) = (batch.len() as u64, batch.chunk_bytes() as u64);
         results.push(addressed_to(&stream, batch.take()));
 
-        if let Some(refused) = self.transact(results).await?.first() {
+        let refused = self.transact(results).await?;
+        if let Some(first) = refused.first() {
             // Nearly all refusals undo the transaction. Those of a target that was deleted since
             // it was checked do not.
             let is_undone = self.client.describe_stream(&stream).await?.next == self.next;
-            return Err(explain(refused, is_undone));
+            return if is_undone { Ok(refused) } else { Err(explain(first, false)) };
         }
         (self.next, self.bytes, self.staged) = (self.next + records, self.bytes + bytes, None);
         self.checkpoint = Some(Arc::new(checkpoint));
-        self.delete_obsolete().await
+        self.delete_obsolete().await.map(|()| Vec::new())
     }
 
     async fn transact(&self, batches: Vec<Arc<Batch>>) -> Result<Vec<PublishException>, Error> {

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::topology::SERVICE_STREAM_PREFIX;
 use isthmus_broker::{RestorePause, Settings};
 use isthmus_definitions::objects::parameter::{self, VALUE};
 use isthmus_definitions::objects::query::{COMPONENT, Query as Definition};
+use isthmus_model::internal::QUERY_STREAM_PREFIX;
 use isthmus_model::shards::hash_key;
 use isthmus_model::{SettingKey, SettingKind, Table, Value, json};
 use isthmus_query_protocol::Plan;
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 const PROGRESS_PREFIX: &str = "query\n";
 const RESUMED_AFTER: &str = "resumed-after";
+const STARTED: &str = "started";
 
 /// Names a query.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,12 +77,12 @@ impl Hidden {
     }
 
     pub(crate) fn stream(self, id: impl std::fmt::Display, query: &str) -> Arc<str> {
-        format!("{SERVICE_STREAM_PREFIX}query.{}.{id}.{query}", self.word()).into()
+        format!("{QUERY_STREAM_PREFIX}{}.{id}.{query}", self.word()).into()
     }
 
     /// The id and the query in the name of such a stream.
     pub(crate) fn parse(self, stream: &str) -> Option<(&str, &str)> {
-        let rest = stream.strip_prefix(SERVICE_STREAM_PREFIX)?.strip_prefix("query.")?;
+        let rest = stream.strip_prefix(QUERY_STREAM_PREFIX)?;
         rest.strip_prefix(self.word())?.strip_prefix('.')?.split_once('.')
     }
 }
@@ -97,6 +98,8 @@ pub(crate) struct Stored {
     pub(crate) definition: Definition,
     /// The pause that no longer applies, because the query was created or resumed during it.
     pub(crate) resumed_after: Option<RestorePause>,
+    /// When it was created or resumed; 0 if it was imported. Earlier queries get a worker first.
+    pub(crate) started_ms: u64,
 }
 
 impl Stored {
@@ -108,6 +111,7 @@ impl Stored {
         Some(Stored {
             definition: Definition::read(&key.name, &json::json(table.get(VALUE)?)).ok()?,
             resumed_after: backup_ms.map(|backup_ms| RestorePause { backup_ms }),
+            started_ms: table.get(STARTED).and_then(Value::as_i64).map_or(0, i64::unsigned_abs),
         })
     }
 
@@ -115,6 +119,7 @@ impl Stored {
         let mut table = parameter::table(serde_json::json!(self.definition));
         let field = |pause: RestorePause| (RESUMED_AFTER.to_owned(), Value::Uint(pause.backup_ms));
         table.0.extend(self.resumed_after.map(field));
+        table.0.push((STARTED.to_owned(), Value::Uint(self.started_ms)));
         table
     }
 
@@ -125,11 +130,14 @@ impl Stored {
 }
 
 /// The plan of the SQL that was last prepared.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Progress {
     /// The [`digest`] of that SQL.
     pub(crate) sql: String,
     pub(crate) plan: Plan,
+    /// The ids of its sources; empty if an older release has stored it.
+    #[serde(default)]
+    pub(crate) ids: Vec<String>,
 }
 
 impl Progress {
@@ -137,9 +145,9 @@ impl Progress {
         serde_json::from_str(settings.get(&key.progress())?.get(VALUE)?.as_str()?).ok()
     }
 
-    /// The plan of `sql`, if that was prepared.
-    pub(crate) fn plan_of(settings: &Settings, key: &Key, sql: &str) -> Option<Plan> {
-        Progress::of(settings, key).filter(|old| old.sql == digest(sql)).map(|old| old.plan)
+    /// That of `sql`, if that was prepared.
+    pub(crate) fn of_sql(settings: &Settings, key: &Key, sql: &str) -> Option<Progress> {
+        Progress::of(settings, key).filter(|old| old.sql == digest(sql))
     }
 
     pub(crate) fn table(&self) -> Table {

@@ -3,22 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::{Access, Client, Denied, decide};
 use isthmus_model::internal::firehose_buffer;
 use isthmus_model::mqtt::Reserved;
 use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::{
-    Action, Batch, BatchBuilder, CommandError, EncodingId, Properties, PublishException,
-    PublishRefusal, RecordAddress, RecordFlags, Resource, SettingKey, SettingKind, TopologyChange,
+    Action, BatchBuilder, CommandError, EncodingId, Properties, RecordAddress, RecordFlags,
+    Resource, SettingKey, SettingKind, TopologyChange,
 };
-use isthmus_query_protocol::frame::{self, Record};
-use isthmus_query_protocol::{
-    Commit, Counts, Endpoint, Format, Output, PART_BYTES_MAX, RECORD_BYTES_MAX, RESULTS_MAX,
-};
-use serde_json::json;
+use isthmus_query_protocol::frame::Record;
+use isthmus_query_protocol::{Endpoint, Format, Output};
 
+use crate::results::{Numbered, Tail, Unwritable, Written, rejection};
 use crate::sources::{check_name, find_exchange, find_streams};
 use crate::store::addressed_to;
 use crate::stored::Key;
@@ -26,59 +22,6 @@ use crate::term::Term;
 use crate::{Error, buffers};
 
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
-
-/// The tail of a commit.
-pub(crate) struct Tail<'a> {
-    /// The records of each output; `None` has the rejected ones.
-    pub(crate) results: BTreeMap<Option<usize>, Vec<Record<'a>>>,
-    /// The last part of the state.
-    pub(crate) part: &'a [u8],
-}
-
-impl<'a> Tail<'a> {
-    /// Takes it apart, for a plan with so many `outputs`.
-    pub(crate) fn read(commit: &Commit, mut tail: &'a [u8], outputs: usize) -> Result<Self, Error> {
-        let (mut results, mut count) = (BTreeMap::<_, Vec<_>>::new(), 0);
-        for section in &commit.sections {
-            let split = tail.split_at_checked(section.bytes);
-            let split = split.filter(|_| section.output.is_none_or(|output| output < outputs));
-            let Some((mut records, rest)) = split else {
-                return Err(Error::invalid("a section is beyond the tail, or has no output"));
-            };
-            while !records.is_empty() {
-                let record = Record::read(&mut records)?;
-                count += 1;
-                // A rejected record wraps a body of that size in JSON.
-                let is_too_large = section.output.is_some() && record.body.len() > RECORD_BYTES_MAX;
-                if count > RESULTS_MAX || is_too_large {
-                    return Err(Error::invalid("a commit has too many results, or one too large"));
-                }
-                results.entry(section.output).or_default().push(record);
-            }
-            tail = rest;
-        }
-        check_part(tail)?;
-        Ok(Tail { results, part: tail })
-    }
-}
-
-pub(crate) fn check_part(part: &[u8]) -> Result<(), Error> {
-    match part.len() > PART_BYTES_MAX {
-        true => Err(Error::invalid("a part of the state is too large")),
-        false => Ok(()),
-    }
-}
-
-/// Parses the frame of a commit, for the fuzzer.
-#[doc(hidden)]
-pub fn fuzz_commit(bytes: &[u8]) {
-    if let Ok((commit, tail)) = frame::decode::<Commit>(bytes)
-        && let Ok(Tail { results, part }) = Tail::read(&commit, tail, 2)
-    {
-        let records = results.values().flatten().map(|it| 16 + it.key.len() + it.body.len());
-        assert_eq!(records.sum::<usize>() + part.len(), tail.len());
-    }
-}
 
 /// An output, as it is now.
 enum Target {
@@ -93,6 +36,20 @@ enum Target {
     Queue(Arc<str>),
     /// The stream that buffers a delivery stream's direct puts.
     Firehose(Arc<str>),
+}
+
+impl Target {
+    /// The key of a result of `query` whose own key is `own`.
+    fn key<'a>(&'a self, own: &'a str, query: &'a str) -> &'a str {
+        match self {
+            _ if !own.is_empty() => own,
+            Target::Stream(name) => name,
+            Target::Exchange { key, .. } => key,
+            Target::SuperStream(..) => query,
+            Target::Queue(name) if name.ends_with(".fifo") => query,
+            Target::Queue(_) | Target::Firehose(_) => "",
+        }
+    }
 }
 
 /// Finds the targets of a query and writes to them, with the permissions of its owner.
@@ -169,23 +126,21 @@ impl Writer<'_> {
         };
         self.permit(|access| access.check(Action::Write, Resource::Exchange(&name))).await?;
         find_exchange(self.client, &name).await?;
-        Ok(Target::Exchange { name, key, is_topic })
+        let target = Target::Exchange { name, key: key.clone(), is_topic };
+        if output.has_key == Some(false) {
+            self.permit_key(&target, &key).await?;
+        }
+        Ok(target)
     }
 
     async fn find_stream(&mut self, name: Arc<str>) -> Result<Target, Error> {
         check_name(&name)?;
-        let (streams, shards) =
-            find_streams(self.term, self.client, &self.key.vhost, &name).await?;
+        let (_, shards) = find_streams(self.term, self.client, &self.key.vhost, &name).await?;
         if let Some(shards) = shards {
             self.permit(|access| access.check(Action::Write, Resource::Exchange(&name))).await?;
             return Ok(Target::SuperStream(name, shards));
         }
         self.permit_queue(Action::Write, &name).await?;
-        if streams.iter().any(|stream| stream.held.end.is_some()) {
-            return Err(Error::invalid(format!(
-                "'{name}' is a closed shard; use its super stream"
-            )));
-        }
         Ok(Target::Stream(name))
     }
 
@@ -207,30 +162,71 @@ impl Writer<'_> {
         }
     }
 
-    /// The batches of a commit. Results with an invalid key are rejected, and counted so.
+    async fn permit_key(&mut self, target: &Target, key: &str) -> Result<(), Error> {
+        let Target::Exchange { name, is_topic, .. } = target else { return Ok(()) };
+        let swapped = is_topic.then(|| (self.term.shared.config.swap_topic)(key));
+        let key = swapped.as_deref().unwrap_or(key);
+        self.permit(|access| access.check_topic(Action::Write, name, key)).await
+    }
+
+    /// Why a result with this key cannot be written. A forbidden fixed key fails the query instead,
+    /// as any other missing permission does.
+    async fn check_key(
+        &mut self,
+        output: &Output,
+        target: &Target,
+        own: &str,
+    ) -> Result<Option<String>, Error> {
+        let key = target.key(own, &self.key.name);
+        if key.len() > KEY_BYTES_MAX {
+            return Ok(Some(format!("the result's key exceeds {KEY_BYTES_MAX} bytes")));
+        }
+        if matches!(target, Target::Exchange { is_topic: true, .. }) && !is_topic_name(key) {
+            return Ok(Some(format!("the result's key '{key}' is not a valid MQTT topic")));
+        }
+        let is_computed = output.has_key.unwrap_or(!own.is_empty());
+        match self.permit_key(target, key).await {
+            Err(Error::Broker(CommandError::Refused(why))) if is_computed => Ok(Some(why)),
+            other => other.map(|()| None),
+        }
+    }
+
+    /// The batches of a commit. It adds to the `unwritable` results, which become rejected records.
     pub(crate) async fn batches(
         &mut self,
         outputs: &[Output],
         tail: &Tail<'_>,
-        counts: &mut Counts,
-    ) -> Result<Vec<Arc<Batch>>, Error> {
-        let (mut batches, mut invalid) = (Vec::new(), Vec::new());
+        unwritable: &mut Unwritable,
+    ) -> Result<Vec<Written>, Error> {
+        let (mut batches, mut own) = (Vec::new(), Vec::new());
         for (index, records) in &tail.results {
             let Some(output) = index.and_then(|index| outputs.get(index)) else { continue };
             let written = async {
                 let target = self.find(output).await?;
-                self.write(&target, output.format, records, &mut invalid).await
+                let (mut valid, mut checked) = (Vec::with_capacity(records.len()), None);
+                for &(number, record) in records {
+                    if checked != Some(record.key) {
+                        match self.check_key(output, &target, record.key).await? {
+                            Some(why) => drop(unwritable.insert(number, why)),
+                            None => checked = Some(record.key),
+                        }
+                    }
+                    match unwritable.get(&number) {
+                        Some(why) => own.push((number, rejection(why, record.body))),
+                        None => valid.push((number, record)),
+                    }
+                }
+                self.write(&target, output.format, &valid)
             };
             batches.extend(written.await.map_err(|error| error.of_table(&output.table))?);
         }
-        counts.written = counts.written.saturating_sub(invalid.len() as u64);
-        counts.failed = counts.failed.saturating_add(invalid.len() as u64);
-        let own = invalid.iter().map(|it| Record { time_ms: 0, key: "", body: it.as_bytes() });
-        let rejected = tail.results.get(&None).into_iter().flatten().copied();
-        let rejected: Vec<_> = rejected.chain(own).collect();
+        let mut rejected = tail.results.get(&None).cloned().unwrap_or_default();
+        for (number, text) in &own {
+            rejected.push((*number, Record { time_ms: 0, key: "", body: text.as_bytes() }));
+        }
         if !rejected.is_empty() {
             let target = self.find_stream(self.key.rejected_stream()).await.map_err(of_rejected)?;
-            batches.extend(self.write(&target, Format::Json, &rejected, &mut Vec::new()).await?);
+            batches.extend(self.write(&target, Format::Json, &rejected)?);
         }
         Ok(batches)
     }
@@ -251,35 +247,22 @@ impl Writer<'_> {
         encoding.and_then(|encoding| encoding.head_of(&properties)).unwrap_or_default()
     }
 
-    async fn write(
-        &mut self,
+    fn write(
+        &self,
         target: &Target,
         format: Format,
-        records: &[Record<'_>],
-        invalid: &mut Vec<String>,
-    ) -> Result<Vec<Arc<Batch>>, Error> {
+        records: &[Numbered<'_>],
+    ) -> Result<Vec<Written>, Error> {
         let (head, durable) = (self.head(format, None), RecordFlags::DURABLE);
         let encoding = match target {
             Target::Firehose(_) => EncodingId::KINESIS,
             _ => EncodingId::AMQP_0_9_1,
         };
         // By the stream that they are for; `None` has those that are routed.
-        let mut batches = BTreeMap::<Option<&Arc<str>>, BatchBuilder>::new();
-        let (query, mut last) = (&*self.key.name, None);
-        for record in records {
-            let default = match target {
-                Target::Stream(name) => name,
-                Target::Exchange { key, .. } => key.as_str(),
-                Target::SuperStream(..) => query,
-                Target::Queue(name) if name.ends_with(".fifo") => query,
-                Target::Queue(_) | Target::Firehose(_) => "",
-            };
-            let key = if record.key.is_empty() { default } else { record.key };
-            let is_topic = matches!(target, Target::Exchange { is_topic: true, .. });
-            if key.len() > KEY_BYTES_MAX || (is_topic && !is_topic_name(key)) {
-                invalid.push(rejection(key, record.body));
-                continue;
-            }
+        let mut batches = BTreeMap::<Option<&Arc<str>>, (BatchBuilder, Vec<usize>)>::new();
+        let mut last = None;
+        for (number, record) in records {
+            let key = target.key(record.key, &self.key.name);
             let stream = match target {
                 Target::Stream(stream) | Target::Firehose(stream) => Some(stream),
                 // The exchange routes by hash keys only once its shards are stored.
@@ -291,18 +274,18 @@ impl Writer<'_> {
                 }
                 _ => None,
             };
-            let batch = batches.entry(stream).or_insert_with(|| BatchBuilder::new(encoding));
+            let (batch, numbers) =
+                batches.entry(stream).or_insert_with(|| (BatchBuilder::new(encoding), Vec::new()));
+            numbers.push(*number);
             let address = match (last, target) {
                 (Some((same, address)), _) if same == key => address,
                 (_, Target::Firehose(_)) => RecordAddress::default(),
                 (_, Target::Stream(_)) => batch.address("", key),
                 (_, Target::SuperStream(name, _)) => batch.address(name, key),
                 (_, Target::Queue(name)) => batch.address("", name),
-                (_, Target::Exchange { name, .. }) => {
+                (_, Target::Exchange { name, is_topic, .. }) => {
                     let swapped = is_topic.then(|| (self.term.shared.config.swap_topic)(key));
-                    let key = swapped.as_deref().unwrap_or(key);
-                    self.permit(|access| access.check_topic(Action::Write, name, key)).await?;
-                    batch.address(name, key)
+                    batch.address(name, swapped.as_deref().unwrap_or(key))
                 }
             };
             last = Some((key, address));
@@ -316,10 +299,11 @@ impl Writer<'_> {
             };
             batch.add(address, head, record.body, flags.into());
         }
-        let finish = |(stream, mut batch): (Option<&Arc<str>>, BatchBuilder)| match stream {
-            Some(stream) => addressed_to(stream, batch.take()),
-            None => Arc::new(batch.take()),
-        };
+        let finish =
+            |(stream, (mut batch, numbers)): (Option<&Arc<str>>, (BatchBuilder, _))| match stream {
+                Some(stream) => (addressed_to(stream, batch.take()), numbers),
+                None => (Arc::new(batch.take()), numbers),
+            };
         Ok(batches.into_iter().map(finish).collect())
     }
 }
@@ -331,40 +315,4 @@ fn of_rejected(error: Error) -> Error {
         }
         other => other,
     }
-}
-
-/// The rejected record for a result whose key cannot be used.
-fn rejection(key: &str, body: &[u8]) -> String {
-    let error = match key.len() > KEY_BYTES_MAX {
-        true => format!("the result's key exceeds {KEY_BYTES_MAX} bytes"),
-        false => format!("the result's key '{key}' is not a valid MQTT topic"),
-    };
-    let (field, body) = match str::from_utf8(body) {
-        Ok(text) => ("body", text.to_owned()),
-        Err(_) => ("body_base64", STANDARD.encode(body)),
-    };
-    json!({ "reason": "failed", "error": error, field: body }).to_string()
-}
-
-/// Why the broker has refused a result. A full queue only holds the query back.
-pub(crate) fn explain(refused: &PublishException, is_undone: bool) -> Error {
-    let (batch, record) = (&refused.batch, &refused.batch.records[refused.record as usize]);
-    let (exchange, key) = (batch.exchange(record), batch.routing_key(record));
-    let target = match exchange {
-        "" => format!("queue '{key}'"),
-        _ => format!("a queue that exchange '{exchange}' routes '{key}' to"),
-    };
-    Error::invalid(match refused.refusal {
-        PublishRefusal::Full if is_undone => {
-            return Error::Busy(format!("{target} is full; the query waits until it has room"));
-        }
-        PublishRefusal::Full | PublishRefusal::Unroutable => {
-            "a target was deleted during a commit".to_owned()
-        }
-        PublishRefusal::TooLarge => format!("a result exceeds the MaximumMessageSize of {target}"),
-        PublishRefusal::NoExchange => format!("there is no exchange '{exchange}'"),
-        PublishRefusal::InternalExchange | PublishRefusal::Forbidden => {
-            format!("exchange '{exchange}' is internal and takes no results")
-        }
-    })
 }

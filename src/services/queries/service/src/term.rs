@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use isthmus_broker::{Client, RestorePause, Settings, Topology, Unrestricted};
-use isthmus_model::CommandError;
+use isthmus_api::queries::QuerySemantics;
+use isthmus_broker::{Client, FORMAT_5, RestorePause, Settings, Topology, Unrestricted};
+use isthmus_model::{Behaviour, CommandError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -93,6 +94,23 @@ impl Term {
         self.shared.broker.settings().borrow().clone()
     }
 
+    pub(crate) async fn topology(&self) -> Result<Topology, CommandError> {
+        let topology = self.shared.broker.inspect(|leader| leader.dispatcher().topology().clone());
+        topology.await.ok_or(CommandError::NotLeader)
+    }
+
+    pub(crate) fn has_format_5(&self) -> bool {
+        self.shared.broker.format().in_use >= FORMAT_5
+    }
+
+    /// Those of a new query that names none.
+    pub(crate) fn default_semantics(&self) -> QuerySemantics {
+        match self.settings().is_enabled(Behaviour::SqlSemantics) {
+            true => QuerySemantics::Flink,
+            false => QuerySemantics::Legacy,
+        }
+    }
+
     /// A session with all permissions. Whoever uses it for an owner checks those first.
     pub(crate) async fn client(&self, vhost: &Arc<str>) -> Result<Client, Error> {
         Ok(self.shared.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?)
@@ -174,8 +192,7 @@ impl Term {
 
     /// The hidden streams of a query.
     pub(crate) async fn streams_of(&self, key: &Key) -> Result<Vec<Arc<str>>, Error> {
-        let topology = self.shared.broker.inspect(|leader| leader.dispatcher().topology().clone());
-        let topology = topology.await.ok_or(CommandError::NotLeader)?;
+        let topology = self.topology().await?;
         let is_own = |stream: &&Arc<str>| {
             let parsed = Hidden::State.parse(stream).or_else(|| Hidden::Input.parse(stream));
             parsed.is_some_and(|(_, query)| *query == *key.name)

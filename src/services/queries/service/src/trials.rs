@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_api::queries::{
-    QueryCheck, QueryPreview, QueryPreviewPage, QueryPreviewRow, QueryState,
+    QueryCheck, QueryPreview, QueryPreviewPage, QueryPreviewRow, QuerySql, QueryState,
 };
 use isthmus_broker::{Client, User};
-use isthmus_definitions::objects::query::check_sql;
+use isthmus_definitions::objects::query::{Query as Definition, check_sql};
 use isthmus_model::CommandError;
 use isthmus_model::stream::Offset;
 use isthmus_query_protocol::{Commit, Counts, JobKind, Plan, Problem};
@@ -21,9 +21,10 @@ use tokio::time::{Instant, timeout};
 use crate::board::{Board, Outcome};
 use crate::job::{Job, Subject};
 use crate::owner::Owner;
+use crate::results::Tail;
 use crate::sources::Source;
-use crate::stored::{Hidden, Key};
-use crate::targets::{Tail, Writer};
+use crate::stored::Key;
+use crate::targets::Writer;
 use crate::term::Term;
 use crate::{Error, Queries, convert, detached, random_id};
 
@@ -125,7 +126,7 @@ impl Trial {
         for (output, records) in &tail.results {
             let skipped = records.len().saturating_sub(ROWS_MAX);
             shown.next += records.len() as u64;
-            for record in &records[skipped..] {
+            for (_, record) in &records[skipped..] {
                 // The text is kept, because parsing would reorder columns and round decimals.
                 let row: Box<RawValue> = serde_json::from_slice(record.body)
                     .map_err(|_| Error::invalid("a preview's result is not JSON"))?;
@@ -162,14 +163,20 @@ impl Trial {
 }
 
 impl Term {
+    fn define(&self, QuerySql { sql, semantics }: QuerySql) -> Definition {
+        let semantics = semantics.unwrap_or_else(|| self.default_semantics());
+        Definition { sql, semantics, ..Definition::default() }
+    }
+
     /// Starts a check or a preview, and waits for its plan. It must not be cancelled.
     async fn try_sql(
         self: &Arc<Self>,
         kind: JobKind,
         (user, vhost): (&Arc<dyn User>, &Arc<str>),
-        sql: &str,
+        query: &Definition,
     ) -> Result<(Arc<Trial>, Plan), Error> {
-        check_sql(sql).map_err(Error::invalid)?;
+        check_sql(&query.sql).map_err(Error::invalid)?;
+        let query = &Definition { memory_limit_bytes: None, ..query.clone() };
         let trial = Arc::new(Trial {
             id: random_id(&self.shared.env),
             kind,
@@ -181,10 +188,10 @@ impl Term {
             buffers: tokio::sync::Mutex::new(Some(Vec::new())),
         });
         let subject = Subject::Trial(Arc::clone(&trial));
-        let job = Job::new(self, subject, vhost, Owner::User(Arc::clone(user)), sql);
+        let job = Job::new(self, subject, vhost, Owner::User(Arc::clone(user)), query);
         trial.shown.lock().token = job.token.clone();
         self.admit(&trial, job)?;
-        let plan = timeout(PLAN_TIMEOUT, self.wait_for_plan(&trial)).await.unwrap_or_else(|_| {
+        let plan = timeout(PLAN_TIMEOUT, self.wait_for_plan(&trial, query)).await.unwrap_or_else(|_| {
             let why = "no SQL worker has answered within 30 s; see `isthmus queries workers` and \
                        the broker's log";
             Err(CommandError::Unavailable(why.to_owned()).into())
@@ -225,7 +232,7 @@ impl Term {
         Ok(())
     }
 
-    async fn wait_for_plan(&self, trial: &Trial) -> Result<Plan, Error> {
+    async fn wait_for_plan(&self, trial: &Trial, query: &Definition) -> Result<Plan, Error> {
         loop {
             // The pause also lets the broker look for the program again.
             timeout(Duration::from_millis(250), trial.planned.notified()).await.ok();
@@ -233,21 +240,23 @@ impl Term {
                 return plan;
             }
             self.check_leads()?;
-            let why = self.why_no_worker().filter(|_| self.began.elapsed() > RECONNECT_TIME);
+            let why = self
+                .why_no_worker(query.semantics)
+                .filter(|_| self.began.elapsed() > RECONNECT_TIME);
             if let Some(why) = why {
                 return Err(CommandError::Unavailable(why).into());
             }
         }
     }
 
-    /// The plan of `sql`, from a worker. It must not be cancelled.
+    /// The plan of `query`, from a worker. It must not be cancelled.
     pub(crate) async fn plan(
         self: &Arc<Self>,
         user: &Arc<dyn User>,
         vhost: &Arc<str>,
-        sql: &str,
+        query: &Definition,
     ) -> Result<Plan, Error> {
-        Ok(self.try_sql(JobKind::Check, (user, vhost), sql).await?.1)
+        Ok(self.try_sql(JobKind::Check, (user, vhost), query).await?.1)
     }
 
     fn end_trial(self: &Arc<Self>, board: &mut Board, trial: &Arc<Trial>) {
@@ -288,7 +297,7 @@ impl Term {
     ) -> Result<(), Error> {
         let (client, key) = (self.client(vhost).await?, Key::new(vhost, ""));
         let mut access = Owner::User(user).access(self, vhost).await?;
-        for source in Source::of_plan(&self.shared.config, plan, Hidden::Preview, "")? {
+        for source in Source::of_trial(&self.shared.config, plan, "")? {
             source.check(self, &client, vhost, &mut *access).await?;
         }
         let mut writer = Writer { term: self, client: &client, key: &key, access: &mut *access };
@@ -304,13 +313,18 @@ impl Queries {
         &self,
         user: Arc<dyn User>,
         vhost: Arc<str>,
-        sql: String,
+        sql: QuerySql,
     ) -> BoxFuture<'_, Result<QueryCheck, Error>> {
         Box::pin(async {
             let term = self.term().await?;
             detached(async move {
-                let plan = term.plan(&user, &vhost, &sql).await?;
-                let warning = term.check_tables(user, &vhost, &plan).await.err();
+                let query = term.define(sql);
+                let plan = term.plan(&user, &vhost, &query).await?;
+                let warning = match term.check_tables(user, &vhost, &plan).await {
+                    Ok(()) if query.semantics.is_legacy() => None,
+                    Ok(()) => term.check_own_loops(&vhost, &plan).await.err(),
+                    Err(error) => Some(error),
+                };
                 Ok(QueryCheck {
                     inputs: plan.inputs.into_iter().map(convert::input).collect(),
                     outputs: plan.outputs.into_iter().map(convert::output).collect(),
@@ -328,12 +342,13 @@ impl Queries {
         &self,
         user: Arc<dyn User>,
         vhost: Arc<str>,
-        sql: String,
+        sql: QuerySql,
     ) -> BoxFuture<'_, Result<QueryPreview, Error>> {
         Box::pin(async {
             let term = self.term().await?;
             detached(async move {
-                let (trial, plan) = term.try_sql(JobKind::Preview, (&user, &vhost), &sql).await?;
+                let (trial, plan) =
+                    term.try_sql(JobKind::Preview, (&user, &vhost), &term.define(sql)).await?;
                 let outputs = plan.outputs.into_iter().map(convert::output).collect();
                 Ok(QueryPreview { id: trial.id.clone(), outputs })
             })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_api::queries::QueryWorker;
+use isthmus_api::queries::{QuerySemantics, QueryWorker};
 use isthmus_model::CommandError;
 use isthmus_query_protocol::{self as protocol, Assignment, Poll, Problem, VERSION};
 use tokio::time::{Instant, timeout_at};
@@ -128,9 +128,9 @@ impl Term {
         tracing::info!(worker = poll.name, user = id.0.as_deref(), "SQL worker connected");
         let (name, queries_max) = (poll.name.clone(), poll.queries_max);
         let (queries, trials) = Default::default();
-        board
-            .workers
-            .insert(id.clone(), Worker { name, queries_max, seen, seen_ms, queries, trials });
+        let knows_semantics = poll.knows_semantics;
+        let worker = Worker { name, queries_max, knows_semantics, seen, seen_ms, queries, trials };
+        board.workers.insert(id.clone(), worker);
         self.wake();
         Ok(())
     }
@@ -143,9 +143,33 @@ impl Term {
         jobs.map(|(job, _)| job.for_worker(running.contains(&job.token))).collect()
     }
 
-    /// Why no worker can come, if there is none.
-    pub(crate) fn why_no_worker(&self) -> Option<String> {
+    /// Why no worker for these semantics can come, if there is none.
+    pub(crate) fn why_no_worker(&self, semantics: QuerySemantics) -> Option<String> {
         let problem = self.shared.local_problem.lock().clone();
-        problem.filter(|_| self.board.lock().workers.is_empty())
+        let workers = &self.board.lock().workers;
+        if workers.is_empty() {
+            return problem;
+        }
+        let may_come = problem.is_none() && workers.keys().all(|id| id.0.is_some());
+        let why = "the SQL workers are too old for the semantics 'flink'; install the isthmus-sql of \
+                   the broker's release";
+        (!may_come && !workers.values().any(|it| it.runs(semantics))).then(|| why.to_owned())
+    }
+
+    /// Says so if the workers have no room for all queries.
+    pub(crate) fn why_no_room(&self) -> Option<String> {
+        let has_local = self.shared.local_problem.lock().is_none();
+        let board = self.board.lock();
+        let remote = board.workers.iter().filter(|(id, _)| id.0.is_some());
+        let local = has_local.then_some(self.shared.config.local_queries_max);
+        let room: usize =
+            remote.map(|(_, it)| it.queries_max).chain(local).map(|n| n as usize).sum();
+        let wanted = board.queries.values().filter(|query| query.live.lock().is_wanted()).count();
+        (wanted > room).then(|| {
+            format!(
+                "the query is waiting, because the SQL workers have room for {room} of {wanted} \
+             queries; raise sql.max_queries, start another worker, or pause a query"
+            )
+        })
     }
 }

@@ -134,11 +134,13 @@ async fn staged_state_is_bounded_by_the_memory_limit() {
 
 #[tokio::test]
 async fn changed_sql_keeps_positions_and_discards_state_only_if_allowed() {
-    let (rig, plan) = (Rig::start().await, plan(stream("in"), &[stream("out")]));
+    let (rig, mut plan) = (Rig::start().await, plan(stream("in"), &[stream("out")]));
+    plan.fingerprint = Some("first".into());
     rig.publish("", "in", &["1"]).await;
     let (mut job, _) = rig.create(&plan).await;
     job.read().await.unwrap();
     job.commit(&[], b"state", false).await.unwrap();
+    plan.fingerprint = Some("second".into());
     let change =
         |discard_state| PutQuery { sql: "second".into(), discard_state, ..PutQuery::default() };
     assert!(matches!(rig.put(change(false), &plan).await, Err(Error::Conflict(_))));
@@ -185,12 +187,32 @@ async fn a_topic_is_buffered_from_the_creation_and_cleaned_up_after_a_crash() {
 }
 
 #[tokio::test]
+async fn a_buffer_is_trimmed_up_to_the_committed_position() {
+    let plan = plan(Endpoint::Topic { name: "t".into() }, &[stream("out")]);
+    let (rig, large) = (Rig::start().await, "x".repeat(100_000));
+    let (mut job, _) = rig.create(&plan).await;
+    rig.publish("amq.topic", "t", &[&large]).await;
+    job.read().await.unwrap();
+    rig.publish("amq.topic", "t", &["unread"]).await;
+    assert!(rig.hidden().await.1 > 100_000);
+    job.commit(&[], b"", false).await.unwrap();
+    while rig.hidden().await.1 > 100_000 {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    rig.fail_over().await;
+    assert_eq!(rig.open(&plan).await.0.read().await.unwrap(), ["t=unread"]);
+}
+
+#[tokio::test]
 async fn results_are_routed_by_hash_key_and_children_are_read_after_their_parents() {
     let rig = Rig::start().await;
     let shards = vec![Shard::new("s", 0, 0..=u128::MAX, 0)];
     let new = NewSuperStream::of_shards(ShardMap { shards, ..ShardMap::default() });
     rig.client.ask_stream("s", StreamOp::CreateSuperStream(Box::new(new))).await.unwrap();
-    let (mut job, _) = rig.create(&plan(stream("s"), &[stream("s")])).await;
+    let mut plan = plan(stream("s"), &[stream("s")]);
+    // Otherwise it would be a feedback loop.
+    plan.outputs[0].inputs = Some(Vec::new());
+    let (mut job, _) = rig.create(&plan).await;
     job.commit(&[(Some(0), "a=1")], b"", false).await.unwrap();
 
     let mut map = rig.client.shards("s").await.unwrap().map.clone();

@@ -33,11 +33,14 @@ pub(crate) fn plan(source: Endpoint, targets: &[Endpoint]) -> Plan {
         target: Some(target.clone()),
         format: Format::Json,
         columns: Vec::new(),
+        has_key: Some(true),
+        inputs: None,
     };
     Plan {
         inputs: vec![Input { table: "i".into(), source, start: Start::Earliest }],
         outputs: targets.iter().map(output).collect(),
         is_stateful: true,
+        fingerprint: None,
     }
 }
 
@@ -59,6 +62,7 @@ impl Rig {
         let config = Config {
             memory_limit_bytes: MEMORY_LIMIT as u64,
             memory_limit_bytes_max: MEMORY_LIMIT as u64,
+            local_queries_max: 0,
             topic_exchange: "amq.topic".into(),
             swap_topic: |topic| topic.replace('/', "."),
             is_topic_filter: |_| true,
@@ -159,6 +163,7 @@ impl Rig {
             id,
             name,
             queries_max: 1,
+            knows_semantics: true,
             running,
             is_leaving,
             ..Poll::default()
@@ -228,7 +233,7 @@ impl Script {
     pub(crate) async fn read(&mut self) -> Result<Vec<String>, Error> {
         let wanted = |it: &Position| Wanted { position: it.clone(), is_paused: false };
         let partitions = self.positions.iter().map(wanted).collect();
-        let read = Read { partitions, wait_ms: 0, bytes_max: 1 << 20 };
+        let read = Read { partitions, bytes_max: 1 << 20, ..Read::default() };
         let (Fetched { partitions, .. }, tail) = self.ask("read", &read, &[]).await?;
         let position = |it: Partition| Position {
             input: it.input,

@@ -9,6 +9,8 @@ use super::{CredentialSource, Environment, Signer, is_region};
 use crate::http::Origin;
 use crate::{Connector, Error, HttpClient, Network, Pending};
 
+type Exchange = fn(&HttpClient, Request<Bytes>, Duration) -> Pending<'_, Response<Bytes>>;
+
 /// Which service a [`Service`] calls, and as whom.
 #[derive(Clone, Debug)]
 pub struct ServiceSettings<'s> {
@@ -79,22 +81,42 @@ impl Service {
     /// # Errors
     /// If there are no credentials, or there is no response within `timeout`. No status is an error.
     #[inline(never)]
-    pub fn send(
+    pub fn send(&self, request: Request<Bytes>, timeout: Duration) -> Pending<'_, Response<Bytes>> {
+        self.signed(request, timeout, HttpClient::send)
+    }
+
+    /// As [`Service::send`], with the timeout of [`HttpClient::transfer`].
+    ///
+    /// # Errors
+    /// If there are no credentials, or there is no response.
+    #[inline(never)]
+    pub fn transfer(
+        &self,
+        request: Request<Bytes>,
+        timeout: Duration,
+    ) -> Pending<'_, Response<Bytes>> {
+        self.signed(request, timeout, HttpClient::transfer)
+    }
+
+    fn signed(
         &self,
         mut request: Request<Bytes>,
         timeout: Duration,
+        send: Exchange,
     ) -> Pending<'_, Response<Bytes>> {
         Box::pin(async move {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             let uri = format!("{}{path}", self.endpoint).parse::<Uri>();
             *request.uri_mut() = uri.map_err(|error| Error::Invalid(error.to_string()))?;
-            let Some(signer) = &self.signer else { return self.http.send(request, timeout).await };
+            let Some(signer) = &self.signer else {
+                return send(&self.http, request, timeout).await;
+            };
             let signed = signer.sign(self.name, request.clone()).await?;
-            let response = self.http.send(signed, timeout).await?;
+            let response = send(&self.http, signed, timeout).await?;
             let is_refused =
                 matches!(response.status(), StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN);
             if is_refused && signer.correct_clock(&response) {
-                return self.http.send(signer.sign(self.name, request).await?, timeout).await;
+                return send(&self.http, signer.sign(self.name, request).await?, timeout).await;
             }
             Ok(response)
         })

@@ -7,11 +7,13 @@ mod blocking;
 mod body;
 mod headers;
 mod login;
+mod progress;
 #[cfg(test)]
 mod tests;
 mod transport;
 
 use std::error::Error as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +27,8 @@ pub use self::blocking::{BlockingBody, BlockingClient};
 pub use self::body::Body;
 pub use self::headers::add_default_headers;
 pub use self::login::Login;
+use self::progress::Uploads;
+pub use self::progress::transfer_time;
 use self::transport::{Load, Transport};
 use crate::connect::authority;
 use crate::{Connector, Error, Pending, with_causes};
@@ -53,6 +57,7 @@ pub struct HttpClient {
     proxied: Pool,
     is_http2: bool,
     load: Load,
+    uploads: Arc<Uploads>,
     response_bytes_max: usize,
 }
 
@@ -83,7 +88,8 @@ impl HttpClient {
             let (connector, load) = (connector.clone(), load.clone());
             builder.build(Transport { connector, is_proxied, is_http2, load })
         });
-        HttpClient { connector, direct, proxied, is_http2, load, response_bytes_max }
+        let uploads = Arc::default();
+        HttpClient { connector, direct, proxied, is_http2, load, uploads, response_bytes_max }
     }
 
     /// Sends `request`, which has an absolute URI, and reads the response within `timeout`. A body
@@ -97,6 +103,39 @@ impl HttpClient {
             let (head, mut body) = self.open(request).await?.into_parts();
             Ok(Response::from_parts(head, body.read_truncated().await?))
         }))
+    }
+
+    /// As [`HttpClient::send`], but `timeout` counts from the last progress in either direction,
+    /// so a request of any size can cross a slow link.
+    ///
+    /// # Errors
+    /// If there is no response.
+    #[inline(never)]
+    pub fn transfer(
+        &self,
+        request: Request<Bytes>,
+        timeout: Duration,
+    ) -> Pending<'_, Response<Bytes>> {
+        Box::pin(async move {
+            let (head, body) = self.open_unless_stalled(request, timeout).await?.into_parts();
+            Ok(Response::from_parts(head, body.read_unless_stalled(timeout).await?))
+        })
+    }
+
+    /// As [`HttpClient::transfer`], but leaves the body to the caller.
+    ///
+    /// # Errors
+    /// If there is no response.
+    #[inline(never)]
+    pub fn open_unless_stalled(
+        &self,
+        mut request: Request<Bytes>,
+        timeout: Duration,
+    ) -> Pending<'_, Response<Body>> {
+        Box::pin(async move {
+            let upload = self.uploads.start(&mut request)?;
+            upload.unless_stalled(timeout, self.open(request)).await
+        })
     }
 
     /// As [`HttpClient::send`], but without a timeout, and leaves the body to the caller.
@@ -122,7 +161,13 @@ impl HttpClient {
             }
             let pool = if proxy.is_some() { &self.proxied } else { &self.direct };
             let in_flight = self.load.request();
-            let response = pool.request(request.map(Full::new)).await;
+            let response = loop {
+                let again = self.is_http2.then(|| request.clone());
+                match (pool.request(request.map(Full::new)).await, again) {
+                    (Err(error), Some(again)) if is_shared_connect(&error) => request = again,
+                    (response, _) => break response,
+                }
+            };
             let response = response.map_err(|error| origin.classify(&error))?;
             if let Some(proxy) = forwarder.filter(|_| is_proxy_refusal(&response)) {
                 return Err(proxy.refusal(&authority(&origin.host, origin.port), response.status()));
@@ -143,6 +188,12 @@ pub async fn within<T>(
     tokio::time::timeout(timeout, work).await.unwrap_or(Err(Error::TimedOut(timeout)))
 }
 
+/// Whether an HTTP/2 request waited for another request's attempt to connect. Nothing was sent, and
+/// the pool does not pass on why that attempt failed.
+fn is_shared_connect(error: &legacy::Error) -> bool {
+    error.is_connect() && error.source().is_some_and(|cause| !cause.is::<Error>())
+}
+
 /// Proxies refuse with an HTML page, which no API does.
 fn is_proxy_refusal<B>(response: &Response<B>) -> bool {
     let media_type = response.headers().get(CONTENT_TYPE);
@@ -151,7 +202,7 @@ fn is_proxy_refusal<B>(response: &Response<B>) -> bool {
 }
 
 /// The server that a URI names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
     /// An IPv6 address has no brackets.
     pub(crate) host: String,

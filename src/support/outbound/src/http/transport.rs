@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::Origin;
+use super::progress::Progress;
 use crate::connect::authority;
 use crate::{Connector, Error, Pending, Stream};
 
@@ -83,7 +84,8 @@ impl tower_service::Service<Uri> for Transport {
                 None => connector.open(&server, proxy).await?,
             };
             let is_forwarder = forwarder.is_some();
-            Ok(TokioIo::new(Socket { is_forwarder, ..Socket::new(stream, &load) }))
+            let progress = (!is_http2).then(Arc::default);
+            Ok(TokioIo::new(Socket { is_forwarder, progress, ..Socket::new(stream, &load) }))
         })
     }
 }
@@ -96,6 +98,8 @@ pub(super) struct Socket {
     is_forwarder: bool,
     /// Runs while a write is pending.
     stall: Option<Pin<Box<Sleep>>>,
+    /// `None` for HTTP/2, where a write may belong to any request.
+    progress: Option<Arc<Progress>>,
     _connection: Counted,
 }
 
@@ -103,7 +107,14 @@ impl Socket {
     fn new(stream: Stream, load: &Load) -> Socket {
         let connection = load.connection();
         let is_reusable = load.idle_connections() < IDLE_MAX;
-        Socket { stream, is_reusable, is_forwarder: false, stall: None, _connection: connection }
+        Socket {
+            stream,
+            is_reusable,
+            is_forwarder: false,
+            stall: None,
+            progress: None,
+            _connection: connection,
+        }
     }
 
     /// Polls `write`, and fails if writes have been pending for too long.
@@ -116,8 +127,23 @@ impl Socket {
             self.stall = None;
             return Poll::Ready(result);
         }
-        ready!(self.stall.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT))).as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the server stopped reading")))
+        loop {
+            ready!(
+                self.stall.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT))).as_mut().poll(cx)
+            );
+            if !self.progress.as_deref().is_some_and(Progress::is_watched) {
+                let why = "the server stopped reading";
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
+            }
+            self.stall = None;
+        }
+    }
+
+    fn note(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let (Poll::Ready(Ok(1..)), Some(progress)) = (&written, &self.progress) {
+            progress.note_write();
+        }
+        written
     }
 }
 
@@ -127,7 +153,10 @@ impl Connection for Socket {
         if !self.is_reusable {
             connected.poison();
         }
-        connected
+        match &self.progress {
+            Some(progress) => connected.extra(Arc::clone(progress)),
+            None => connected,
+        }
     }
 }
 
@@ -147,7 +176,8 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.unless_stalled(cx, |stream, cx| stream.poll_write(cx, bytes))
+        let written = self.unless_stalled(cx, |stream, cx| stream.poll_write(cx, bytes));
+        self.note(written)
     }
 
     fn poll_write_vectored(
@@ -155,7 +185,8 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.unless_stalled(cx, |stream, cx| stream.poll_write_vectored(cx, slices))
+        let written = self.unless_stalled(cx, |stream, cx| stream.poll_write_vectored(cx, slices));
+        self.note(written)
     }
 
     fn is_write_vectored(&self) -> bool {

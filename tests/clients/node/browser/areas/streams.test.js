@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { gzipSync } from 'node:zlib'
 
 import amqplib from 'amqplib'
 
@@ -139,4 +140,93 @@ test('task: create a data stream, split and merge its shards, and deliver it to 
   await see('64 MiB or 5 min')
   await checkPage(s.page)
   assert.equal((await s.api('GET', 'delivery-streams/%2F/archive')).source, 'trucks')
+})
+
+test('task: inspect, redrive and purge error records', async () => {
+  const path = 'delivery-streams/%2F/logs'
+  await s.api('PUT', path, { ExtendedS3DestinationConfiguration: {
+    RoleARN: 'role', BucketARN: 'arn:aws:s3:::fleet', ErrorOutputPrefix: '!{isthmus:error-queue}',
+    BufferingHints: { IntervalInSeconds: 0 }, ProcessingConfiguration: { Enabled: true, Processors: [{ Type: 'Decompression' }] },
+  } })
+  await s.api('POST', `${path}/records`, { data: '<b>not gzip</b>' })
+  await open(s.page, path)
+  await s.page.getByRole('tab', { name: 'Error queue' }).click()
+  await see('<b>not gzip</b>')
+  await checkPage(s.page)
+  await press('View')
+  await see('decompression-failed')
+  await submit('Close')
+  await press('Redrive')
+  await submit('Redrive')
+  while ((await s.api('GET', path)).counts.redriven === 0) await s.page.waitForTimeout(50)
+  await press('Purge')
+  await submit('Purge')
+  await see('The error queue is empty')
+})
+
+const tab = (name) => s.page.getByRole('tab', { name }).click()
+
+async function search(conditions, result) {
+  for (const [label, text] of Object.entries(conditions)) await s.page.getByLabel(label, { exact: true }).fill(text)
+  await press('Search')
+  await see(result)
+}
+
+test('task: find an order in a stream, rewind a consumer to it, and extend the retention', async (t) => {
+  const connection = await amqplib.connect(process.env.ISTHMUS_TEST_URL)
+  t.after(() => connection.close())
+  const channel = await connection.createConfirmChannel()
+  for (const name of ['shop.eu', 'shop-eu']) await channel.assertQueue(name, { arguments: { 'x-queue-type': 'stream', 'x-max-age': '1D' } })
+  for (let n = 0n; n < 70n; n += 1n) channel.sendToQueue('shop.eu', gzipSync(`{"order":${2n ** 63n + n}}`))
+  await channel.waitForConfirms()
+  await s.api('PUT', 'streams/%2F/shop.eu/offsets/billing', { to: 'next' })
+  await s.api('PUT', 'policies/%2F/shops', { pattern: '^shop', priority: 5, definition: { 'stream-max-segment-size-bytes': 2 ** 21 } })
+
+  await open(s.page, 'streams/%2F/shop.eu?tab=search')
+  await search({ 'Text in the body': 'ORDER' }, 'Limit reached: 50 matches in 50 messages, 20 left')
+  await press('Continue searching')
+  await see('Finished: 70 matches')
+  await search({ 'Text in the body': '9223372036854775849' }, 'Finished: 1 match in 70 messages')
+  await checkPage(s.page)
+  await press('{"order":9223372036854775849}')
+  await see('Message at offset 41')
+  await see('JSON decoded from gzip')
+  await see('"order": 9223372036854775849')
+  await s.dialog.getByText('Original').click()
+  await see('1f 8b 08')
+  await submit('Close')
+  await search({ 'Before (local time)': '2020-01-01T00:00' }, 'No matching messages')
+
+  await tab('Stored offsets')
+  await press('Reset billing')
+  await s.dialog.getByLabel('Continue at').selectOption('offset')
+  await type('Offset', '41')
+  await submit('Reset offset')
+  assert.equal((await s.api('GET', 'streams/%2F/shop.eu/offsets'))[0].next_offset, 41)
+
+  await press('Edit retention')
+  await type('Maximum age', '')
+  await press('Save')
+  await see('cannot be removed')
+  await type('Maximum age', '30')
+  await submit('Save')
+  await see('Limit 30 d')
+  assert.equal((await s.api('GET', 'streams/%2F/shop.eu')).max_segment_bytes, 2 ** 21)
+  assert.equal((await s.api('GET', 'streams/%2F/shop-eu')).max_age_seconds, 86_400)
+})
+
+test('task: find the hot key, split its shard, and search all shards for it', async () => {
+  const path = 'data-streams/%2F/clicks'
+  const put = (key) => s.api('POST', `${path}/records`, { partition_key: key, data: 'click' })
+  await s.api('PUT', path, { shards: 2 })
+  await Promise.all(['a', 'b', 'c', ...Array(40).fill('hot')].map(put))
+  await open(s.page, `${path}?tab=traffic`)
+  const shard = await s.page.locator('tbody tr', { hasText: 'hot' }).getByText(/^Shard/).textContent()
+  await tab('Shards')
+  await press(`Split ${shard.toLowerCase()}`)
+  await submit('Split shard')
+  assert.match((await put('hot')).shard, /[23]$/)
+  await tab('Search')
+  await search({ 'Partition key': 'hot' }, 'Finished: 41 matches in 44 records')
+  assert.match(await s.page.locator('tbody tr').last().textContent(), /Shard [23] · hot/)
 })

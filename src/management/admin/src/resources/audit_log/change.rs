@@ -9,7 +9,7 @@ use isthmus_model::internal::{MESH_PREFIX, is_link_name};
 use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
 
 /// Not the module's path, because users filter their logs by it.
-const LOG_TARGET: &str = "isthmus_admin::api::activity::change";
+pub(super) const LOG_TARGET: &str = "isthmus_admin::api::activity::change";
 
 const QUEUE_POLICY: &str = "queue_access_policy";
 const TOPIC_POLICY: &str = "topic_access_policy";
@@ -199,10 +199,6 @@ impl Changed {
         (self.action == Action::Created && self.kind == "user").then_some(&*self.name)
     }
 
-    pub(super) fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
-        [&*self.name, &*self.vhost, self.kind, self.action.name()].into_iter().any(filter)
-    }
-
     pub(super) fn is_access_policy(&self) -> bool {
         matches!(
             self.kind,
@@ -224,6 +220,6 @@ impl Changed {
 
     pub(super) fn show(&self) -> AuditChange {
         let (vhost, name) = (self.vhost.to_string(), self.name.to_string());
-        AuditChange { action: self.action, kind: self.kind, vhost, name }
+        AuditChange { action: self.action, kind: self.kind.to_owned(), vhost, name }
     }
 }

@@ -1,30 +1,35 @@
-//! The audit log: who changed which definitions, when and from where. Each change is logged, and
-//! recent ones are kept so that operators can undo deletions.
-//!
-//! The record is in memory, on the node that leads; the log has all.
+//! The audit log: who changed which definitions, when and from where. Each change is logged and
+//! [stored](store). Deleted definitions stay in the leader's memory, so that they can be restored.
 
 mod change;
+mod history;
+mod metrics;
+mod store;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, SystemTime};
 
+use axum::Json;
 use axum::extract::{Path, State};
 pub(crate) use isthmus_api::audit_log::AuditAction as Action;
-use isthmus_api::audit_log::AuditEntry;
+use isthmus_api::audit_log::{AuditEntry, AuditLogStatus};
 use isthmus_api::field;
 use isthmus_broker::{Author, Change, Definition, NewChanges};
 use isthmus_definitions::acts_as;
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKind, unix_ms};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::change::Changed;
+pub use self::history::AuditRetention;
+use self::history::History;
 use crate::api::caller::{Caller, Tag};
 use crate::api::pages::{Key, Part, Row};
 use crate::api::routes::{Route, table};
@@ -35,14 +40,18 @@ use crate::resources::definitions::{ImportResponse, import_response};
 use crate::traffic::HTTP;
 
 pub(super) const ROUTES: &[Route] = table! {
-    get    "/api/activity" administrator list "The audit log: recent changes of definitions, newest first";
+    get    "/api/activity" administrator list "The audit log: changes of definitions, newest first";
+    get    "/api/activity/status" administrator status "The size and limits of the audit log, and how many entries were not stored";
     post   "/api/activity/{id}/undo" administrator undo "Restore the definitions that a change has deleted";
 };
 
 /// Not the module's path, because users filter their logs by it.
 const LOG_TARGET: &str = "isthmus_admin::api::activity";
 
-/// Entries that are remembered.
+/// The targets of the audit log's lines in the broker's log.
+pub const AUDIT_LOG_TARGETS: [&str; 2] = [LOG_TARGET, change::LOG_TARGET];
+
+/// Recent requests that can be undone.
 const REMEMBERED_MAX: usize = 1000;
 
 /// How long deleted definitions are kept.
@@ -56,14 +65,12 @@ const DEFINITIONS_MAX: usize = 10_000;
 const ALL_DEFINITIONS_MAX: usize = 50_000;
 const TOO_MUCH: &str = "the change was too large to keep";
 
-/// One request's changes.
+/// A recent request.
 struct Entry {
     id: u64,
     at: SystemTime,
     author: Author,
-    /// The first of them.
-    changes: Vec<Changed>,
-    /// How many there are.
+    /// The number of its changes.
     count: usize,
     /// What was deleted, for as long as it can be brought back.
     deleted: Vec<Definition>,
@@ -71,10 +78,17 @@ struct Entry {
     final_because: Option<&'static str>,
 }
 
-/// The recent entries of the audit log.
 #[derive(Default)]
 pub(crate) struct AuditLog {
     last: Mutex<Last>,
+    /// Wakes the writer.
+    changed: Notify,
+    /// Tells the writer not to wait for more entries.
+    awaited: Notify,
+    /// Changes whenever the writer has loaded or stored entries.
+    progress: watch::Sender<()>,
+    /// The number of flushes in progress.
+    flushes: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -82,11 +96,12 @@ struct Last {
     /// Oldest first.
     entries: VecDeque<Entry>,
     last_id: u64,
+    history: History,
 }
 
 impl AuditLog {
     /// Records the changes of a broker for as long as it runs. Once it leads no longer, others may change
-    /// things unseen, and the record ends.
+    /// things unseen, and nothing can be undone.
     pub(crate) fn follow(
         self: &Arc<Self>,
         changes: &Arc<NewChanges>,
@@ -114,11 +129,17 @@ impl AuditLog {
     fn catch_up(&self, changes: &NewChanges) {
         // Locked first: two that catch up at once must not mix up the order.
         let mut last = self.last.lock();
-        changes.take().into_iter().for_each(|change| last.add(change, SystemTime::now()));
+        self.add_to(&mut last, changes.take());
     }
 
     fn add(&self, changes: Vec<Change>) {
-        let mut last = self.last.lock();
+        self.add_to(&mut self.last.lock(), changes);
+    }
+
+    fn add_to(&self, last: &mut Last, changes: Vec<Change>) {
+        if !changes.is_empty() {
+            self.changed.notify_one();
+        }
         changes.into_iter().for_each(|change| last.add(change, SystemTime::now()));
     }
 }
@@ -126,8 +147,14 @@ impl AuditLog {
 impl Api {
     /// Records a change by the current request that is no definition, such as a stream's offset.
     pub(crate) fn audit(&self, action: Action, kind: &'static str, vhost: &str, name: &str) {
-        if let Some(author) = request::author() {
-            self.audit_as(author, Changed::new(action, kind, vhost, name));
+        let (Some(author), Ok(broker)) = (request::author(), self.broker()) else { return };
+        let mut change = Changed::new(action, kind, vhost, name);
+        if *broker.leads().borrow() {
+            self.audit_as(author, change);
+        } else {
+            // Only a leader can store it.
+            change.log(&author);
+            self.audit_log.last.lock().history.dropped += 1;
         }
     }
 
@@ -151,7 +178,9 @@ impl Api {
         let at = last.activity_of(author, SystemTime::now());
         let entry = &mut last.entries[at];
         entry.final_because = Some("only definitions can be restored");
-        entry.add(vec![change], Vec::new(), true);
+        let added = entry.add(vec![change], Vec::new(), true);
+        last.history.add(added);
+        self.audit_log.changed.notify_one();
     }
 }
 
@@ -170,11 +199,16 @@ impl Last {
         let users: Vec<Box<str>> =
             changes.iter().filter_map(Changed::deleted_user).map(Into::into).collect();
         changes.iter().filter_map(Changed::created_user).for_each(|user| self.forget_owned(user));
-        self.entries[at].add(changes, removed, is_complete);
+        self.history.add(self.entries[at].add(changes, removed, is_complete));
         users.iter().for_each(|user| self.forget_rights(user, at));
         if has_removed {
             self.limit_deleted();
         }
+    }
+
+    /// The ID of the entry of a request of the management API.
+    fn id_of(&self, request: u64) -> Option<u64> {
+        self.entries.iter().rfind(|entry| entry.author.request == request).map(|entry| entry.id)
     }
 
     /// The place of the entry of this request, which is added if it is new.
@@ -183,12 +217,12 @@ impl Last {
         let request = author.request;
         let is_same = |a: &Entry| request != 0 && a.author.request == request;
         self.entries.iter().rposition(is_same).unwrap_or_else(|| {
-            self.last_id += 1;
+            // From the time, so that a new leader does not reuse the IDs of lost or expired entries.
+            self.last_id = (self.last_id + 1).max(unix_ms(now) * 1000);
             self.entries.push_back(Entry {
                 id: self.last_id,
                 at: now,
                 author,
-                changes: Vec::new(),
                 count: 0,
                 deleted: Vec::new(),
                 final_because: None,
@@ -257,7 +291,13 @@ impl Last {
 }
 
 impl Entry {
-    fn add(&mut self, changes: Vec<Changed>, removed: Vec<Definition>, is_complete: bool) {
+    /// Logs further changes, and returns those that the history keeps.
+    fn add(
+        &mut self,
+        changes: Vec<Changed>,
+        removed: Vec<Definition>,
+        is_complete: bool,
+    ) -> AuditEntry {
         let only_deletes = changes.iter().all(|change| change.action == Action::Deleted);
         if !only_deletes {
             self.final_because = Some("the change included more than deletions");
@@ -270,11 +310,12 @@ impl Entry {
             Some(_) => self.deleted = Vec::new(),
             None => self.deleted.extend(removed),
         }
+        let mut shown = Vec::with_capacity(changes.len().min(SHOWN_MAX));
         for mut change in changes {
             self.count += 1;
-            if self.changes.len() < SHOWN_MAX {
+            if self.count <= SHOWN_MAX {
                 change.log(&self.author);
-                self.changes.push(change);
+                shown.push(change.show());
             } else if change.is_access_policy() {
                 change.log(&self.author);
             } else if self.count == SHOWN_MAX + 1 || self.count.is_power_of_two() {
@@ -286,12 +327,17 @@ impl Entry {
                 );
             }
         }
-    }
-
-    /// A copy without the deleted definitions.
-    fn summary(&self) -> Entry {
-        let (author, changes) = (self.author.clone(), self.changes.clone());
-        Entry { author, changes, deleted: Vec::new(), ..*self }
+        let Author { user, address, protocol, .. } = &self.author;
+        AuditEntry {
+            id: self.id,
+            timestamp: unix_ms(self.at),
+            user: user.to_string(),
+            address: address.ip().to_canonical().to_string(),
+            protocol: (*protocol).to_owned(),
+            changes: shown,
+            changes_count: self.count,
+            can_undo: false,
+        }
     }
 
     /// Why what was deleted cannot be restored.
@@ -299,37 +345,23 @@ impl Entry {
         let is_over = now.duration_since(self.at).is_ok_and(|age| age > KEPT);
         self.final_because.or(is_over.then_some("deleted definitions are kept for an hour"))
     }
-
-    fn show(&self, now: SystemTime) -> AuditEntry {
-        let Author { user, address, protocol, .. } = &self.author;
-        AuditEntry {
-            id: self.id,
-            timestamp: unix_ms(self.at),
-            user: user.to_string(),
-            address: address.ip().to_canonical().to_string(),
-            protocol,
-            changes: self.changes.iter().map(Changed::show).collect(),
-            changes_count: self.count,
-            can_undo: self.why_final(now).is_none(),
-        }
-    }
 }
 
-/// An entry in the list.
-struct Listed<'a>(&'a Entry, SystemTime);
+/// An entry in the list, and whether it can be undone.
+struct Listed(Arc<AuditEntry>, bool);
 
-impl Row for Listed<'_> {
+impl Row for Listed {
     type Shown = AuditEntry;
 
     fn name(&self) -> Cow<'_, str> {
-        Cow::Borrowed(&self.0.author.user)
+        Cow::Borrowed(&self.0.user)
     }
 
     fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
-        let Entry { author, changes, .. } = self.0;
-        filter(&author.user)
-            || filter(&author.address.ip().to_canonical().to_string())
-            || changes.iter().any(|change| change.matches(&filter))
+        let AuditEntry { user, address, changes, .. } = &*self.0;
+        let texts =
+            changes.iter().flat_map(|it| [&*it.name, &*it.vhost, &*it.kind, it.action.name()]);
+        texts.chain([user.as_str(), address.as_str()]).any(filter)
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
@@ -337,7 +369,7 @@ impl Row for Listed<'_> {
     }
 
     fn show(&self) -> AuditEntry {
-        self.0.show(self.1)
+        AuditEntry { can_undo: self.1, ..AuditEntry::clone(&self.0) }
     }
 }
 
@@ -347,14 +379,24 @@ async fn list(
     part: Part,
 ) -> Result<List<AuditEntry>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    api.audit_log.catch_up(api.broker()?.changes());
-    // A copy, because choosing rows yields to other work, and new changes need the lock.
-    let entries = api.audit_log.last.lock().entries.iter().rev().map(Entry::summary).collect();
+    api.await_audit_log().await?;
     spawn_blocking(move || {
-        let (entries, now): (Vec<Entry>, _) = (entries, SystemTime::now());
-        part.of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
+        let (last, now) = (api.audit_log.last.lock(), SystemTime::now());
+        let undoable = last.entries.iter().filter(|entry| entry.why_final(now).is_none());
+        let undoable: HashSet<u64> = undoable.map(|entry| entry.id).collect();
+        let entries = last.history.entries().rev();
+        let rows =
+            Vec::from_iter(entries.map(|it| Listed(Arc::clone(it), undoable.contains(&it.id))));
+        // Choosing rows yields to other work, and new changes need the lock.
+        drop(last);
+        part.of(&rows)
     })
     .await?
+}
+
+async fn status(State(api): ApiState) -> Result<Json<AuditLogStatus>, ApiError> {
+    api.await_audit_log().await?;
+    Ok(Json(api.audit_log.last.lock().history.status()))
 }
 
 /// Brings back what an entry has deleted: definitions, never messages. Answers 204, or 200 with what
@@ -369,8 +411,15 @@ async fn undo(
     api.audit_log.catch_up(api.broker()?.changes());
     let deleted = {
         let mut last = api.audit_log.last.lock();
-        let found = last.entries.iter_mut().find(|entry| entry.id == id);
-        let entry = found.ok_or(ApiError::NotFound)?;
+        let is_listed = last.history.entries().any(|entry| entry.id == id);
+        let Some(entry) = last.entries.iter_mut().find(|entry| entry.id == id) else {
+            let why = "this cannot be undone: it is too old, or from before a restart or failover";
+            return Err(if is_listed {
+                ApiError::Invalid(why.to_owned())
+            } else {
+                ApiError::NotFound
+            });
+        };
         if let Some(why) = entry.why_final(SystemTime::now()) {
             return Err(ApiError::Invalid(format!("this cannot be undone: {why}")));
         }

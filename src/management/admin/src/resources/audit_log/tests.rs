@@ -211,7 +211,7 @@ fn deleted_definitions_are_bounded() {
 }
 
 #[tokio::test]
-async fn the_record_ends_when_another_node_leads() {
+async fn nothing_can_be_undone_once_another_node_leads() {
     let audit_log = Arc::new(AuditLog::default());
     let (leads, led) = watch::channel(true);
     audit_log.follow(&Arc::default(), led);
@@ -228,4 +228,41 @@ async fn the_record_ends_when_another_node_leads() {
     while !audit_log.last.lock().entries.is_empty() {
         tokio::task::yield_now().await;
     }
+}
+
+fn create_vhost(last: &mut Last, user: &str, protocol: &'static str) {
+    let author =
+        Author { user: user.into(), address: ([127, 0, 0, 1], 1).into(), protocol, request: 0 };
+    let (added, removed) = (vec![Definition::Vhost("v".into())], Vec::new());
+    last.add(Change { author, added, removed, is_complete: true }, SystemTime::now());
+}
+
+#[test]
+fn floods_evict_their_own_entries() {
+    let mut last = Last::default();
+    last.history.retention = Some(AuditRetention { age: KEPT, bytes: 64 << 10 });
+    (0..10).for_each(|_| create_vhost(&mut last, "admin", HTTP));
+    for number in 0..1000 {
+        create_vhost(&mut last, &format!("device-{number}"), "STOMP");
+        create_vhost(&mut last, "script", HTTP);
+    }
+    let count = |user: &str| last.history.entries().filter(|entry| entry.user == user).count();
+    assert_eq!([count("admin"), count("device-0"), count("device-999")], [10, 0, 1]);
+    let status = last.history.status();
+    assert!(status.bytes <= status.bytes_max);
+    assert_eq!(status.entries as u64 + status.dropped, 2010);
+}
+
+#[test]
+fn failed_writes_are_retried_and_counted_when_the_term_ends() {
+    let mut last = Last::default();
+    create_vhost(&mut last, "app", "STOMP");
+    create_vhost(&mut last, "admin", HTTP);
+    for (is_committed, pending) in [(false, 2), (true, 1)] {
+        let batch = last.history.next_batch(true);
+        assert_eq!(Vec::from_iter(batch.entries.iter().map(|entry| &*entry.user)), ["admin"]);
+        last.history.finish(&batch, is_committed);
+        assert_eq!(last.history.pending(), pending);
+    }
+    assert_eq!((last.history.unload(), last.history.status().dropped), (1, 1));
 }

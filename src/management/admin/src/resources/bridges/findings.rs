@@ -13,6 +13,9 @@ use crate::resources::queues::findings::Roles;
 /// A failure that outlasts this is unlikely to pass by itself.
 const URGENT_AFTER: Duration = Duration::from_secs(300);
 
+/// Throttling is a failure once nothing has passed for this many seconds.
+const THROTTLED_AFTER_S: f64 = 5.0;
+
 /// The values of the label `state` in `isthmus_bridges`.
 const GROUPS: [&str; 3] = ["running", "paused", "failing"];
 
@@ -69,7 +72,10 @@ impl Track {
     fn check(&mut self, bridge: &BridgeStatus, about: About, now: Instant) -> Option<Finding> {
         let (name, backlog) = (bridge.name.as_str(), backlog(bridge));
         let growth = self.growth.of_backlog(backlog, now);
-        self.failing_since = bridge.state.is_failing().then(|| self.failing_since.unwrap_or(now));
+        let is_throttled = bridge.state == BridgeState::Throttled
+            && bridge.last_progress_seconds >= THROTTLED_AFTER_S;
+        self.failing_since =
+            (bridge.state.is_failing() || is_throttled).then(|| self.failing_since.unwrap_or(now));
         if let Some(since) = self.failing_since {
             let is_long = now.duration_since(since) >= URGENT_AFTER;
             return Some(failure(bridge, about).graded(Severity::Urgent, is_long));
@@ -128,6 +134,9 @@ fn failure(bridge: &BridgeStatus, about: About) -> Finding {
             "The destination has a memory or disk alarm.",
             "Resolve the alarm at the destination.",
         ),
+        BridgeState::Throttled => {
+            ("is throttled", "", "Raise the quota at AWS. The bridge keeps retrying.")
+        }
         BridgeState::Stalled => (
             "is stalled",
             "The destination is not confirming messages.",

@@ -8,6 +8,7 @@ use isthmus_api::field;
 use isthmus_api::migrations::{
     MoveActionOptions, MoveStatus, StartMoveResult, StartMoves, SwitchOff,
 };
+use isthmus_api::mqtt_import::{MqttImport, MqttImportResult};
 use isthmus_model::CommandError;
 use serde_json::Value;
 
@@ -15,6 +16,7 @@ use super::{check_listing, fields};
 use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::{Api, ApiError, ApiState};
+use crate::resources::audit_log::Action;
 
 pub(super) async fn list(
     State(api): ApiState,
@@ -65,6 +67,22 @@ async fn start_or_preview(
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
     let request = StartMoves { preview, ..request };
     Ok(Json(api.bridges()?.start_moves(&*caller.user, &operator, vhost, request).await?))
+}
+
+pub(super) async fn import_mqtt(
+    State(api): ApiState,
+    caller: Caller,
+    Path(vhost): Path<String>,
+    body: Body<MqttImport>,
+) -> Result<Json<MqttImportResult>, ApiError> {
+    caller.must_manage(&api, &vhost).await?;
+    let result = api.bridges()?.import_mqtt(&*caller.user, &vhost, body.0?).await?;
+    let MqttImportResult { sessions, messages, retained, .. } = result;
+    if sessions + messages + retained > 0 {
+        let name = format!("{sessions} sessions, {messages} queued, {retained} retained");
+        api.audit(Action::Created, "MQTT import", &vhost, &name);
+    }
+    Ok(Json(result))
 }
 
 pub(super) async fn act(

@@ -5,6 +5,7 @@ pub(crate) mod findings;
 mod history;
 pub(crate) mod metrics;
 mod migrations;
+mod rehearsals;
 pub(crate) mod search;
 pub(crate) mod summaries;
 
@@ -21,6 +22,8 @@ use isthmus_api::bridges::{
 use isthmus_api::common::{Object, Unchecked};
 use isthmus_api::field;
 use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
+use isthmus_api::mqtt_import::{MqttImport, MqttImportResult};
+use isthmus_api::rehearsals::{Rehearsal, StartRehearsal};
 use isthmus_broker::{Client, User};
 use isthmus_model::{CommandError, Value as ModelValue, json as convert};
 use serde_json::Value;
@@ -52,6 +55,10 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/migrations/{vhost}" monitoring migrations::list "The moves of a virtual host";
     post   "/api/migrations/{vhost}" administrator migrations::start "Start moving queues, subscriptions or topics from an old broker";
     post   "/api/migrations/{vhost}/preview" administrator migrations::preview "Check a request to start moves, and change nothing";
+    get    "/api/rehearsals" administrator rehearsals::list "The latest migration rehearsal of each virtual host";
+    get    "/api/rehearsals/{vhost}" administrator rehearsals::renew "The latest rehearsal of a virtual host, which stops unless this is polled every 15 s";
+    post   "/api/rehearsals/{vhost}" administrator rehearsals::start "Start comparing an old broker's live traffic with what this broker would do";
+    post   "/api/migrations/{vhost}/mqtt-import" administrator migrations::import_mqtt "Import persistent MQTT sessions and retained messages";
     get    "/api/old-brokers" monitoring migrations::switch_off "Whether each old broker can be switched off";
     post   "/api/migrations/{vhost}/{name}/{action}" administrator migrations::act "Roll back, resume or finish a move";
 };
@@ -76,6 +83,9 @@ pub trait Bridges: crate::BridgeSource {
     /// The status of all, without asking their source queues. Called on a thread that may block.
     fn summaries(&self) -> Vec<BridgeStatus>;
 
+    /// Fails if the bridge's owner is more privileged than `user`.
+    fn check_change(&self, user: &dyn User, bridge: (&str, &str)) -> Result<(), CommandError>;
+
     /// Does `action` for `user`, and stores it through `operator`. Returns whether the bridge existed.
     fn act<'a>(
         &'a self,
@@ -99,6 +109,20 @@ pub trait Bridges: crate::BridgeSource {
     /// Whether each old broker can be switched off. It asks them.
     fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>>;
 
+    /// Starts a rehearsal, which replaces the previous one of `vhost`.
+    fn start_rehearsal<'a>(
+        &'a self,
+        user: &'a dyn User,
+        vhost: &'a str,
+        request: StartRehearsal,
+    ) -> BoxFuture<'a, Result<Rehearsal, CommandError>>;
+
+    /// The latest rehearsal of each virtual host.
+    fn rehearsals(&self) -> Vec<Rehearsal>;
+
+    /// The latest rehearsal of `vhost`. Asking keeps it running.
+    fn renew_rehearsal(&self, vhost: &str) -> Option<Rehearsal>;
+
     /// Starts moves, and returns the result of each.
     fn start_moves<'a>(
         &'a self,
@@ -107,6 +131,14 @@ pub trait Bridges: crate::BridgeSource {
         vhost: &'a str,
         request: StartMoves,
     ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>>;
+
+    /// Imports persistent MQTT sessions and retained messages.
+    fn import_mqtt<'a>(
+        &'a self,
+        user: &'a dyn User,
+        vhost: &'a str,
+        request: MqttImport,
+    ) -> BoxFuture<'a, Result<MqttImportResult, CommandError>>;
 
     /// Does `action` to the move with this virtual host and name.
     fn act_on_move<'a>(

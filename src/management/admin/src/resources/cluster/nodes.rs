@@ -16,6 +16,7 @@ use isthmus_broker::cluster::member::{ClusterStatus, Lag, PeerStatus};
 use isthmus_model::federation::{FEDERATION, UPSTREAM_TYPE};
 use isthmus_platform::{machine_memory_bytes, runnable_threads, thread_count};
 use rustix::process::{Resource, getrlimit};
+use serde_json::Value;
 
 use crate::api::pages::Part;
 use crate::api::signature::List;
@@ -24,6 +25,7 @@ use crate::api::{Api, ApiError, ApiState};
 use crate::metrics::Metrics;
 use crate::process::ProcessUsage;
 use crate::resources::compatibility::{ERLANG_VERSION, RABBITMQ_VERSION};
+use crate::resources::diagnostics::log_level::{LogLevelOperation, LogLevelResult};
 use crate::resources::encryption::{EncryptionOperation, EncryptionResult};
 
 /// The other nodes of a cluster, which know their own memory and disk.
@@ -34,6 +36,10 @@ pub trait OtherNodes: Send + Sync + 'static {
 
     /// [`Api::refused_clients`] of those that respond in time.
     fn refused_clients(&self) -> BoxFuture<'_, Vec<RefusedClient>>;
+
+    /// Reads or changes the log level of one of them.
+    fn log_level(&self, member: u64, operation: LogLevelOperation)
+    -> BoxFuture<'_, LogLevelResult>;
 
     /// The result of [`Api::encryption_operation`] on one of them.
     fn encryption(
@@ -51,6 +57,24 @@ pub(crate) struct NodeName {
     pub(crate) number: Option<u16>,
     /// Its member id, unless it is this node.
     pub(crate) remote: Option<u64>,
+}
+
+/// The node with this name or number; all nodes for null.
+pub(crate) fn select(node: &Value, mut nodes: Vec<NodeName>) -> Result<Vec<NodeName>, ApiError> {
+    let wanted = match node {
+        Value::Null => return Ok(nodes),
+        Value::String(name) => name.clone(),
+        other => other.to_string(),
+    };
+    let names = nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
+    nodes.retain(|node| {
+        node.name == wanted || node.number.is_some_and(|number| number.to_string() == wanted)
+    });
+    if nodes.is_empty() {
+        let reason = format!("there is no node '{wanted}'; the nodes are {names}");
+        return Err(ApiError::Invalid(reason));
+    }
+    Ok(nodes)
 }
 
 /// A member counts as running if the leader has heard of it within this time.

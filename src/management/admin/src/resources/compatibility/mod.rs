@@ -21,9 +21,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/queues/quorum/{vhost}/{name}/status" monitoring empty_list "The replicas of a queue: they are the nodes of the cluster";
 };
 
-/// The release of RabbitMQ whose management API this is. Clients compare it with the oldest that
-/// they work with.
-pub(crate) const RABBITMQ_VERSION: &str = "4.1.0";
+pub(crate) use isthmus_api::overview::RABBITMQ_VERSION;
 
 /// Tools cannot decode an overview without it.
 pub(crate) const ERLANG_VERSION: &str = "0.0.0";

@@ -18,14 +18,13 @@ use isthmus_api::encryption::{
     NodeKeyRotation, RotateEncryptionKey,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 pub(crate) use self::local::Local;
 use crate::api::body::Body;
 use crate::api::routes::{Route, table};
 use crate::api::{Api, ApiError, ApiState, request};
 use crate::resources::audit_log::Action;
-use crate::resources::cluster::nodes::NodeName;
+use crate::resources::cluster::nodes::{NodeName, select};
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/encryption" monitoring get "Encryption at rest: each node's state, data keys and progress";
@@ -138,24 +137,6 @@ async fn report(
     };
     let shown = nodes.iter().zip(results.await).map(show).collect();
     Ok(Json(EncryptionReport { nodes: shown }))
-}
-
-/// The node with this name or number; all nodes for null.
-fn select(node: &Value, mut nodes: Vec<NodeName>) -> Result<Vec<NodeName>, ApiError> {
-    let wanted = match node {
-        Value::Null => return Ok(nodes),
-        Value::String(name) => name.clone(),
-        other => other.to_string(),
-    };
-    let names = nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
-    nodes.retain(|node| {
-        node.name == wanted || node.number.is_some_and(|number| number.to_string() == wanted)
-    });
-    if nodes.is_empty() {
-        let reason = format!("there is no node '{wanted}'; the nodes are {names}");
-        return Err(ApiError::Invalid(reason));
-    }
-    Ok(nodes)
 }
 
 async fn rotate_data_key(

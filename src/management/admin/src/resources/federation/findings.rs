@@ -212,6 +212,7 @@ mod tests {
             bytes: 0,
             repeated: 0,
             dropped: 0,
+            rejected: 0,
             diverted: 0,
             discarded: 0,
             last_diverted: None,

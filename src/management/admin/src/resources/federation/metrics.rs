@@ -102,7 +102,7 @@ fn write_downstreams(page: &mut Page, buffers: &[Buffer]) {
 /// A metric of each link; the value is `None` where it is unknown.
 type LinkMetric = (&'static str, Type, &'static str, fn(&FederationLink) -> Option<u64>);
 
-const OF_LINKS: [LinkMetric; 8] = [
+const OF_LINKS: [LinkMetric; 9] = [
     ("up", Type::Gauge, "1 while the link is connected", |link| {
         Some((link.state.status() == "running").into())
     }),
@@ -115,6 +115,7 @@ const OF_LINKS: [LinkMetric; 8] = [
     ("dropped_total", Type::Counter, "Duplicates and looping messages that were dropped", |link| {
         Some(link.dropped)
     }),
+    ("rejected_total", Type::Counter, "Dead-lettered poison messages", |link| Some(link.rejected)),
     ("diverted_total", Type::Counter, "Copies diverted from queues that stayed full", |link| {
         Some(link.diverted)
     }),

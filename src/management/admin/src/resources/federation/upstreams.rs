@@ -64,6 +64,19 @@ fn check_owner(api: &Api, caller: &Caller, stored: Option<&Table>) -> Result<(),
     Ok(())
 }
 
+/// Checks that `caller` may change an upstream or, with `is_set`, an upstream set.
+pub(crate) async fn check_change(
+    api: &Api,
+    caller: &Caller,
+    (vhost, name): (&str, &str),
+    is_set: bool,
+) -> Result<(), ApiError> {
+    caller.must_manage(api, vhost).await?;
+    let component = if is_set { UPSTREAM_SET_COMPONENT } else { UPSTREAM_COMPONENT };
+    let stored = api.settings().await?.get(&SettingKey::parameter(vhost, component, name)).cloned();
+    check_owner(api, caller, stored.as_deref())
+}
+
 /// Defines an upstream or a set, and makes `caller` its owner: 201 if it is new.
 pub(crate) async fn put(
     api: &Api,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use isthmus_api::firehose::DeliveryReading;
+use isthmus_api::firehose::{DeliveryReading, DeliveryState};
 
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use crate::api::findings::trend::Increase;
@@ -14,6 +14,9 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 
 /// A failure that outlasts this is unlikely to pass by itself.
 const URGENT_AFTER_MS: u64 = 300_000;
+
+/// How full an error queue is when it becomes urgent.
+const URGENT_PERCENT: u64 = 80;
 
 /// A record may wait this much longer than the buffer interval: for the delivery before its own.
 const SLACK_SECONDS: u64 = 300;
@@ -38,7 +41,11 @@ impl Checks {
             if !is_paused_after_restore {
                 found.extend(failing(one, now_ms).or_else(|| behind(one)));
             }
-            found.extend(error_records(one, errors.observe(one.counts.error_records, MEMORY, now)));
+            // Records that were redriven or purged need no attention any more.
+            let handled = one.counts.redriven + one.counts.purged;
+            let recent = errors.observe(one.counts.error_records, MEMORY, now);
+            let recent = recent.min(one.counts.error_records.saturating_sub(handled));
+            found.extend(error_queue(one).or_else(|| error_records(one, recent)));
             self.0.insert(one.full_name(), [errors, lost]);
         }
         found
@@ -67,7 +74,12 @@ fn last_error(of: &DeliveryReading) -> String {
 
 fn waiting(of: &DeliveryReading) -> String {
     let age = duration(Duration::from_secs(of.oldest_seconds.unwrap_or(0)));
-    format!("It lags by {}; the oldest has waited for {age}.", counted(of.lag, "record"))
+    let cause = match &of.waiting_for {
+        _ if of.failing_since.is_some() => last_error(of),
+        Some(step) => format!(" The delivery is waiting for {step}."),
+        None => String::new(),
+    };
+    format!("It lags by {}; the oldest has waited for {age}.{cause}", counted(of.lag, "record"))
 }
 
 fn overtaken(of: &DeliveryReading, lost: u64) -> Option<Finding> {
@@ -87,7 +99,10 @@ fn overtaken(of: &DeliveryReading, lost: u64) -> Option<Finding> {
 fn failing(of: &DeliveryReading, now_ms: u64) -> Option<Finding> {
     let is_long = now_ms.saturating_sub(of.failing_since?) >= URGENT_AFTER_MS;
     let reason = format!("It lags by {}.{}", counted(of.lag, "record"), last_error(of));
-    let advice = "Check the destination and its credentials. The delivery stream keeps retrying.";
+    let advice = match of.state {
+        DeliveryState::Failed => "Fix the cause of the last error. Deliveries then resume.",
+        _ => "Check the destination and its credentials. The delivery stream keeps retrying.",
+    };
     let found = finding(of, Kind::DeliveryFailing, "is failing", reason, advice);
     Some(found.after(GRACE).graded(Severity::Urgent, is_long))
 }
@@ -98,6 +113,27 @@ fn behind(of: &DeliveryReading) -> Option<Finding> {
                       buffer size.";
         finding(of, Kind::DeliveryBehind, "is behind", waiting(of), advice).after(GRACE)
     })
+}
+
+fn error_queue(of: &DeliveryReading) -> Option<Finding> {
+    let queue = Some(&of.error_queue).filter(|queue| queue.records > queue.redriving)?;
+    let percent = 100 * queue.bytes / queue.bytes_max.max(1);
+    let (cause, advice) = match &queue.prefix_error {
+        Some(error) => (
+            format!(" The error prefix is not writable: {}", quoted(error)),
+            "Fix the error prefix or the bucket's permissions. The records are then moved there.",
+        ),
+        None => (
+            last_error(of),
+            "List the error records, fix the cause, and redrive them; or purge the error queue.",
+        ),
+    };
+    let count = counted(queue.records, "record");
+    let reason = format!(
+        "Its error queue has {count} and is {percent}% full; deliveries pause at 100%.{cause}"
+    );
+    let found = finding(of, Kind::DeliveryErrors, "could not deliver some records", reason, advice);
+    Some(found.graded(Severity::Urgent, percent >= URGENT_PERCENT))
 }
 
 fn error_records(of: &DeliveryReading, count: u64) -> Option<Finding> {
@@ -152,6 +188,13 @@ mod tests {
     #[test]
     fn buffering_is_no_problem() {
         assert_eq!(found(|one| (one.lag, one.oldest_seconds) = (50_000, Some(910))), []);
+    }
+
+    #[test]
+    fn a_stall_names_its_cause() {
+        let waiting_for = Some("the Lambda function".to_owned());
+        let one = DeliveryReading { oldest_seconds: Some(400), waiting_for, ..Default::default() };
+        assert!(behind(&one).expect("behind").reason.contains("waiting for the Lambda function"));
     }
 
     #[test]

@@ -9,12 +9,14 @@ use crate::metrics::Format;
 
 pub(crate) const GROUP: &str = "firehose_metrics";
 
-static METRICS: [Metric<DeliveryReading>; 10] = [
+static METRICS: [Metric<DeliveryReading>; 17] = [
     gauge("failing", "1 while deliveries fail", |d| d.failing_since.is_some().into()),
     gauge("lag_records", "Records that are not delivered yet", |d| d.lag),
     gauge("oldest_seconds", "Age of the oldest undelivered record", |d| {
         d.oldest_seconds.unwrap_or(0)
     }),
+    gauge("error_queue_records", "Records in the error queue", |d| d.error_queue.records),
+    gauge("error_queue_bytes", "Size of the error queue", |d| d.error_queue.bytes),
     counter("received_records_total", "Records that have arrived", |d| d.counts.received),
     counter("delivered_records_total", "Records delivered", |d| d.counts.delivered),
     counter("delivered_bytes_total", "Bytes delivered", |d| d.counts.delivered_bytes),
@@ -23,6 +25,19 @@ static METRICS: [Metric<DeliveryReading>; 10] = [
     counter("error_records_total", "Records written to the error output", |d| {
         d.counts.error_records
     }),
+    counter("deaggregated_records_total", "Records added by deaggregation", |d| {
+        d.counts.deaggregated
+    }),
+    counter("redriven_records_total", "Records redriven from the error queue", |d| {
+        d.counts.redriven
+    }),
+    counter("purged_records_total", "Records purged from the error queue", |d| d.counts.purged),
+    counter("dropped_records_total", "Records dropped by a processor", |d| d.counts.dropped),
+    counter(
+        "skipped_records_total",
+        "Records skipped by a moved offset or a deleted source",
+        |d| d.counts.skipped,
+    ),
     counter("lost_records_total", "Records removed by retention before delivery", |d| {
         d.counts.lost
     }),

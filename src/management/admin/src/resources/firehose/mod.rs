@@ -1,5 +1,6 @@
 //! The delivery streams of Firehose, and the table schemas of their Parquet files.
 
+mod errors;
 pub(crate) mod findings;
 mod history;
 pub(crate) mod metrics;
@@ -43,6 +44,9 @@ pub(super) const ROUTES: &[Route] = table! {
     put    "/api/delivery-streams/{vhost}/{name}/destination" management update "Update the destination of a delivery stream";
     put    "/api/delivery-streams/{vhost}/{name}/tags" management tag "Set or remove tags of a delivery stream";
     post   "/api/delivery-streams/{vhost}/{name}/records" management put "Put a record into a delivery stream";
+    get    "/api/delivery-streams/{vhost}/{name}/errors" management errors::list "The records in the error queue with their reasons, oldest first; takes offset and limit";
+    delete "/api/delivery-streams/{vhost}/{name}/errors" management errors::purge "Purge the error queue of a delivery stream";
+    post   "/api/delivery-streams/{vhost}/{name}/errors/redrive" management errors::redrive "Send the records in the error queue to the destination again";
     get    "/api/table-schemas" management list_schemas "All table schemas, for Parquet files";
     get    "/api/table-schemas/{vhost}" management list_schemas "The table schemas of a virtual host";
     get    "/api/table-schemas/{vhost}/{name}" management get_schema "The table schema named DATABASE.TABLE";

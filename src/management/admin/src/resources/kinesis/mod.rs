@@ -146,7 +146,7 @@ async fn get(
     Path(names): Path<(String, String)>,
 ) -> Result<Json<DataStreamDetails>, ApiError> {
     let stream = find(&api, &caller, names).await?;
-    let access = caller.user.enter(&stream.vhost).await.ok();
+    let access = caller.browsing_access(&stream.vhost).await.ok();
     let (mut shown, hottest) =
         spawn_blocking(move || (stream.details(), stream.hot_keys(HOT_KEYS_MAX))).await?;
     // Partition keys are part of the records, so they need the same permission.

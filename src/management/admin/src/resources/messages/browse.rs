@@ -12,9 +12,10 @@ use isthmus_contract::AttachMode;
 use isthmus_model::{CommandError, Death, EncodingId, Encodings, SharedFilter};
 use serde::Deserialize;
 
-use super::fetch;
 use super::scan::{Conditions, Search, ranges};
+use super::{decoded, fetch};
 use crate::api::caller::Caller;
+use crate::api::view::spawn_blocking;
 use crate::api::{ApiError, ApiState};
 use crate::resources::streams;
 
@@ -38,6 +39,8 @@ pub(crate) struct BrowseQuery {
     text: Option<String>,
     /// Only these, with commas between them.
     sequences: Option<String>,
+    #[serde(default)]
+    decode: bool,
 }
 
 /// The number of messages in a page, and the bytes that are shown of each body.
@@ -80,7 +83,7 @@ pub(super) async fn list(
             ranges(sequences)
         }
     };
-    let client = caller.client(&api, &vhost).await?;
+    let client = caller.browsing_client(&api, &vhost).await?;
     streams::refuse(&api, &vhost, &queue, "browsing by sequence").await?;
     let search = Arc::new(Search::new(conditions, from, within));
     let filter = SharedFilter(Arc::<Search>::clone(&search));
@@ -101,6 +104,10 @@ pub(super) async fn list(
                 protocol: sqs.protocol.unwrap_or(one.protocol),
                 ..one
             };
+        }
+        if query.decode {
+            one.decoded =
+                spawn_blocking(move || decoded::shown(&message, encodings, truncate)).await?;
         }
         messages.push(one);
     }
@@ -129,6 +136,7 @@ pub(crate) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> B
         deduplication_id: None,
         subject: None,
         sent_at: None,
+        decoded: None,
     }
 }
 

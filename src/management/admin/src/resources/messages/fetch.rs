@@ -77,7 +77,10 @@ pub(super) async fn post(
 ) -> Result<Json<Vec<FetchedMessage>>, ApiError> {
     let body = body.0?;
     let (ack, base64) = (ack_mode(&body)?, is_always_base64(&body)?);
-    let client = caller.client(&api, &vhost).await?;
+    let client = match ack {
+        AckMode::Stay => caller.browsing_client(&api, &vhost).await?,
+        AckMode::Settle(_) => caller.client(&api, &vhost).await?,
+    };
     streams::refuse(&api, &vhost, &queue, "basic.get").await?;
     let name = queue.clone();
     let status = api.inspect(move |leader| leader.dispatcher().queue_status(&vhost, &name));

@@ -2,11 +2,12 @@
 
 mod actions;
 pub(crate) mod browse;
+pub(crate) mod decoded;
 mod fetch;
 pub(crate) mod jobs;
 mod lossy;
 pub(crate) mod publish;
-mod scan;
+pub(crate) mod scan;
 mod scheduled;
 mod trace;
 mod transactions;

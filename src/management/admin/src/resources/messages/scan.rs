@@ -1,4 +1,4 @@
-//! Looking through the messages of a queue: which are wanted, and how far that got.
+//! Looking through the messages of a queue or stream: which are wanted, and how far that got.
 //!
 //! The broker asks about the messages in its turns and goes on with others in between. What a search
 //! may look at is bounded, and a place tells where the next one goes on.
@@ -10,14 +10,17 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use isthmus_model::{Candidate, Encodings, Filter, Sequence};
+use isthmus_broker::Message;
+use isthmus_model::{Candidate, Encodings, Filter, FilterContext, Sequence};
 use isthmus_selector::{Selected, Selector};
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::decoded;
 use crate::api::ApiError;
+use crate::decoding::user_records;
 
 /// How long one request may look.
-const TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const TIME_MAX: Duration = Duration::from_secs(2);
 
 /// After so many messages a search is asked again whether it goes on.
 const STRETCH: u64 = 1000;
@@ -37,7 +40,7 @@ const END: Range<Sequence> = Sequence::MAX..Sequence::MAX;
 
 /// What is looked for.
 #[derive(Debug, Default)]
-pub(super) struct Conditions {
+pub(crate) struct Conditions {
     selected: Option<Selected>,
     text: Option<Regex>,
 }
@@ -45,7 +48,7 @@ pub(super) struct Conditions {
 impl Conditions {
     /// # Errors
     /// If the selector makes no sense, or the text is too long.
-    pub(super) fn new(
+    pub(crate) fn new(
         selector: Option<&str>,
         text: Option<&str>,
         encodings: Encodings,
@@ -74,8 +77,34 @@ impl Conditions {
     }
 
     /// Whether every message will do.
-    pub(super) fn are_none(&self) -> bool {
+    pub(crate) fn are_none(&self) -> bool {
         self.selected.is_none() && self.text.is_none()
+    }
+
+    /// Whether a message that was read from a stream matches. This runs outside the core, so it can
+    /// afford to search the decoded body too. May block.
+    pub(crate) fn matches(
+        &self,
+        message: &Message,
+        encodings: Encodings,
+        typed_selectors: bool,
+    ) -> bool {
+        let ((batch, record), delivery) = (message.record(), message.delivery());
+        let arrived_at = delivery.appended_at.unwrap_or_default();
+        let candidate = Candidate {
+            batch,
+            record,
+            redelivered: false,
+            delivery_count: 0,
+            annotations: delivery.annotations.as_deref(),
+            context: FilterContext { typed_selectors, arrived_at },
+        };
+        let has_text = |text: &Regex| {
+            text.is_match(searched(message.body()))
+                || decoded::decode(message, encodings).is_some_and(|it| text.is_match(&it.body))
+        };
+        self.selected.as_ref().is_none_or(|selected| selected.wants(&candidate))
+            && self.text.as_ref().is_none_or(has_text)
     }
 
     fn hold_for(&self, candidate: &Candidate<'_>) -> bool {
@@ -85,6 +114,14 @@ impl Conditions {
                 .as_ref()
                 .is_none_or(|text| text.is_match(searched(candidate.batch.body(candidate.record))))
     }
+}
+
+/// Whether `key` is the routing key, or the partition key of a record in a KPL aggregate. May block.
+pub(crate) fn has_key(message: &Message, key: &str) -> bool {
+    let moved = message.delivery().annotations.as_ref().and_then(|it| it.routing_key.as_deref());
+    moved.unwrap_or(message.routing_key()) == key
+        || user_records(&decoded::body(message))
+            .is_some_and(|records| records.iter().any(|record| record.partition_key == key))
 }
 
 /// The part of a body that is searched for text.

@@ -53,7 +53,7 @@ impl Api {
         self.mqtt.set(mapping).ok();
     }
 
-    fn mqtt(&self) -> Result<MqttMapping, ApiError> {
+    pub(crate) fn mqtt(&self) -> Result<MqttMapping, ApiError> {
         self.mqtt.get().cloned().ok_or(ApiError::Unavailable)
     }
 }

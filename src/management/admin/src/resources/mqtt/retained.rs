@@ -28,7 +28,7 @@ use crate::resources::messages;
 const PREVIEW_BYTES: usize = 200;
 
 impl MqttMapping {
-    fn exchange_of(&self, topic: &str) -> &str {
+    pub(crate) fn exchange_of(&self, topic: &str) -> &str {
         if isthmus_model::mqtt::Reserved::of_topic(topic).is_some() {
             &self.system_exchange
         } else {
@@ -187,7 +187,7 @@ pub(super) async fn list(
     for (row, message) in &mut shown {
         let vhost = &row.vhost;
         if !accesses.contains_key(vhost) {
-            let access = caller.user.enter(vhost).await.ok();
+            let access = caller.browsing_access(vhost).await.ok();
             accesses.insert(Arc::clone(vhost), access);
         }
         if let Some(Some(access)) = accesses.get_mut(vhost)
@@ -214,7 +214,7 @@ pub(super) async fn get(
 ) -> Result<Json<RetainedTopicDetails>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let (mqtt, vhost): (_, Arc<str>) = (api.mqtt()?, vhost.into());
-    let mut access = caller.user.enter(&vhost).await?;
+    let mut access = caller.browsing_access(&vhost).await?;
     check_read(&mut *access, &mqtt, &name).await?;
     let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
     let calendar = api.calendar().await?;

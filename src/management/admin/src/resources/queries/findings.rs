@@ -71,8 +71,9 @@ impl Checks {
             found.extend((rejected > 0).then(|| {
                 let (rejected, stream) = (counted(rejected, "record"), &query.rejected_stream);
                 let reason = format!("It has written {rejected} to the stream {stream}.");
-                let advice = "Read their reasons there. Fix the table or the publisher, or for late \
-                              records increase the watermark's delay.";
+                let advice = "Each record there has the reason, and the publisher's topic or key. \
+                              Fix the table, the publisher or its clock, or for late records \
+                              increase the watermark's delay.";
                 finding(Kind::QueryRejects, "rejects records", reason, advice)
             }));
             self.0.insert(name, trends);

@@ -10,7 +10,8 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use isthmus_api::queries::{
-    PutQuery, QueryCheck, QueryPreview, QueryPreviewPage, QuerySql, QueryStatus,
+    PutQuery, QueryCheck, QueryPreview, QueryPreviewPage, QuerySql, QueryState, QueryStatus,
+    QueryWarning,
 };
 use isthmus_model::CommandError;
 use isthmus_queries::{Action, Queries};
@@ -20,7 +21,7 @@ use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::pages::Part;
 use crate::api::routes::{Route, table};
-use crate::api::signature::{Encoded, List};
+use crate::api::signature::{Either, Encoded, List};
 use crate::api::{Api, ApiError, ApiState};
 
 pub(super) const ROUTES: &[Route] = table! {
@@ -99,8 +100,15 @@ async fn put(
     caller: Caller,
     Path(path): Path<(String, String)>,
     body: Body<PutQuery>,
-) -> Result<StatusCode, ApiError> {
-    act(&api, caller, path, Action::Put(body.0?)).await
+) -> Result<Either<StatusCode, (StatusCode, Json<QueryWarning>)>, ApiError> {
+    let status = act(&api, caller, path.clone(), Action::Put(body.0?)).await?;
+    if status == StatusCode::CREATED
+        && let Ok(found) = api.queries()?.list(Some(&path.0), Some(&path.1)).await
+        && let [QueryStatus { state: QueryState::Waiting, error: Some(why), .. }] = &found[..]
+    {
+        return Ok(Either::Right((status, Json(QueryWarning { warning: why.to_string() }))));
+    }
+    Ok(Either::Left(status))
 }
 
 async fn delete(
@@ -134,7 +142,7 @@ async fn check(
     body: Body<QuerySql>,
 ) -> Result<Json<QueryCheck>, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    Ok(Json(api.queries()?.check(caller.user, Arc::from(vhost), body.0?.sql).await?))
+    Ok(Json(api.queries()?.check(caller.user, Arc::from(vhost), body.0?).await?))
 }
 
 async fn start_preview(
@@ -144,7 +152,7 @@ async fn start_preview(
     body: Body<QuerySql>,
 ) -> Result<(StatusCode, Json<QueryPreview>), ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let preview = api.queries()?.start_preview(caller.user, vhost.into(), body.0?.sql).await?;
+    let preview = api.queries()?.start_preview(caller.user, vhost.into(), body.0?).await?;
     Ok((StatusCode::CREATED, Json(preview)))
 }
 

@@ -134,7 +134,12 @@ pub(super) async fn list(
     let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     spawn_blocking(move || {
         let rows = subscriptions(&topology, &vhosts).map(|one| Listed(one, &queues));
-        part.of(&rows.collect::<Vec<_>>())
+        let mut rows: Vec<_> = rows.collect();
+        rows.sort_unstable_by(|Listed(a, _), Listed(b, _)| {
+            pace::step();
+            (a.vhost, &a.name, &a.queue.def.name).cmp(&(b.vhost, &b.name, &b.queue.def.name))
+        });
+        part.of(&rows)
     })
     .await?
 }

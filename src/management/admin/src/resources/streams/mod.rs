@@ -53,7 +53,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/stream/publishers/{vhost}/{stream}" management protocol::publishers "The publishers that are connected to a stream";
     get    "/api/stream/consumers" management protocol::consumers "The consumers of the stream protocol";
     get    "/api/stream/consumers/{vhost}" management protocol::consumers "The stream consumers in a virtual host";
-    get    "/api/streams/{vhost}/{name}/messages" management browse::list "Browse messages, starting at the offset or time `from`";
+    get    "/api/streams/{vhost}/{name}/messages" management browse::list "Browse messages between the offsets or times `from` and `until`, or search them by `text`, `key` and `selector`";
 };
 
 /// A stream in a list.

@@ -132,7 +132,7 @@ pub(super) async fn get(
 }
 
 /// The offset at which a consumer would begin.
-async fn resolve(
+pub(super) async fn resolve(
     client: &Client,
     name: &str,
     stream: &StreamDescription,

@@ -1,5 +1,7 @@
 //! Limits of users and of virtual hosts.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -69,6 +71,16 @@ async fn set(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// As in RabbitMQ, a limit need not be set to be removed. A misspelled name is still reported.
+async fn clear(api: &Api, key: SettingKey, limit: &str) -> Result<StatusCode, ApiError> {
+    let example = Arc::new(Table(vec![(limit.to_owned(), ModelValue::Int(1))]));
+    let is_known = isthmus_auth::Directory::check(&key, &example).is_ok();
+    match set(api, key, limit, None).await {
+        Err(ApiError::NotFound) if is_known => Ok(StatusCode::NO_CONTENT),
+        result => result,
+    }
+}
+
 pub(super) async fn list_users(
     State(api): ApiState,
     caller: Caller,
@@ -104,7 +116,10 @@ pub(super) async fn delete_user(
     Path((name, limit)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    set(&api, user_key(&name), &limit, None).await
+    if api.directory.load().user(&name).is_none() {
+        return Err(ApiError::NotFound);
+    }
+    clear(&api, user_key(&name), &limit).await
 }
 
 pub(super) async fn list_vhosts(
@@ -139,5 +154,9 @@ pub(super) async fn delete_vhost(
     Path((name, limit)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    set(&api, vhost_key(&name), &limit, None).await
+    let key = vhost_key(&name);
+    if !api.inspect(move |leader| leader.dispatcher().has_vhost(&name)).await? {
+        return Err(ApiError::NotFound);
+    }
+    clear(&api, key, &limit).await
 }

@@ -1,5 +1,6 @@
 //! Users, with their permissions, limits, access keys and IAM policies.
 
+mod access_checks;
 mod access_keys;
 mod iam;
 mod limits;
@@ -48,6 +49,7 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/users/{user}" administrator delete "Delete a user";
     get    "/api/users/without-permissions" administrator list_without_permissions "Users without permissions in any virtual host";
     post   "/api/users/bulk-delete" administrator bulk_delete "Delete several users";
+    post   "/api/access-checks" management access_checks::post "Check your own permissions, without changing anything";
     get    "/api/users/{user}/may" administrator permission_check::get "Check a user's permission, and show the rule that applies";
     get    "/api/auth/hash_password/{password}" administrator hash_password "The hash of a password";
     get    "/api/access-keys" management access_keys::list "The access keys of this user; for administrators, of all";

@@ -12,6 +12,7 @@ import { patternFields } from './permissions.js'
 
 const TAGS = new Map(Object.entries({
   management: 'Uses the console and the API within the user’s virtual hosts.',
+  'message-browser': 'Also views messages there, without the read permission.',
   policymaker: 'Also manages policies, bridges and upstreams there.',
   monitoring: 'Sees all virtual hosts, connections and nodes.',
   administrator: 'Manages everything, including users and permissions.',
@@ -20,6 +21,8 @@ const TAGS = new Map(Object.entries({
 const PRESETS = [
   { name: 'application', label: 'Application', hint: 'Publishes and consumes. No console.', tags: [], pattern: '.*' },
   { name: 'monitoring', label: 'Monitoring', hint: 'Sees statistics, changes nothing.', tags: ['monitoring'], pattern: '' },
+  { name: 'browser', label: 'Message browser', hint: 'Views messages. Cannot consume or purge.',
+    tags: ['management', 'message-browser'], pattern: '' },
   { name: 'operator', label: 'Operator', hint: 'Manages queues and policies.', tags: ['policymaker', 'monitoring'], pattern: '.*' },
   { name: 'administrator', label: 'Administrator', hint: 'Manages everything.', tags: ['administrator'], pattern: '.*' },
 ]
@@ -79,7 +82,8 @@ export async function createUser() {
       /** @type {import('../../ui/dialog.js').Request[]} */
       const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true` + (adopt.value() ? '&adopt=true' : ''),
         body: /** @satisfies {Api.PutUser} */ ({ password: password.input.value, tags: tags.value() }) }]
-      if (Object.values(patterns.value()).some(Boolean)) {
+      // Browsing needs access to the virtual host, which empty patterns give.
+      if (Object.values(patterns.value()).some(Boolean) || tags.value().some((tag) => tag.startsWith('message-browser'))) {
         all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: patterns.value() })
       }
       return all

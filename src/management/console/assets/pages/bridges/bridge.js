@@ -5,6 +5,7 @@ import { el, link, patch } from '../../dom.js'
 import { ago, bytes, count, counted, date, duration, rate } from '../../format.js'
 import { History } from '../../history.js'
 import { stringifyJson } from '../../json.js'
+import { need } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
 import { actions, button, linkButton } from '../../ui/button.js'
@@ -52,7 +53,7 @@ export function bridge({ names: [vhost, name] }) {
     { name: 'statistics', label: 'Statistics', open: () => statistics(latest) },
     { name: 'definition', label: 'Definition', open: () => definition(parameter, latest) },
   ])
-  const buttons = controls(name, own, parameter)
+  const buttons = controls(vhost, name, own, parameter)
   const found = stack(notices.node, numbers.node, views.node)
   const missing = card({}, emptyState({ icon: 'bridge', title: 'This bridge does not exist',
     text: 'It may have been deleted, or have finished its work.',
@@ -95,23 +96,24 @@ function problem(now) {
   return (isBad || now.reason) && notice(isBad ? tone : 'info', el('b', {}, meaning), now.reason && el('p', {}, now.reason))
 }
 
-/** @param {string} name @param {string} own @param {string} parameter */
-function controls(name, own, parameter) {
+/** @param {string} vhost @param {string} name @param {string} own @param {string} parameter */
+function controls(vhost, name, own, parameter) {
   const tag = 'policymaker'
+  const needs = [need('change_bridge', { vhost, name })]
   const act = (/** @type {string} */ label, /** @type {import('../../ui/icons.js').IconName} */ icon) =>
     button(label, async () => {
       await change('POST', `${own}/${label.toLowerCase()}`)
       announce(`${label} requested.`)
       refreshNow()
-    }, { tag, icon })
+    }, { tag, icon, needs })
   const [pause, resume] = [act('Pause', 'pause'), act('Resume', 'play')]
   const [drain, restart] = [act('Drain', 'download'), act('Restart', 'refresh')]
   const test = button('Test', () => {
     const result = connectionTest()
     inform({ title: `Test ${name}`, content: [result.node] })
     return result.run(() => change('POST', `${own}/test`))
-  }, { tag, icon: 'test' })
-  const edit = button('Edit', async () => editBridge(await get(parameter)), { tag, kind: 'primary', icon: 'edit' })
+  }, { tag, icon: 'test', needs })
+  const edit = button('Edit', async () => editBridge(await get(parameter)), { tag, kind: 'primary', icon: 'edit', needs })
   const remove = button('Delete', () => ask({
     title: `Delete bridge ${name}?`, action: 'Delete bridge', isDangerous: true,
     content: [el('p', {}, 'A source queue or stream keeps its messages, but the bridge’s offset in a stream is deleted. ',
@@ -119,7 +121,7 @@ function controls(name, own, parameter) {
       'Drain it first to forward them.')],
     requests: () => [{ method: 'DELETE', path: parameter }],
     done: 'Bridge deleted.', then: () => { location.hash = link('bridges') },
-  }), { tag, kind: 'danger', icon: 'trash' })
+  }), { tag, kind: 'danger', icon: 'trash', needs })
   const node = actions(remove, pause, resume, drain, restart, test, edit)
   node.hidden = true
 

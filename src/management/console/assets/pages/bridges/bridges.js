@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { link } from '../../dom.js'
 import { rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
@@ -11,7 +12,8 @@ import { backlog, endCell, oldest, stateOf } from './status.js'
 
 /** @returns {import('../../routes.js').Page} */
 export function bridges() {
-  const create = () => button('Create bridge', () => editBridge(), { tag: 'policymaker', kind: 'primary', icon: 'plus' })
+  const create = () => button('Create bridge', () => editBridge(), { tag: 'policymaker', kind: 'primary', icon: 'plus',
+    needs: [need('manage_vhost')] })
   const list = serverList({
     what: 'bridges', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or endpoint',
     path: (vhost) => vhost ? path`bridges/${vhost}` : 'bridges',

@@ -53,6 +53,8 @@ const INPUTS = [
   { ...SHARDS_START, label: 'Start position', protocols: KINESIS },
   { ...PARTITION_KEY, protocols: KINESIS },
   { key: 'uri', label: 'Function ARN', protocols: LAMBDA, example: 'arn:aws:lambda:REGION:ACCOUNT:function:NAME' },
+  { key: 'event-format', checked: 'kinesis', label: 'Send Kinesis events', protocols: LAMBDA, end: 'dest',
+    type: 'flag', hint: 'Instead of SQS events. The source must be a super stream or a Kinesis stream.' },
   { key: 'batch-size', label: 'Batch size', protocols: LAMBDA, end: 'dest', type: 'number', example: '10' },
   { key: 'batching-window', label: 'Batching window (seconds)', protocols: LAMBDA, end: 'dest', type: 'number',
     example: '0' },
@@ -151,7 +153,8 @@ function endFields(end, rest, vhost) {
     for (const { key, argument, checked, node, value } of inputs) {
       if (node.hidden || value() === undefined || value() === false) continue
       const name = `${end}-${key}`
-      keys[name] = argument ? { ...others[name], ...keys[name], [argument]: checked ?? value() } : value()
+      keys[name] = argument ? { ...others[name], ...keys[name], [argument]: checked ?? value() }
+        : checked ?? value()
     }
     return keys
   }

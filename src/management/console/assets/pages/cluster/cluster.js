@@ -13,6 +13,7 @@ import { tabs } from '../../ui/tabs.js'
 import { may } from '../../user.js'
 import { findingNotices, getFindings, healthBadge } from '../overview/findings.js'
 import { behaviours } from './behaviours.js'
+import { diagnostics } from './diagnostics.js'
 import { listeners } from './listeners.js'
 import { getNodes, nodeCard } from './nodes.js'
 
@@ -30,6 +31,7 @@ export function cluster() {
     { name: 'nodes', label: 'Nodes', open: () => nodeCards(() => known) },
     { name: 'listeners', label: 'Listeners', open: listeners },
     { name: 'flags', label: 'Behaviour flags', open: behaviours },
+    { name: 'diagnostics', label: 'Diagnostics', open: diagnostics },
   ])
 
   async function refresh() {

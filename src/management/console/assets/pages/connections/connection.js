@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, link, setText } from '../../dom.js'
 import { bytes, count, date, duration, plain } from '../../format.js'
+import { needToOwn } from '../../permissions.js'
 import { badge, badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, grid, properties, stats } from '../../ui/card.js'
@@ -10,19 +11,12 @@ import { ask } from '../../ui/dialog.js'
 import { serverList } from '../../ui/list.js'
 import { objectPage } from '../../ui/object-page.js'
 import { tabs } from '../../ui/tabs.js'
-import { may, userName } from '../../user.js'
+import { may } from '../../user.js'
 import { subscriptionList } from '../mqtt/subscriptions.js'
 import { addressOf, clientOf, perSecond, since, versionBadge } from './connections.js'
 import { consumerList } from './consumers.js'
 
 /** @typedef {import('../../ui/card.js').Property} Property */
-
-/** Only administrators act on the clients of other users. @param {string} user */
-export function mustOwn(user) {
-  if (user !== userName() && !may('administrator')) {
-    throw new Error('This client belongs to another user, so this requires the administrator tag.')
-  }
-}
 
 /** @param {Api.Connection} connection */
 const isMqtt = ({ protocol, user_provided_name: id, vhost }) => protocol.startsWith('MQTT') && Boolean(id && vhost)
@@ -34,7 +28,8 @@ export function connection({ names: [name] }) {
     what: 'Connection', path: path`connections/${name}`, back: ['Go to connections', link('connections')],
     badges: (/** @type {Api.Connection} */ c) => [versionBadge(c.protocol),
       c.state === 'running' ? status('Open', 'ok') : status('Opening', 'warning'), c.ssl && badge('TLS')],
-    actions: (current) => [button('Close connection', () => close(current()), { kind: 'danger', icon: 'close' })],
+    actions: (current) => [button('Close connection', () => close(current()), { kind: 'danger', icon: 'close',
+      needs: () => [needToOwn(current().user)] })],
     build: (current) => details(current, description),
   }) }
 }
@@ -136,7 +131,6 @@ function channelList(name) {
 
 /** @param {Api.Connection} connection */
 function close(connection) {
-  mustOwn(connection.user)
   ask({
     title: `Close the connection of ${clientOf(connection)}?`, action: 'Close connection', isDangerous: true,
     content: [el('p', {}, 'Unacknowledged messages are requeued. Most clients reconnect automatically.')],

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, field, fill, link } from '../../dom.js'
 import { plain } from '../../format.js'
+import { need } from '../../permissions.js'
 import { badge, badges } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
@@ -37,7 +38,9 @@ const COLUMNS = [
     : argumentBadges(all) },
   // SNS would restore the binding of a subscription, and the default exchange's are implicit.
   { label: '', control: (b) => SUBSCRIPTION in b.arguments || !b.source ? el('span') : button('Unbind', () => unbind(b),
-    { kind: 'quiet danger', name: `Unbind ${b.destination} from ${b.source}, key ${b.routing_key}` }) },
+    { kind: 'quiet danger', name: `Unbind ${b.destination} from ${b.source}, key ${b.routing_key}`,
+      needs: [need('read_exchange', { vhost: b.vhost, name: b.source }, b.routing_key),
+        need(b.destination_type === 'queue' ? 'write_queue' : 'write_exchange', { vhost: b.vhost, name: b.destination })] }) },
 ]
 
 /** @param {Api.Binding} binding */
@@ -57,7 +60,8 @@ export function bindingsFrom(vhost, exchange) {
       ...COLUMNS],
     empty: emptyState({ icon: 'link', title: 'No bindings',
       text: 'A binding routes messages to a queue or an exchange.',
-      actions: [button('Add binding', () => bindTo(vhost, exchange), { icon: 'plus' })] }),
+      actions: [button('Add binding', () => bindTo(vhost, exchange), { icon: 'plus',
+        needs: [need('read_exchange', { vhost, name: exchange }), need('write_queue', { vhost })] })] }),
   })
 }
 
@@ -77,7 +81,8 @@ export function bindingsOfQueue(vhost, queue) {
   return serverList({
     what: 'bindings', sort: 'source', key: keyOf, placeholder: 'Filter by exchange or key',
     path: () => path`queues/${vhost}/${queue}/bindings`,
-    actions: [button('Add binding', () => bindQueue(vhost, queue), { icon: 'plus' })],
+    actions: [button('Add binding', () => bindQueue(vhost, queue), { icon: 'plus',
+      needs: [need('write_queue', { vhost, name: queue }), need('read_exchange', { vhost })] })],
     columns: [{ label: 'Exchange', sort: 'source', text: (b) => b.source || 'Default exchange',
       href: (b) => link('exchanges', vhost, b.source) }, ...COLUMNS],
     empty: emptyState({ icon: 'link', title: 'No bindings' }),

@@ -4,6 +4,7 @@ import { get, path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { count, counted, plain, rate } from '../../format.js'
 import { History } from '../../history.js'
+import { need } from '../../permissions.js'
 import { button, linkButton } from '../../ui/button.js'
 import { card, notice, properties, slot, stats } from '../../ui/card.js'
 import { chart } from '../../ui/chart.js'
@@ -62,10 +63,13 @@ export function exchange({ names: [vhost, asked] }) {
     actions: () => [
       // Only the broker creates and deletes the others.
       name !== '' && !name.startsWith('amq.') &&
-        button('Delete', () => deleteExchange(vhost, name, bound[0] + bound[1]), { kind: 'danger', icon: 'trash' }),
+        button('Delete', () => deleteExchange(vhost, name, bound[0] + bound[1]), { kind: 'danger', icon: 'trash',
+          needs: [need('configure_exchange', { vhost, name })] }),
       linkButton('Flow map', `${link('flow')}?${focus}`, { icon: 'flow' }),
-      name !== '' && button('Add binding', () => bindTo(vhost, name), { icon: 'link' }),
-      button('Publish message', () => publish(vhost, { exchange: name }), { kind: 'primary', icon: 'send' }),
+      name !== '' && button('Add binding', () => bindTo(vhost, name), { icon: 'link',
+        needs: [need('read_exchange', { vhost, name }), need('write_queue', { vhost })] }),
+      button('Publish message', () => publish(vhost, { exchange: name }), { kind: 'primary', icon: 'send',
+        needs: [need('write_exchange', { vhost, name })] }),
     ].filter((one) => one !== false),
   }) }
 }

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, field, link, select, setText } from '../../dom.js'
 import { rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { badge, badges } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
@@ -58,7 +59,8 @@ export function exchanges() {
       text: 'You have no permissions in any virtual host.' }),
   })
   return { title: 'Exchanges', description: 'An exchange routes published messages to queues by its bindings.',
-    actions: [button('Create exchange', createExchange, { kind: 'primary', icon: 'plus' })], content, refresh }
+    actions: [button('Create exchange', createExchange, { kind: 'primary', icon: 'plus',
+      needs: [need('configure_exchange')] })], content, refresh }
 }
 
 async function createExchange() {

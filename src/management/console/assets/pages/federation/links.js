@@ -3,6 +3,7 @@
 import { change, get, path } from '../../api.js'
 import { link } from '../../dom.js'
 import { count, counted, date, rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { button, linkButton } from '../../ui/button.js'
 import { card, emptyState } from '../../ui/card.js'
@@ -45,11 +46,13 @@ const COLUMNS = [
   { label: 'Backlog', sort: 'backlog', isNumber: true, isWide: true,
     text: (one) => one.backlog === null ? '–' : count(one.backlog) },
   { label: 'Forwarded', sort: 'forwarded', isNumber: true, isWide: true, text: (one) => count(one.forwarded),
-    note: ({ repeated, dropped, diverted, discarded }) => [repeated > 0 && counted(repeated, 'possible duplicate'),
-      dropped > 0 && `${count(dropped)} dropped`, diverted > 0 && `${count(diverted)} diverted from full queues`,
+    note: ({ repeated, dropped, rejected, diverted, discarded }) => [repeated > 0 && counted(repeated, 'possible duplicate'),
+      dropped > 0 && `${count(dropped)} dropped`, rejected > 0 && `${count(rejected)} dead-lettered`,
+      diverted > 0 && `${count(diverted)} diverted from full queues`,
       discarded > 0 && `${count(discarded)} of those discarded`].filter(Boolean).join(', ') },
   { label: '', control: ({ type, name, upstream }, latest) => button('Restart', () => restart(latest()),
-    { tag: 'policymaker', kind: 'quiet', name: `Restart the link of ${type} ${name} from ${upstream}` }) },
+    { tag: 'policymaker', kind: 'quiet', name: `Restart the link of ${type} ${name} from ${upstream}`,
+      needs: [need('manage_vhost', { vhost: latest().vhost })] }) },
 ]
 
 /** @type {import('../../ui/table.js').Column<Api.FederationLinkDetails>} */

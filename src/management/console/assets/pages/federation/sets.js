@@ -2,6 +2,7 @@
 
 import { get, path } from '../../api.js'
 import { el, field, select } from '../../dom.js'
+import { need } from '../../permissions.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -20,7 +21,8 @@ const entriesOf = ({ value }) => Array.isArray(value) ? value.filter((entry) => 
 
 /** @param {() => Api.FederationUpstream[]} upstreams @param {'primary'} [kind] */
 export const createSetButton = (upstreams, kind) =>
-  button('Create upstream set', () => editSet(upstreams()), { tag: 'policymaker', kind, icon: 'plus' })
+  button('Create upstream set', () => editSet(upstreams()), { tag: 'policymaker', kind, icon: 'plus',
+    needs: [need('define_upstream_set')] })
 
 /** @param {() => Api.FederationUpstream[]} upstreams @returns {import('../../ui/tabs.js').View} */
 export function setsTab(upstreams) {
@@ -41,8 +43,10 @@ export function setsTab(upstreams) {
       { label: 'Name', sort: 'name', text: (set) => set.name, note: (set) => inVhost(set.vhost) },
       { label: 'Upstreams', text: (set) => members(set) || 'None' },
       { label: '', control: ({ name }, latest) => actions(
-        button('Edit', () => editSet(upstreams(), latest()), { kind: 'quiet', name: `Edit ${name}` }),
-        button('Delete', () => deleteSet(latest()), { kind: 'quiet danger', name: `Delete ${name}` })) },
+        button('Edit', () => editSet(upstreams(), latest()), { kind: 'quiet', name: `Edit ${name}`,
+          needs: [need('change_upstream_set', latest()), need('define_upstream_set', latest())] }),
+        button('Delete', () => deleteSet(latest()), { kind: 'quiet danger', name: `Delete ${name}`,
+          needs: [need('change_upstream_set', latest())] })) },
     ],
     empty: emptyState({ icon: 'mesh', title: 'No upstream sets yet', actions: [createSetButton(upstreams)],
       text: 'A set lets one policy select several upstreams. The set “all” is built in, and has every upstream of its virtual host.' }),

@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -14,7 +15,8 @@ import { editUpstream, upstreamPath } from './upstream-form.js'
 const tag = 'policymaker'
 
 /** @param {'primary'} [kind] */
-export const createUpstreamButton = (kind) => button('Create upstream', () => editUpstream(), { tag, kind, icon: 'plus' })
+export const createUpstreamButton = (kind) => button('Create upstream', () => editUpstream(), { tag, kind, icon: 'plus',
+  needs: [need('manage_vhost')] })
 
 /** @param {() => Api.MeshOverview} latest @returns {import('../../ui/tabs.js').View} */
 export function upstreamsTab(latest) {
@@ -38,10 +40,12 @@ export function upstreamsTab(latest) {
 /** @param {Api.FederationUpstream} upstream */
 function controls({ vhost, name, paused }) {
   return actions(
-    paused && button('Resume', () => resume(vhost, name), { tag, kind: 'quiet', name: `Resume ${name}` }),
+    paused && button('Resume', () => resume(vhost, name), { tag, kind: 'quiet', name: `Resume ${name}`,
+      needs: [need('change_upstream', { vhost, name })] }),
     button('Edit', async () => editUpstream(await get(upstreamPath(vhost, name)), paused),
-      { tag, kind: 'quiet', name: `Edit ${name}` }),
-    button('Delete', () => remove(vhost, name), { tag, kind: 'quiet danger', name: `Delete ${name}` }))
+      { tag, kind: 'quiet', name: `Edit ${name}`, needs: [need('change_upstream', { vhost, name })] }),
+    button('Delete', () => remove(vhost, name), { tag, kind: 'quiet danger', name: `Delete ${name}`,
+      needs: [need('change_upstream', { vhost, name })] }))
 }
 
 /** @param {string} vhost @param {string} name */

@@ -5,6 +5,7 @@ import { el, link } from '../../dom.js'
 import { ago, bytes, count, date, duration, rate } from '../../format.js'
 import { History } from '../../history.js'
 import { stringifyJson } from '../../json.js'
+import { need } from '../../permissions.js'
 import { button, linkButton } from '../../ui/button.js'
 import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
 import { chart } from '../../ui/chart.js'
@@ -16,6 +17,7 @@ import { tagBadges, tagsField } from '../../ui/tags.js'
 import { dataField } from '../kinesis/dialogs.js'
 import { dataStreamLink } from '../kinesis/model.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
+import { errorQueueTab } from './error-queue.js'
 import { editDeliveryStream } from './form.js'
 import { DESTINATIONS, bufferOf, deliveryPath, deliveryState, destinationName, oldestOf } from './model.js'
 
@@ -25,9 +27,12 @@ export function deliveryStream({ names: [vhost, name] }) {
     what: 'Delivery stream', path: deliveryPath({ vhost, name }), back: ['All delivery streams', link('delivery-streams')],
     badges: (/** @type {Api.DeliveryStreamStatus} */ now) => [deliveryState(now.state).badge], build: content,
     actions: (latest) => [
-      button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete delivery stream' }),
-      button('Edit', () => editDeliveryStream(latest()), { icon: 'edit' }),
-      button('Put test record', () => putRecord(latest()), { kind: 'primary', icon: 'send' }),
+      button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete delivery stream',
+        needs: [need('configure_queue', { vhost, name })] }),
+      button('Edit', () => editDeliveryStream(latest()), { icon: 'edit', needs: [need('configure_queue', { vhost, name })] }),
+      button('Put test record', () => putRecord(latest()), { kind: 'primary', icon: 'send',
+        needs: () => [need('write_queue', { vhost, name }),
+          latest().source !== null && `This delivery stream reads the data stream ${latest().source}. Put the record there.`] }),
     ],
   }) }
 }
@@ -38,6 +43,7 @@ function content(latest) {
   const [notices, numbers] = [slot(), stats()]
   const views = tabs([
     { name: 'overview', label: 'Overview', open: () => overviewTab(latest) },
+    { name: 'errors', label: 'Error queue', open: () => explained(errorQueueTab(latest)) },
     { name: 'configuration', label: 'Configuration', open: () => explained(configurationTab(latest)) },
   ])
 
@@ -62,7 +68,8 @@ function statistics(stream) {
     { label: 'Lag', value: count(stream.lag), note: bytes(stream.lag_bytes) },
     { label: 'Oldest record', value: oldestOf(stream), note: `Buffer interval ${duration(stream.buffer_seconds)}` },
     { label: 'Delivered', value: count(delivered), note: bytes(size) },
-    { label: 'Error records', value: count(errors), tone: errors > 0 && 'warning' },
+    { label: 'Error records', value: count(errors), note: `${count(stream.error_queue.records)} in the error queue`,
+      tone: errors > 0 && 'warning' },
     lost > 0 && { label: 'Lost to retention', value: count(lost), tone: 'danger' },
   ]
 }
@@ -102,6 +109,11 @@ function details(stream) {
     ['Last delivery', last !== null && ago(last)],
     [stream.destination === 's3' ? 'Objects written' : 'Requests sent', count(counts.deliveries)],
     ['Failed attempts', count(counts.failed_attempts)],
+    stream.waiting_for !== null && ['Waiting for', stream.waiting_for],
+    counts.deaggregated > 0 && ['Added by deaggregation', count(counts.deaggregated)],
+    counts.redriven > 0 && ['Redriven', count(counts.redriven)],
+    counts.purged > 0 && ['Purged from the error queue', count(counts.purged)],
+    counts.skipped > 0 && ['Skipped in the source', count(counts.skipped)],
     counts.dropped > 0 && ['Dropped by a processor', count(counts.dropped)],
   ]
 }
@@ -122,7 +134,8 @@ function configurationTab(latest) {
   }
   return { refresh, content: [
     card({ title: 'Destination', description: 'As DescribeDeliveryStream returns it, without secrets.' }, destination.node),
-    card({ title: 'Tags', actions: [button('Edit tags', () => editTags(latest(), tags))] }, tagList.node)] }
+    card({ title: 'Tags', actions: [button('Edit tags', () => editTags(latest(), tags),
+      { needs: [need('configure_queue', latest())] })] }, tagList.node)] }
 }
 
 /** @param {Api.DeliveryStreamStatus} stream @param {Record<string, string>} initial */
@@ -137,7 +150,6 @@ function editTags(stream, initial) {
 
 /** @param {Api.DeliveryStreamStatus} stream */
 function putRecord(stream) {
-  if (stream.source !== null) throw new Error(`This delivery stream reads the data stream ${stream.source}. Put the record there.`)
   const data = dataField()
   data.input.autofocus = true
   ask({
@@ -155,6 +167,7 @@ function deleteStream(stream) {
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'Delivery stream deleted.',
     content: [lag > 0 && notice('warning', `Undelivered records: ${count(lag)}. `,
       source === null ? 'They will be lost.' : `They stay in the data stream ${source}.`),
+    stream.error_queue.records > 0 && notice('warning', `Records in the error queue: ${count(stream.error_queue.records)}. They will be lost.`),
     el('p', {}, 'What was delivered stays at the destination.')],
     requests: () => [{ method: 'DELETE', path: deliveryPath(stream) }],
     then: () => { location.hash = link('delivery-streams') },

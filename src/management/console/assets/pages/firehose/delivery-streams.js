@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { link } from '../../dom.js'
 import { count, rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
@@ -13,7 +14,8 @@ import { createDeliveryStream } from './form.js'
 import { deliveryState, destinationName, oldestOf } from './model.js'
 import { schemaList } from './schemas.js'
 
-const create = () => button('Create delivery stream', createDeliveryStream, { kind: 'primary', icon: 'plus' })
+const create = () => button('Create delivery stream', createDeliveryStream, { kind: 'primary', icon: 'plus',
+  needs: [need('configure_queue')] })
 
 /** @returns {import('../../routes.js').Page} */
 export function deliveryStreams() {

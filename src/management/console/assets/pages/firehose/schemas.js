@@ -4,6 +4,7 @@ import { path } from '../../api.js'
 import { el, field } from '../../dom.js'
 import { count } from '../../format.js'
 import { stringifyJson } from '../../json.js'
+import { need } from '../../permissions.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -24,13 +25,15 @@ export function schemaList() {
   return serverList({
     path: (vhost) => vhost ? path`table-schemas/${vhost}` : 'table-schemas', hasVhosts: true, what: 'table schemas',
     sort: 'name', key: (/** @type {Api.StoredTableSchema} */ { vhost, name }) => JSON.stringify([vhost, name]),
-    actions: [button('Add schema', () => editSchema(), { tag: 'policymaker', icon: 'plus' })],
+    actions: [button('Add schema', () => editSchema(), { tag: 'policymaker', icon: 'plus', needs: [need('manage_vhost')] })],
     columns: [
       { label: 'Table', text: (s) => s.name, note: ({ vhost }) => vhost === '/' ? '' : `in ${vhost}`, sort: 'name' },
       { label: 'Columns', text: columnNames, isWide: true },
       { label: '', control: ({ name }, latest) => actions(
-        button('Edit', () => editSchema(latest()), { tag: 'policymaker', kind: 'quiet', name: `Edit ${name}` }),
-        button('Delete', () => deleteSchema(latest()), { tag: 'policymaker', kind: 'quiet danger', name: `Delete ${name}` })) },
+        button('Edit', () => editSchema(latest()), { tag: 'policymaker', kind: 'quiet', name: `Edit ${name}`,
+          needs: [need('manage_vhost', { vhost: latest().vhost })] }),
+        button('Delete', () => deleteSchema(latest()), { tag: 'policymaker', kind: 'quiet danger', name: `Delete ${name}`,
+          needs: [need('manage_vhost', { vhost: latest().vhost })] })) },
     ],
     empty: emptyState({ icon: 'file', title: 'No table schemas',
       text: 'A delivery stream that writes Parquet files takes their columns from here, instead of from AWS Glue.' }),

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { ago, count, duration } from '../../format.js'
+import { need } from '../../permissions.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -30,7 +31,8 @@ export function consumersTab(latest) {
         isWide: true, sort: 'behind_ms' },
       { label: 'Lag', text: (c) => c.lag === null ? '–' : count(c.lag), isNumber: true, sort: 'lag' },
       { label: '', control: ({ type, name }) => actions(type === 'fan_out' &&
-        button('Deregister', () => deregister(latest(), name), { kind: 'quiet danger', name: `Deregister ${name}` })) },
+        button('Deregister', () => deregister(latest(), name), { kind: 'quiet danger', name: `Deregister ${name}`,
+          needs: [{ any: [need('configure_exchange', latest()), need('read_queue', { vhost: latest().vhost })] }] })) },
     ],
     empty: emptyState({ icon: 'connection', title: 'No consumers',
       text: 'Kinesis clients, delivery streams and the consumers of other protocols appear here, with their lag.' }),

@@ -3,6 +3,7 @@
 import { el, link } from '../../dom.js'
 import { bytes, count, date, rate } from '../../format.js'
 import { History } from '../../history.js'
+import { need } from '../../permissions.js'
 import { badge } from '../../ui/badge.js'
 import { button, linkButton } from '../../ui/button.js'
 import { card, emptyState, grid, notice, properties, slot, stats } from '../../ui/card.js'
@@ -13,11 +14,12 @@ import { table } from '../../ui/table.js'
 import { tabs } from '../../ui/tabs.js'
 import { tagBadges } from '../../ui/tags.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
+import { searchTab } from '../streams/search.js'
 import { indented } from '../topics/topic-form.js'
 import { consumersTab } from './consumers.js'
 import { deleteDataStream, editDataStream, putRecord } from './dialogs.js'
 import { dataStreamPath, percent, retentionOf, shardName } from './model.js'
-import { shardsTab } from './shards.js'
+import { allShards, shardsTab } from './shards.js'
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function dataStream({ names: [vhost, name] }) {
@@ -25,9 +27,11 @@ export function dataStream({ names: [vhost, name] }) {
     what: 'Data stream', path: dataStreamPath({ vhost, name }), back: ['All data streams', link('data-streams')],
     badges: (/** @type {Api.DataStreamDetails} */ now) => [now.arn !== null && badge('Data stream', 'info'), badge('Super stream')],
     actions: (latest) => [
-      button('Delete', () => deleteDataStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete data stream' }),
-      button('Edit', () => editDataStream(latest()), { icon: 'edit' }),
-      button('Put record', () => putRecord(latest()), { kind: 'primary', icon: 'send' }),
+      button('Delete', () => deleteDataStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete data stream',
+        needs: [need('configure_exchange', { vhost, name })] }),
+      button('Edit', () => editDataStream(latest()), { icon: 'edit', needs: [need('configure_exchange', { vhost, name })] }),
+      button('Put record', () => putRecord(latest()), { kind: 'primary', icon: 'send',
+        needs: [need('write_exchange', { vhost, name })] }),
     ],
     build: content,
   })
@@ -40,6 +44,7 @@ function content(latest) {
   const [notices, numbers] = [slot(), stats()]
   const views = tabs([
     { name: 'shards', label: 'Shards', open: () => shardsTab(latest) },
+    { name: 'search', label: 'Search', open: () => searchTab('record', () => allShards(latest())) },
     { name: 'consumers', label: 'Consumers', open: () => consumersTab(latest) },
     { name: 'traffic', label: 'Kinesis traffic', open: () => trafficTab(latest) },
     { name: 'details', label: 'Details', open: () => detailsTab(latest) },

@@ -2,6 +2,7 @@
 
 import { path } from '../../api.js'
 import { bytes, count, rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
@@ -11,7 +12,8 @@ import { dataStreamLink, retentionOf } from './model.js'
 
 /** @returns {import('../../routes.js').Page} */
 export function dataStreams() {
-  const create = () => button('Create data stream', createDataStream, { kind: 'primary', icon: 'plus' })
+  const create = () => button('Create data stream', createDataStream, { kind: 'primary', icon: 'plus',
+    needs: [need('configure_exchange')] })
   const empty = emptyState({ icon: 'shards', title: 'No data streams yet', actions: [create()],
     text: 'Create one here, with an AWS SDK, or as a super stream with a RabbitMQ client.' })
   return { title: 'Kinesis data streams', actions: [create()], ...explained(dataStreamList('Shards', empty)),

@@ -3,6 +3,7 @@
 import { get } from '../../api.js'
 import { el, field, link, patch, select, svg } from '../../dom.js'
 import { bytes, count, counted, rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { status } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState } from '../../ui/card.js'
@@ -39,6 +40,13 @@ function lineage({ parents, children }) {
     children.length > 0 && `${children.length > 1 ? 'Split' : 'Merged'} into ${numbers(children)}`].filter(Boolean)
 }
 
+/** The streams of the open and closed shards. @param {Api.DataStreamDetails} stream */
+export async function allShards({ vhost, name }) {
+  /** @type {Api.DataStreamShard[]} */
+  const shards = await get(`${dataStreamPath({ vhost, name })}/shards`)
+  return shards.map((one) => ({ vhost, name: one.stream, shard: shardName(one.name), messages: one.messages }))
+}
+
 /** @param {() => Api.DataStreamDetails} latest @returns {import('../../ui/tabs.js').View} */
 export function shardsTab(latest) {
   const { vhost, arn } = latest()
@@ -59,12 +67,15 @@ export function shardsTab(latest) {
         note: (s) => s.throttled_records > 0 ? `${count(s.throttled_records)} throttled` : '' },
       { label: 'Out/s', text: (s) => rate(s.deliver_rate), isNumber: true, isWide: true, sort: 'deliver_rate' },
       arn !== null && { label: '', control: (shard) => actions(
-        shard.open && button('Split', () => split(latest(), shard), { kind: 'quiet', name: `Split shard ${shard.number}` }),
-        shard.open && button('Merge', () => merge(latest(), shard), { kind: 'quiet', name: `Merge shard ${shard.number}` })) },
+        shard.open && button('Split', () => split(latest(), shard), { kind: 'quiet', name: `Split shard ${shard.number}`,
+          needs: [need('configure_exchange', latest()), need('configure_queue', { vhost, name: shard.stream })] }),
+        shard.open && button('Merge', () => merge(latest(), shard), { kind: 'quiet', name: `Merge shard ${shard.number}`,
+          needs: [need('configure_exchange', latest()), need('configure_queue', { vhost, name: shard.stream })] })) },
     ],
     empty: emptyState({ icon: 'shards', title: 'No shards', text: 'No stream is bound to this exchange as a partition.' }),
   })
-  const ranges = card({ title: 'Hash key ranges', actions: arn === null ? [] : [button('Scale', () => scale(latest()))],
+  const ranges = card({ title: 'Hash key ranges', actions: arn === null ? [] : [button('Scale', () => scale(latest()),
+    { needs: [need('configure_exchange', latest())] })],
     description: 'The MD5 hash of a partition key selects the shard. A stronger colour means more traffic.' },
   bar, el('div', { class: 'range-ends muted', 'aria-hidden': 'true' }, el('span', {}, '0'),
     el('span', {}, '2', el('sup', {}, '128'), ' − 1')))

@@ -8,7 +8,7 @@ import { button } from '../../ui/button.js'
 import { notice } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { announce } from '../../ui/toast.js'
-import { isReversible } from './model.js'
+import { isReversible, withoutOptions } from './model.js'
 import { resultsTable } from './results.js'
 import { answerNotice, checkOldBrokers, working } from './switch-off.js'
 
@@ -91,7 +91,7 @@ async function confirm(action, moves, onFinished) {
 
   /** @param {Api.MoveStatus[]} chosen @param {unknown[]} answers @param {boolean} wasForced */
   function report(chosen, answers, wasForced) {
-    const refused = answers.flatMap((answer, i) => answer instanceof ApiError ? [{ ...chosen[i], error: answer.message }] : [])
+    const refused = answers.flatMap((answer, i) => answer instanceof ApiError ? [{ ...chosen[i], error: withoutOptions(answer.message) }] : [])
     const accepted = answers.length - refused.length
     if (accepted > 0) announce(`${action.done}: ${chosen.length === 1 ? chosen[0].name : counted(accepted, 'move')}.`)
     if (accepted > 0 && action.name === 'finish') onFinished?.()
@@ -125,7 +125,7 @@ async function confirm(action, moves, onFinished) {
 export function actionButtons(moves, look, onFinished) {
   const nodes = ACTIONS.map((action) => {
     const { label = action.label, ...rest } = look(action)
-    return button(label, () => confirm(action, moves().filter(action.appliesTo), onFinished), rest)
+    return button(label, () => confirm(action, moves().filter(action.appliesTo), onFinished), { ...rest, tag: 'administrator' })
   })
   const update = () => ACTIONS.forEach((action, i) => { nodes[i].hidden = !moves().some(action.appliesTo) })
   update()

@@ -1,32 +1,23 @@
 // The dialog that starts moves.
 
 import { change, path } from '../../api.js'
-import { el, field, fill } from '../../dom.js'
+import { el, field, fill, link } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { refreshNow } from '../../poll.js'
 import { actions, button } from '../../ui/button.js'
 import { notice } from '../../ui/card.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { choice, optional, pairsField, picker, row, section, vhostField } from '../../ui/form.js'
+import { withoutOptions } from './model.js'
 import { isAccepted, resultsTable } from './results.js'
 import { working } from './switch-off.js'
 
 /** @typedef {import('./results.js').Result} Result */
 
-const REFUSALS_SHOWN = 3
-
 /** @param {import('../../dom.js').Attributes} attributes */
 const input = (attributes) => el('input', { autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false', ...attributes })
 
 const passwordInput = () => input({ type: 'password', autocomplete: 'new-password' })
-
-/** If nothing has started, the form stays open to be corrected. @param {Result[]} results */
-function whyNoneStarted(results) {
-  if (results.some(isAccepted)) return null
-  const more = results.length - REFUSALS_SHOWN
-  return results.slice(0, REFUSALS_SHOWN).map(({ name, error, skipped }) => `${name}: ${error ?? skipped}.`).join(' ') +
-    (more > 0 ? ` Also refused: ${counted(more, 'other name')}.` : '')
-}
 
 /** @param {Result[]} results @param {string} done */
 function showResults(results, done) {
@@ -40,18 +31,19 @@ function previewSection(request) {
   const result = el('div', { 'aria-live': 'polite' })
   const show = (/** @type {Node} */ content) => {
     fill(result, content)
-    result.scrollIntoView({ block: 'nearest' })
+    start.form?.addEventListener('input', () => fill(result), { once: true })
+    result.scrollIntoView({ block: 'start' })
   }
   const start = button('Preview', async () => {
     if (!start.form?.reportValidity()) return
-    start.form.addEventListener('input', () => fill(result), { once: true })
     const progress = working('Checking both brokers')
     show(progress)
-    const content = await request().then((results) => resultsTable(results, 'Ready'), (error) => notice('danger', error.message))
+    const content = await request().then((results) => resultsTable(results, 'Ready'), (error) => notice('danger', withoutOptions(error.message)))
     if (progress.isConnected) show(content)
   })
-  return section('Preview', el('p', { class: 'muted' }, 'Tests the connection and lists the moves, without changing anything.'),
+  const node = section('Preview', el('p', { class: 'muted' }, 'Tests the connection and lists the moves, without changing anything.'),
     actions(start), result)
+  return { node, show }
 }
 
 export async function startMoves() {
@@ -92,10 +84,21 @@ export async function startMoves() {
     }
   }
 
+  const preview = previewSection(async () => change('POST', path`migrations/${vhost.value()}/preview`, body((text) => text)))
+
+  /** If nothing has started, the form stays open to be corrected. @param {Result[]} results */
+  function whyNoneStarted(results) {
+    if (results.some(isAccepted)) return null
+    if (results.length === 0) return 'The old broker has nothing to move.'
+    preview.show(resultsTable(results))
+    return 'No move was created. The table shows the reasons.'
+  }
+
   ask({
-    title: 'Move from an old broker', action: 'Create moves', busy: 'Creating…', isWide: true, done: '',
+    title: 'Move from an old broker', action: 'Create moves', busy: 'Creating…', isWide: true, done: '', reword: withoutOptions,
     content: [
       el('p', {}, 'Messages are removed from the old broker as they are stored here. New messages are forwarded until you finish the move.'),
+      el('p', { class: 'muted' }, 'Create the queues here first, for example by ', el('a', { href: link('definitions') }, 'importing RabbitMQ’s definitions'), '.'),
       section('Old broker',
         row(field('URI', from, 'tcp:// or ssl:// for ActiveMQ, amqp(s):// for RabbitMQ, mqtt(s):// for Mosquitto, or an SQS ' +
           'queue URL without the queue’s name. Separate a failover pair with a space.'),
@@ -107,7 +110,7 @@ export async function startMoves() {
         field('Stream port', streamPort, 'Keeps timestamps. By default the one that RabbitMQ reports.'),
         field('Stream consumers', streamConsumers, 'Their stored offsets are copied. Separate them with spaces.'))),
       optional('Bridge options', false, el('p', { class: 'muted' }, 'More keys for the bridges, such as aws-credentials.'), options.node),
-      previewSection(async () => change('POST', path`migrations/${vhost.value()}/preview`, body((text) => text))),
+      preview.node,
     ],
     requests: () => [{ method: 'POST', path: path`migrations/${vhost.value()}`, body: body((text) => text),
       redacted: body(() => 'PASSWORD') }],

@@ -10,8 +10,9 @@ import { explained } from '../../ui/object-page.js'
 import { may } from '../../user.js'
 import { actionButtons } from './actions.js'
 import { startMoves } from './form.js'
-import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf } from './model.js'
+import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf, withoutOptions } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
+import { rehearsalCard } from './rehearsal.js'
 import { switchOffCard } from './switch-off.js'
 
 const PUBLISHERS_SHOWN = 3
@@ -29,7 +30,7 @@ const FILTERS = [
 
 /** @param {Api.MoveStatus} move */
 const stateCell = (move) => el('div', { class: 'move-state' }, stateOf(move).badge,
-  move.reason && el('small', { class: 'cell' }, move.reason))
+  move.reason && el('small', { class: 'cell' }, withoutOptions(move.reason)))
 
 /** @param {Api.MoveStatus} move */
 const progressCell = (move) => el('div', {}, progress(move), move.rate > 0 && el('small', { class: 'cell' }, `${count(move.rate)}/s`))
@@ -82,9 +83,11 @@ function totals(moves) {
 export function migration() {
   if (!may('monitoring')) return { ...HEADING, content: locked() }
   const canAct = may('administrator')
-  const start = () => canAct && button('Move from an old broker', startMoves, { kind: 'primary', icon: 'plus' })
+  const start = () => button('Move from an old broker', startMoves, { kind: 'primary', icon: 'plus', tag: 'administrator' })
   const [notices, numbers, switchOff] = [slot(), stats(), switchOffCard()]
   switchOff.hidden = numbers.node.hidden = true
+  const rehearsal = rehearsalCard()
+  rehearsal.node.hidden = !canAct
   /** @type {Api.MoveStatus[]} */
   let matching = []
   const bulk = actionButtons(() => matching, ({ label }) => ({ label: `${label} all` }))
@@ -93,6 +96,7 @@ export function migration() {
   async function load({ kind }) {
     /** @type {Api.MoveStatus[]} */
     const moves = await get('migrations')
+    if (canAct) await rehearsal.refresh()
     notices.update(...oldBrokerNotices(moves, PUBLISHERS_SHOWN))
     switchOff.hidden = numbers.node.hidden = moves.length === 0
     numbers.update(totals(moves))
@@ -103,7 +107,7 @@ export function migration() {
     what: 'moves', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or old broker', load,
     kinds: FILTERS.map(({ name, label }) => ({ name, label, query: '' })),
     key: (/** @type {Api.MoveStatus} */ move) => JSON.stringify([move.vhost, move.name]),
-    actions: canAct ? bulk.nodes : [],
+    actions: bulk.nodes,
     onMatches: (moves) => {
       matching = moves.length > 1 ? moves : []
       bulk.update()
@@ -114,16 +118,16 @@ export function migration() {
       { label: 'State', sort: 'state', content: stateCell },
       { label: 'Progress', content: progressCell, isWide: true },
       { label: 'At old broker', sort: 'left', text: (move) => countOrDash(move.to ? null : move.left), isNumber: true },
-      { label: 'Here', sort: 'here', text: (move) => countOrDash(move.here), isNumber: true, isWide: true },
+      { label: 'Target backlog', sort: 'here', text: (move) => countOrDash(move.here), isNumber: true, isWide: true },
       { label: 'Old clients', sort: 'client_count', text: (move) => countOrDash(move.to ? null : move.client_count), isNumber: true, isWide: true },
       { label: 'Checksums', content: checksCell, isWide: true },
-      canAct && actionsColumn(),
+      actionsColumn(),
     ],
-    empty: emptyState({ icon: 'arrow', title: 'No moves yet', actions: canAct ? [start()] : [], text: el('span', {},
+    empty: emptyState({ icon: 'arrow', title: 'No moves yet', actions: [start()], text: el('span', {},
       'Run ', el('code', {}, 'isthmus migrate plan'), ' to see what changes from your old broker, and ',
       el('code', {}, 'isthmus migrate apply'), ' to create its queues and users here. ',
       'A move then transfers the messages, keeps forwarding new ones, and can be rolled back.') }),
   })
   list.node.classList.add('moves')
-  return { ...HEADING, actions: [start()], ...explained({ content: [notices.node, numbers.node, switchOff, list.node], refresh: list.refresh }) }
+  return { ...HEADING, actions: [start()], ...explained({ content: [notices.node, numbers.node, switchOff, list.node, rehearsal.node], refresh: list.refresh }) }
 }

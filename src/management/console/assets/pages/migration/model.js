@@ -64,3 +64,6 @@ export function progress(move) {
 
 /** The content for users who may not see moves. */
 export const locked = () => [card({}, emptyState({ icon: 'lock', title: 'Requires the monitoring tag' }))]
+
+/** The broker's messages name CLI options in parentheses, which do not apply here. @param {string} text */
+export const withoutOptions = (text) => text.replace(/ \((--|`migrate )[^)]*\)/g, '').replace(/(`?)--option /g, 'the bridge option $1')

@@ -10,7 +10,7 @@ import { explained } from '../../ui/object-page.js'
 import { rowsOf, table } from '../../ui/table.js'
 import { may } from '../../user.js'
 import { actionButtons } from './actions.js'
-import { countOrDash, isReversible, kindOf, locked, notStored, progress, stateOf } from './model.js'
+import { countOrDash, isReversible, kindOf, locked, notStored, progress, stateOf, withoutOptions } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
 
 /** @typedef {Api.MoveTotals & { vhost: string, label: string }} Direction */
@@ -28,7 +28,7 @@ function destination({ kind, vhost, name, to }) {
 
 /** @param {Api.MoveStatus} move */
 const problems = (move) => [
-  move.reason && notice('danger', el('b', {}, stateOf(move).meaning), el('p', {}, move.reason)),
+  move.reason && notice('danger', el('b', {}, stateOf(move).meaning), el('p', {}, withoutOptions(move.reason))),
   ...directions(move).filter(notStored).map((leg) => notice('warning',
     `${leg.label}: ${counted(notStored(leg), 'message')} expired or could not be stored. See the dead-letter queue `,
     el('a', { href: link('queues', move.vhost, leg.dead_letter_queue) }, leg.dead_letter_queue), '.')),
@@ -111,6 +111,6 @@ export function move({ names: [vhost, name] }) {
     clients.update(now)
     clients.node.hidden = Boolean(now.to)
   }
-  return { title: name, badges: state, actions: may('administrator') ? buttons.nodes : [],
+  return { title: name, badges: state, actions: buttons.nodes,
     ...explained({ content: [found, missing], refresh }) }
 }

@@ -2,6 +2,7 @@
 
 import { el, link } from '../../dom.js'
 import { notice } from '../../ui/card.js'
+import { withoutOptions } from './model.js'
 
 /** @param {Api.OldClient} client */
 const describe = ({ name, user, address }) => [name, user && `user ${user}`, address !== name && address].filter(Boolean).join(', ')
@@ -29,6 +30,7 @@ const onePerBroker = (moves) => [...new Map(moves.map((move) => [move.from, move
 /** @param {Api.MoveStatus[]} moves @param {number} [limit] of the publishers listed for each old broker */
 export const oldBrokerNotices = (moves, limit = Infinity) => [
   ...onePerBroker(moves.filter((move) => move.stranded?.length)).map(strandedNotice),
+  ...[...new Set(moves.flatMap((move) => move.warnings ?? []))].map((text) => notice('warning', el('p', {}, withoutOptions(text)))),
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),
   ...onePerBroker(moves.filter((move) => move.publishers?.length)).map((move) => publishersNotice(move, limit)),
 ]

@@ -3,7 +3,7 @@
 import { el } from '../../dom.js'
 import { status } from '../../ui/badge.js'
 import { rowsOf } from '../../ui/table.js'
-import { countOrDash } from './model.js'
+import { countOrDash, withoutOptions } from './model.js'
 
 /** @typedef {Partial<Api.StartMoveResult> & { name: string, vhost?: string }} Result */
 
@@ -13,7 +13,7 @@ export const isAccepted = ({ error, skipped }) => !error && !skipped
 /** @param {Result} result @param {string} accepted */
 function outcome({ error, skipped, warning }, accepted) {
   const badge = error ? status('Refused', 'danger') : skipped ? status('Skipped', 'neutral') : status(accepted, 'ok')
-  return el('div', {}, badge, ...[error, skipped, warning].map((text) => text && el('span', { class: 'cell' }, text)))
+  return el('div', {}, badge, ...[error, skipped, warning].map((text) => text && el('span', { class: 'cell' }, withoutOptions(text))))
 }
 
 /** Refusals come first. @param {Result[]} results @param {string} [accepted] the label of the others */

@@ -4,6 +4,7 @@ import { get } from '../../api.js'
 import { el } from '../../dom.js'
 import { button } from '../../ui/button.js'
 import { card, notice, slot } from '../../ui/card.js'
+import { withoutOptions } from './model.js'
 
 /** @type {Record<Api.SwitchOffCheck, string>} */
 const CHECKS = { clients: 'Clients', backlogs: 'Backlogs', scheduled: 'Scheduled messages', subscriptions: 'Subscriptions',
@@ -18,7 +19,7 @@ const ANSWERS = {
 
 /** @param {string} title @param {Api.SwitchOffItem[]} items */
 const itemList = (title, items) => items.length > 0 && el('div', { class: 'switch-off-items' }, el('b', {}, title),
-  el('ul', {}, ...items.map(({ check, text }) => el('li', {}, `${CHECKS[check] ?? check}: ${text}`))))
+  el('ul', {}, ...items.map(({ check, text }) => el('li', {}, `${CHECKS[check] ?? check}: ${withoutOptions(text)}`))))
 
 /** @param {Api.SwitchOff} one */
 export function answerNotice({ broker, answer, blockers, unchecked }) {

@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { date } from '../../format.js'
+import { need } from '../../permissions.js'
 import { badge } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { emptyState, notice, properties, slot } from '../../ui/card.js'
@@ -41,7 +42,7 @@ export function captured(vhost) {
     what: 'captured messages', sort: 'timestamp', isReverse: true, load, placeholder: 'Filter by recipient or text',
     key: (/** @type {Api.CapturedMessage} */ m) => `${m.timestamp} ${m.message_id} ${m.to}`,
     kinds: Object.entries(CHANNELS).map(([name, label]) => ({ name, label, query: '' })),
-    actions: [button('Delete all', purge, { kind: 'danger' })],
+    actions: [button('Delete all', purge, { kind: 'danger', needs: [need('captured_messages', { vhost })] })],
     columns: [
       { label: 'Recipient', sort: 'to', text: recipient },
       { label: 'Time', sort: 'timestamp', isWide: true, text: (m) => date(m.timestamp) },

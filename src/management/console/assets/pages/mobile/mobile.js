@@ -3,6 +3,7 @@
 import { path, vhostNames } from '../../api.js'
 import { el, link, select } from '../../dom.js'
 import { count } from '../../format.js'
+import { need } from '../../permissions.js'
 import { status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
@@ -26,7 +27,8 @@ export function mobile({ names: [vhost = '/'] }) {
   ])
   return { title: 'SMS and push', description: 'SNS sends text messages to phones and push notifications to apps.',
     content: [node], refresh, actions: [vhostChooser(vhost),
-      button('Create application', () => editApplication(vhost), { kind: 'primary', icon: 'plus' })] }
+      button('Create application', () => editApplication(vhost), { kind: 'primary', icon: 'plus',
+        needs: [need('push', { vhost })] })] }
 }
 
 /** Hidden while there is nothing to choose. @param {string} vhost */
@@ -55,6 +57,7 @@ function applications(vhost) {
     ],
     empty: emptyState({ icon: 'phone', title: 'No platform applications yet',
       text: 'A platform application holds the credentials with which Apple, Google or Amazon accepts your notifications.',
-      actions: [button('Create application', () => editApplication(vhost), { icon: 'plus' })] }),
+      actions: [button('Create application', () => editApplication(vhost), { icon: 'plus',
+        needs: [need('push', { vhost })] })] }),
   })
 }

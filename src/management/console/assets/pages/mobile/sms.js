@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { el, field, select } from '../../dom.js'
 import { count } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, properties } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -17,7 +18,7 @@ export function sms(vhost) {
   const numbers = serverList({
     what: 'opt-outs', title: 'Opted-out phone numbers', sort: 'phone_number', path: () => optOuts,
     placeholder: 'Filter by number', key: (/** @type {Api.SmsOptOut} */ row) => row.phone_number,
-    actions: [button('Add opt-out', () => optOut(optOuts), { icon: 'plus' })],
+    actions: [button('Add opt-out', () => optOut(optOuts), { icon: 'plus', needs: [need('sms', { vhost })] })],
     columns: [
       { label: 'Phone number', sort: 'phone_number', text: (row) => row.phone_number },
       { label: '', control: ({ phone_number: number }) =>
@@ -38,7 +39,8 @@ export function sms(vhost) {
     ])
     await numbers.refresh()
   }
-  const edit = button('Edit', () => editSettings(own, attributes), { name: 'Edit SMS settings' })
+  const edit = button('Edit', () => editSettings(own, attributes), { name: 'Edit SMS settings',
+    needs: [need('sms', { vhost })] })
   return { content: [card({ title: 'Settings', actions: [edit] }, details.node), numbers.node], refresh }
 }
 

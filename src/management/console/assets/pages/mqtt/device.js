@@ -3,12 +3,12 @@
 import { path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { count, counted, date, duration } from '../../format.js'
+import { needToOwn } from '../../permissions.js'
 import { badge } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, grid, properties, stats } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { objectPage } from '../../ui/object-page.js'
-import { mustOwn } from '../connections/connection.js'
 import { since, versionBadge } from '../connections/connections.js'
 import { statusOf } from './mqtt.js'
 import { subscriptionList } from './subscriptions.js'
@@ -21,8 +21,10 @@ export function device({ names: [vhost, id] }) {
     what: 'MQTT client', path: path`mqtt/clients/${vhost}/${id}`, back: ['Go to MQTT clients', link('mqtt')],
     badges: (/** @type {Api.MqttClient} */ client) => [statusOf(client),
       client.persistent ? badge('Persistent session', 'info') : badge('Clean session')],
-    actions: (current) => [disconnectButton = button('Disconnect', () => disconnect(current()), { icon: 'close' }),
-      button('Delete session', () => deleteSession(current()), { kind: 'danger', icon: 'trash' })],
+    actions: (current) => [disconnectButton = button('Disconnect', () => disconnect(current()), { icon: 'close',
+      needs: () => [needToOwn(current().user)] }),
+      button('Delete session', () => deleteSession(current()), { kind: 'danger', icon: 'trash',
+        needs: () => [needToOwn(current().user)] })],
     build: (current) => details(current, disconnectButton),
   }) }
 }
@@ -82,9 +84,8 @@ function details(current, disconnectButton) {
 }
 
 /** @param {Api.MqttClient} client */
-function disconnect({ client_id: id, user, connection, persistent, will }) {
+function disconnect({ client_id: id, connection, persistent, will }) {
   if (!connection) return
-  mustOwn(user)
   ask({
     title: `Disconnect ${id}?`, action: 'Disconnect', isDangerous: true, done: 'Client disconnected.',
     content: [el('p', {}, persistent ? 'Its session is kept, with its subscriptions and queued messages. '
@@ -96,8 +97,7 @@ function disconnect({ client_id: id, user, connection, persistent, will }) {
 }
 
 /** @param {Api.MqttClient} client */
-function deleteSession({ vhost, client_id: id, user, connected, subscriptions, messages, will }) {
-  mustOwn(user)
+function deleteSession({ vhost, client_id: id, connected, subscriptions, messages, will }) {
   ask({
     title: `Delete the session of ${id}?`, action: 'Delete session', isDangerous: true, done: 'Session deleted.',
     typed: messages > 0 ? id : undefined,

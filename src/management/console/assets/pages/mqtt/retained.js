@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { ago, bytes, date } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState, notice, properties } from '../../ui/card.js'
 import { codeBlock, copyable } from '../../ui/copy.js'
@@ -44,7 +45,8 @@ export function retainedList() {
         isWide: true },
       { label: 'Published', text: (message) => ago(message.since), sort: 'since', isNumber: true, isWide: true },
       { label: '', isWide: true, control: (message) => button('Delete', () => remove(message),
-        { kind: 'quiet danger', name: `Delete the retained message of ${message.topic}` }) },
+        { kind: 'quiet danger', name: `Delete the retained message of ${message.topic}`,
+          needs: [need('write_mqtt_topic', { vhost: message.vhost, name: message.topic })] }) },
     ],
     empty: emptyState({ icon: 'message', title: 'No retained messages',
       text: 'A message published with the retain flag stays at its topic, and every new subscriber receives it.' }),
@@ -67,7 +69,8 @@ async function show(row) {
       button('Delete', () => {
         dialog.close()
         remove(row)
-      }, { kind: 'danger', icon: 'trash' }))] })
+      }, { kind: 'danger', icon: 'trash',
+        needs: [need('write_mqtt_topic', { vhost: message.vhost, name: message.topic })] }))] })
 }
 
 /** @param {Api.RetainedTopic} row */

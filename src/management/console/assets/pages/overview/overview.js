@@ -39,6 +39,7 @@ export function overview() {
   const [totals, charts, largest] = [stats(), totalCharts(), largestQueues()]
   const details = stack(totals.node, charts.node, largest.node)
   for (const part of [firstSteps, traffic.node, details, largest.node]) part.hidden = true
+  const [top, belowNodes] = [slot(), slot()]
   let refreshes = 0
 
   async function refreshHealth() {
@@ -48,6 +49,9 @@ export function overview() {
       const found = await getFindings()
       patch(badge, healthBadge(found))
       findings.update(found)
+      // Problems must be visible without scrolling.
+      const place = found.some(({ severity }) => severity !== 'note') ? top : belowNodes
+      if (findings.node.parentNode !== place.node) place.node.append(findings.node)
     }
   }
 
@@ -69,7 +73,7 @@ export function overview() {
 
   return {
     title: 'Overview', badges: badge, actions: [ranges.node, linkButton('Flow map', link('flow'), { icon: 'flow' })],
-    content: [firstSteps, traffic.node, nodes.node, findings.node, details],
+    content: [top.node, firstSteps, traffic.node, nodes.node, belowNodes.node, details],
     refresh: async () => { await Promise.all([refreshHealth(), nodes.refresh(), refreshTotals()]) },
   }
 }

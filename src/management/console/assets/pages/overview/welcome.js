@@ -2,6 +2,7 @@
 
 import { path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
+import { need } from '../../permissions.js'
 import { button, linkButton } from '../../ui/button.js'
 import { card } from '../../ui/card.js'
 import { copyable } from '../../ui/copy.js'
@@ -18,7 +19,7 @@ export function welcome() {
   return card({ title: 'Get started', description: 'Isthmus is running. It has no queues or clients yet.' },
     el('ul', { class: 'welcome' },
       step('send', 'Try a queue', 'Create a queue and publish a message to it, right here.',
-        button('Send a first message', firstMessage, { kind: 'primary' })),
+        button('Send a first message', firstMessage, { kind: 'primary', needs: [need('configure_queue')] })),
       step('code', 'Use your own code', 'Copy an example for AMQP, MQTT, STOMP, JMS, SQS or SNS.',
         linkButton('Connect a client', link('connect'))),
       step('flow', 'Run the demo', 'Start sample applications in a terminal, and watch them on the flow map.',

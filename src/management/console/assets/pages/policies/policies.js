@@ -2,6 +2,7 @@
 
 import { path } from '../../api.js'
 import { el } from '../../dom.js'
+import { need } from '../../permissions.js'
 import { badges } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
@@ -33,7 +34,8 @@ const OF_OPERATORS = { path: 'operator-policies', one: 'operator policy', many: 
 
 /** @param {Kind} kind @param {'primary'} [look] */
 const createButton = (kind, look) =>
-  button(`Create ${kind.one}`, () => editPolicy(kind), { tag: kind.tag, kind: look, icon: 'plus' })
+  button(`Create ${kind.one}`, () => editPolicy(kind), { tag: kind.tag, kind: look, icon: 'plus',
+    needs: [need('manage_vhost')] })
 
 /** @returns {import('../../routes.js').Page} */
 export function policies() {
@@ -68,8 +70,10 @@ function policyList(kind) {
       { label: 'Definition', isWide: true,
         content: (p) => badges(...Object.entries(p.definition).map((entry) => shortBadge(describe(...entry)))) },
       { label: '', control: ({ name }, latest) => actions(
-        button('Edit', () => editPolicy(kind, latest()), { tag, kind: 'quiet', name: `Edit ${name}` }),
-        button('Delete', () => deletePolicy(kind, latest()), { tag, kind: 'quiet danger', name: `Delete ${name}` })) },
+        button('Edit', () => editPolicy(kind, latest()), { tag, kind: 'quiet', name: `Edit ${name}`,
+          needs: [need('manage_vhost', { vhost: latest().vhost })] }),
+        button('Delete', () => deletePolicy(kind, latest()), { tag, kind: 'quiet danger', name: `Delete ${name}`,
+          needs: [need('manage_vhost', { vhost: latest().vhost })] })) },
     ],
     empty: emptyState({ icon: 'policy', title: `No ${kind.many} yet`, text: kind.about,
       actions: [createButton(kind)] }),

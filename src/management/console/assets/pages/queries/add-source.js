@@ -41,7 +41,7 @@ export function addSource(vhost, sql, onInsert) {
     insert.disabled = true
     proposal.update()
     setText(state, 'Starting…')
-    stop = runPreview(vhost, `${createTable('sample', COLUMNS, source, { format: 'raw' })}SELECT * FROM \`sample\``, {
+    stop = runPreview(vhost, { sql: `${createTable('sample', COLUMNS, source, { format: 'raw' })}SELECT * FROM \`sample\`` }, {
       onStart: () => setText(state, source.connector === 'stream' ? 'Waiting for records…'
         : 'Waiting for messages. Only those that are published from now on are sampled.'),
       onRows(rows) {

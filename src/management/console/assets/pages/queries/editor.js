@@ -1,7 +1,7 @@
 // The page that creates or changes a query.
 
 import { ApiError, change, get } from '../../api.js'
-import { el, field, fill, link } from '../../dom.js'
+import { el, field, fill, link, select } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { card, slot } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -16,6 +16,9 @@ import { workbench } from './workbench.js'
  * @type {Map<string, { vhost: string, name: string, sql: string }>}
  */
 const drafts = new Map()
+
+/** @type {[string, string][]} */
+const SEMANTICS = [['', 'Default'], ['flink', 'Flink'], ['legacy', 'Legacy (before 0.4.0)']]
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function editor({ names: [vhost, name] }) {
@@ -39,9 +42,12 @@ async function form(address, saved, page) {
   const name = el('input', { value: draft?.name ?? saved?.name, required: true, readonly: saved !== null,
     autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
   const memory = bytesField('Memory limit', { value: saved?.memory_limit_bytes, placeholder: saved ? 'Unchanged' : 'Default', min: 1 })
-  const sql = workbench(vhost.value)
+  const semantics = select({}, SEMANTICS.slice(saved ? 1 : 0), saved?.semantics)
+  const chosen = () => /** @type {Api.QuerySemantics | undefined} */ (semantics.value || undefined)
+  const sql = workbench(vhost.value, chosen)
+  semantics.addEventListener('change', sql.changed)
   sql.field.set(saved?.sql ?? '')
-  // A textarea has changed CRLF to LF, which must not count as an edit: that would discard the state.
+  // A textarea has changed CRLF to LF, which must not count as an edit.
   const initial = sql.field.input.value
   const isEdited = () => sql.field.input.value !== initial
   if (draft) sql.field.set(draft.sql)
@@ -79,7 +85,7 @@ async function form(address, saved, page) {
       const text = saved && !isEdited() ? saved.sql : sql.field.input.value
       // A limit that is left out stays as it is, and keeps following the broker's default.
       const limit = memory.value() === saved?.memory_limit_bytes ? undefined : memory.value() ?? undefined
-      await put(query, { sql: text, memory_limit_bytes: limit }, saved === null, () => leave(query))
+      await put(query, { sql: text, semantics: chosen(), memory_limit_bytes: limit }, saved === null, () => leave(query))
     } catch (error) {
       if (problemOf(error).line) sql.showFailure(error)
       failure.update(failureNotice(error))
@@ -87,13 +93,14 @@ async function form(address, saved, page) {
     submit.disabled = false
   }
 
-  const settings = el('form', { class: 'stack', onsubmit: save }, row(field('Name', name), memory.node), failure.node,
+  const settings = el('form', { class: 'stack', onsubmit: save },
+    row(field('Name', name), memory.node, field('Semantics', semantics)), failure.node,
     actions(submit, button('Cancel', () => leave(saved))))
   return [!vhost.node.hidden && card({}, row(vhost.node)), ...sql.content, card({ title: 'Settings' }, settings)]
 }
 
 /**
- * Saves a query, after asking if that discards its state.
+ * Saves a query, after asking if that discards its state or backlog.
  * @param {{ vhost: string, name: string }} query
  * @param {Api.PutQuery} body
  * @param {boolean} isNew
@@ -108,17 +115,19 @@ async function put(query, body, isNew, then) {
   if (isTaken) throw new Error(`A query named “${query.name}” exists already.`)
   const done = isNew ? 'Query created.' : 'Query saved.'
   try {
-    await change('PUT', path, body)
+    /** @type {Api.QueryWarning | null} */
+    const response = await change('PUT', path, body)
+    announce(response?.warning ? `Query created, but ${response.warning}.` : done)
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 409 || isNew) throw error
+    const { discard_state: state, discard_backlog: backlog } = /** @type {{ losses: Record<string, string[]> }} */ (error.body).losses
     return ask({
-      title: `Discard the state of ${query.name}?`, action: 'Discard and save', isDangerous: true, done, then,
-      content: [el('p', {}, 'The changed SQL cannot use the open windows and joins of the old one, so the records in them ' +
-        'produce no results. Unchanged sources continue from their positions.')],
+      title: `Discard the ${backlog.length ? 'backlog' : 'state'} of ${query.name}?`, action: 'Discard and save', isDangerous: true, done, then,
+      content: [el('p', {}, 'Saving the query discards:'), el('ul', {}, ...[...state, ...backlog].map((loss) => el('li', {}, loss))),
+        el('p', {}, 'Discarded records produce no results. Unchanged sources continue from their positions.')],
       requests: () => [{ method: 'PUT', path,
-        body: /** @satisfies {Api.PutQuery} */ ({ ...body, discard_state: true }) }],
+        body: /** @satisfies {Api.PutQuery} */ ({ ...body, discard_state: state.length > 0, discard_backlog: backlog.length > 0 }) }],
     })
   }
-  announce(done)
   then()
 }

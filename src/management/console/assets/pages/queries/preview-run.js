@@ -14,11 +14,11 @@ const POLL_MS = 500
 
 /**
  * @param {string} vhost
- * @param {string} sql
+ * @param {Api.QuerySql} script
  * @param {Listener} listener
  * @returns {() => void} stops it
  */
-export function runPreview(vhost, sql, { onStart, onRows, onEnd }) {
+export function runPreview(vhost, script, { onStart, onRows, onEnd }) {
   let isStopped = false
   let wake = () => {}
 
@@ -45,7 +45,7 @@ export function runPreview(vhost, sql, { onStart, onRows, onEnd }) {
 
   async function run() {
     /** @type {Api.QueryPreview} */
-    const { id, outputs } = await change('POST', path`query-previews/${vhost}`, { sql })
+    const { id, outputs } = await change('POST', path`query-previews/${vhost}`, script)
     const own = path`query-previews/${vhost}/${id}`
     try {
       if (!isStopped) onStart?.(outputs)

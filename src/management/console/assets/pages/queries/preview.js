@@ -40,7 +40,7 @@ function results(title, columns, empty) {
   return { node, add }
 }
 
-/** @param {() => { vhost: string, sql: string }} current */
+/** @param {() => { vhost: string } & Api.QuerySql} current */
 export function previewCard(current) {
   /** @type {(() => void) | null} */
   let stopRun = null
@@ -64,7 +64,7 @@ export function previewCard(current) {
 
   function start() {
     stopRun?.()
-    const { vhost, sql } = current()
+    const { vhost, ...script } = current()
     previewed = JSON.stringify(current())
     /** @type {ReturnType<typeof results>[]} */
     let outputs = []
@@ -72,7 +72,7 @@ export function previewCard(current) {
     failure.update()
     fill(tables)
     setText(counts, '')
-    stopRun = runPreview(vhost, sql, {
+    stopRun = runPreview(vhost, script, {
       onStart(all) {
         outputs = all.map(({ table, columns }) => results(table ? `Results for ${table}` : 'Results', columns,
           'No results yet. A window has results once the watermark passes its end.'))

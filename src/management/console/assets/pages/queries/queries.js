@@ -3,6 +3,7 @@
 import { get, path } from '../../api.js'
 import { link } from '../../dom.js'
 import { ago, count } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
@@ -13,7 +14,7 @@ import { keyOf, rejected, stateBadge } from './model.js'
 import { QueryRates } from './rates.js'
 
 const create = () => button('Create query', () => { location.hash = link('queries', 'new') },
-  { tag: 'policymaker', kind: 'primary', icon: 'plus' })
+  { tag: 'policymaker', kind: 'primary', icon: 'plus', needs: [need('manage_vhost')] })
 
 /** @returns {import('../../routes.js').Page} */
 export function queries() {

@@ -3,6 +3,7 @@
 import { change, get, path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { ago, bytes, count, date } from '../../format.js'
+import { need, needToOwn } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { actions, button } from '../../ui/button.js'
 import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
@@ -24,26 +25,31 @@ const DATE_MS_MAX = 8.64e15
 export function query({ names: [vhost, name] }) {
   const own = queryPath({ vhost, name })
   const tag = 'policymaker'
+  /** @type {string | null} */
+  let owner = null
+  const needs = () => [need('manage_vhost', { vhost }), owner !== null && needToOwn(owner)]
   /** @param {string} label @param {'pause' | 'resume'} action @param {import('../../ui/icons.js').IconName} icon */
   const act = (label, action, icon) => button(label, async () => {
     await change('POST', `${own}/${action}`)
     announce(`Query ${action}d.`)
     refreshNow()
-  }, { tag, icon })
+  }, { tag, icon, needs })
   const [pause, resume, retry] = [act('Pause', 'pause', 'pause'), act('Resume', 'resume', 'play'), act('Retry now', 'resume', 'refresh')]
 
   return { title: name, description: `Query in virtual host ${vhost}`, ...objectPage({
     what: 'Query', path: own, back: ['All queries', link('queries')],
     badges: (/** @type {Api.QueryStatus} */ now) => [stateBadge(now)],
     actions: (latest) => [
-      button('Delete', () => deleteQuery(latest()), { tag, kind: 'danger', icon: 'trash', name: 'Delete query' }),
+      button('Delete', () => deleteQuery(latest()), { tag, kind: 'danger', icon: 'trash', name: 'Delete query', needs }),
       actions(retry, pause, resume),
-      button('Edit', () => { location.hash = link('queries', vhost, name, 'edit') }, { tag, kind: 'primary', icon: 'edit' }),
+      button('Edit', () => { location.hash = link('queries', vhost, name, 'edit') }, { tag, kind: 'primary', icon: 'edit',
+        needs }),
     ],
     build(latest) {
       const view = content(vhost)
       return { content: view.content, refresh: async () => {
         const { paused, state } = latest()
+        owner = latest().owner
         pause.hidden = paused || state === 'finished'
         resume.hidden = !paused
         retry.hidden = state !== 'failed'
@@ -143,6 +149,7 @@ function details(query) {
     ['Watermark', watermark !== null && Math.abs(watermark) <= DATE_MS_MAX && date(watermark)],
     ['Last commit', commit !== null && ago(commit)],
     ['Rejected records', el('a', { href: `${link('streams', vhost, stream)}?tab=messages` }, stream)],
+    ['Semantics', query.semantics === 'flink' ? 'Flink' : 'Legacy'],
     ['Owner', query.owner],
     ['Worker', query.worker],
     ['Restarts', count(query.restarts)],

@@ -2,9 +2,11 @@
 
 import { el } from '../../dom.js'
 
-/** @typedef {Pick<Api.BrowsedMessage, 'payload' | 'payload_encoding' | 'payload_bytes'>} Payload */
+/** @typedef {Pick<Api.BrowsedMessage, 'payload' | 'payload_encoding' | 'payload_bytes' | 'decoded'>} Payload */
 
 const HEX_COLUMNS = 16
+/** Without a limit, the indentation of nested arrays grows quadratically. */
+const INDENT_MAX = 20
 
 /**
  * The bytes of a payload, as far as they were sent.
@@ -47,8 +49,9 @@ export function readable(message) {
   return { kind: 'Text', text }
 }
 
-/** A body in one line. @param {Payload} message */
+/** A body in one line. @param {Payload} message @returns {string} */
 export function glance(message) {
+  if (message.decoded) return glance(message.decoded)
   if (message.payload_bytes === 0) return '(empty)'
   if (message.payload_encoding === 'base64') {
     return [...bytesOf(message).slice(0, HEX_COLUMNS)].map(hexOf).join(' ')
@@ -71,7 +74,7 @@ export function indentedJson(text) {
   let out = ''
   // Reading the end of `out` would be slow for a long body.
   let last = ''
-  const line = () => `\n${'  '.repeat(depth)}`
+  const line = () => `\n${'  '.repeat(Math.min(depth, INDENT_MAX))}`
   for (const token of text.match(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/gs) ?? []) {
     const isOpen = last === '{' || last === '['
     last = token

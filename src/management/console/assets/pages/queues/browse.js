@@ -8,12 +8,12 @@ import { refreshNow } from '../../poll.js'
 import { protocolBadge } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
-import { icon } from '../../ui/icons.js'
 import { glance } from './body.js'
 import { messageActions } from './message-actions.js'
 import { messageList } from './message-list.js'
 import { deathOf, showMessage } from './message.js'
 import { pathOf } from './model.js'
+import { searchForm } from './search-form.js'
 
 const PAGE = 50
 /** What is loaded of each body at first. */
@@ -21,7 +21,8 @@ const GLANCE_BYTES = 4_096
 
 /** @param {import('./queue.js').Context} context @returns {import('../../ui/tabs.js').View} */
 export function browser(context) {
-  const search = searchForm(() => turn(''), () => turn(after))
+  const search = searchForm(() => turn(''))
+  search.node.append(actions(button('Refresh', () => turn(after), { icon: 'refresh' })))
   let after = query().get('after') ?? ''
   /** @type {Api.MessagePage | null} */
   let found = null
@@ -62,7 +63,7 @@ export function browser(context) {
     const isSearch = Object.keys(search.conditions()).length > 0
     list.show(messages, failure ?? (isSearch
       ? emptyState({ icon: 'search', title: 'No matching messages',
-        text: `Searched ${counted(looked, 'message')}${more ? ' so far' : ''}.` })
+        text: `Searched ${counted(looked, 'message')}${more ? ' so far' : ''}.${search.conditions().text ? ' Compressed bodies are not searched in queues.' : ''}` })
       : emptyState({ icon: 'inbox', title: after ? 'No more messages' : 'No messages are ready',
         text: 'Messages that are unacknowledged or delayed are not shown.' })))
     selected.node.hidden = messages.length === 0
@@ -80,7 +81,7 @@ export function browser(context) {
     const isAwaited = found?.messages.length === 0 && found.looked_at === 0 && !after && context.latest().messages_ready > 0
     if (shownAt === asked && !isAwaited) return
     const words = new URLSearchParams({ ...search.conditions(), ...after && { after },
-      limit: String(PAGE), truncate: String(GLANCE_BYTES) })
+      limit: String(PAGE), truncate: String(GLANCE_BYTES), decode: 'true' })
     /** @type {HTMLElement | undefined} */
     let failure
     const answer = await /** @type {Promise<Api.MessagePage>} */ (get(`${pathOf(context)}/messages?${words}`)).catch((error) => {
@@ -96,26 +97,6 @@ export function browser(context) {
     show(answer, failure)
   }
   return { content: [search.node, selected.node, list.node, pager], refresh }
-}
-
-/** @param {() => void} onSearch @param {() => void} onRefresh */
-function searchForm(onSearch, onRefresh) {
-  /** @param {string} name @param {string} label @param {string} placeholder */
-  const input = (name, label, placeholder) => el('input', { type: 'search', value: query().get(name) ?? '',
-    'aria-label': label, placeholder, autocapitalize: 'none', spellcheck: 'false' })
-  const text = input('text', 'Text in the body', 'Text in the body')
-  const selector = input('selector', 'Selector', "Selector, such as region = 'eu'")
-  /** @returns {Record<string, string>} */
-  const typed = () => ({ ...text.value && { text: text.value }, ...selector.value && { selector: selector.value } })
-  // What is typed but not submitted says nothing about the messages that are shown or acted on.
-  let searched = typed()
-  const node = el('form', { class: 'toolbar', role: 'search', 'aria-label': 'Messages', onsubmit: (/** @type {Event} */ event) => {
-    event.preventDefault()
-    searched = typed()
-    onSearch()
-  } }, el('div', { class: 'filter' }, icon('search'), text), el('div', { class: 'filter' }, icon('filter'), selector),
-  el('button', {}, 'Search'), actions(button('Refresh', onRefresh, { icon: 'refresh' })))
-  return { node, conditions: () => searched }
 }
 
 /**

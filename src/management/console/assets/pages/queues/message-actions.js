@@ -4,6 +4,7 @@ import { change, path } from '../../api.js'
 import { el, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { stringifyJson } from '../../json.js'
+import { need, needToPublish } from '../../permissions.js'
 import { actions, button } from '../../ui/button.js'
 import { ask } from '../../ui/dialog.js'
 import { picker } from '../../ui/form.js'
@@ -60,9 +61,11 @@ export function messageActions(queue, which, onChange) {
     download(`${lines.join('\n')}\n`, `${queue.name}.jsonl`)
   }
 
-  const back = button('Redrive', redrive, { kind: 'primary', icon: 'undo' })
-  const node = actions(back, button('Move', () => transfer('Move')), button('Copy', () => transfer('Copy')),
-    button('Download', save), button('Delete', remove, { kind: 'danger', name: 'Delete messages' }))
+  const needs = [need('read_queue', queue), needToPublish({ vhost: queue.vhost })]
+  const back = button('Redrive', redrive, { kind: 'primary', icon: 'undo', needs })
+  const node = actions(back, button('Move', () => transfer('Move'), { needs }), button('Copy', () => transfer('Copy'), { needs }),
+    button('Download', save), button('Delete', remove, { kind: 'danger', name: 'Delete messages',
+      needs: [need('read_queue', queue)] }))
   return { node, redrive: back }
 }
 

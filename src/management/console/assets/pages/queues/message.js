@@ -3,11 +3,13 @@
 import { get } from '../../api.js'
 import { el, fill, link } from '../../dom.js'
 import { bytes, count, date, duration, plain } from '../../format.js'
+import { need } from '../../permissions.js'
 import { protocolBadge } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
-import { properties } from '../../ui/card.js'
+import { notice, properties } from '../../ui/card.js'
 import { codeBlock } from '../../ui/copy.js'
 import { inform } from '../../ui/dialog.js'
+import { segments } from '../../ui/list.js'
 import { bytesOf, download, isCut, readable } from './body.js'
 import { pathOf } from './model.js'
 import { BROKER_HEADERS, publish } from './publish.js'
@@ -27,6 +29,9 @@ const REASONS = { rejected: 'Rejected', expired: 'Expired', maxlen: 'Maximum len
 const PROPERTIES = { content_type: 'Content type', content_encoding: 'Content encoding', priority: 'Priority',
   correlation_id: 'Correlation ID', reply_to: 'Reply to', user_id: 'User', app_id: 'Application' }
 
+/** @type {Record<Api.BodyFormat, string>} */
+const FORMATS = { gzip: 'gzip', cbor: 'CBOR', message_pack: 'MessagePack', kpl: 'KPL' }
+
 /** Why a dead letter is here. @param {Api.MessageDeath} death */
 export const deathOf = ({ queue, reason, count }) =>
   `${REASONS[reason] ?? reason} in ${queue}${count > 1 ? ` (${count} times)` : ''}`
@@ -35,10 +40,11 @@ export const deathOf = ({ queue, reason, count }) =>
  * One message with as much of its body as can be shown.
  * @param {{ vhost: string, name: string }} queue
  * @param {number} sequence
+ * @param {boolean} [decodes]
  * @returns {Promise<Api.BrowsedMessage>}
  */
-export async function loadMessage(queue, sequence) {
-  const words = new URLSearchParams({ sequences: String(sequence), limit: '1', truncate: String(WHOLE_BYTES) })
+export async function loadMessage(queue, sequence, decodes = false) {
+  const words = new URLSearchParams({ sequences: String(sequence), limit: '1', truncate: String(WHOLE_BYTES), decode: String(decodes) })
   /** @type {Api.MessagePage} */
   const { messages } = await get(`${pathOf(queue)}/messages?${words}`)
   if (messages.length === 0) throw new Error('The message has left the queue.')
@@ -51,7 +57,7 @@ export async function loadMessage(queue, sequence) {
  * @param {() => void} onSent
  * @param {() => Promise<Api.BrowsedMessage>} [loadWhole]
  */
-export function showMessage(queue, message, onSent, loadWhole = () => loadMessage(queue, message.sequence)) {
+export function showMessage(queue, message, onSent, loadWhole = () => loadMessage(queue, message.sequence, true)) {
   const whole = async () => isCut(message) ? loadWhole() : message
   const number = message.offset ?? message.sequence
   const again = button('Publish again', async () => {
@@ -59,11 +65,11 @@ export function showMessage(queue, message, onSent, loadWhole = () => loadMessag
     dialog.close()
     const { payload: body, payload_encoding: encoding, properties, exchange, routing_key: routingKey } = await whole()
     publish(queue.vhost, { body, encoding, properties, exchange, routingKey, warning: republishWarning(message) }, onSent)
-  }, { icon: 'send' })
+  }, { icon: 'send', needs: [need('write_exchange', { vhost: queue.vhost })] })
   const headers = Object.entries(message.properties.headers ?? {}).filter(
     ([name]) => !BROKER_HEADERS.test(name) && !(name === 'MessageDeduplicationId' && message.deduplication_id))
   const dialog = inform({ title: `Message ${'offset' in message ? 'at offset ' : ''}${number}`, isWide: true, content: [
-    bodyView(message, `message-${number}`, whole),
+    bodyView(message, `message-${number}`, loadWhole),
     properties(details(message)).node,
     namedValues(/^S[QN]S$/.test(message.protocol) ? 'Message attributes' : 'Headers',
       headers.map(([name, value]) => [name, plain(value)])),
@@ -113,12 +119,19 @@ export const namedValues = (title, all) => all.length > 0 &&
  */
 export function bodyView(first, fileName, loadWhole = async () => first) {
   let shown = first
-  const [about, content] = [el('span', { class: 'muted' }), el('div')]
+  let isOriginal = false
+  const visible = () => isOriginal ? shown : shown.decoded ?? shown
+  const views = first.decoded && segments('Body view', [{ name: 'decoded', label: 'Decoded' }, { name: 'original', label: 'Original' }],
+    'decoded', (name) => {
+      isOriginal = name === 'original'
+      show()
+    })
+  const [about, content] = [el('span', { class: 'muted' }), el('div', { class: 'stack' })]
   const error = el('p', { class: 'error', role: 'alert' })
   /** @param {() => void} [then] */
   const withWhole = async (then) => {
     try {
-      if (isCut(shown)) shown = await loadWhole()
+      if (isCut(visible())) shown = await loadWhole()
       show()
       then?.()
     } catch (failure) {
@@ -126,17 +139,20 @@ export function bodyView(first, fileName, loadWhole = async () => first) {
     }
   }
   const more = button('Show all', () => withWhole(), { kind: 'quiet' })
-  const save = button('Download', () => withWhole(() => download(bytesOf(shown), fileName)), { kind: 'quiet', icon: 'download' })
+  const save = button('Download', () => withWhole(() => download(bytesOf(visible()), fileName)), { kind: 'quiet', icon: 'download' })
 
   function show() {
-    const { kind, text } = readable(shown)
-    const part = isCut(shown) ? `, of which the first ${bytes(bytesOf(shown).length)} are loaded` : ''
-    fill(about, shown.payload_bytes === 0 ? 'Empty' : `${kind}, ${bytes(shown.payload_bytes)}${part}`)
-    fill(content, shown.payload_bytes > 0 && codeBlock(text, 'Body'))
-    more.hidden = shown !== first || !isCut(shown)
+    const [body, decoded] = [visible(), isOriginal ? null : shown.decoded]
+    const { kind, text } = readable(body)
+    const origin = decoded ? ` decoded from ${decoded.formats.map((name) => FORMATS[name]).join(' + ')}` : ''
+    const part = isCut(body) ? `, of which the first ${bytes(bytesOf(body).length)} are loaded` : ''
+    fill(about, body.payload_bytes === 0 ? 'Empty' : `${kind}${origin}, ${bytes(body.payload_bytes)}${part}`)
+    fill(content, decoded?.partial && notice('warning', 'Decoding stopped at the limit of 1 MiB. Download the original for the rest.'),
+      body.payload_bytes > 0 && codeBlock(text, 'Body'))
+    more.hidden = shown !== first || !isCut(body)
     save.hidden = shown.payload_bytes === 0
   }
   show()
   return el('section', { class: 'message-part' }, el('div', { class: 'message-head' }, el('h3', {}, 'Body'), about,
-    actions(more, save)), error, content)
+    actions(views?.node, more, save)), error, content)
 }

@@ -3,6 +3,7 @@
 import { change } from '../../api.js'
 import { el, field, fill, select } from '../../dom.js'
 import { count, counted, date, time } from '../../format.js'
+import { addGuard, applyGuard, need } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState, notice, properties } from '../../ui/card.js'
@@ -26,6 +27,8 @@ export function poller(context) {
   const timeout = secondsField('Visibility timeout', { value: 30, max: 43_200, placeholder: 'Default' })
   const most = select({}, ['1', '5', '10'], '10')
   const submit = el('button', { class: 'primary' }, icon('download'), 'Poll for messages')
+  let isPolling = false
+  addGuard(submit, { needs: () => [need('read_queue', context), isPolling && 'Waiting for messages.'] })
   const error = el('div', { class: 'poll-error', role: 'alert' })
   const form = el('form', { class: 'toolbar poll-form', onsubmit: poll }, timeout.node, field('Maximum messages', most), submit)
   const summary = el('span', { role: 'status' })
@@ -63,9 +66,10 @@ export function poller(context) {
   /** @param {Event} event */
   async function poll(event) {
     event.preventDefault()
-    if (submit.ariaDisabled) return
-    // `disabled` would take the focus away.
-    submit.ariaDisabled = 'true'
+    const reason = applyGuard(submit)
+    if (reason) return announce(reason)
+    isPolling = true
+    applyGuard(submit)
     fill(error)
     try {
       const seconds = timeout.value() ?? Number(context.latest().sqs?.attributes.VisibilityTimeout ?? 30)
@@ -80,7 +84,8 @@ export function poller(context) {
     } catch (failure) {
       fill(error, notice('danger', failure instanceof Error ? failure.message : String(failure)))
     }
-    submit.ariaDisabled = null
+    isPolling = false
+    applyGuard(submit)
   }
 
   show()

@@ -2,6 +2,7 @@
 
 import { el, link } from '../../dom.js'
 import { bytes, count, counted, duration, rate } from '../../format.js'
+import { need, needToPublish } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { actions, button } from '../../ui/button.js'
 import { notice, slot, stats } from '../../ui/card.js'
@@ -41,10 +42,11 @@ export function queue({ names: [vhost, name, tab] }) {
     what: 'Queue', path: pathOf(shared), back: ['All queues', link('queues')], badges: typeBadges,
     actions: (/** @type {() => Api.QueueDetails} */ latest) => [
       button('Delete', () => deleteQueues([latest()], () => { location.hash = link('queues') }),
-        { kind: 'danger', icon: 'trash', name: 'Delete queue' }),
-      button('Purge', () => purgeQueues([latest()], changed), { icon: 'eraser' }),
-      button('Edit', () => editQueue(latest()), { icon: 'edit' }),
-      button('Send message', () => sendMessage(latest(), changed), { kind: 'primary', icon: 'send' }),
+        { kind: 'danger', icon: 'trash', name: 'Delete queue', needs: [need('configure_queue', shared)] }),
+      button('Purge', () => purgeQueues([latest()], changed), { icon: 'eraser', needs: [need('read_queue', shared)] }),
+      button('Edit', () => editQueue(latest()), { icon: 'edit', needs: [need('configure_queue', shared)] }),
+      button('Send message', () => sendMessage(latest(), changed), { kind: 'primary', icon: 'send',
+        needs: () => [{ any: [needToPublish(shared), ...latest().sqs ? [need('send_to_queue', shared)] : []] }] }),
     ],
     build: (latest) => latest().type === 'stream' ? redirect(link('streams', vhost, name, ...tab ? [tab] : []))
       : content(Object.assign(shared, { latest }), tab),
@@ -108,6 +110,6 @@ function warnings(queue) {
   return [
     queue.sqs && queue.name.endsWith('.fifo') && !queue.fifo && notice('warning', el('b', {}, 'This is not a FIFO queue'),
       el('p', {}, 'It was declared by another protocol or imported, so SQS serves it without ordering or deduplication.'),
-      actions(button('Convert to FIFO', () => convertToFifo(queue)))),
+      actions(button('Convert to FIFO', () => convertToFifo(queue), { needs: [need('configure_queue', queue)] }))),
   ]
 }

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, link, setText } from '../../dom.js'
 import { bytes, count, counted, rate } from '../../format.js'
+import { need, refreshGuards } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { badges } from '../../ui/badge.js'
 import { actions, button, linkButton } from '../../ui/button.js'
@@ -28,7 +29,8 @@ const TREND = 'lengths_age=300&lengths_incr=10'
 /** @returns {import('../../routes.js').Page} */
 export function queues() {
   const selected = selection()
-  const create = () => button('Create queue', () => createQueue(list.selection.vhost), { kind: 'primary', icon: 'plus' })
+  const create = () => button('Create queue', () => createQueue(list.selection.vhost), { kind: 'primary', icon: 'plus',
+    needs: [need('configure_queue')] })
   /** @type {ReturnType<typeof serverList<Api.Queue>>} */
   const list = serverList({
     path: (vhost) => `${vhost ? path`queues/${vhost}` : 'queues'}?${TREND}&without=stream`, hasVhosts: true,
@@ -94,12 +96,15 @@ function selection() {
   }
   const node = el('div', { class: 'selecting', hidden: true }, summary,
     button('Clear selection', clear, { kind: 'quiet' }),
-    actions(button('Purge', () => purgeQueues(all(), finish), { icon: 'eraser' }),
-      button('Delete', () => deleteQueues(all(), finish), { kind: 'danger', icon: 'trash' })))
+    actions(button('Purge', () => purgeQueues(all(), finish), { icon: 'eraser',
+      needs: () => all().map((queue) => need('read_queue', queue)) }),
+      button('Delete', () => deleteQueues(all(), finish), { kind: 'danger', icon: 'trash',
+        needs: () => all().map((queue) => need('configure_queue', queue)) })))
 
   function show() {
     node.hidden = selected.size === 0
     setText(summary, `${counted(selected.size, 'queue')} selected`)
+    refreshGuards()
   }
 
   function clear() {

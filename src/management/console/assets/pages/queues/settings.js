@@ -4,6 +4,7 @@ import { get, path } from '../../api.js'
 import { el } from '../../dom.js'
 import { bytes, count, duration, plain } from '../../format.js'
 import { isLarge, typeOf } from '../../json.js'
+import { need } from '../../permissions.js'
 import { badge, badges } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { card, emptyState, slot } from '../../ui/card.js'
@@ -154,14 +155,15 @@ export function accessPolicyTab(context) {
     shown.update(policy ? codeBlock(indentedJson(policy) ?? policy, 'Access policy') : none)
   }
   return { refresh, content: [card({ title: 'Access policy', description: 'Applies to SQS requests and to deliveries from SNS.',
-    actions: [button('Edit policy', editing(context, editAccessPolicy), { icon: 'edit' })] }, shown.node)] }
+    actions: [button('Edit policy', editing(context, editAccessPolicy), { icon: 'edit',
+      needs: [need('configure_queue', context)] })] }, shown.node)] }
 }
 
 /** @param {Context} context @returns {View} */
 export function tagsTab(context) {
   const tags = table({
     caption: 'Tags', key: (/** @type {[string, string]} */ [name]) => name,
-    actions: [button('Edit tags', editing(context, editTags), { icon: 'edit' })],
+    actions: [button('Edit tags', editing(context, editTags), { icon: 'edit', needs: [need('configure_queue', context)] })],
     columns: [{ label: 'Name', text: ([name]) => name }, { label: 'Value', text: ([, value]) => value || '–' }],
     empty: emptyState({ icon: 'tag', title: 'No tags', text: 'Tags label a queue, for example with its team. IAM policies can test them.' }),
   })

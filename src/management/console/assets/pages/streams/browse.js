@@ -1,55 +1,20 @@
-// The Messages tab of a stream: pages of messages, from an offset or a time on.
+// The Messages tab of a stream: pages of messages, starting at an offset or time.
 
 import { query, setQuery } from '../../address.js'
-import { get } from '../../api.js'
-import { el, setText } from '../../dom.js'
-import { bytes, count, date } from '../../format.js'
+import { el, field, select, setText } from '../../dom.js'
+import { count } from '../../format.js'
 import { refreshNow } from '../../poll.js'
-import { protocolBadge } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState } from '../../ui/card.js'
-import { rowsOf } from '../../ui/table.js'
-import { glance } from '../queues/body.js'
-import { WHOLE_BYTES, showMessage } from '../queues/message.js'
-import { messageLine } from '../queues/message-list.js'
-import { streamPath } from './model.js'
+import { loadMessages, messageRows } from './messages.js'
 import { positionFields } from './position.js'
 
-/** @typedef {import('../../api.js').With<Api.StreamMessage, 'appended_at'>} Message */
+/** @typedef {import('./messages.js').Message} Message */
 /** @typedef {import('./model.js').Context} Context */
 
-const PAGE = 20
-/** What is loaded of each body at first. */
-const GLANCE_BYTES = 4_096
+const PAGE_SIZES = ['20', '100', '500']
 /** The last page. The API's `last` is only the last batch. */
 const NEWEST = 'newest'
-
-/** @param {Context} context @param {string} from @param {number} limit @param {number} truncate @returns {Promise<Message[]>} */
-async function load(context, from, limit, truncate) {
-  const words = new URLSearchParams({ from, limit: String(limit), truncate: String(truncate) })
-  /** @type {Api.StreamMessagePage} */
-  const page = await get(`${streamPath(context)}/messages?${words}`)
-  return /** @type {Message[]} */ (page.messages)
-}
-
-/** @param {Context} context @param {() => void} onSent */
-function messageRows(context, onSent) {
-  /** @param {Message} message */
-  const open = (message) => showMessage(context, message, onSent, async () => {
-    const [whole] = await load(context, String(message.offset), 1, WHOLE_BYTES)
-    if (whole?.offset !== message.offset) throw new Error('Retention has removed the message.')
-    return whole
-  })
-  const rows = rowsOf({ caption: 'Messages', key: (/** @type {Message} */ m) => String(m.offset), columns: [
-    { label: 'Offset', text: (m) => count(m.offset), isNumber: true },
-    { label: 'Body', control: (m) => messageLine(glance(m), m.exchange && `${m.exchange} → ${m.routing_key}`, () => open(m)) },
-    { label: 'Protocol', content: (m) => m.protocol === 'unknown' ? '–' : protocolBadge(m.protocol), isWide: true },
-    { label: 'Size', text: (m) => bytes(m.payload_bytes), isNumber: true, isWide: true },
-    { label: 'Appended', text: (m) => date(m.appended_at), isNumber: true, isWide: true },
-  ] })
-  rows.node.classList.add('message-list')
-  return rows
-}
 
 /** @param {Context} context @returns {import('../../ui/tabs.js').View} */
 export function messagesTab(context) {
@@ -60,13 +25,14 @@ export function messagesTab(context) {
   let shownAt = -1
   const position = positionFields('Start at', [[NEWEST, 'The newest messages'], ['first', 'The oldest message']], from,
     () => turn(position.value()))
+  const size = select({ onchange: () => turn(from) }, PAGE_SIZES, query().get('size') ?? '')
   const form = el('form', { class: 'toolbar position-form', 'aria-label': 'Position', onsubmit: (/** @type {Event} */ event) => {
     event.preventDefault()
     turn(position.value())
-  } }, ...position.nodes, el('button', {}, 'Show messages'))
-  const rows = messageRows(context, () => turn(from))
+  } }, ...position.nodes, field('Page size', size), el('button', {}, 'Show messages'))
+  const rows = messageRows(() => turn(from))
   const summary = el('span', { class: 'muted' })
-  const older = button('Older', () => turn(String(Math.max(context.latest().first_offset, shown[0].offset - PAGE))))
+  const older = button('Older', () => turn(String(Math.max(context.latest().first_offset, shown[0].offset - Number(size.value)))))
   const newer = button('Newer', () => turn(String(shown[shown.length - 1].offset + 1)))
   const pager = el('div', { class: 'pager', hidden: true }, summary, actions(older, newer))
 
@@ -74,7 +40,7 @@ export function messagesTab(context) {
   function turn(place) {
     from = place
     position.set(from)
-    setQuery({ from: from === NEWEST ? '' : from })
+    setQuery({ from: from === NEWEST ? '' : from, size: size.value === PAGE_SIZES[0] ? '' : size.value })
     context.changes += 1
     refreshNow()
   }
@@ -84,8 +50,8 @@ export function messagesTab(context) {
     let empty = messages === 0
       ? emptyState({ icon: 'inbox', title: 'The stream is empty', text: 'Messages stay here until retention removes them.' })
       : emptyState({ icon: 'search', title: 'No messages at or after this position' })
-    const start = from === NEWEST ? String(Math.max(0, next - PAGE)) : from
-    const found = await load(context, start, PAGE, GLANCE_BYTES).catch((error) => {
+    const start = from === NEWEST ? String(Math.max(0, next - Number(size.value))) : from
+    const found = await loadMessages(context, { from: start, limit: size.value }).catch((error) => {
       // Any other error may pass, so the page tries again.
       if (![400, 403, 404].includes(error.status)) throw error
       empty = el('div', { role: 'alert' }, emptyState({ icon: error.status === 403 ? 'lock' : 'warning',
@@ -96,7 +62,7 @@ export function messagesTab(context) {
     if (asked !== context.changes) return
     // The first message of an empty stream is shown when it arrives.
     if (messages > 0 || found === null) shownAt = asked
-    shown = found ?? []
+    shown = found?.messages ?? []
     rows.update(shown, empty)
   }
 

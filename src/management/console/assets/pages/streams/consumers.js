@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el } from '../../dom.js'
 import { count, counted } from '../../format.js'
+import { need } from '../../permissions.js'
 import { badge, badges } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { emptyState, notice } from '../../ui/card.js'
@@ -44,8 +45,10 @@ export function offsetsTab(context) {
       { label: 'Next offset', text: (o) => count(o.next_offset), isNumber: true, isWide: true, sort: 'next_offset' },
       { label: 'Lag', text: (o) => count(o.lag), isNumber: true, sort: 'lag' },
       { label: '', control: ({ name }, latest) => actions(
-        button('Reset', () => resetOffset(context, latest()), { kind: 'quiet', name: `Reset ${name}` }),
-        button('Delete', () => deleteOffset(context, latest()), { kind: 'quiet danger', name: `Delete ${name}` })) },
+        button('Reset', () => resetOffset(context, latest()), { kind: 'quiet', name: `Reset ${name}`,
+          needs: needsToChange(context, name) }),
+        button('Delete', () => deleteOffset(context, latest()), { kind: 'quiet danger', name: `Delete ${name}`,
+          needs: needsToChange(context, name) })) },
     ],
     empty: emptyState({ icon: 'tag', title: 'No stored offsets',
       text: 'A consumer with a name stores its progress here, and resumes from it after a restart.' }),
@@ -78,4 +81,9 @@ function deleteOffset(context, { name }) {
     content: [el('p', {}, 'The next consumer with this name will start as if it were new. No messages are deleted.')],
     requests: () => [{ method: 'DELETE', path: offsetPath(context, name) }],
   })
+}
+
+/** Readers must not make a delivery stream skip records. @param {import('./model.js').Context} stream @param {string} offset its name */
+function needsToChange(stream, offset) {
+  return [need('read_queue', stream), offset.startsWith('firehose:') && need('configure_queue', stream)]
 }

@@ -30,7 +30,7 @@ function retentionFields() {
   }
   return { value, content: [
     section('Retention', row(age.node, size.node),
-      el('small', {}, 'Beyond either limit, the oldest messages are removed. A policy can lower the limits later.')),
+      el('small', {}, 'Beyond either limit, the oldest messages are removed. You can edit the limits later.')),
     optional('Storage', false, row(segment.node, filter.node))] }
 }
 

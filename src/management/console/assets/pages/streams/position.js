@@ -4,7 +4,7 @@ import { el, field, select } from '../../dom.js'
 import { exactNumber } from '../../json.js'
 
 /** A time as a `datetime-local` input has it. @param {number} ms */
-const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19)
+export const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19)
 
 /**
  * Its value is in the API's form: the name of an end, an offset, or a time.

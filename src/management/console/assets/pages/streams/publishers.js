@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { count } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
@@ -35,7 +36,7 @@ export function publishersTab(context) {
       { label: 'Publisher', text: (p) => p.name, sort: 'name' },
       { label: 'Highest ID', text: (p) => count(p.publishing_id), isNumber: true, sort: 'publishing_id' },
       { label: '', control: ({ name }) => button('Forget', () => forget(context, name),
-        { kind: 'quiet danger', name: `Forget ${name}` }) },
+        { kind: 'quiet danger', name: `Forget ${name}`, needs: [need('configure_queue', context)] }) },
     ],
     empty: emptyState({ title: 'No named publishers' }),
   })

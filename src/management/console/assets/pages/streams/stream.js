@@ -3,6 +3,7 @@
 import { el, link } from '../../dom.js'
 import { bytes, count, date, duration, rate } from '../../format.js'
 import { History } from '../../history.js'
+import { need, needToPublish } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { badge } from '../../ui/badge.js'
 import { button, linkButton } from '../../ui/button.js'
@@ -19,6 +20,8 @@ import { consumersTab, offsetsTab } from './consumers.js'
 import { deleteStream, publishToStream } from './dialogs.js'
 import { retentionOf, streamPath } from './model.js'
 import { publishersTab } from './publishers.js'
+import { editRetention } from './retention.js'
+import { searchTab } from './search.js'
 
 /** @typedef {import('./model.js').Context} Context */
 
@@ -34,8 +37,13 @@ export function stream({ names: [vhost, name, tab] }) {
     badges: (/** @type {Required<Api.Stream>} */ now) => [badge(now.super_stream ? 'Partition' : 'Stream', 'info'),
       now.closed && badge('Closed shard'), now.internal !== null && badge('Internal')],
     actions: (latest) => [
-      button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete stream' }),
-      button('Publish message', () => publishToStream(latest(), published), { kind: 'primary', icon: 'send' }),
+      button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete stream',
+        needs: [need('configure_queue', shared)] }),
+      button('Edit retention', () => editRetention(shared), { icon: 'edit', tag: 'policymaker', needs: () => [need('manage_vhost', { vhost }),
+        latest().internal !== null && 'The broker manages the retention of this stream.',
+        latest().super_stream !== null && `Edit the data stream ${latest().super_stream}, or create a policy for all its partitions.`] }),
+      button('Publish message', () => publishToStream(latest(), published), { kind: 'primary', icon: 'send',
+        needs: [needToPublish(shared)] }),
     ],
     build: (latest) => content(Object.assign(shared, { latest }), tab),
   })
@@ -49,6 +57,7 @@ function content(context, tab) {
   const views = tabs([
     { name: 'overview', label: 'Overview', open: () => overviewTab(context) },
     context.latest().internal === null && { name: 'messages', label: 'Messages', open: () => messagesTab(context) },
+    context.latest().internal === null && { name: 'search', label: 'Search', open: () => searchTab('message', async () => [context.latest()]) },
     { name: 'consumers', label: 'Consumers', open: () => consumersTab(context) },
     { name: 'offsets', label: 'Stored offsets', open: () => offsetsTab(context) },
     { name: 'publishers', label: 'Publishers', open: () => publishersTab(context) },

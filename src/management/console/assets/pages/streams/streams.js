@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { link } from '../../dom.js'
 import { bytes, count, rate } from '../../format.js'
+import { need } from '../../permissions.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
@@ -25,7 +26,7 @@ export function streams() {
     { name: 'super', label: 'Super streams', open: () => explained(superStreamList()) },
   ])
   return { title: 'Streams', description: 'A stream keeps its messages when they are read, so consumers can replay them.',
-    actions: [button('Create stream', createStream, { kind: 'primary', icon: 'plus' })],
+    actions: [button('Create stream', createStream, { kind: 'primary', icon: 'plus', needs: [need('configure_queue')] })],
     content: [view.node], refresh: view.refresh }
 }
 

@@ -4,11 +4,13 @@ import { path } from '../../api.js'
 import { el, link, setText } from '../../dom.js'
 import { count, date, duration } from '../../format.js'
 import { parseJson } from '../../json.js'
+import { need, needOnTopic } from '../../permissions.js'
 import { badge } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState, notice, properties, slot, stats } from '../../ui/card.js'
 import { codeBlock, copyable } from '../../ui/copy.js'
 import { objectPage } from '../../ui/object-page.js'
+import { userName } from '../../user.js'
 import { sentence } from './filter-test.js'
 import { deadLetterQueue, deleteSubscription, editSubscription, endpointOf, protocolName, requestConfirmation,
   startReplay, stopReplay } from './subscription-form.js'
@@ -50,9 +52,12 @@ export function subscription({ names: [vhost, topic, id] }) {
       what: 'Subscription', path: path`topics/${vhost}/${topic}/subscriptions/${id}`, back: ['View topic', back], build,
       badges: (/** @type {Api.TopicSubscriptionDetails} */ now) => [badge(protocolName(now.protocol)), subscriptionStatus(now)],
       actions: (current) => [
-        button('Delete', () => deleteSubscription(current(), back), { kind: 'danger', icon: 'trash' }),
-        ...topic.endsWith('.fifo') ? [button('Replay', () => startReplay(current()), { icon: 'refresh' })] : [],
-        button('Edit', () => editSubscription(current()), { kind: 'primary', icon: 'edit' }),
+        button('Delete', () => deleteSubscription(current(), back), { kind: 'danger', icon: 'trash',
+          needs: () => [needToChange(current())] }),
+        ...topic.endsWith('.fifo') ? [button('Replay', () => startReplay(current()), { icon: 'refresh',
+          needs: () => [needToChange(current()), needOnTopic('read', { vhost, name: topic })] })] : [],
+        button('Edit', () => editSubscription(current()), { kind: 'primary', icon: 'edit',
+          needs: () => [needToChange(current())] }),
       ],
     }),
   }
@@ -68,7 +73,7 @@ function problems(now) {
     state === 'pending' && notice('warning', el('b', {}, 'Pending confirmation'),
       el('p', {}, 'The endpoint receives no messages until it opens the link in the confirmation request. ',
         `Otherwise the subscription is deleted on ${end}.`),
-      actions(button('Resend confirmation request', () => requestConfirmation(now)))),
+      actions(button('Resend confirmation request', () => requestConfirmation(now), { needs: [needToChange(now)] }))),
     state === 'unsubscribed' && notice('info', el('b', {}, 'The endpoint has unsubscribed'),
       el('p', {}, `It can restore the subscription with its link until ${end}.`)),
     replayNotice(now),
@@ -80,9 +85,12 @@ function problems(now) {
   ]
 }
 
+/** Users can change their own subscriptions, and all of a topic that they may configure. @param {Api.TopicSubscriptionDetails} now */
+const needToChange = ({ vhost, topic, user }) => user !== userName() && need('configure_exchange', { vhost, name: topic })
+
 /** @param {Api.TopicSubscriptionDetails} now */
 function replayNotice(now) {
-  const stop = (/** @type {string} */ label) => actions(button(label, () => stopReplay(now)))
+  const stop = (/** @type {string} */ label) => actions(button(label, () => stopReplay(now), { needs: [needToChange(now)] }))
   if (now.replay_status === 'Pending' || now.replay_status === 'In progress') {
     return notice('info', el('b', {}, 'Replaying archived messages'),
       el('p', {}, now.paused ? 'The subscription stays paused afterwards.' : 'New messages follow them.'),

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { link } from '../../dom.js'
 import { count } from '../../format.js'
+import { needOnTopic } from '../../permissions.js'
 import { badge, badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
@@ -49,6 +50,7 @@ export function subscriptionList(topic) {
     empty: emptyState({ icon: 'inbox', title: 'No subscriptions yet',
       text: topic ? 'Subscribe a queue, a webhook or another endpoint to receive this topic’s messages.'
         : 'Open a topic to subscribe a queue, a webhook or another endpoint to it.',
-      actions: topic ? [button('Create subscription', topic.subscribe, { icon: 'plus' })] : [] }),
+      actions: topic ? [button('Create subscription', topic.subscribe, { icon: 'plus',
+        needs: [needOnTopic('read', topic)] })] : [] }),
   }))
 }

@@ -4,6 +4,7 @@ import { path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { bytes, count, counted, date, rate } from '../../format.js'
 import { History } from '../../history.js'
+import { need, needOnTopic } from '../../permissions.js'
 import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
@@ -62,10 +63,12 @@ export function topic({ names: [vhost, name] }) {
     what: 'Topic', path: path`topics/${vhost}/${name}?subscriptions=false`, back: ['View topics', link('topics')],
     badges: (/** @type {Api.TopicDetails} */ now) => [typeBadge(now), topicStatus(now)], build,
     actions: (current) => [
-      button('Delete', () => deleteTopic(current()), { kind: 'danger', icon: 'trash' }),
-      button('Edit', () => editTopic(current()), { icon: 'edit' }),
-      button('Create subscription', () => subscribe(current()), { icon: 'plus' }),
-      button('Publish message', () => publishToTopic(current()), { kind: 'primary', icon: 'send' }),
+      button('Delete', () => deleteTopic(current()), { kind: 'danger', icon: 'trash',
+        needs: [need('configure_exchange', { vhost, name })] }),
+      button('Edit', () => editTopic(current()), { icon: 'edit', needs: [need('configure_exchange', { vhost, name })] }),
+      button('Create subscription', () => subscribe(current()), { icon: 'plus', needs: [needOnTopic('read', { vhost, name })] }),
+      button('Publish message', () => publishToTopic(current()), { kind: 'primary', icon: 'send',
+        needs: [needOnTopic('write', { vhost, name })] }),
     ],
   }) }
 }
@@ -137,7 +140,8 @@ function detailsOf({ arn, fifo, attributes, tags, archive }) {
 function policies(current) {
   const [access, delivery] = [slot(), slot()]
   /** @param {'access' | 'delivery'} part */
-  const edit = (part) => [button('Edit', () => editTopic(current(), part), { name: `Edit ${part} policy` })]
+  const edit = (part) => [button('Edit', () => editTopic(current(), part), { name: `Edit ${part} policy`,
+    needs: [need('configure_exchange', current())] })]
 
   async function refresh() {
     const { Policy: allowed, DeliveryPolicy: retries } = current().attributes

@@ -3,6 +3,7 @@
 import { path } from '../../api.js'
 import { link } from '../../dom.js'
 import { count } from '../../format.js'
+import { need } from '../../permissions.js'
 import { badge, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
@@ -27,7 +28,7 @@ export function topics() {
   ])
   return { title: 'SNS topics', content: [node], refresh,
     description: 'A topic delivers each message to its subscribed queues, webhooks, mailboxes and devices.',
-    actions: [button('Create topic', createTopic, { kind: 'primary', icon: 'plus' })] }
+    actions: [button('Create topic', createTopic, { kind: 'primary', icon: 'plus', needs: [need('configure_exchange')] })] }
 }
 
 function topicList() {
@@ -52,6 +53,6 @@ function topicList() {
     ],
     empty: emptyState({ icon: 'topic', title: 'No topics yet',
       text: 'Create a topic here, or point an AWS SDK at this broker and call CreateTopic.',
-      actions: [button('Create topic', createTopic, { icon: 'plus' })] }),
+      actions: [button('Create topic', createTopic, { icon: 'plus', needs: [need('configure_exchange')] })] }),
   })
 }

@@ -19,7 +19,7 @@ use crate::backoff::Backoff;
 use crate::context::Context;
 use crate::definition::{Polling, Service};
 use crate::end::{Failure, Source, Work};
-use crate::message::{Message, Receipt, hash};
+use crate::message::{Message, Receipt, ShardRecord, hash};
 use crate::meter::{Part, State};
 use crate::sharded::{
     self, Cursor, Feed, Fetched, Listed, Listing, Position, Retention, ShardReader,
@@ -297,7 +297,14 @@ impl Reader {
             || self.shard.to_string(),
             |key| String::from_utf8_lossy(&key).into_owned(),
         );
+        let shard_record = cx.definition.sends_kinesis_events().then(|| ShardRecord {
+            shard_id: self.shard.to_string(),
+            sequence_number: position.sequence.clone(),
+            partition_key: key.clone(),
+            arrived_ms: arrived_ms.unwrap_or_else(|| cx.env().now_ms()),
+        });
         let mut message = Message {
+            shard_record: shard_record.map(Box::new),
             property_bytes: name.len() + PARTITION_KEY.len() + key.len(),
             properties: Properties {
                 message_id: Some(Value::String(name)),

@@ -1,4 +1,4 @@
-//! The records of an SQS event.
+//! The records of an SQS event or a Kinesis event.
 
 use std::borrow::Cow;
 
@@ -12,34 +12,46 @@ use serde_json::{Map, Value as Json, json};
 use crate::aws::outbound;
 use crate::context::Context;
 use crate::definition::{Input, Invoking, Order, Service};
-use crate::message::{Message, hash};
+use crate::message::{Message, ShardRecord, hash};
 
 /// The account of a source that is no queue of SQS or of this broker.
 const NO_ACCOUNT: &str = "000000000000";
 
-/// The queue that events name as their source.
+/// The queue or stream that events name as their source.
 pub(crate) struct Origin {
     arn: String,
     region: String,
+    /// Stands for the execution role, which the bridge does not know.
+    identity: String,
 }
 
 impl Origin {
     pub(crate) fn of(cx: &Context, function: &Service) -> Origin {
         let input = &cx.definition.input;
+        let is_stream = cx.definition.sends_kinesis_events();
+        let account_of = |vhost: &str| cx.shared.endpoint.get().map(|aws| aws.account(vhost));
         let (region, account) = match input {
+            Input::Kinesis(stream, _) if is_stream => {
+                (&stream.region, stream.resource.split(':').nth(4).map(str::to_owned))
+            }
+            Input::SuperStream(place, _) if is_stream => {
+                (&function.region, account_of(&place.vhost))
+            }
             Input::Sqs(queue, _) => {
                 (&queue.region, queue.resource.rsplit('/').nth(1).map(str::to_owned))
             }
-            Input::Local(place, _) => {
-                (&function.region, cx.shared.endpoint.get().map(|aws| aws.account(&place.vhost)))
-            }
+            Input::Local(place, _) => (&function.region, account_of(&place.vhost)),
             _ => (&function.region, None),
         };
         let partition = function.resource.split(':').nth(1).unwrap_or_default();
         let account = account.as_deref().unwrap_or(NO_ACCOUNT);
         let name = input.queue_name().unwrap_or(&cx.name);
-        let arn = format!("arn:{partition}:sqs:{region}:{account}:{name}");
-        Origin { arn, region: region.clone() }
+        let arn = match is_stream {
+            true => format!("arn:{partition}:kinesis:{region}:{account}:stream/{name}"),
+            false => format!("arn:{partition}:sqs:{region}:{account}:{name}"),
+        };
+        let identity = format!("arn:{partition}:iam::{account}:role/isthmus-bridge");
+        Origin { arn, region: region.clone(), identity }
     }
 }
 
@@ -51,6 +63,9 @@ pub(crate) fn record(
     origin: &Origin,
     message: &Message,
 ) -> Result<Json, String> {
+    if let Some(record) = &message.shard_record {
+        return Ok(kinesis_record(origin, record, &message.body));
+    }
     let view = message.reception.as_ref().and_then(|reception| reception.view.as_ref());
     let entry;
     let (body, attributes) = match view.filter(|_| !cx.definition.changes_content()) {
@@ -83,6 +98,26 @@ pub(crate) fn record(
         record["md5OfMessageAttributes"] = hex(md5).into();
     }
     Ok(record)
+}
+
+fn kinesis_record(origin: &Origin, record: &ShardRecord, data: &[u8]) -> Json {
+    let ShardRecord { shard_id, sequence_number, partition_key, arrived_ms } = record;
+    json!({
+        "kinesis": {
+            "kinesisSchemaVersion": "1.0",
+            "partitionKey": partition_key,
+            "sequenceNumber": sequence_number,
+            "data": STANDARD.encode(data),
+            "approximateArrivalTimestamp": *arrived_ms as f64 / 1000.0,
+        },
+        "eventSource": "aws:kinesis",
+        "eventVersion": "1.0",
+        "eventID": format!("{shard_id}:{sequence_number}"),
+        "eventName": "aws:kinesis:record",
+        "invokeIdentityArn": origin.identity,
+        "awsRegion": origin.region,
+        "eventSourceARN": origin.arn,
+    })
 }
 
 /// The id, handle and system attributes of a message that was not received through this broker's SQS.

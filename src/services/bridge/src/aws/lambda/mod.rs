@@ -1,4 +1,4 @@
-//! Invokes a Lambda function with batches of messages, as an SQS event source mapping does.
+//! Invokes a Lambda function with batches of messages, as an event source mapping does.
 
 pub(crate) mod event;
 pub(crate) mod response;
@@ -14,7 +14,7 @@ use isthmus_outbound::aws::InvocationType;
 use self::event::Origin;
 use super::client::Client;
 use crate::context::Context;
-use crate::definition::{Invoking, Service};
+use crate::definition::{EventFormat, Invoking, Service};
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::Message;
 
@@ -81,7 +81,11 @@ impl LambdaDestination {
                 event.push(b',');
             }
             event.extend_from_slice(json.as_bytes());
-            let id = record["messageId"].as_str().unwrap_or_default().to_owned();
+            let id = match self.how.format {
+                EventFormat::Sqs => &record["messageId"],
+                EventFormat::Kinesis => &record["kinesis"]["sequenceNumber"],
+            };
+            let id = id.as_str().unwrap_or_default().to_owned();
             invoked.push(Invoked { at, id });
         }
         event.extend_from_slice(EVENT_END);

@@ -31,7 +31,9 @@ pub(crate) fn failed_items(body: &[u8], ids: &HashSet<&str>) -> Result<HashSet<S
     let id = |item: &Value| match item["itemIdentifier"].as_str() {
         Some(id) if ids.contains(id) => Ok(id.to_owned()),
         None | Some("") => Err(invalid("an itemIdentifier is missing, null or empty")),
-        Some(_) => Err(invalid("an itemIdentifier is not a messageId of the batch")),
+        Some(_) => {
+            Err(invalid("an itemIdentifier is not a messageId or sequenceNumber of the batch"))
+        }
     };
     items.iter().map(id).collect()
 }

@@ -4,10 +4,8 @@
 use isthmus_contract::jms::binding_key;
 
 use super::Starting;
-use crate::migration::survey::Survey;
+use crate::migration::survey::{ADVISORY_PREFIX, Survey};
 use crate::migration::{names, topics};
-
-const ADVISORY_PREFIX: &str = "ActiveMQ.Advisory.";
 
 /// The JMS topics that have subscribers, without those that a wildcard among them covers.
 fn subscribed_topics(survey: &Survey) -> Vec<String> {

@@ -8,6 +8,8 @@ use crate::migration::names;
 const TEMPORARY: &str = "it is exclusive or auto-delete, and receives only what is published at the \
                          old broker; let its consumer empty it, and move it with its publishers";
 
+const INTERNAL: &str = "it is an internal queue, such as the buffer of a federation link";
+
 impl Starting<'_> {
     /// A result with what the old broker reports about `name`.
     pub(super) fn result(&self, name: &str) -> StartMoveResult {
@@ -24,10 +26,13 @@ impl Starting<'_> {
         StartMoveResult { skipped: Some(reason.to_owned()), ..self.result(name) }
     }
 
-    /// The temporary queues that a request for everything leaves out.
-    pub(super) fn temporary_queues(&self) -> Vec<StartMoveResult> {
+    /// The queues that a request for everything leaves out.
+    pub(super) fn omitted_queues(&self) -> Vec<StartMoveResult> {
         let queues = self.survey.iter().flat_map(|survey| &survey.queues);
-        let temporary = queues.filter(|(_, queue)| self.request.all && queue.is_temporary);
-        temporary.map(|(name, _)| self.skipped(name, TEMPORARY)).collect()
+        let omitted =
+            queues.filter(|(_, it)| self.request.all && (it.is_temporary || it.is_internal));
+        omitted
+            .map(|(name, it)| self.skipped(name, if it.is_internal { INTERNAL } else { TEMPORARY }))
+            .collect()
     }
 }

@@ -1,20 +1,22 @@
 //! A survey of ActiveMQ, through Jolokia.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
-use super::{Management, OldClient, OldQueue, OldSubscription, Survey, is_move, text};
+use super::{
+    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, Survey, is_move, text,
+};
 use crate::migration::names;
 use crate::openwire::CONNECTION_PREFIX;
 
 /// The MBeans that are read, each with its attributes.
-const READS: [(&str, &str); 6] = [
+const READS: [(&str, &str); 7] = [
     ("destinationType=Queue,destinationName=*", "Name QueueSize"),
     (
         "endpoint=Consumer,*",
-        "ClientId ConnectionId UserName DestinationName DestinationTopic Durable Active \
+        "ClientId ConnectionId UserName DestinationName DestinationTopic Durable Active SessionId \
          SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize DestinationTemporary",
     ),
     ("endpoint=Producer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
@@ -24,10 +26,11 @@ const READS: [(&str, &str); 6] = [
     ),
     ("connectionViewType=*,*", "ClientId RemoteAddress UserName"),
     ("service=JobScheduler,name=JMS", "ScheduledMessageCount"),
+    ("", "TransportConnectors"),
 ];
 
 /// The attributes of each MBean in a response. A pattern that matches nothing is an error there.
-fn beans(response: &Json) -> Result<Vec<&Json>, String> {
+pub(in crate::migration) fn beans(response: &Json) -> Result<Vec<&Json>, String> {
     match (response["status"].as_u64(), response["value"].as_object()) {
         (Some(200), Some(beans)) => Ok(beans.values().collect()),
         (Some(404), _) => Ok(Vec::new()),
@@ -79,11 +82,47 @@ fn topics(bean: &Json) -> Vec<String> {
     each.map(|name| name.strip_prefix(names::TOPIC).unwrap_or(name).to_owned()).collect()
 }
 
+/// The client ids on connectors that can serve STOMP.
+fn on_stomp_connectors<'a>(connections: &'a Json, broker: &Json) -> HashSet<&'a str> {
+    let brokers = beans(broker).unwrap_or_default();
+    let all = connections["value"].as_object().into_iter().flatten();
+    all.filter_map(|(mbean, bean)| {
+        let name = mbean.split([':', ',']).find_map(|it| it.strip_prefix("connectorName="))?;
+        // A connector without a name is named after its URI.
+        let uri = brokers.iter().find_map(|it| it["TransportConnectors"][name].as_str());
+        let is_stomp = ["stomp", "ws", "auto"].iter().any(|it| uri.unwrap_or(name).starts_with(it));
+        bean["ClientId"].as_str().filter(|_| is_stomp)
+    })
+    .collect()
+}
+
+fn add_stomp_destinations(survey: &mut Survey, consumers: &[&Json], clients: &HashSet<&str>) {
+    for bean in consumers {
+        // JMS and AMQP sessions, which may share the connector, have ids from 0.
+        if bean["SessionId"] != -1
+            || !bean["ClientId"].as_str().is_some_and(|id| clients.contains(id))
+        {
+            continue;
+        }
+        for name in bean["DestinationName"].as_str().unwrap_or_default().split(',') {
+            let (is_topic, name) = match name.split_once("://") {
+                Some((kind, name)) => (kind == "topic", name),
+                None => (bean["DestinationTopic"] == true, name),
+            };
+            if !is_topic {
+                survey.stomp_queues.insert(name.to_owned());
+            } else if !name.starts_with(ADVISORY_PREFIX) {
+                survey.stomp_topics.insert(name.to_owned());
+            }
+        }
+    }
+}
+
 pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
     let requests = READS.map(|(pattern, attributes)| {
         json!({
             "type": "read",
-            "mbean": format!("org.apache.activemq:type=Broker,brokerName=*,{pattern}"),
+            "mbean": format!("org.apache.activemq:type=Broker,brokerName=*,{pattern}").trim_end_matches(','),
             "attribute": attributes.split_whitespace().collect::<Vec<_>>(),
         })
     });
@@ -91,7 +130,7 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
     let mut survey = Survey::default();
     for queue in beans(all.get(0).unwrap_or(&all))? {
         let messages = queue["QueueSize"].as_u64().unwrap_or(0);
-        let found = OldQueue { messages, is_temporary: false };
+        let found = OldQueue { messages, ..OldQueue::default() };
         survey.queues.extend(text(&queue["Name"]).map(|name| (name, found)));
     }
     let (consumers, producers) = (beans(&all[1])?, [beans(&all[2])?, beans(&all[3])?].concat());
@@ -100,6 +139,11 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
     survey.topics = consumers.iter().copied().flat_map(topics).collect();
     survey.connections =
         beans(&all[4])?.into_iter().filter_map(|it| connection(it, &consumers)).collect();
+    survey.has_bridge = consumers.iter().any(|it| it["Active"] == true && !is_application(it))
+        || beans(&all[4])?
+            .iter()
+            .any(|it| it["ClientId"].is_string() && connection(it, &[]).is_none());
+    add_stomp_destinations(&mut survey, &consumers, &on_stomp_connectors(&all[4], &all[6]));
     let addresses = beans(&all[4])?.into_iter();
     let addresses: HashMap<_, _> =
         addresses.map(|it| (it["ClientId"].as_str(), it["RemoteAddress"].as_str())).collect();

@@ -1,6 +1,6 @@
 //! Asks the old broker's management API what it holds, and who uses it.
 
-mod activemq;
+pub(super) mod activemq;
 pub(super) mod rabbitmq;
 mod terms;
 
@@ -24,6 +24,8 @@ use crate::supervisor::Shared;
 /// How long a result is reused, so that a watching console does not load the old broker.
 const FRESH_FOR: Duration = Duration::from_secs(2);
 
+pub(super) const ADVISORY_PREFIX: &str = "ActiveMQ.Advisory.";
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -34,6 +36,9 @@ pub(super) struct OldQueue {
     pub(super) messages: u64,
     /// Whether it ends with its connection or its last consumer.
     pub(super) is_temporary: bool,
+    /// Whether a federation link or a rehearsal has declared it.
+    pub(super) is_internal: bool,
+    pub(super) is_stream: bool,
 }
 
 /// The old broker at one moment.
@@ -50,6 +55,11 @@ pub(super) struct Survey {
     pub(super) connections: BTreeMap<String, OldClient>,
     /// ActiveMQ's topics and wildcards that applications subscribe to.
     pub(super) topics: BTreeSet<String>,
+    /// ActiveMQ's queues, topics and wildcards that have STOMP consumers.
+    pub(super) stomp_queues: BTreeSet<String>,
+    pub(super) stomp_topics: BTreeSet<String>,
+    /// Whether ActiveMQ reports the connection or the consumer of a bridge.
+    pub(super) has_bridge: bool,
 }
 
 impl Survey {

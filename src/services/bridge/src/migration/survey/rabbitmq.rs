@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use isthmus_api::migrations::OldClientRole;
+use isthmus_model::federation::PURPOSE;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
@@ -37,7 +38,7 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
     let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
     let list = async |path: String| list(api, &path).await;
     let (queues, consumers, connections, channels) = tokio::try_join!(
-        list(format!("queues/{vhost}?columns=name,messages,exclusive,auto_delete")),
+        list(format!("queues/{vhost}?columns=name,type,messages,exclusive,auto_delete,arguments")),
         list(format!("consumers/{vhost}")),
         list(format!(
             "vhosts/{vhost}/connections?columns=name,user,peer_host,peer_port,client_properties"
@@ -52,7 +53,12 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
     let mut survey = Survey::default();
     for queue in &queues {
         let is_temporary = queue["exclusive"] == true || queue["auto_delete"] == true;
-        let found = OldQueue { messages: queue["messages"].as_u64().unwrap_or(0), is_temporary };
+        let found = OldQueue {
+            messages: queue["messages"].as_u64().unwrap_or(0),
+            is_temporary,
+            is_internal: !queue["arguments"][PURPOSE].is_null(),
+            is_stream: queue["type"] == "stream",
+        };
         survey.queues.extend(text(&queue["name"]).map(|name| (name, found)));
     }
     for consumer in &consumers {

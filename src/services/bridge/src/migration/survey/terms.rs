@@ -32,9 +32,11 @@ impl Terms {
         let mut listeners = overview["listeners"].as_array().into_iter().flatten();
         let listener = listeners.find(|listener| listener["protocol"] == protocol);
         let limits = queues.as_array().into_iter().flatten().filter_map(|queue| {
-            let declared = queue["arguments"]["x-delivery-limit"].as_u64();
-            let by_policy = queue["effective_policy_definition"]["delivery-limit"].as_u64();
-            text(&queue["name"]).zip(declared.into_iter().chain(by_policy).min())
+            let declared = queue["arguments"]["x-delivery-limit"].as_i64();
+            let by_policy = queue["effective_policy_definition"]["delivery-limit"].as_i64();
+            // A negative one is no limit.
+            let limit = |number: i64| u64::from(u32::try_from(number).unwrap_or(u32::MAX));
+            text(&queue["name"]).zip(declared.into_iter().chain(by_policy).map(limit).min())
         });
         Ok(Terms {
             stream_port: listener.and_then(|it| it["port"].as_u64()?.try_into().ok()),

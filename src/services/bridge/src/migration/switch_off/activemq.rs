@@ -16,6 +16,7 @@ pub(super) async fn check(
     let surveyed = survey::fresh(shared, vhost, uri, Product::ActiveMq).await;
     let survey = surveyed.as_ref().as_ref().map_err(String::clone)?;
     let has_move = |name: &str| moves.iter().any(|each| each.name == name);
+    report.expect_moves(survey.has_bridge);
     for client in survey.connections.values() {
         report.connected(client);
     }

@@ -6,7 +6,7 @@ mod rabbitmq;
 
 use std::collections::BTreeMap;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use isthmus_api::migrations::{
     MoveState, OldClient, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
 };
@@ -40,6 +40,15 @@ impl Report {
     /// Something that this kind of broker never reports.
     fn unreported(&mut self, check: Check, text: impl Into<String>) {
         self.unchecked.entry(check).or_default().push(text.into());
+    }
+
+    /// A standby, or another broker, would look idle and empty.
+    fn expect_moves(&mut self, is_listed: bool) {
+        if !is_listed {
+            let text = "the management API lists no connection of a move; check that the management URL \
+                        (--management) names the same broker as the URI (--from), and not its standby";
+            self.unknown(Check::Moves, text);
+        }
     }
 
     fn connected(&mut self, OldClient { name, user, address, .. }: &OldClient) {
@@ -80,10 +89,12 @@ fn items(by_check: BTreeMap<Check, Vec<String>>) -> Vec<SwitchOffItem> {
     items
 }
 
-fn check_move(each: &Move, report: &mut Report) {
+fn check_move(each: &Move, is_quiet: bool, report: &mut Report) {
     let status = each.status(None, None);
     let problem = match status.state {
-        MoveState::Forwarding => return,
+        MoveState::Forwarding if is_quiet => return,
+        // The old broker does not report what is left for a topic's or a stream's move.
+        MoveState::Forwarding => "is still receiving messages".to_owned(),
         MoveState::Moving => "is still transferring its backlog".to_owned(),
         MoveState::Paused => "is paused".to_owned(),
         MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
@@ -150,8 +161,12 @@ impl Bridges {
                 report.unknown(check, problem.as_str());
             }
         }
-        for each in moves {
-            check_move(each, &mut report);
+        let mut waits = Vec::new();
+        for Move { forward, .. } in moves {
+            waits.push(async move { forward.is_running() && forward.is_quiet(false).await });
+        }
+        for (each, is_quiet) in moves.iter().zip(join_all(waits).await) {
+            check_move(each, is_quiet, &mut report);
         }
         self.check_other_bridges(origin, &mut report);
         report.unreported(

@@ -1,16 +1,17 @@
 //! What is left at Mosquitto.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
+use isthmus_broker::clients::Clients;
 use isthmus_contract::jms;
 use isthmus_model::BRIDGE_CLIENT_PREFIX;
 
 use super::{Check, Report, counted};
-use crate::definition::Input;
-use crate::end::Failure;
-use crate::migration::{Leg, Move};
-use crate::mqtt::statistics::{self, Statistics};
+use crate::migration::Move;
+use crate::migration::fingerprints::Fingerprints;
+use crate::migration::import::{STATUS_SESSION, Status};
+use crate::migration::retained::{RetainedSets, examples};
+use crate::mqtt::statistics::{Freshness, Statistics};
 use crate::supervisor::Bridges;
 
 impl Bridges {
@@ -19,11 +20,23 @@ impl Bridges {
         moves: &[Move],
         report: &mut Report,
     ) -> Result<(), String> {
-        report.unreported(Check::Retained, "their topics and payloads are not compared");
-        let statistics = self.old_statistics(&moves[0].forward).await;
-        let Statistics { connected, offline, retained } =
+        if let Some(Move { name, .. }) = moves.iter().find(|it| it.forward.has_one_client_id()) {
+            return Err(format!(
+                "a second connection could end the session of the move '{name}'; check the old \
+                 broker yourself, and finish each move by name"
+            ));
+        }
+        // First, because Mosquitto counts expired retained messages until somebody reads them.
+        let sets = self.retained_sets(moves).await;
+        let statistics = self.old_statistics(&moves[0].forward, Freshness::Next).await;
+        match sets {
+            Ok(sets) => {
+                check_retained(&sets, statistics.as_ref().ok().and_then(|it| it.retained), report)
+            }
+            Err(failure) => report.unknown(Check::Retained, &*failure.text),
+        }
+        let Statistics { connected, offline, .. } =
             statistics.map_err(|failure| failure.text.to_string())?;
-        self.check_retained(moves, retained, report).await;
         let legs = moves.iter().flat_map(|each| each.back.iter().chain([&each.forward]));
         let own = legs.filter(|leg| leg.is_running()).count() as u64;
         if connected > own {
@@ -32,62 +45,79 @@ impl Bridges {
                 format!("it has {}", counted(connected - own, "connected client")),
             );
         }
-        // A device leaves its session behind when it moves, and Mosquitto only counts sessions.
-        let (sessions, here) =
-            (counted(offline, "offline session"), self.mqtt_sessions(moves).await);
-        if offline > here {
-            let here = counted(here, "persistent session");
-            report.block(
-                Check::Subscriptions,
-                format!("it has {sessions}, and this broker has {here}"),
-            );
-        } else if offline > 0 {
-            let text = format!(
-                "the client ids and queued messages of its {sessions}; this broker has at least as many sessions"
-            );
-            report.unreported(Check::Subscriptions, text);
-        }
+        let clients = self.persistent_sessions().await.map_err(|error| error.to_string())?;
+        check_sessions(&clients, moves, offline, report);
         Ok(())
     }
+}
 
-    async fn old_statistics(&self, leg: &Leg) -> Result<Statistics, Failure> {
-        let mut cx = self.context_of(leg).await?;
-        cx.is_test = true;
-        match &cx.definition.input {
-            Input::Mqtt(server, _) => statistics::current(&cx, server).await,
-            _ => Err(Failure::refused("it is not an MQTT broker")),
-        }
-    }
-
-    /// The persistent MQTT sessions in the virtual hosts of `moves`.
-    async fn mqtt_sessions(&self, moves: &[Move]) -> u64 {
-        let all = self.shared.broker.inspect(|leader| leader.dispatcher().clients().clone());
-        let all = all.await.unwrap_or_default();
-        let jms_prefix = jms::session_name("");
-        let sessions = all.iter().filter(|(key, _)| {
-            !key.client.starts_with(&*jms_prefix)
-                && !key.client.starts_with(BRIDGE_CLIENT_PREFIX)
-                && moves.iter().any(|each| each.forward.key.vhost == key.vhost)
-        });
-        sessions.count() as u64
-    }
-
-    async fn check_retained(&self, moves: &[Move], there: Option<u64>, report: &mut Report) {
-        let vhosts: BTreeSet<_> =
-            moves.iter().map(|each| Arc::clone(&each.forward.key.vhost)).collect();
-        let here = self.shared.broker.inspect(move |leader| {
-            let count = |vhost: &str| {
-                leader.dispatcher().retained().size_of_exchange(vhost, jms::TOPIC_EXCHANGE).messages
-            };
-            vhosts.iter().map(|vhost| count(vhost)).sum::<u64>()
-        });
-        match there.zip(here.await) {
-            Some((there, here)) if there > here => {
-                report
-                    .block(Check::Retained, format!("it has {there}, and this broker has {here}"));
+/// A device leaves its session behind when it moves, and Mosquitto only counts sessions.
+fn check_sessions(clients: &Clients, moves: &[Move], offline: u64, report: &mut Report) {
+    let (mut imported, mut incomplete, mut others) = (0, 0, 0);
+    let jms_prefix = jms::session_name("");
+    for vhost in BTreeSet::from_iter(moves.iter().map(|each| &each.forward.key.vhost)) {
+        let statuses = Fingerprints::read(clients, vhost, STATUS_SESSION);
+        for status in statuses.values().filter_map(Status::of) {
+            match status {
+                Status::Complete => imported += 1,
+                Status::Pending | Status::Partial => incomplete += 1,
+                Status::Skipped => {}
             }
-            Some(_) => {}
-            None => report.unknown(Check::Retained, "their number is not available"),
         }
+        let own = clients.iter().filter(|(key, _)| {
+            key.vhost == *vhost
+                && !key.client.starts_with(&*jms_prefix)
+                && !key.client.starts_with(BRIDGE_CLIENT_PREFIX)
+                && statuses
+                    .get(&key.client)
+                    .and_then(Status::of)
+                    .is_none_or(|it| it == Status::Skipped)
+        });
+        others += own.count() as u64;
+    }
+    if incomplete > 0 {
+        let sessions = counted(incomplete, "session");
+        let text = format!("the import of {sessions} is incomplete; repeat it to see why");
+        report.block(Check::Subscriptions, text);
+    }
+    let sessions = counted(offline, "offline session");
+    if offline > imported + incomplete + others {
+        let here = counted(others, "other persistent session");
+        let text = format!(
+            "it has {sessions}, and this broker has {imported} imported and {here}; see `isthmus migrate import`"
+        );
+        report.block(Check::Subscriptions, text);
+    } else if offline > imported + incomplete {
+        let text = format!(
+            "the client ids and queued messages of its {sessions}, {imported} of them imported; this broker has at least as many sessions"
+        );
+        report.unreported(Check::Subscriptions, text);
+    }
+    if imported > 0 {
+        let sessions = counted(imported, "imported session");
+        let text = format!("changes to {sessions} since mosquitto.db was saved");
+        report.unreported(Check::Subscriptions, text);
+    }
+}
+
+/// `total` is Mosquitto's own count.
+fn check_retained(sets: &RetainedSets, total: Option<u64>, report: &mut Report) {
+    for reason in
+        sets.why_outdated().into_iter().chain(total.and_then(|it| sets.why_incomplete(it)))
+    {
+        report.block(Check::Retained, reason);
+    }
+    match total {
+        None => report.unknown(Check::Retained, "their number is not available"),
+        Some(total) if total > sets.compared.there && sets.only_imported > 0 => {
+            let topics = counted(sets.only_imported, "imported topic");
+            report.unreported(Check::Retained, format!("{topics} that the moves cannot read"));
+        }
+        Some(_) => {}
+    }
+    if !sets.compared.kept.is_empty() {
+        let topics = examples(&sets.compared.kept);
+        let text = format!("whether the changes that were made here are the newer ones: {topics}");
+        report.unreported(Check::Retained, text);
     }
 }

@@ -76,9 +76,11 @@ pub(super) async fn check(
                 .unknown(check, "the management user needs the tag administrator to see them all");
         }
     }
-    for client in connections.iter().filter_map(|it| rabbitmq::client(OldClientRole::Publisher, it))
-    {
-        report.connected(&client);
+    let clients = connections.iter().map(|it| rabbitmq::client(OldClientRole::Publisher, it));
+    let clients: Vec<_> = clients.collect();
+    report.expect_moves(clients.contains(&None));
+    for client in clients.iter().flatten() {
+        report.connected(client);
     }
     report.unreported(Check::Clients, "federation links of Isthmus, and bridges of other clusters");
     for queue in &queues {

@@ -52,7 +52,10 @@ async fn store(
     recent: &mut Recent,
 ) -> Result<(), Failure> {
     let (mut replies, mut paths) = (Vec::new(), Vec::new());
-    let whole = deliveries.iter().filter(|each| each.skipped_bytes.is_none());
+    let bytes_max = link.shared.options.message_bytes_max;
+    let whole = deliveries
+        .iter()
+        .filter(|each| each.skipped_bytes.is_none() && each.body.len() as u64 <= bytes_max);
     let readable: Vec<_> = whole.filter_map(|each| converter.convert(each).ok()).collect();
     if let count @ 1.. = deliveries.len() - readable.len() {
         link.shared.dropped_replies.fetch_add(count as u64, Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! A connection by PostgreSQL's protocol, through the guard and the broker's TLS.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_outbound::Stream;
@@ -10,42 +11,47 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, Error, NoTls};
 
 use super::Database;
+use super::budget::{Budget, Limited};
 use crate::Sinks;
 use crate::retries::{Problem, quote};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// For all that is done over one connection.
+/// For one statement, not counting the transfer of its data.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// The client buffers a message of any length, and users choose the server.
-const RECEIVED_BYTES_MAX: u64 = 64 << 20;
+/// PostgreSQL's silence is reported after this time. Redshift's `COPY` often takes longer.
+const REPORT_AFTER: Duration = Duration::from_secs(60);
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// Does the I/O of a [`Client`]. Dropping it closes the connection, which ends its transaction.
-pub(super) struct Driver(Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>);
+pub(super) struct Driver {
+    connection: Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>,
+    pub(super) budget: Arc<Budget>,
+}
 
 impl Database {
     pub(super) async fn connect(&self, sinks: &Sinks) -> Result<(Client, Driver), Problem> {
         let mut config = Config::new();
         config.user(&self.user).password(&self.password).dbname(&self.name);
         config.application_name("isthmus").ssl_mode(SslMode::Disable);
+        let budget = Arc::new(Budget::new());
         let connecting = async {
             let (reader, writer) = split(self.open(sinks).await?);
-            let stream = join(reader.take(RECEIVED_BYTES_MAX), writer);
+            let stream = join(Limited(reader, Arc::clone(&budget)), writer);
             config.connect_raw(stream, NoTls).await.map_err(|error| self.describe(&error))
         };
         let connected = timeout(CONNECT_TIMEOUT, connecting).await;
         let connected =
-            connected.unwrap_or_else(|_| Err(format!("{} does not respond", self.url.origin())));
+            connected.unwrap_or_else(|_| Err(format!("no response from {}", self.url.origin())));
         let code = if self.is_redshift() {
             "Redshift.ConnectionFailed"
         } else {
             "PostgreSQL.ConnectionFailed"
         };
         let (client, connection) = connected.map_err(|why| Problem::new(code, why))?;
-        Ok((client, Driver(Box::pin(connection))))
+        Ok((client, Driver { connection: Box::pin(connection), budget }))
     }
 
     async fn open(&self, sinks: &Sinks) -> Result<Stream, String> {
@@ -79,22 +85,34 @@ impl Database {
     pub(super) async fn run<T>(
         &self,
         driver: Driver,
+        on_failure: &(dyn Fn(&str) + Sync),
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Problem> {
-        let mut work = std::pin::pin!(timeout(WORK_TIMEOUT, work));
+        let Driver { connection, budget } = driver;
+        let stalled = async {
+            budget.stalled(REPORT_AFTER).await;
+            if !self.is_redshift() {
+                let origin = self.url.origin();
+                on_failure(&format!(
+                    "no response from {origin} for {REPORT_AFTER:?}; check for locks on the table"
+                ));
+            }
+            budget.stalled(WORK_TIMEOUT).await;
+        };
+        let code = if self.is_redshift() { "Redshift.CopyFailed" } else { "PostgreSQL.CopyFailed" };
+        let mut work = std::pin::pin!(work);
         let result = tokio::select! {
             biased;
             result = &mut work => result,
-            ended = driver.0 => match (work.await, ended) {
+            ended = connection => match (work.await, ended) {
                 // The client only knows that the connection is closed, and not why.
-                (Ok(Err(error)), Err(cause)) if error.is_closed() => Ok(Err(cause)),
+                (Err(error), Err(cause)) if error.is_closed() => Err(cause),
                 (result, _) => result,
             },
+            () = stalled => {
+                return Err(Problem::new(code, format!("COPY did not end within {WORK_TIMEOUT:?}")));
+            }
         };
-        let code = if self.is_redshift() { "Redshift.CopyFailed" } else { "PostgreSQL.CopyFailed" };
-        match result {
-            Ok(result) => result.map_err(|error| Problem::new(code, self.describe(&error))),
-            Err(_) => Err(Problem::new(code, format!("COPY did not end within {WORK_TIMEOUT:?}"))),
-        }
+        result.map_err(|error| Problem::new(code, self.describe(&error)))
     }
 }

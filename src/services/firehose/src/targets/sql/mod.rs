@@ -1,5 +1,8 @@
 //! `RedshiftDestinationConfiguration`. Redshift loads from S3; PostgreSQL gets the rows directly.
 
+mod blame;
+mod budget;
+pub(crate) mod column;
 mod command;
 mod connection;
 mod postgresql;
@@ -98,10 +101,7 @@ pub(crate) async fn deliver(
     items: Vec<Item>,
 ) -> Vec<ErrorRecord> {
     match &database.engine {
-        Engine::Redshift(staging) => {
-            redshift::deliver(delivery, database, staging, items).await;
-            Vec::new()
-        }
+        Engine::Redshift(staging) => redshift::deliver(delivery, database, staging, items).await,
         Engine::PostgreSql(format) => postgresql::deliver(delivery, database, format, items).await,
     }
 }

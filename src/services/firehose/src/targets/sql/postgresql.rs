@@ -1,5 +1,5 @@
 //! PostgreSQL: `COPY FROM STDIN`, with each shard's position in the same transaction. A repeat skips
-//! what is behind these positions, so every record is loaded exactly once.
+//! what is behind these positions, so no record is loaded twice.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,18 +9,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::SinkExt;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Error};
+use tokio_postgres::{Client, Error, Statement};
 
-use super::Database;
+use super::budget::Budget;
+use super::column::Column;
 use super::command::{copy_into, identifiers};
 use super::rows::RowFormat;
-use crate::blocking;
+use super::{Database, blame};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, Reason};
+use crate::isolation::{Blame, Isolation};
 use crate::plan::{Id, Origin};
 use crate::processors::Item;
 use crate::retries::Problem;
-use crate::targets::s3;
+use crate::{blocking, error_output};
 
 const ERROR_TYPE: &str = "postgresql-failed";
 
@@ -31,8 +33,15 @@ const OFFSETS_TABLE: &str = "isthmus_firehose_offsets";
 const COPY_RECORDS_MAX: usize = 5_000;
 const COPY_BYTES_MAX: usize = 4 << 20;
 
-/// After this many failures in one `COPY`'s records, the ranges that still fail are given up whole.
-const BISECTIONS_MAX: usize = 500;
+/// Each column's name, whether it is an array, whether it holds JSON, and whether it is loaded by
+/// default. A domain has the output function of its base type.
+const COLUMNS: &str = "SELECT attname::text, t.typoutput = 'array_out'::regproc, \
+    coalesce(e.typoutput, t.typoutput) IN ('json_out'::regproc, 'jsonb_out'::regproc), \
+    attgenerated = '' AND attidentity <> 'a' \
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
+    LEFT JOIN pg_type b ON b.oid = t.typbasetype \
+    LEFT JOIN pg_type e ON e.oid = coalesce(b.typelem, t.typelem) \
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 /// The lock of a leader that has lost its network must not hold up the next one for long.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE; \
@@ -41,7 +50,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL I
 /// The index of a record that cannot be loaded, and why.
 type Rejected = (usize, Arc<Reason>);
 
-/// Bad records are written to S3 before the transaction that moves the positions past them.
+/// Bad records are set aside before the transaction that moves the positions past them.
 pub(super) async fn deliver(
     delivery: &mut Delivery<'_>,
     database: &Database,
@@ -68,7 +77,7 @@ pub(super) async fn deliver(
                         None => items.push(item),
                     }
                 }
-                s3::write_errors(delivery, errors).await;
+                error_output::write(delivery, errors).await;
             }
             Err(problem) => {
                 if let Err(reason) = delivery.retries.failed(ERROR_TYPE, problem).await {
@@ -90,13 +99,14 @@ async fn attempt(
     let (client, driver) = database.connect(delivery.sinks).await?;
     let table = &database.command.table;
     let offsets = identifiers(&[&table[..table.len() - 1], &[OFFSETS_TABLE.into()]].concat(), ".");
-    let load =
-        Load { client: &client, database, format, stream: &delivery.plan.stream_id, offsets };
-    database.run(driver, load.run(items, ends)).await
+    let (budget, stream) = (Arc::clone(&driver.budget), &delivery.plan.stream_id);
+    let load = Load { client: &client, budget, database, format, stream, offsets };
+    database.run(driver, delivery.on_failure, load.run(items, ends)).await?
 }
 
 struct Load<'l> {
     client: &'l Client,
+    budget: Arc<Budget>,
     database: &'l Database,
     format: &'l RowFormat,
     stream: &'l str,
@@ -105,11 +115,12 @@ struct Load<'l> {
 }
 
 impl Load<'_> {
+    /// The inner error is that of a table that accepts no row.
     async fn run(
         &self,
         items: &[Item],
         ends: &BTreeMap<u32, Origin>,
-    ) -> Result<Vec<Rejected>, Error> {
+    ) -> Result<Result<Vec<Rejected>, Problem>, Error> {
         self.create_offsets().await?;
         let columns = Arc::new(self.columns().await?);
         let lock = Id::default().derive(self.stream, []).0 as i64;
@@ -124,24 +135,37 @@ impl Load<'_> {
             })
         };
         let new = Vec::from_iter(items.iter().enumerate().filter(|(_, item)| is_new(&item.origin)));
-        let head = copy_into(&self.database.command.table, &columns);
+        // First, so that a server that cannot write fails before any record is blamed.
+        for end in Vec::from_iter(ends.values().filter(|end| is_new(end))) {
+            self.store_position(end).await?;
+        }
+        let names = Vec::from_iter(columns.iter().map(|column| column.name.clone()));
+        let head = copy_into(&self.database.command.table, &names);
         let statement = format!("{head} FROM STDIN ({})", self.format.options());
-        let mut rejected = Vec::new();
+        let statement = self.client.prepare(&statement).await?;
+        self.client.batch_execute("SAVEPOINT copy").await?;
+        let (mut rejected, mut has_loaded) = (Vec::new(), false);
         for run in runs(&new, COPY_RECORDS_MAX, COPY_BYTES_MAX, |(_, item)| item.data.len()) {
             let records =
                 Vec::from_iter(run.iter().map(|(index, item)| (*index, item.data.clone())));
             let (format, columns) = (self.format.clone(), Arc::clone(&columns));
             let (rows, invalid) = blocking(move || Rows::of(&format, &columns, records)).await;
             rejected.extend(invalid);
-            self.copy_valid(&statement, &rows, &mut rejected).await?;
-        }
-        if rejected.is_empty() {
-            for end in Vec::from_iter(ends.values().filter(|end| is_new(end))) {
-                self.store_position(end).await?;
+            let search = self.copy_valid(&statement, &rows, has_loaded).await?;
+            if let Some(problem) = search.undecided() {
+                return Ok(Err(problem));
             }
+            has_loaded = search.has_accepted;
+            for (at, problem) in search.rejected {
+                rejected.push((rows.records[at].0, bad_record(problem.message)));
+            }
+        }
+        // A connection pooler gives the session to someone else after the transaction.
+        drop(statement);
+        if rejected.is_empty() {
             self.client.batch_execute("COMMIT").await?;
         }
-        Ok(rejected)
+        Ok(Ok(rejected))
     }
 
     /// `IF NOT EXISTS` would need the right to create tables even if this one exists.
@@ -160,17 +184,26 @@ impl Load<'_> {
     }
 
     /// Empty for all columns, unless their names are needed.
-    async fn columns(&self) -> Result<Vec<String>, Error> {
+    async fn columns(&self) -> Result<Vec<Column>, Error> {
         let command = &self.database.command;
-        if !command.columns.is_empty() || !matches!(self.format, RowFormat::Json { .. }) {
-            return Ok(command.columns.clone());
+        let mut columns = Vec::from_iter(command.columns.iter().map(|name| Column::named(name)));
+        if !matches!(self.format, RowFormat::Json { .. }) {
+            return Ok(columns);
         }
-        let query = "SELECT attname::text FROM pg_attribute WHERE attrelid = $1::regclass \
-            AND attnum > 0 AND NOT attisdropped AND attgenerated = '' AND attidentity <> 'a' \
-            ORDER BY attnum";
         let table = identifiers(&command.table, ".");
-        let rows = self.client.query_typed(query, &[(&table, Type::TEXT)]).await?;
-        rows.iter().map(|row| row.try_get(0)).collect()
+        for row in self.client.query_typed(COLUMNS, &[(&table, Type::TEXT)]).await? {
+            let column = Column {
+                name: row.try_get(0)?,
+                is_array: row.try_get(1)?,
+                is_json: row.try_get(2)?,
+            };
+            if let Some(at) = command.columns.iter().position(|name| *name == column.name) {
+                columns[at] = column;
+            } else if command.columns.is_empty() && row.try_get(3)? {
+                columns.push(column);
+            }
+        }
+        Ok(columns)
     }
 
     async fn positions(&self) -> Result<BTreeMap<u32, Origin>, Error> {
@@ -201,51 +234,41 @@ impl Load<'_> {
         self.client.query_typed(&statement, &[(&self.stream, Type::TEXT)]).await.map(drop)
     }
 
-    /// One bad row fails a `COPY`, so a range that fails is halved until the record is found.
+    /// One bad row fails a `COPY`, so a range that fails is split until the record is found.
     async fn copy_valid(
         &self,
-        statement: &str,
+        statement: &Statement,
         rows: &Rows,
-        rejected: &mut Vec<Rejected>,
-    ) -> Result<(), Error> {
-        let all = 0..rows.records.len();
-        let (mut ranges, mut failures) = (vec![all], 0);
-        while let Some(range) = ranges.pop().filter(|range| !range.is_empty()) {
-            self.client.batch_execute("SAVEPOINT copy").await?;
-            let error = match self.copy(statement, rows.slice(&range)).await {
-                Ok(()) => {
-                    self.client.batch_execute("RELEASE copy").await?;
-                    continue;
+        has_loaded: bool,
+    ) -> Result<Isolation, Error> {
+        let mut search = Isolation::new(rows.records.len(), has_loaded);
+        while let Some(range) = search.next_range() {
+            let data = rows.slice(&range);
+            self.budget.renew(0);
+            // An error before any data is sent concerns the table or the settings.
+            let mut sink = pin!(self.client.copy_in::<_, Bytes>(statement).await?);
+            self.budget.renew(data.len());
+            sink.send(data).await?;
+            match sink.finish().await.map_err(|error| (blame::of(&error), error)) {
+                Ok(_) => {
+                    self.client.batch_execute("RELEASE copy; SAVEPOINT copy").await?;
+                    // An empty record does not show that the table accepts rows.
+                    if !rows.slice(&range).is_empty() {
+                        search.accepted();
+                    }
                 }
-                Err(error) if is_about_data(&error) => error,
-                Err(error) => return Err(error),
-            };
-            self.client.batch_execute("ROLLBACK TO copy; RELEASE copy").await?;
-            failures += 1;
-            if range.len() > 1 && failures < BISECTIONS_MAX {
-                let middle = range.start.midpoint(range.end);
-                ranges.extend([middle..range.end, range.start..middle]);
-            } else {
-                let reason = bad_record(self.database.describe(&error));
-                rejected.extend(
-                    rows.records[range].iter().map(|(index, _)| (*index, Arc::clone(&reason))),
-                );
+                Err((Blame::Destination, error)) => return Err(error),
+                Err((blame, error)) => {
+                    self.client.batch_execute("ROLLBACK TO copy").await?;
+                    let suspect = blame::line(&error).and_then(|line| rows.record_at(&range, line));
+                    let problem =
+                        Problem::new("PostgreSQL.CopyFailed", self.database.describe(&error));
+                    search.refused(range, blame, problem, suspect);
+                }
             }
         }
-        Ok(())
+        Ok(search)
     }
-
-    async fn copy(&self, statement: &str, data: Bytes) -> Result<(), Error> {
-        let mut sink = pin!(self.client.copy_in::<_, Bytes>(statement).await?);
-        sink.send(data).await?;
-        sink.finish().await.map(drop)
-    }
-}
-
-/// Invalid values, violated constraints, exceeded limits, and exceptions that triggers raise.
-fn is_about_data(error: &Error) -> bool {
-    let code = error.code().map_or("", |state| state.code());
-    ["22", "23", "54", "P0001"].iter().any(|class| code.starts_with(class))
 }
 
 fn bad_record(message: String) -> Arc<Reason> {
@@ -262,7 +285,7 @@ struct Rows {
 impl Rows {
     fn of(
         format: &RowFormat,
-        columns: &[String],
+        columns: &[Column],
         given: Vec<(usize, Bytes)>,
     ) -> (Rows, Vec<Rejected>) {
         let (mut data, mut records, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
@@ -277,6 +300,15 @@ impl Rows {
             }
         }
         (Rows { data: data.into(), records }, rejected)
+    }
+
+    /// The record with this `line` of the rows in `range`.
+    fn record_at(&self, range: &Range<usize>, line: usize) -> Option<usize> {
+        let mut lines = 0;
+        range.clone().find(|at| {
+            lines += self.slice(&(*at..at + 1)).split_inclusive(|byte| *byte == b'\n').count();
+            lines >= line
+        })
     }
 
     fn slice(&self, range: &Range<usize>) -> Bytes {

@@ -3,6 +3,7 @@
 use std::iter::Peekable;
 use std::slice::Iter;
 
+use super::column::Column;
 use super::command::Token;
 pub(crate) use super::command::tokens;
 use crate::json;
@@ -81,7 +82,7 @@ impl RowFormat {
     pub(crate) fn write(
         &self,
         data: &[u8],
-        columns: &[String],
+        columns: &[Column],
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
         let start = out.len();
@@ -157,7 +158,7 @@ fn quote_end_marker(line: usize, quote: u8, out: &mut Vec<u8>) {
 /// Each object is a row. As in Redshift, other members are ignored, and missing ones are null.
 fn write_json(
     data: &[u8],
-    columns: &[String],
+    columns: &[Column],
     ignores_case: bool,
     out: &mut Vec<u8>,
 ) -> Result<(), String> {
@@ -170,12 +171,12 @@ fn write_json(
         }
         for (index, column) in columns.iter().enumerate() {
             let value = if ignores_case {
-                members.get(&column.to_lowercase())
+                members.get(&column.name.to_lowercase())
             } else {
-                members.get(column)
+                members.get(&column.name)
             };
             out.extend((index > 0).then_some(b'\t'));
-            let Some(text) = value.map(|value| json::text(value)).transpose()?.flatten() else {
+            let Some(text) = value.map(|value| column.text(value)).transpose()?.flatten() else {
                 out.extend(b"\\N");
                 continue;
             };
@@ -202,7 +203,7 @@ mod tests {
 
     fn written(options: &str, data: &str) -> Result<String, String> {
         let (format, mut out) = (RowFormat::of(&tokens(options)?)?, Vec::new());
-        format.write(data.as_bytes(), &["a".into(), "b".into()], &mut out)?;
+        format.write(data.as_bytes(), &["a", "b"].map(Column::named), &mut out)?;
         Ok(String::from_utf8(out).expect("UTF-8"))
     }
 

@@ -7,14 +7,17 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::{csv, json};
-use isthmus_query_protocol::Format;
 use isthmus_query_protocol::frame::Record;
+use isthmus_query_protocol::{Format, Semantics};
 
-use super::json_text::JsonText;
+use super::json_array::OBJECTS_MAX;
+use super::json_text::Decoders;
 use crate::plan::table::{Origin, Table};
+use crate::problem;
 
 pub struct Bodies {
     format: Format,
+    semantics: Semantics,
     delimiter: u8,
     /// For CSV all columns of the body; otherwise those that are used.
     schema: SchemaRef,
@@ -34,7 +37,13 @@ impl Bodies {
             fields.push(Field::new("\0", DataType::Utf8, true));
         }
         let (schema, used) = (Arc::new(Schema::new(fields)), used.collect());
-        Bodies { format: options.format, delimiter: options.delimiter, schema, used }
+        Bodies {
+            format: options.format,
+            semantics: table.semantics,
+            delimiter: options.delimiter,
+            schema,
+            used,
+        }
     }
 
     /// The used columns of all `records`, or an error if any is unreadable.
@@ -46,9 +55,11 @@ impl Bodies {
         };
         match decoded {
             Ok(Some(rows)) if rows.num_rows() == records.len() => Ok(rows.columns().to_vec()),
-            Ok(_) if self.format == Format::Json => Err("the body is not one JSON object".into()),
+            Ok(_) if self.format == Format::Json => Err(format!(
+                "the body is not one JSON object, or an array of up to {OBJECTS_MAX} objects"
+            )),
             Ok(_) => Err("the body is not one line of CSV".into()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(problem::text(&error.into())),
         }
     }
 
@@ -56,9 +67,14 @@ impl Bodies {
         // With room for one more, a body with two objects is noticed in the last record too.
         let builder = json::ReaderBuilder::new(Arc::clone(&self.schema));
         let builder = builder.with_batch_size(records.len() + 1);
-        let mut decoder = builder.with_decoder_factory(Arc::new(JsonText)).build_decoder()?;
+        let mut decoder =
+            builder.with_decoder_factory(Arc::new(Decoders(self.semantics))).build_decoder()?;
         for (at, record) in records.iter().enumerate() {
-            decoder.decode(without_byte_order_mark(record.body))?;
+            let json = json_of(record.body);
+            if json.starts_with(b"[") {
+                return Ok(None);
+            }
+            decoder.decode(json)?;
             if decoder.has_partial_record() || decoder.len() != at + 1 {
                 return Ok(None);
             }
@@ -95,6 +111,15 @@ impl Bodies {
         let kind = self.schema.field(0).data_type();
         self.used.iter().map(|_| cast_with_options(&bodies, kind, &strict)).collect()
     }
+}
+
+/// Firmware written in C often sends a string's final NUL.
+pub fn json_of(body: &[u8]) -> &[u8] {
+    let mut json = without_byte_order_mark(body).trim_ascii_start();
+    while let [rest @ .., 0] = json {
+        json = rest;
+    }
+    json
 }
 
 fn without_byte_order_mark(body: &[u8]) -> &[u8] {

@@ -8,11 +8,12 @@ use arrow::array::{
 };
 use arrow::compute::concat_batches;
 use arrow::datatypes::TimestampMillisecondType;
-use datafusion_common::{DFSchema, Result};
+use datafusion_common::{DFSchema, Result, exec_err};
 use datafusion_physical_expr::PhysicalExpr;
 use isthmus_query_protocol::frame::Record;
 
 use super::bodies::Bodies;
+use super::messages::{Envelope, Property};
 use crate::ops::calc::bisect;
 use crate::ops::{batch, take};
 use crate::plan::context::lower;
@@ -26,7 +27,8 @@ const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_800_000;
 #[derive(Clone, Copy)]
 pub struct Records<'a> {
     pub partition: &'a str,
-    pub first_offset: u64,
+    /// One for each record.
+    pub envelopes: &'a [Envelope<'a>],
     pub records: &'a [Record<'a>],
     /// The least processing time that they may get.
     pub arrived_after: i64,
@@ -51,6 +53,7 @@ pub struct Decoder {
 
 impl Decoder {
     pub fn new(table: Arc<Table>, mut used: BTreeSet<usize>) -> Result<Decoder> {
+        used.extend(&table.required);
         let mut computed = None;
         if let Some(Origin::Computed(expr)) = table.origins.last()
             && used.contains(&(table.origins.len() - 1))
@@ -64,18 +67,27 @@ impl Decoder {
         Ok(Decoder { bodies: Bodies::new(&table, |at| used.contains(&at)), table, used, computed })
     }
 
+    pub fn properties(&self) -> impl Iterator<Item = &Property> {
+        self.used.iter().filter_map(|at| match &self.table.origins[*at] {
+            Origin::Property(property) => Some(property),
+            _ => None,
+        })
+    }
+
     /// With `time_column`, a record also needs a plausible event time.
     pub fn decode(&self, from: Records<'_>, time_column: Option<usize>) -> Result<Readable> {
         let (mut batches, mut records, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
         let mut attempt = |first: usize, count: usize| {
-            let first_offset = from.first_offset + first as u64;
-            let part = Records { first_offset, records: &from.records[first..][..count], ..from };
+            let envelopes = &from.envelopes[first..][..count];
+            let part = Records { envelopes, records: &from.records[first..][..count], ..from };
             let bodies = self.bodies.decode(part.records)?;
             batches.push(self.columns(part, bodies).map_err(|error| problem::text(&error))?);
             records.extend(first..first + count);
             Ok(())
         };
-        bisect(0, from.records.len(), &mut attempt, &mut unreadable);
+        if !from.records.is_empty() {
+            bisect(0, from.records.len(), &mut attempt, &mut unreadable);
+        }
         let rows = match batches.as_slice() {
             [] => batch(Vec::new(), 0)?,
             [first, ..] => concat_batches(first.schema_ref(), &batches)?,
@@ -105,10 +117,10 @@ impl Decoder {
                 }
                 Origin::Timestamp => times(i64::MIN),
                 Origin::ProcessingTime => times(from.arrived_after),
-                Origin::Offset => {
-                    let first = from.first_offset as i64;
-                    Arc::new(Int64Array::from_iter_values(first..first + count as i64))
-                }
+                Origin::Offset => Arc::new(Int64Array::from_iter_values(
+                    from.envelopes.iter().map(|it| it.offset as i64),
+                )),
+                Origin::Property(property) => property.column(from.envelopes),
                 Origin::Partition => {
                     Arc::new(StringArray::from_iter_values(each().map(|_| from.partition)))
                 }
@@ -116,6 +128,10 @@ impl Decoder {
         };
         let mut columns: Vec<ArrayRef> =
             self.table.origins.iter().enumerate().map(column).collect();
+        if let Some(at) = self.table.required.iter().find(|at| columns[**at].null_count() > 0) {
+            let name = self.table.schema.field(*at).name();
+            return exec_err!("the column '{name}' is NOT NULL, but the record has no value");
+        }
         if let Some(expr) = &self.computed {
             let time = expr.evaluate(&batch(columns.clone(), count)?)?.into_array(count)?;
             columns[self.table.origins.len() - 1] = time;
@@ -139,10 +155,10 @@ impl Decoder {
                 Some(time) if !TIMES.contains(&time) => {
                     format!("the event time '{name}' is not in the years 0 to 9999")
                 }
-                // It would move the watermark there, and make all other records late.
                 Some(time) if time - all[record].time_ms as i64 > ahead_max => format!(
-                    "the event time '{name}' is further in the future than \
-                     'scan.watermark.max-ahead' allows"
+                    "the event time '{name}' is {} s in the future: fix the publisher's clock or \
+                     time zone, or raise 'scan.watermark.max-ahead'",
+                    (time - all[record].time_ms as i64 + 500) / 1_000
                 ),
                 Some(_) => {
                     kept.push(row);

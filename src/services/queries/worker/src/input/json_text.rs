@@ -6,19 +6,32 @@ use arrow::array::{ArrayRef, StringBuilder};
 use arrow::datatypes::{DataType, FieldRef};
 use arrow::error::ArrowError;
 use arrow::json::{ArrayDecoder, DecoderContext, DecoderFactory, Tape, TapeElement};
+use isthmus_query_protocol::Semantics;
 use serde_json::Value;
 
-#[derive(Debug)]
-pub struct JsonText;
+use super::json_boolean::JsonBoolean;
+use super::json_timestamp::JsonTimestamp;
 
-impl DecoderFactory for JsonText {
+#[derive(Debug)]
+pub struct Decoders(pub Semantics);
+
+struct JsonText;
+
+impl DecoderFactory for Decoders {
     fn make_default_decoder(
         &self,
-        _: &DecoderContext,
+        context: &DecoderContext,
         field: &FieldRef,
-        _: bool,
+        is_nullable: bool,
     ) -> Result<Option<Box<dyn ArrayDecoder>>, ArrowError> {
-        Ok((*field.data_type() == DataType::Utf8).then(|| Box::new(JsonText) as _))
+        Ok(match field.data_type() {
+            DataType::Utf8 => Some(Box::new(JsonText)),
+            DataType::Boolean => Some(Box::new(JsonBoolean)),
+            DataType::Timestamp(..) if self.0 == Semantics::Flink => {
+                Some(Box::new(JsonTimestamp(context.make_builtin_decoder(field, is_nullable)?)))
+            }
+            _ => None,
+        })
     }
 }
 

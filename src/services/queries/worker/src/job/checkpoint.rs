@@ -40,6 +40,10 @@ enum Entry {
     Results { output: Option<usize>, records: usize },
     /// The oldest of those were committed.
     Sent { chunks: usize },
+    /// The tail has results that their target had no room for. They come before all others.
+    Returned { output: Option<usize>, records: usize },
+    /// The oldest results were committed, after a commit had to shrink.
+    SentRecords { records: usize },
 }
 
 /// Takes the next bytes of the state.
@@ -109,11 +113,30 @@ impl Checkpoints {
         };
         Ok(room.is_none())
     }
+
+    /// Adds the results of a refused commit to what [`Checkpoints::write`] has written for it.
+    pub fn write_returned<'a>(
+        &mut self,
+        chunks: impl DoubleEndedIterator<Item = &'a Chunk>,
+        sink: Sink<'_>,
+    ) -> Result<()> {
+        for &Chunk { output, records, ref bytes } in chunks.rev() {
+            let written = write_entry(&Entry::Returned { output, records }, bytes, sink)?;
+            // Each may need a commit of its own.
+            self.room = self.room.and_then(|it| it.checked_sub(written + records * ENTRY_BYTES));
+        }
+        Ok(())
+    }
 }
 
 /// Writes that `chunks` of the unsent results are in this commit.
 pub fn write_sent(chunks: usize, sink: Sink<'_>) -> Result<()> {
     write_entry(&Entry::Sent { chunks }, &[], sink).map(drop)
+}
+
+/// The same once chunks were split. Older workers cannot read it.
+pub fn write_sent_records(records: usize, sink: Sink<'_>) -> Result<()> {
+    write_entry(&Entry::SentRecords { records }, &[], sink).map(drop)
 }
 
 fn write_entry(entry: &Entry, tail: &[u8], sink: Sink<'_>) -> Result<usize> {
@@ -187,6 +210,13 @@ fn apply(entry: Entry, tail: &[u8], program: &mut Program, outbox: &mut Outbox) 
         }
         Entry::Results { output, records } => {
             outbox.chunks.push_back(Chunk { output, records, bytes: tail.to_vec() });
+        }
+        Entry::Returned { output, records } => {
+            outbox.chunks.push_front(Chunk { output, records, bytes: tail.to_vec() });
+        }
+        Entry::SentRecords { records } => {
+            let chunks = outbox.split_after(records).map_err(|e| exec_datafusion_err!("{e}"))?;
+            outbox.chunks.drain(..chunks);
         }
         Entry::Sent { chunks } => drop(outbox.chunks.drain(..chunks.min(outbox.chunks.len()))),
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{process, thread};
 
 use datafusion_common::{Result, exec_datafusion_err};
-use isthmus_query_protocol::{JOB_PATH, Job, JobKind, Problem, TOKEN_HEADER, frame};
+use isthmus_query_protocol::{JOB_PATH, Job, JobKind, Problem, Semantics, TOKEN_HEADER, frame};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +20,9 @@ use crate::{plan, problem};
 /// DataFusion's planner recurses deeply. The memory limit is raised by this much.
 const STACK_BYTES: usize = 32 << 20;
 
-/// The wait after the broker has asked for a request to be repeated.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// The wait after the broker has asked for a request to be repeated. It doubles.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+const RETRY_AFTER_MAX: Duration = Duration::from_millis(250);
 
 /// A commit can wait for a slow disk or an election.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -58,13 +59,17 @@ struct Connection {
 
 impl Requests for Connection {
     fn call(&mut self, name: &str, request: &[u8]) -> Result<Vec<u8>> {
+        let mut pause = RETRY_AFTER;
         loop {
             match self.broker.post(
                 &format!("{JOB_PATH}{name}"),
                 (TOKEN_HEADER, &self.token),
                 request,
             ) {
-                Err(Failure { status: Some(429), .. }) => thread::sleep(RETRY_AFTER),
+                Err(Failure { status: Some(429), .. }) => {
+                    thread::sleep(pause);
+                    pause = RETRY_AFTER_MAX.min(pause * 2);
+                }
                 answer => {
                     return answer.map_err(|failure| exec_datafusion_err!("{}", failure.reason));
                 }
@@ -74,8 +79,13 @@ impl Requests for Connection {
 }
 
 /// Plans `sql`, and runs it unless it is only to be checked.
-pub fn execute(sql: &str, kind: JobKind, broker: &mut dyn Requests) -> Result<(), Problem> {
-    let program = plan::program(sql, kind)?;
+pub fn execute(
+    sql: &str,
+    kind: JobKind,
+    semantics: Semantics,
+    broker: &mut dyn Requests,
+) -> Result<(), Problem> {
+    let program = plan::program(sql, kind, semantics)?;
     let result = match kind {
         JobKind::Check => broker.call("open", &frame::encode(&program.plan)).map(drop),
         _ => Run::open(broker, program, kind == JobKind::Preview).and_then(|mut run| run.run()),
@@ -93,7 +103,9 @@ pub fn main() -> Result<(), String> {
         .map_err(|error| format!("cannot set the limits of the query: {error}"))?;
 
     let run = move || {
-        let Err(problem) = execute(&job.sql, job.kind, &mut connection) else { process::exit(0) };
+        let Err(problem) = execute(&job.sql, job.kind, job.semantics, &mut connection) else {
+            process::exit(0)
+        };
         // The worker reports it too, in case the broker cannot be reached now.
         let _ = connection.call("fail", &frame::encode(&problem));
         eprintln!("{problem}");

@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use datafusion_common::{Result, exec_datafusion_err};
-use isthmus_query_protocol::frame::{self, Record};
+use datafusion_common::{Result, exec_datafusion_err, exec_err};
 use isthmus_query_protocol::{
-    Commit, Fetched, Opened, PART_BYTES_MAX, Position, Read, Restore, Restored, Section, Wanted,
+    Commit, Counts, Fetched, Opened, PART_BYTES_MAX, Position, Read, Restore, Restored, Section,
+    Shrink, frame,
 };
 
 use super::checkpoint::{self, Checkpoints, Restorer};
 use super::{Requests, ask, limits};
-use crate::input::{Decoded, Input, Watermarks};
+use crate::input::messages::Messages;
+use crate::input::{Decoded, Input, Watermarks, alignment};
 use crate::output::Outbox;
 use crate::plan::Program;
 use crate::problem;
@@ -28,10 +29,6 @@ const READ_BYTES: u64 = 1 << 20;
 /// The most records that are decoded together, and the most rows that windows make of them.
 const STEP_RECORDS: usize = 4_096;
 const STEP_ROWS: usize = 65_536;
-
-/// A partition is paused while it is this far ahead of one with a backlog. Otherwise the windows
-/// between the two would all be open at once.
-const DRIFT_MS: i64 = 1_000;
 
 pub struct Run<'a> {
     broker: &'a mut dyn Requests,
@@ -68,7 +65,16 @@ impl<'a> Run<'a> {
         for Position { input, partition, offset } in opened.positions {
             run.input(input)?.progress.partition(&partition).position = offset;
         }
+        // Windows that were closed before a change of the SQL stay closed.
+        let kept = opened.watermarks.into_iter().filter(|_| opened.state_bytes == 0);
+        for (input, kept) in run.program.inputs.iter_mut().zip(kept) {
+            input.progress.watermarks.event =
+                kept.filter(|_| input.has_event_time()).unwrap_or(i64::MIN);
+        }
         run.watermarks = run.program.inputs.iter().map(|it| it.progress.watermarks).collect();
+        if opened.state_bytes == 0 {
+            run.pass(None)?;
+        }
         Ok(run)
     }
 
@@ -92,10 +98,13 @@ impl<'a> Run<'a> {
 
     /// Returns only when all inputs are bounded and have been read, or with an error.
     pub fn run(&mut self) -> Result<()> {
-        self.send_rest(false)?;
+        self.send_rest(None, false)?;
         let mut wait_ms = 0;
         loop {
-            let request = Read { partitions: self.wanted(), wait_ms, bytes_max: READ_BYTES };
+            let partitions = alignment::wanted(&mut self.program);
+            let needs =
+                self.program.inputs.iter().map(|it| it.needs(self.program.semantics)).collect();
+            let request = Read { partitions, needs, wait_ms, bytes_max: READ_BYTES };
             let (fetched, records) = ask(self.broker, "read", &frame::encode(&request))?;
             self.process(&fetched, &records)?;
             wait_ms = WAIT_MS;
@@ -104,7 +113,7 @@ impl<'a> Run<'a> {
             if progress().all(|progress| progress.is_finished()) {
                 return self.commit(true);
             }
-            let has_backlog = progress().any(|progress| progress.slowest().is_some());
+            let has_backlog = progress().any(|progress| progress.has_readable_backlog());
             let period = if self.has_changed { COMMIT_EVERY } else { REPORT_EVERY };
             let has_results = !self.outbox.chunks.is_empty();
             if (has_results && !has_backlog) || self.committed_at.elapsed() >= period {
@@ -113,46 +122,40 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn wanted(&mut self) -> Vec<Wanted> {
-        let inputs = &mut self.program.inputs;
-        let slowest = |input: &Input| input.progress.slowest().filter(|_| input.has_event_time());
-        let slowest: Vec<Option<i64>> = inputs.iter().map(slowest).collect();
-        let mut wanted = Vec::new();
-        for (index, input) in inputs.iter_mut().enumerate() {
-            let slowest = input.usage.peers.iter().filter_map(|peer| slowest[*peer]).min();
-            let limit = slowest.map_or(i64::MAX, |time| time.saturating_add(DRIFT_MS));
-            for (id, partition) in &mut input.progress.partitions {
-                partition.is_paused =
-                    partition.newest.event > limit || partition.allowance() == Some(0);
-                let position =
-                    Position { input: index, partition: id.clone(), offset: partition.position };
-                wanted.push(Wanted { position, is_paused: partition.is_paused });
-            }
-        }
-        wanted
-    }
-
-    fn process(&mut self, fetched: &Fetched, mut tail: &[u8]) -> Result<()> {
-        let now = Instant::now();
+    fn process<'f>(&mut self, fetched: &'f Fetched, mut tail: &'f [u8]) -> Result<()> {
         for (index, input) in self.program.inputs.iter_mut().enumerate() {
             let own: Vec<_> = fetched.partitions.iter().filter(|it| it.input == index).collect();
-            let missed = input.progress.describe(&own, now);
+            let missed = input.progress.describe(&own, fetched.now_ms);
             self.outbox.counts.missed += missed;
             self.has_changed |= missed > 0;
         }
         self.advance()?;
 
         let step = (STEP_ROWS / self.program.graph.expansion()).clamp(1, STEP_RECORDS);
+        let mut parts = Vec::new();
         for partition in fetched.partitions.iter().filter(|partition| partition.count > 0) {
-            let records = (0..partition.count).map(|_| Record::read(&mut tail));
-            let records = records.collect::<Result<Vec<_>, _>>();
-            let mut records = records.map_err(|error| exec_datafusion_err!("{error}"))?;
-            let progress = &mut self.input(partition.input)?.progress;
-            let allowance = progress.partition(&partition.id).allowance();
-            records.truncate(allowance.map_or(usize::MAX, |count| count as usize));
-            for records in records.chunks(step) {
+            let semantics = self.program.semantics;
+            let input = self.input(partition.input)?;
+            let needs = input.needs(semantics);
+            if (needs.publisher || needs.headers) && partition.metadata.is_empty() {
+                return exec_err!("the broker is too old for this metadata: upgrade it");
+            }
+            let allowance = input.progress.partition(&partition.id).allowance();
+            let messages = Messages::read(partition, &mut tail, allowance);
+            parts.push((partition, messages.map_err(|error| exec_datafusion_err!("{error}"))?));
+        }
+        // A sparse partition holds the watermark back until it is read.
+        parts.sort_by_key(|(_, messages)| messages.records.len());
+        for (partition, messages) in parts {
+            for (records, envelopes) in messages.steps(step) {
+                let (program, arrival_ms) = (&mut self.program, records[0].time_ms);
+                if alignment::must_wait(program, partition.input, &partition.id, arrival_ms) {
+                    break;
+                }
                 let input = &mut self.program.inputs[partition.input];
-                for (rows, watermarks) in input.read(&partition.id, records, &mut self.outbox)? {
+                for (rows, watermarks) in
+                    input.read(&partition.id, (records, envelopes), &mut self.outbox)?
+                {
                     self.watermarks[partition.input] = watermarks;
                     self.pass(Some((partition.input, &rows)))?;
                 }
@@ -170,16 +173,7 @@ impl<'a> Run<'a> {
     /// Passes on the watermarks that have moved without a record.
     fn advance(&mut self) -> Result<()> {
         let inputs = &mut self.program.inputs;
-        inputs.iter_mut().for_each(|input| input.progress.update());
-        // An idle input follows those that it is joined with, so that it does not hold them back.
-        let is_active = |input: &Input| input.has_event_time() && !input.progress.is_idle();
-        let active = inputs.iter().map(|it| is_active(it).then_some(it.progress.watermarks.event));
-        let active: Vec<Option<i64>> = active.collect();
-        for input in inputs.iter_mut().filter(|input| input.progress.is_idle()) {
-            let least = input.usage.peers.iter().filter_map(|peer| active[*peer]).min();
-            let watermark = &mut input.progress.watermarks.event;
-            *watermark = least.map_or(*watermark, |least| least.max(*watermark));
-        }
+        alignment::update(inputs);
         let watermarks: Vec<_> = inputs.iter().map(|input| input.progress.watermarks).collect();
         if watermarks == self.watermarks {
             return Ok(());
@@ -203,35 +197,49 @@ impl<'a> Run<'a> {
             let sink = &mut |bytes: &[u8]| stage(self.broker, &mut part, bytes);
             replaces_state = checkpoints.write(&mut self.program, unsent, sink)?;
         }
-        self.send(fitting, &part, replaces_state, is_finished)?;
-        self.send_rest(is_finished)?;
+        let limit = self.send(fitting, &part, replaces_state, is_finished)?;
+        if let (Some(_), Some(checkpoints)) = (limit, &mut self.checkpoints) {
+            let sink = &mut |bytes: &[u8]| stage(self.broker, &mut part, bytes);
+            checkpoints.write_returned(self.outbox.chunks.range(..fitting), sink)?;
+            self.send(0, &part, replaces_state, is_finished)?;
+        }
+        self.send_rest(limit, is_finished)?;
         (self.committed_at, self.has_changed) = (Instant::now(), false);
         Ok(())
     }
 
     /// Commits the results that are in the state because they did not fit into their own commit.
-    fn send_rest(&mut self, is_finished: bool) -> Result<()> {
+    /// `limit` is how many to try at once, after a commit had to shrink.
+    fn send_rest(&mut self, mut limit: Option<usize>, is_finished: bool) -> Result<()> {
         while !self.outbox.chunks.is_empty() {
-            let (fitting, mut part) = (self.outbox.fitting(), Vec::new());
-            if self.checkpoints.is_some() {
-                checkpoint::write_sent(fitting, &mut |bytes| stage(self.broker, &mut part, bytes))?;
+            let fitting = self.outbox.chunks.range(..self.outbox.fitting()).map(|it| it.records);
+            let records = limit.unwrap_or(usize::MAX).min(fitting.sum());
+            let chunks =
+                self.outbox.split_after(records).map_err(|e| exec_datafusion_err!("{e}"))?;
+            let mut part = Vec::new();
+            let sink = &mut |bytes: &[u8]| stage(self.broker, &mut part, bytes);
+            match limit {
+                _ if self.checkpoints.is_none() => {}
+                None => checkpoint::write_sent(chunks, sink)?,
+                Some(_) => checkpoint::write_sent_records(records, sink)?,
             }
-            self.send(fitting, &part, false, is_finished)?;
+            limit = self.send(chunks, &part, false, is_finished)?.or(limit.map(|_| 2 * records));
         }
         Ok(())
     }
 
+    /// Commits the first `count` chunks, or returns how many results to try instead.
     fn send(
         &mut self,
-        chunks: usize,
+        count: usize,
         state: &[u8],
         replaces_state: bool,
         is_last: bool,
-    ) -> Result<()> {
-        let chunks: Vec<_> = self.outbox.chunks.drain(..chunks).collect();
-        let mut counts = std::mem::take(&mut self.outbox.counts);
-        let results = chunks.iter().filter(|chunk| chunk.output.is_some());
-        counts.written = results.map(|chunk| chunk.records as u64).sum();
+    ) -> Result<Option<usize>> {
+        let chunks = self.outbox.chunks.range(..count);
+        let results = chunks.clone().filter(|chunk| chunk.output.is_some());
+        let written = results.map(|chunk| chunk.records as u64).sum();
+        let unsent = self.outbox.chunks.range(count..).map(|chunk| chunk.records as u64).sum();
         let inputs = &self.program.inputs;
         let positions = inputs.iter().enumerate().flat_map(|(input, it)| {
             let partitions = it.progress.partitions.iter();
@@ -241,23 +249,31 @@ impl<'a> Run<'a> {
                 offset: it.position,
             })
         });
-        let timed = inputs.iter().filter(|input| input.has_event_time());
-        let watermark = timed.map(|input| input.progress.watermarks.event).min();
+        let watermarks =
+            inputs.iter().map(|it| it.has_event_time().then_some(it.progress.watermarks.event));
+        let finite = |time: Option<i64>| time.filter(|time| ![i64::MIN, i64::MAX].contains(time));
+        let sections =
+            chunks.clone().map(|it| Section { output: it.output, bytes: it.bytes.len() });
         let mut request = frame::encode(&Commit {
             positions: positions.collect(),
-            sections: chunks
-                .iter()
-                .map(|it| Section { output: it.output, bytes: it.bytes.len() })
-                .collect(),
+            sections: sections.collect(),
             replaces_state,
-            counts,
-            watermark_ms: watermark.filter(|time| ![i64::MIN, i64::MAX].contains(time)),
+            counts: Counts { written, ..self.outbox.counts },
+            watermark_ms: finite(watermarks.clone().flatten().min()),
+            watermarks: watermarks.map(finite).collect(),
             memory_bytes: limits::memory_bytes(),
-            is_finished: is_last && self.outbox.chunks.is_empty(),
+            is_finished: is_last && unsent == 0,
+            unsent,
+            can_shrink: count > 0,
         });
-        chunks.into_iter().for_each(|chunk| request.extend_from_slice(&chunk.bytes));
+        chunks.for_each(|chunk| request.extend_from_slice(&chunk.bytes));
         request.extend_from_slice(state);
-        self.broker.call("commit", &request).map(drop)
+        if let (Some(Shrink { results }), _) = ask(self.broker, "commit", &request)? {
+            return Ok(Some(results.max(1)));
+        }
+        self.outbox.chunks.drain(..count);
+        self.outbox.counts = Counts::default();
+        Ok(None)
     }
 }
 

@@ -14,7 +14,7 @@ use datafusion_physical_expr::aggregate::AggregateFunctionExpr;
 use indexmap::IndexSet;
 
 use super::keys::RowCodec;
-use super::{Closing, Operator, Out, batch};
+use super::{Closing, Operator, Out, ROW_BYTES, batch};
 
 /// An aggregate function, and the columns that it takes.
 pub struct Call {
@@ -129,6 +129,14 @@ impl Operator for WindowAggregate {
             out.rows.push(batch(columns, window.keys.len())?);
         }
         Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        let bytes = |window: &Groups| {
+            let accumulators: usize = window.accumulators.iter().map(|it| it.size()).sum();
+            window.keys.len() * ROW_BYTES + accumulators
+        };
+        self.windows.values().map(bytes).sum()
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {

@@ -13,7 +13,7 @@ use datafusion_common::{HashMap, Result};
 
 use super::calc::Calc;
 use super::keys::RowCodec;
-use super::{BATCH_ROWS, Operator, Out, batch, take, times};
+use super::{BATCH_ROWS, Operator, Out, ROW_BYTES, batch, take, times};
 
 type Key = Rc<[u8]>;
 
@@ -182,6 +182,10 @@ impl Operator for IntervalJoin {
             }
         }
         Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.sides.iter().map(|side| side.expiries.len() * ROW_BYTES).sum()
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {

@@ -7,9 +7,13 @@ pub mod aggregate;
 pub mod calc;
 pub mod join;
 mod keys;
+pub mod lookup;
+pub mod over;
 pub mod rank;
 pub mod session;
+pub mod unnest;
 pub mod window;
+pub mod zone;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +24,18 @@ use arrow::datatypes::{Field, Schema, TimestampMillisecondType};
 use datafusion_common::{Result, exec_err};
 
 use self::calc::Calc;
+use self::lookup::Lookup;
+use self::unnest::Unnest;
 use self::window::Assign;
+use self::zone::LocalTime;
 use crate::input::{Clock, Decoded, Watermarks};
 use crate::output::{Encoder, Outbox};
 
 /// The most rows that operators put into one batch, where they have the choice.
 pub const BATCH_ROWS: usize = 8_192;
+
+/// The typical memory of a row or session in an operator's state.
+const ROW_BYTES: usize = 200;
 
 /// An operator with state. The same input always gives it the same state, which is why a journal of
 /// its input can stand for a copy.
@@ -35,6 +45,9 @@ pub trait Operator {
 
     /// Emits and forgets what the inputs' watermarks have closed.
     fn advance(&mut self, watermarks: &[i64], out: &mut Out<'_>) -> Result<()>;
+
+    /// Estimates the memory of the state that waits for the watermark.
+    fn bytes(&self) -> usize;
 
     /// Writes the state as batches, each for one side.
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()>;
@@ -49,11 +62,16 @@ pub struct Out<'a> {
     pub outbox: &'a mut Outbox,
 }
 
+/// Takes each batch of a step that multiplies rows, so that they are never all in memory.
+pub type Emit<'a> = &'a mut dyn FnMut(RecordBatch, &mut Outbox) -> Result<()>;
+
 /// A time column, whose value closes when the watermark has reached it plus `after`.
 #[derive(Clone, Copy, Debug)]
 pub struct Closing {
     pub column: usize,
     pub after: i64,
+    /// Set if the column, and so the watermark that its operator gets, is in local time.
+    pub local: Option<LocalTime>,
 }
 
 impl Closing {
@@ -108,9 +126,11 @@ pub fn times(rows: &RecordBatch, column: usize) -> &[i64] {
 
 /// What a node does with the rows of its inputs.
 pub enum Step {
-    Read { input: usize, clock: Clock, columns: Vec<usize> },
+    Read { input: usize, clock: Clock, columns: Vec<usize>, is_timed: bool },
     Calc(Calc),
     Assign(Assign),
+    Unnest(Unnest),
+    Lookup(Lookup),
     Union,
     Hold(Held),
     Write { output: usize, encoder: Encoder },
@@ -139,7 +159,10 @@ pub trait Journal {
 struct Node {
     step: Step,
     inputs: Vec<usize>,
-    rows: Vec<RecordBatch>,
+    /// How many nodes are between it and the one that takes its rows, and which side it is there.
+    consumer: Option<(usize, usize)>,
+    /// How many operators with state come before it.
+    held_index: usize,
     watermark: i64,
 }
 
@@ -155,7 +178,11 @@ impl Graph {
     }
 
     pub fn add(&mut self, step: Step, inputs: Vec<usize>) {
-        self.nodes.push(Node { step, inputs, rows: Vec::new(), watermark: i64::MIN });
+        for (side, input) in inputs.iter().enumerate() {
+            self.nodes[*input].consumer = Some((self.nodes.len() - input - 1, side));
+        }
+        let held_index = self.held().count();
+        self.nodes.push(Node { step, inputs, consumer: None, held_index, watermark: i64::MIN });
     }
 
     pub fn is_stateful(&self) -> bool {
@@ -191,58 +218,61 @@ impl Graph {
         journal: &mut dyn Journal,
         outbox: &mut Outbox,
     ) -> Result<()> {
-        let mut held_index = 0;
         for at in 0..self.nodes.len() {
             let (before, rest) = self.nodes.split_at_mut(at);
-            let Node { step, inputs, rows, watermark } = &mut rest[0];
-            let marks: Vec<i64> = inputs.iter().map(|input| before[*input].watermark).collect();
+            let Node { step, inputs, watermark, .. } = &mut rest[0];
+            let mut marks: Vec<i64> = inputs.iter().map(|input| before[*input].watermark).collect();
             *watermark = marks.iter().copied().min().unwrap_or(i64::MIN);
             let mut out = Out { rows: Vec::new(), outbox };
-            if let Step::Read { input, clock, columns } = step {
+            if let Step::Read { input, clock, columns, is_timed } = step {
                 *watermark = watermarks[*input].of(*clock);
-                let decoded = arrived.filter(|(from, _)| from == input);
+                let decoded =
+                    arrived.filter(|(from, rows)| from == input && rows.is_for(*is_timed));
                 out.rows.extend(decoded.map(|(_, it)| it.project(columns)).transpose()?);
             }
-            for (side, input) in inputs.iter().enumerate() {
-                for rows in std::mem::take(&mut before[*input].rows) {
-                    step.push(held_index, side, rows, journal, &mut out)?;
-                }
-            }
             if let Step::Hold(held) = step {
+                for (mark, closing) in marks.iter_mut().zip(&held.closings) {
+                    *mark = closing.local.map_or(*mark, |local| local.watermark(*mark));
+                }
                 held.operator.advance(&marks, &mut out)?;
                 held.watermarks = marks;
-                held_index += 1;
             }
-            *rows = out.rows;
-            rows.retain(|rows| rows.num_rows() > 0);
+            for rows in out.rows {
+                deliver(rest[0].consumer, &mut rest[1..], rows, journal, outbox)?;
+            }
         }
         Ok(())
     }
 }
 
-impl Step {
-    fn push(
-        &mut self,
-        held_index: usize,
-        side: usize,
-        rows: RecordBatch,
-        journal: &mut dyn Journal,
-        out: &mut Out<'_>,
-    ) -> Result<()> {
-        match self {
-            Step::Read { .. } | Step::Union => out.rows.push(rows),
-            Step::Calc(calc) => calc.run(&rows, out)?,
-            Step::Assign(assign) => out.rows.push(assign.run(&rows)?),
-            Step::Write { output, encoder } => encoder.write(*output, &rows, out.outbox)?,
-            Step::Hold(held) => {
-                // Their input has reported the late ones.
-                let rows = held.closings[side].without_late(rows, held.watermarks[side])?;
-                if rows.num_rows() > 0 {
-                    journal.record(held_index, side, &held.watermarks, &rows);
-                    held.operator.push(side, &rows, out)?;
-                }
+/// Passes a node's `rows` to its `consumer` among the `later` nodes, and on as far as they get.
+fn deliver(
+    consumer: Option<(usize, usize)>,
+    later: &mut [Node],
+    rows: RecordBatch,
+    journal: &mut dyn Journal,
+    outbox: &mut Outbox,
+) -> Result<()> {
+    let Some((at, side)) = consumer.filter(|_| rows.num_rows() > 0) else { return Ok(()) };
+    let (nodes, later) = later.split_at_mut(at + 1);
+    let Node { step, consumer, held_index, .. } = &mut nodes[at];
+    let emit = &mut |rows, outbox: &mut Outbox| deliver(*consumer, later, rows, journal, outbox);
+    let mut out = Out { rows: Vec::new(), outbox };
+    match step {
+        Step::Read { .. } | Step::Union => out.rows.push(rows),
+        Step::Calc(calc) => calc.run(&rows, &mut out)?,
+        Step::Assign(assign) => assign.run(&rows, out.outbox, emit)?,
+        Step::Unnest(unnest) => unnest.run(&rows, out.outbox, emit)?,
+        Step::Lookup(lookup) => lookup.run(&rows, out.outbox, emit)?,
+        Step::Write { output, encoder } => encoder.write(*output, &rows, out.outbox)?,
+        Step::Hold(held) => {
+            // Their input has reported the late ones.
+            let rows = held.closings[side].without_late(rows, held.watermarks[side])?;
+            if rows.num_rows() > 0 {
+                journal.record(*held_index, side, &held.watermarks, &rows);
+                held.operator.push(side, &rows, &mut out)?;
             }
         }
-        Ok(())
     }
+    out.rows.into_iter().try_for_each(|rows| deliver(*consumer, later, rows, journal, outbox))
 }

@@ -9,7 +9,7 @@ use arrow::row::SortField;
 use datafusion_common::Result;
 
 use super::keys::RowCodec;
-use super::{Closing, Operator, Out, batch, take};
+use super::{Closing, Operator, Out, ROW_BYTES, batch, take};
 
 /// A window is cut back to its top rows once it has grown by this many, and doubled.
 const SLACK_ROWS: usize = 256;
@@ -91,6 +91,10 @@ impl Operator for Rank {
             out.rows.push(batch(columns, top.num_rows())?);
         }
         Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.windows.values().map(|window| window.rows * ROW_BYTES).sum()
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {

@@ -13,7 +13,7 @@ use indexmap::IndexMap;
 
 use super::aggregate::{Call, state_columns};
 use super::keys::{Encoded, RowCodec};
-use super::{BATCH_ROWS, Closing, Operator, Out, batch, take, times};
+use super::{BATCH_ROWS, Closing, Operator, Out, ROW_BYTES, batch, take, times};
 
 /// What a column of the group is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,6 +184,10 @@ impl Operator for SessionAggregate {
             out.rows.push(closed.finish(&self.parts, &self.codec)?);
         }
         Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.ends.len() * ROW_BYTES
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, TimestampMillisecondArray};
 use datafusion_common::Result;
 
-use super::{batch, take, times};
+use super::zone::Zone;
+use super::{BATCH_ROWS, Emit, batch, take, times};
+use crate::output::Outbox;
+
+/// The most rows in a batch. Aggregates split it by window, so it is larger than others.
+const ASSIGNED_ROWS: usize = 8 * BATCH_ROWS;
 
 /// Times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +25,8 @@ pub struct Hop {
     pub slide: i64,
     pub size: i64,
     pub offset: i64,
+    /// With a zone, starts and ends are local times, so a day may have 23 or 25 hours.
+    pub zone: Option<Zone>,
 }
 
 impl Hop {
@@ -29,12 +36,22 @@ impl Hop {
 
     /// The starts of the first and the last window that contain `time`.
     fn starts(self, time: i64) -> (i64, i64) {
+        let time = self.zone.map_or(time, |zone| zone.local(time));
         let last = time - (time - self.offset).rem_euclid(self.slide);
         (last - (last + self.size - time - 1) / self.slide * self.slide, last)
     }
 }
 
 impl Window {
+    pub fn zone(self) -> Option<Zone> {
+        if let Window::Hop(hop) = self { hop.zone } else { None }
+    }
+
+    /// The Unix time of a window's `end`.
+    fn instant(self, end: i64) -> i64 {
+        self.zone().map_or(end, |zone| zone.reached(end))
+    }
+
     pub fn windows_per_row(self) -> i64 {
         if let Window::Hop(hop) = self { hop.windows_per_row() } else { 1 }
     }
@@ -44,7 +61,7 @@ impl Window {
         match self {
             Window::Hop(hop) => {
                 let (first, last) = hop.starts(time);
-                (first + hop.size, last + hop.size)
+                (self.instant(first + hop.size), self.instant(last + hop.size))
             }
             Window::Session { gap } => (time + 1, time + gap),
         }
@@ -60,7 +77,14 @@ pub struct Assign {
 }
 
 impl Assign {
-    pub fn run(&self, rows: &RecordBatch) -> Result<RecordBatch> {
+    pub fn run(&self, rows: &RecordBatch, outbox: &mut Outbox, emit: Emit<'_>) -> Result<()> {
+        let step = ASSIGNED_ROWS / self.window.windows_per_row() as usize;
+        (0..rows.num_rows()).step_by(step).try_for_each(|first| {
+            emit(self.assigned(&rows.slice(first, step.min(rows.num_rows() - first)))?, outbox)
+        })
+    }
+
+    fn assigned(&self, rows: &RecordBatch) -> Result<RecordBatch> {
         let width = rows.num_columns() - 1;
         let times = times(rows, width);
         let mut passed = batch(rows.columns()[..width].to_vec(), times.len())?;
@@ -80,10 +104,12 @@ impl Assign {
             }
         };
         let added = self.added.iter().map(|column| -> ArrayRef {
-            let shift = [0, size, size - 1][*column];
-            Arc::new(TimestampMillisecondArray::from_iter_values(
-                starts.iter().map(|it| it + shift),
-            ))
+            let values = starts.iter().map(|start| match column {
+                0 => *start,
+                1 => start + size,
+                _ => self.window.instant(start + size) - 1,
+            });
+            Arc::new(TimestampMillisecondArray::from_iter_values(values))
         });
         batch(passed.columns().iter().cloned().chain(added).collect(), starts.len())
     }

@@ -1,23 +1,31 @@
 //! Encodes rows as the bodies of messages.
 
 use std::fmt::Write;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StructArray};
 use arrow::datatypes::{DataType, Field, Fields, Schema};
 use arrow::json::writer::{EncoderOptions, make_encoder};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion_common::Result;
-use isthmus_query_protocol::{Column, Format, RECORD_BYTES_MAX};
+use isthmus_query_protocol::{Column, Format, RECORD_BYTES_MAX, Semantics};
 
+use super::special::{Special, Texts, distant_times, non_finite};
 use super::{Outbox, Reason};
 use crate::plan::options::Options;
 
-const SQL_TIMESTAMP: &str = "%Y-%m-%d %H:%M:%S%.3f";
-const ISO_TIMESTAMP: &str = "%Y-%m-%dT%H:%M:%S%.3fZ";
+static SQL_TIMESTAMPS: LazyLock<EncoderOptions> = LazyLock::new(|| style("%Y-%m-%d %H:%M:%S%.3f"));
+static ISO_TIMESTAMPS: LazyLock<EncoderOptions> = LazyLock::new(|| style("%Y-%m-%dT%H:%M:%S%.3fZ"));
+
+fn style(timestamp: &str) -> EncoderOptions {
+    EncoderOptions::default()
+        .with_explicit_nulls(true)
+        .with_timestamp_format(timestamp.into())
+        .with_timestamp_tz_format(timestamp.into())
+}
 
 /// The longest routing key of AMQP.
-const KEY_BYTES_MAX: usize = 255;
+pub const KEY_BYTES_MAX: usize = 255;
 
 pub struct Encoder {
     /// The columns of the body, with their indices.
@@ -25,7 +33,8 @@ pub struct Encoder {
     key: Option<usize>,
     format: Format,
     delimiter: char,
-    timestamp: &'static str,
+    style: &'static EncoderOptions,
+    writes_nan: bool,
 }
 
 /// Takes the index of a row and its body.
@@ -45,8 +54,18 @@ impl Encoder {
             key,
             format,
             delimiter: options.map_or(',', |options| options.delimiter.into()),
-            timestamp: if is_iso { ISO_TIMESTAMP } else { SQL_TIMESTAMP },
+            style: if is_iso { &ISO_TIMESTAMPS } else { &SQL_TIMESTAMPS },
+            writes_nan: true,
         }
+    }
+
+    pub fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// Legacy queries write NaN and infinities as `null` in JSON.
+    pub fn with(self, semantics: Semantics) -> Encoder {
+        Encoder { writes_nan: semantics == Semantics::Flink, ..self }
     }
 
     pub fn columns(&self) -> Vec<Column> {
@@ -59,9 +78,12 @@ impl Encoder {
 
     pub fn write(&self, output: usize, rows: &RecordBatch, outbox: &mut Outbox) -> Result<()> {
         let keys = self.key.map(|column| rows.column(column).as_string::<i32>());
+        let distant = distant_times(&StructArray::from(rows.clone()))?;
         let accept = &mut |row: usize, body: &[u8]| {
             let key = keys.filter(|keys| keys.is_valid(row)).map_or("", |keys| keys.value(row));
-            let error = if body.len() > RECORD_BYTES_MAX {
+            let error = if let Some(ms) = distant.get(&row) {
+                format!("{ms} ms is outside the years 0 to 9999: check the timestamp's unit")
+            } else if body.len() > RECORD_BYTES_MAX {
                 format!("the result is larger than {RECORD_BYTES_MAX} bytes")
             } else if key.len() > KEY_BYTES_MAX {
                 format!("the result's key is longer than {KEY_BYTES_MAX} bytes")
@@ -95,10 +117,8 @@ impl Encoder {
         let (fields, count) = (Fields::from(fields), rows.num_rows());
         let objects = StructArray::try_new_with_length(fields, columns, None, count)?;
         let field = Arc::new(Field::new("", objects.data_type().clone(), false));
-        let options = EncoderOptions::default()
-            .with_explicit_nulls(true)
-            .with_timestamp_format(self.timestamp.into())
-            .with_timestamp_tz_format(self.timestamp.into());
+        let special = Special { plain: self.style, writes_nan: self.writes_nan };
+        let options = self.style.clone().with_encoder_factory(Arc::new(special));
         let (mut encoder, mut body) = (make_encoder(&field, &objects, &options)?, Vec::new());
         for row in 0..count {
             body.clear();
@@ -109,17 +129,23 @@ impl Encoder {
     }
 
     fn csv(&self, rows: &RecordBatch, accept: Accept<'_>) -> Result<()> {
-        let options = FormatOptions::new().with_timestamp_format(Some(self.timestamp));
-        let columns =
-            self.fields.iter().map(|(at, _)| ArrayFormatter::try_new(rows.column(*at), &options));
-        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let options = FormatOptions::new().with_timestamp_format(self.style.timestamp_format());
+        let mut columns = Vec::new();
+        for column in self.fields.iter().map(|(at, _)| rows.column(*at)) {
+            let mut special = if self.writes_nan { non_finite(column)? } else { Texts::new() };
+            special.extend(distant_times(column)?);
+            columns.push((ArrayFormatter::try_new(column, &options)?, special));
+        }
         let (mut line, mut value) = (String::new(), String::new());
         for row in 0..rows.num_rows() {
             line.clear();
-            for (at, column) in columns.iter().enumerate() {
+            for (at, (column, special)) in columns.iter().enumerate() {
                 line.extend((at > 0).then_some(self.delimiter));
                 value.clear();
-                write!(value, "{}", column.value(row))?;
+                match special.get(&row) {
+                    Some(text) => value += text,
+                    None => column.value(row).write(&mut value)?,
+                }
                 if value.contains([self.delimiter, '"', '\r', '\n']) {
                     write!(line, "\"{}\"", value.replace('"', "\"\""))?;
                 } else {
@@ -151,7 +177,7 @@ pub fn type_name(kind: &DataType) -> String {
         DataType::Float64 => "DOUBLE".into(),
         DataType::Decimal128(digits, scale) => format!("DECIMAL({digits}, {scale})"),
         DataType::Utf8 | DataType::Utf8View | DataType::LargeUtf8 => "STRING".into(),
-        DataType::Binary => "BYTES".into(),
+        kind if kind.is_binary() => "BYTES".into(),
         DataType::Date32 => "DATE".into(),
         DataType::Timestamp(..) => "TIMESTAMP(3)".into(),
         DataType::List(item) => format!("ARRAY<{}>", type_name(item.data_type())),
@@ -161,6 +187,9 @@ pub fn type_name(kind: &DataType) -> String {
             });
             format!("ROW<{}>", fields.collect::<Vec<_>>().join(", "))
         }
-        other => other.to_string(),
+        DataType::Time32(_) | DataType::Time64(_) => "TIME".into(),
+        DataType::Interval(_) | DataType::Duration(_) => "INTERVAL".into(),
+        DataType::Map(..) => "MAP".into(),
+        other => other.to_string().to_uppercase(),
     }
 }

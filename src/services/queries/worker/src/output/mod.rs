@@ -1,16 +1,17 @@
 //! Results and rejected records, until they are committed.
 
 mod encoder;
+mod special;
 
 use std::collections::VecDeque;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_query_protocol::frame::Record;
+use isthmus_query_protocol::frame::{Malformed, Record};
 use isthmus_query_protocol::{Counts, RESULT_BYTES_MAX, RESULTS_MAX};
 use serde::Serialize;
 
-pub use self::encoder::{Encoder, type_name};
+pub use self::encoder::{Encoder, KEY_BYTES_MAX, type_name};
 
 /// A chunk is full at a tenth of what a commit takes.
 const CHUNK_BYTES: usize = RESULT_BYTES_MAX / 10;
@@ -108,6 +109,26 @@ impl Outbox {
             records <= RESULTS_MAX && bytes <= RESULT_BYTES_MAX
         });
         fit.count().max(self.chunks.len().min(1))
+    }
+
+    /// Makes a chunk end after the first `records`, and returns how many chunks they are in.
+    pub fn split_after(&mut self, mut records: usize) -> Result<usize, Malformed> {
+        let mut at = 0;
+        while let Some(chunk) = self.chunks.get_mut(at).filter(|_| records > 0) {
+            at += 1;
+            if chunk.records > records {
+                let mut rest = &chunk.bytes[..];
+                (0..records).try_for_each(|_| Record::read(&mut rest).map(drop))?;
+                let end = chunk.bytes.len() - rest.len();
+                let bytes = chunk.bytes.split_off(end);
+                let rest = Chunk { output: chunk.output, records: chunk.records - records, bytes };
+                chunk.records = records;
+                self.chunks.insert(at, rest);
+                break;
+            }
+            records -= chunk.records;
+        }
+        Ok(at)
     }
 
     /// Whether more input would probably not fit into the next commit.

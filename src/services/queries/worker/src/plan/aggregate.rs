@@ -103,7 +103,11 @@ impl Compiler {
 }
 
 /// Appends the expressions that the call needs to `columns`.
-fn call(expr: &Expr, schema: &DFSchema, columns: &mut Vec<Arc<dyn PhysicalExpr>>) -> Result<Call> {
+pub fn call(
+    expr: &Expr,
+    schema: &DFSchema,
+    columns: &mut Vec<Arc<dyn PhysicalExpr>>,
+) -> Result<Call> {
     let (props, context) = (ExecutionProps::new(), PhysicalPlanningContext::default());
     let lowered = LoweredAggregateBuilder::new(expr, schema, schema.as_arrow(), &props, &context);
     let lowered = lowered.build()?;

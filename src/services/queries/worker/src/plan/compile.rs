@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion_common::{DFSchema, Result, plan_datafusion_err, plan_err};
-use datafusion_expr::{Expr, LogicalPlan, LogicalPlanBuilder, TableScan};
+use datafusion_expr::{Expr, Limit, LogicalPlan, LogicalPlanBuilder, TableScan};
 use datafusion_physical_expr::PhysicalExpr;
 
 use super::context::{lower, optimize};
@@ -16,6 +16,7 @@ use crate::input::{Clock, Usage};
 use crate::ops::Step;
 use crate::ops::calc::Calc;
 use crate::ops::window::{Assign, Window};
+use crate::ops::zone::LocalTime;
 use crate::problem::located;
 
 pub const SESSION_USAGE: &str = "the rows of SESSION must be aggregated, with GROUP BY window_start, \
@@ -38,12 +39,14 @@ pub struct Compiler {
     first_node: usize,
     /// The inputs that this statement reads.
     read: BTreeSet<usize>,
+    /// Whether it needs an event time in each record.
+    is_timed: bool,
 }
 
 impl Compiler {
     pub fn new(clock: Clock, usages: &[Usage], first_node: usize) -> Compiler {
         let (nodes, read) = Default::default();
-        Compiler { nodes, usages: usages.to_vec(), clock, first_node, read }
+        Compiler { nodes, usages: usages.to_vec(), clock, first_node, read, is_timed: false }
     }
 
     /// The last node produces the statement's rows.
@@ -51,6 +54,14 @@ impl Compiler {
         self.settled(plan)?;
         if self.nodes.iter().any(|(step, _)| matches!(step, Step::Hold { .. })) {
             self.read.iter().for_each(|input| self.usages[*input].peers.extend(&self.read));
+        }
+        for (step, _) in &mut self.nodes {
+            if let Step::Read { input, columns, is_timed, .. } = step {
+                *is_timed = self.is_timed;
+                if !self.is_timed {
+                    self.usages[*input].untimed_columns.get_or_insert_default().extend(&*columns);
+                }
+            }
         }
         Ok(self)
     }
@@ -69,6 +80,14 @@ impl Compiler {
     pub fn depend_on(&mut self, time: &Time) {
         for (input, window) in &time.origins {
             self.usages[*input].windows.push(*window);
+        }
+        self.require(time);
+    }
+
+    /// Notes that the statement cannot use records without a valid `time`.
+    fn require(&mut self, time: &Time) {
+        for (input, _) in &time.origins {
+            (self.is_timed, self.usages[*input].is_timed) = (true, true);
         }
     }
 
@@ -108,7 +127,7 @@ impl Compiler {
             LogicalPlan::Filter(filter) => {
                 let (rows, schema) = match &*filter.input {
                     LogicalPlan::Window(window) => {
-                        (self.rank(window, Some(&filter.predicate))?, &window.schema)
+                        (self.window_functions(window, Some(&filter.predicate))?, &window.schema)
                     }
                     input => (self.compile(input)?, input.schema()),
                 };
@@ -117,9 +136,11 @@ impl Compiler {
                 Ok(Rows { node: self.add(Step::Calc(calc), vec![rows.node]), ..rows })
             }
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
-            LogicalPlan::Window(window) => self.rank(window, None),
+            LogicalPlan::Window(window) => self.window_functions(window, None),
             LogicalPlan::Join(join) => self.join(join),
             LogicalPlan::Union(union) => self.union(&union.inputs),
+            LogicalPlan::Unnest(unnest) => self.unnest(unnest),
+            LogicalPlan::Limit(Limit { skip: None, fetch: None, input }) => self.compile(input),
             LogicalPlan::Sort(_) | LogicalPlan::Limit(_) => plan_err!(
                 "ORDER BY and LIMIT would need unbounded state, because a stream has no end. For \
                  the top rows of each window, use ROW_NUMBER() OVER (PARTITION BY window_start, \
@@ -162,7 +183,7 @@ impl Compiler {
                 Clock::Arrival if table.origins[*column] == Origin::ProcessingTime => Vec::new(),
                 _ => return Role::Plain,
             };
-            Role::Time(Time { closes_after: 1, family: self.next_node(), origins })
+            Role::Time(Time { closes_after: 1, family: self.next_node(), origins, local: None })
         };
         let roles = columns.iter().map(role).collect();
         if known.is_none() {
@@ -170,7 +191,8 @@ impl Compiler {
         }
         self.usages[input].columns.extend(&columns);
         self.read.insert(input);
-        Rows { node: self.add(Step::Read { input, clock, columns }, Vec::new()), roles }
+        let step = Step::Read { input, clock, columns, is_timed: false };
+        Rows { node: self.add(step, Vec::new()), roles }
     }
 
     fn assign(&mut self, windowed: &Windowed, columns: &[usize]) -> Result<Rows> {
@@ -185,7 +207,7 @@ impl Compiler {
         });
         let input = LogicalPlanBuilder::new(windowed.input.clone()).project(used)?.build()?;
         let mut rows = self.settled(&optimize(input)?)?;
-        let Some(Role::Time(time)) = rows.roles.pop() else {
+        let Some(Role::Time(time @ Time { local: None, .. })) = rows.roles.pop() else {
             let message = format!(
                 "'{}' is not a time attribute: declare a WATERMARK FOR it in its table, or use \
                  a column AS PROCTIME()",
@@ -193,17 +215,23 @@ impl Compiler {
             );
             return Err(located(windowed.span, message));
         };
+        self.require(&time);
 
         let origins = time.origins.iter().map(|(input, inner)| (*input, inner.or(Some(window))));
         let (origins, family): (Vec<_>, _) = (origins.collect(), self.next_node());
         let end = (time.closes_after - 1).max(0);
-        let closing = |after| Time { closes_after: end + after, family, origins: origins.clone() };
+        let local = window.zone().map(|zone| LocalTime { zone, delay: end });
+        let closing =
+            |after| Time { closes_after: end + after, family, origins: origins.clone(), local };
         let role = |column: &usize| match (window, column.checked_sub(width)) {
+            // The window decides what is late, even if the time is among the keys.
+            (Window::Hop(_), None) if windowed.is_group_window => Role::Plain,
             (Window::Hop(_), None) => passed
                 .iter()
                 .position(|it| it == column)
                 .map_or(Role::Plain, |at| rows.roles[at].clone()),
-            (Window::Hop(hop), Some(added)) => Role::Time(closing([hop.size, 0, 1][added])),
+            (Window::Hop(_), Some(2)) => Role::Time(Time { local: None, ..closing(1) }),
+            (Window::Hop(hop), Some(added)) => Role::Time(closing([hop.size, 0][added])),
             (Window::Session { .. }, None) => {
                 let index = windowed.keys.iter().position(|key| key == column);
                 index.map_or(Role::Plain, |index| Role::Session(SessionPart::Key { index }))
@@ -229,10 +257,12 @@ impl Compiler {
         let width = inputs.first().map_or(0, |rows| rows.roles.len());
         let kept = (0..width).filter_map(times).map(|times| families(&times)).max();
         let role = |column| match times(column) {
+            Some(times) if times.iter().any(|time| time.local != times[0].local) => Role::Plain,
             Some(times) if Some(families(&times)) == kept => Role::Time(Time {
                 closes_after: times.iter().map(|time| time.closes_after).max().unwrap_or(0),
                 family: self.next_node(),
                 origins: times.iter().flat_map(|time| time.origins.clone()).collect(),
+                local: times[0].local,
             }),
             _ => Role::Plain,
         };

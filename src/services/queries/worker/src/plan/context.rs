@@ -15,6 +15,7 @@ use datafusion_expr::{
     AggregateUDF, Expr, ExprSchemable, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource,
     WindowUDF,
 };
+use datafusion_functions_aggregate::variance::var_samp_udaf;
 use datafusion_optimizer::simplify_expressions::{ExprSimplifier, SimplifyExpressions};
 use datafusion_optimizer::{
     Analyzer, Optimizer, OptimizerContext, eliminate_cross_join::EliminateCrossJoin,
@@ -24,10 +25,13 @@ use datafusion_optimizer::{
 };
 use datafusion_physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion_sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
+use isthmus_query_protocol::Semantics;
 use sqlparser::ast;
 
-use super::functions;
+use super::unnest::UnnestJoins;
 use super::windows::WindowFunctions;
+use super::{functions, group_windows};
+use crate::expr;
 
 /// The type of every timestamp. They are UTC.
 pub const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Millisecond, None);
@@ -35,6 +39,7 @@ pub const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Millisecond, None)
 pub struct Context {
     /// Tables that can be read, and views.
     pub relations: BTreeMap<String, LogicalPlan>,
+    pub semantics: Semantics,
     options: ConfigOptions,
     scalars: BTreeMap<String, Arc<ScalarUDF>>,
     aggregates: BTreeMap<String, Arc<AggregateUDF>>,
@@ -58,19 +63,29 @@ fn by_name<F>(
 }
 
 impl Context {
-    pub fn new() -> Context {
+    pub fn new(semantics: Semantics) -> Context {
         let mut scalars = datafusion_functions::all_default_functions();
         scalars.extend(datafusion_functions_nested::all_default_nested_functions());
         scalars.extend(functions::own());
-        let aggregates = datafusion_functions_aggregate::all_default_aggregate_functions();
+        scalars.extend(group_windows::functions());
+        scalars.extend(expr::functions(semantics));
+        let mut relation_planners: Vec<Arc<dyn RelationPlanner>> =
+            vec![Arc::new(WindowFunctions), Arc::new(UnnestJoins)];
+        if semantics == Semantics::Flink {
+            relation_planners.push(Arc::new(expr::Unions::default()));
+        }
+        let mut aggregates = datafusion_functions_aggregate::all_default_aggregate_functions();
+        aggregates.insert(0, Arc::new((*var_samp_udaf()).clone().with_aliases(["variance"])));
         let windows = datafusion_functions_window::all_default_window_functions();
         Context {
             relations: BTreeMap::new(),
+            semantics,
             options: ConfigOptions::default(),
             scalars: by_name(&scalars, |it| (it.name(), it.aliases())),
             aggregates: by_name(&aggregates, |it| (it.name(), it.aliases())),
             windows: by_name(&windows, |it| (it.name(), it.aliases())),
             expr_planners: vec![
+                Arc::new(expr::Planner(semantics)),
                 Arc::new(datafusion_functions::core::planner::CoreFunctionPlanner::default()),
                 Arc::new(datafusion_functions_nested::planner::NestedFunctionPlanner),
                 Arc::new(datafusion_functions_nested::planner::FieldAccessPlanner),
@@ -79,7 +94,7 @@ impl Context {
                 Arc::new(datafusion_functions_aggregate::planner::AggregateFunctionPlanner),
                 Arc::new(datafusion_functions_window::planner::WindowFunctionPlanner),
             ],
-            relation_planners: vec![Arc::new(WindowFunctions)],
+            relation_planners,
         }
     }
 
@@ -94,17 +109,21 @@ impl Context {
     }
 
     pub fn query(&self, mut query: Box<ast::Query>) -> Result<LogicalPlan> {
-        functions::translate(&mut query)?;
+        functions::translate(&mut query, self.semantics)?;
         let mut context = PlannerContext::new();
         for (name, plan) in &self.relations {
             context.insert_cte(name, plan.clone());
         }
-        self.planner()
-            .sql_statement_to_plan_with_context(ast::Statement::Query(query), &mut context)
+        let statement = ast::Statement::Query(query);
+        let plan = self.planner().sql_statement_to_plan_with_context(statement, &mut context)?;
+        if self.semantics == Semantics::Flink { expr::unify_unions(plan) } else { Ok(plan) }
     }
 
     pub fn expr(&self, mut expr: ast::Expr, schema: &DFSchema) -> Result<Expr> {
-        functions::translate(&mut expr)?;
+        functions::translate(&mut expr, self.semantics)?;
+        if self.semantics == Semantics::Flink {
+            expr::operand(&mut expr);
+        }
         self.planner().sql_to_expr(expr, schema, &mut PlannerContext::new())
     }
 
@@ -116,6 +135,7 @@ impl Context {
 
 /// Applies only the rules whose results the operators can run.
 pub fn optimize(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = group_windows::resolve(plan)?;
     let plan = Analyzer::new().execute_and_check(plan, &ConfigOptions::default(), |_, _| {})?;
     let optimizer = Optimizer::with_rules(vec![
         Arc::new(SimplifyExpressions::new()),
@@ -137,6 +157,7 @@ pub fn simplify(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 }
 
 pub fn lower(expr: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
+    group_windows::refuse_auxiliary(expr)?;
     let is_subquery = |expr: &Expr| {
         Ok(matches!(expr, Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_)))
     };
@@ -211,7 +232,7 @@ impl ContextProvider for Context {
     }
 
     fn udf_names(&self) -> Vec<String> {
-        self.scalars.keys().cloned().collect()
+        self.scalars.keys().filter(|name| !name.starts_with('$')).cloned().collect()
     }
 
     fn higher_order_function_names(&self) -> Vec<String> {

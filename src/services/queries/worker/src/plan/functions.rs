@@ -1,14 +1,15 @@
-//! Flink's functions that DataFusion lacks, or knows by another name.
+//! Prepares calls for planning. Legacy queries get Flink's function names as DataFusion's
+//! expressions, whose types their stored state has.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
-use arrow::array::{ArrayRef, AsArray, StringArray, StringBuilder};
+use arrow::array::{ArrayRef, AsArray, StringBuilder};
 use arrow::datatypes::{DataType, Int64Type};
-use datafusion_common::{DataFusionError, Result, exec_datafusion_err, exec_err};
+use datafusion_common::{DataFusionError, Result, exec_datafusion_err};
 use datafusion_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
+use isthmus_query_protocol::Semantics;
 use regex::Regex;
-use serde_json::Value as Json;
 use sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Spanned, Value, VisitMut,
     visit_expressions_mut,
@@ -16,20 +17,8 @@ use sqlparser::ast::{
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::Parser;
 
-use crate::problem::located;
-
-/// DataFusion would evaluate these once, when the query starts.
-const CLOCKS: [&str; 9] = [
-    "now",
-    "today",
-    "current_timestamp",
-    "current_date",
-    "current_time",
-    "current_row_timestamp",
-    "localtime",
-    "localtimestamp",
-    "proctime",
-];
+use crate::expr::{Pattern, rewrite};
+use crate::problem::{self, located};
 
 /// The name of a call in lower case, and its arguments.
 pub fn call(expr: &Expr) -> Option<(String, Vec<&Expr>)> {
@@ -49,8 +38,8 @@ pub fn argument(argument: &FunctionArg) -> Option<&Expr> {
 }
 
 /// Replaces calls of Flink's functions in `node`.
-pub fn translate(node: &mut impl VisitMut) -> Result<()> {
-    let visited = visit_expressions_mut(node, |expr| match translated(expr) {
+pub fn translate(node: &mut impl VisitMut, semantics: Semantics) -> Result<()> {
+    let visited = visit_expressions_mut(node, |expr| match translated(expr, semantics) {
         Ok(Some(new)) => {
             *expr = new;
             ControlFlow::Continue(())
@@ -58,16 +47,19 @@ pub fn translate(node: &mut impl VisitMut) -> Result<()> {
         Ok(None) => ControlFlow::Continue(()),
         Err(error) => ControlFlow::Break(error),
     });
-    visited.break_value().map_or(Ok(()), Err)
+    visited.break_value().map_or_else(|| rewrite(node, semantics), Err)
 }
 
-fn translated(expr: &Expr) -> Result<Option<Expr>> {
+fn translated(expr: &Expr, semantics: Semantics) -> Result<Option<Expr>> {
     if let Some(aggregate) = string_agg(expr) {
         return Ok(Some(aggregate));
     }
     let Some((name, arguments)) = call(expr) else { return Ok(None) };
     let refuse = |message: &str| located(expr.span(), message);
-    let pattern = |expr| java_pattern(expr).map_err(|message| refuse(&message));
+    let pattern = |expr: &Expr| {
+        let text = if let Expr::Value(value) = expr { value.clone().into_string() } else { None };
+        Pattern::new(text.as_deref()).map_err(|error| refuse(&problem::text(&error)))
+    };
     let millis = |time: &str| format!("CAST(to_timestamp_millis({time}) AS BIGINT)");
     let unit_ms = |unit: &Expr| match unit.to_string().to_uppercase().as_str() {
         "SECOND" => Ok(1_000),
@@ -77,11 +69,15 @@ fn translated(expr: &Expr) -> Result<Option<Expr>> {
         _ => Err(refuse("the unit must be SECOND, MINUTE, HOUR or DAY")),
     };
     let template = match (name.as_str(), arguments.as_slice()) {
-        (name, _) if CLOCKS.contains(&name) => {
+        ("proctime", _) => {
             return Err(refuse(
-                "the current time is not available in expressions: add a column such as \
+                "PROCTIME() is not available in expressions: add a column such as \
                  `arrived AS PROCTIME()` to the table, and use that",
             ));
+        }
+        // DataFusion would evaluate these once, when the query starts.
+        ("today" | "current_time" | "localtime", _) => {
+            return Err(refuse("use CURRENT_TIMESTAMP or CURRENT_DATE for the current time"));
         }
         ("tumble" | "hop" | "session", [first, ..]) if !matches!(first, Expr::Subquery(_)) => {
             return Err(refuse(
@@ -89,6 +85,7 @@ fn translated(expr: &Expr) -> Result<Option<Expr>> {
                  INTERVAL '1' MINUTE)) GROUP BY window_start, window_end",
             ));
         }
+        _ if semantics == Semantics::Flink => return Ok(None),
         ("year" | "quarter" | "month" | "week" | "hour" | "minute" | "second", [_]) => {
             format!("date_part('{name}', $1)")
         }
@@ -106,8 +103,17 @@ fn translated(expr: &Expr) -> Result<Option<Expr>> {
         ("regexp", [_, _]) => "regexp_like($1, $2)".into(),
         ("regexp_replace", [_, _, _]) => "regexp_replace($1, $2, $3, 'g')".into(),
         ("regexp_extract", [_, _]) => "regexp_extract($1, $2, 0)".into(),
-        ("date_format", [_, format]) => format!("to_char($1, {})", pattern(format)?),
-        ("to_timestamp", [_, format]) => format!("to_timestamp_millis($1, {})", pattern(format)?),
+        ("date_format", [_, format]) => {
+            format!("to_char($1, {})", Value::SingleQuotedString(pattern(format)?.strftime))
+        }
+        ("to_timestamp", [_, format]) => {
+            let (mut pattern, mut text) = (pattern(format)?, "$1");
+            // DataFusion drops an hour that has no minutes.
+            if pattern.has(&["%H", "%-H", "%I", "%-I"]) && !pattern.has(&["%M", "%-M"]) {
+                (pattern.strftime, text) = (pattern.strftime + ":%M", "$1 || ':00'");
+            }
+            format!("to_timestamp_millis({text}, {})", Value::SingleQuotedString(pattern.strftime))
+        }
         ("to_timestamp_ltz", [_]) => "to_timestamp_millis($1)".into(),
         ("to_timestamp_ltz", [_, precision]) => match precision.to_string().as_str() {
             "0" => "to_timestamp_millis(CAST($1 * CAST(1000 AS BIGINT) AS BIGINT))".into(),
@@ -145,59 +151,10 @@ fn string_agg(expr: &Expr) -> Option<Expr> {
     Some(Expr::Function(function))
 }
 
-/// A pattern of Java's `DateTimeFormatter` as a literal for `strftime`.
-fn java_pattern(expr: &Expr) -> Result<Value, String> {
-    let text = if let Expr::Value(value) = expr { value.clone().into_string() } else { None };
-    let text = text.ok_or("the pattern must be a literal, such as 'yyyy-MM-dd HH:mm:ss'")?;
-    let (mut pattern, mut rest, mut is_quoted) = (String::new(), text.as_str(), false);
-    while let Some(first) = rest.chars().next() {
-        let run;
-        (run, rest) = rest.split_at(rest.len() - rest.trim_start_matches(first).len());
-        pattern += &match run {
-            "'" => {
-                is_quoted = !is_quoted;
-                continue;
-            }
-            _ if is_quoted || !first.is_ascii_alphabetic() => {
-                run.replace("''", "'").replace('%', "%%")
-            }
-            letters => specifier(letters)
-                .ok_or_else(|| format!("'{letters}' is not supported in a date pattern"))?
-                .into(),
-        };
-    }
-    Ok(Value::SingleQuotedString(pattern))
-}
-
-fn specifier(letters: &str) -> Option<&'static str> {
-    Some(match letters {
-        "yyyy" => "%Y",
-        "yy" => "%y",
-        "MMMM" => "%B",
-        "MMM" => "%b",
-        "MM" => "%m",
-        "M" => "%-m",
-        "dd" => "%d",
-        "d" => "%-d",
-        "EEEE" => "%A",
-        "EEE" => "%a",
-        "HH" => "%H",
-        "H" => "%-H",
-        "hh" => "%I",
-        "a" => "%p",
-        "mm" => "%M",
-        "ss" => "%S",
-        "SSS" => "%3f",
-        "XXX" => "%:z",
-        _ => return None,
-    })
-}
-
-/// The functions that no expression of DataFusion's can stand for.
-pub fn own() -> [Arc<ScalarUDF>; 3] {
+/// The legacy functions that no expression of DataFusion's can stand for.
+pub fn own() -> [Arc<ScalarUDF>; 2] {
     let compiled = Mutex::new(None::<Regex>);
     [
-        json_value(),
         text_part("split_index", |text, separator, index| Ok(text.split(separator).nth(index))),
         text_part("regexp_extract", move |text, pattern, group| {
             let mut compiled = compiled.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -233,34 +190,4 @@ fn text_part(
     };
     let types = vec![DataType::Utf8, DataType::Utf8, DataType::Int64];
     Arc::new(create_udf(name, types, DataType::Utf8, Volatility::Immutable, Arc::new(invoke)))
-}
-
-/// The scalar at a path such as `$.a[0].b`, as text; NULL if there is none.
-fn json_value() -> Arc<ScalarUDF> {
-    let find = |json: &str, path: &str| {
-        let steps = path.strip_prefix("lax ").unwrap_or(path).strip_prefix('$');
-        let Some(steps) = steps.filter(|steps| !steps.contains(['*', '"', '\'', '?'])) else {
-            return exec_err!("the path '{path}' must have the form '$.name[0].name'");
-        };
-        let root: Json = serde_json::from_str(json).unwrap_or_default();
-        let mut steps = steps.split(['.', '[']).skip(1);
-        let found = steps.try_fold(&root, |value, step| match step.strip_suffix(']') {
-            Some(index) => value.get(index.parse::<usize>().ok()?),
-            None => value.get(step),
-        });
-        Ok(match found {
-            Some(Json::String(text)) => Some(text.clone()),
-            Some(scalar @ (Json::Number(_) | Json::Bool(_))) => Some(scalar.to_string()),
-            _ => None,
-        })
-    };
-    let invoke = move |arguments: &[ColumnarValue]| {
-        let arrays = ColumnarValue::values_to_arrays(arguments)?;
-        let rows = arrays[0].as_string::<i32>().iter().zip(arrays[1].as_string::<i32>());
-        let values =
-            rows.map(|(json, path)| json.zip(path).map_or(Ok(None), |it| find(it.0, it.1)));
-        Ok(ColumnarValue::Array(Arc::new(values.collect::<Result<StringArray>>()?)))
-    };
-    let (types, invoke) = (vec![DataType::Utf8; 2], Arc::new(invoke));
-    Arc::new(create_udf("json_value", types, DataType::Utf8, Volatility::Immutable, invoke))
 }

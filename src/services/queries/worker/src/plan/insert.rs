@@ -1,12 +1,15 @@
 //! Fits the columns of a query to those of the table that it inserts into.
 
 use arrow::compute::can_cast_types;
+use arrow::datatypes::{DataType, FieldRef};
 use datafusion_common::{Result, ScalarValue};
 use datafusion_expr::{Expr, LogicalPlan, LogicalPlanBuilder, cast, lit};
+use isthmus_query_protocol::Semantics;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
 use super::table::{Origin, Table};
+use crate::expr::{Mode, Typed};
 use crate::output::type_name;
 use crate::problem::located;
 
@@ -16,6 +19,7 @@ pub fn convert(
     table: &Table,
     span: Span,
     listed: &[Ident],
+    semantics: Semantics,
 ) -> Result<(LogicalPlan, Option<usize>)> {
     let is_writable =
         |origin: &Origin| matches!(origin, Origin::Body | Origin::Key { is_virtual: false });
@@ -54,20 +58,61 @@ pub fn convert(
     let mut columns = Vec::new();
     for field in fields {
         let (name, kind) = (field.name(), field.data_type());
-        let value = match names.iter().position(|listed| listed == name) {
-            Some(at) if !can_cast_types(schema.field(at).data_type(), kind) => {
-                let (from, to) = (type_name(schema.field(at).data_type()), type_name(kind));
-                let message = format!(
-                    "column {} of the SELECT is {from}, but '{name}' is {to}. Columns are matched \
-                     by position",
-                    at + 1
-                );
-                return Err(located(span, message));
-            }
-            Some(at) => Expr::Column(schema.qualified_field(at).into()),
-            None => lit(ScalarValue::Null),
+        let Some(at) = names.iter().position(|listed| listed == name) else {
+            columns.push(cast(lit(ScalarValue::Null), kind.clone()).alias(name));
+            continue;
         };
-        columns.push(cast(value, kind.clone()).alias(name));
+        let (expr, from) = (Expr::from(schema.qualified_field(at)), schema.field(at).data_type());
+        let value = match semantics {
+            Semantics::Legacy if !renames_fields(from, kind) => {
+                can_cast_types(from, kind).then(|| cast(expr, kind.clone()))
+            }
+            Semantics::Flink if !is_assignable(from, kind) => None,
+            _ => {
+                Typed { expr, kind: from.clone() }.cast(kind, Mode::Checked).ok().map(|it| it.expr)
+            }
+        };
+        let Some(value) = value else {
+            let (from, to) = (type_name(from), type_name(kind));
+            let message = format!(
+                "column {} of the SELECT is {from}, but '{name}' is {to}. Columns are matched by \
+                 position: reorder them, or add a CAST",
+                at + 1
+            );
+            return Err(located(span, message));
+        };
+        columns.push(value.alias(name));
     }
     Ok((LogicalPlanBuilder::new(plan).project(columns)?.build()?, key))
+}
+
+/// Whether the conversion keeps a value's meaning. Flink also refuses narrower numbers and text.
+fn is_assignable(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Null, _) | (_, DataType::Utf8) => true,
+        (DataType::List(a), DataType::List(b)) => is_assignable(a.data_type(), b.data_type()),
+        (DataType::Struct(a), DataType::Struct(b)) => {
+            a.iter().zip(b).all(|(a, b)| is_assignable(a.data_type(), b.data_type()))
+        }
+        (DataType::Timestamp(..) | DataType::Date32, DataType::Timestamp(..)) => true,
+        (_, DataType::Binary) => from.is_string() || from.is_binary(),
+        _ if to.is_integer() => from.is_integer() || matches!(from, DataType::Decimal128(_, 0)),
+        _ => from == to || (from.is_numeric() && to.is_numeric()),
+    }
+}
+
+/// Whether DataFusion, which matches the fields of a `ROW` by name, would drop one and leave another NULL.
+fn renames_fields(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::List(a), DataType::List(b)) => renames_fields(a.data_type(), b.data_type()),
+        (DataType::Struct(a), DataType::Struct(b)) if a.len() == b.len() => {
+            let is_in_place =
+                |(at, field): (usize, &FieldRef)| b.find(field.name()).is_none_or(|it| it.0 == at);
+            let is_renamed = |(a, b): (&FieldRef, &FieldRef)| {
+                a.name() != b.name() || renames_fields(a.data_type(), b.data_type())
+            };
+            a.iter().enumerate().all(is_in_place) && a.iter().zip(b).any(is_renamed)
+        }
+        _ => false,
+    }
 }

@@ -8,7 +8,9 @@ use datafusion_expr::{BinaryExpr, Expr, ExprSchemable, Join, JoinType, Operator}
 
 use super::compile::{Compiler, Rows};
 use super::context::lower;
+use super::reference::is_reference;
 use super::time::{Role, Time, shifted_column};
+use crate::expr::reads_clock;
 use crate::ops::Step;
 use crate::ops::calc::Calc;
 use crate::ops::join::{IntervalJoin, Side};
@@ -30,15 +32,25 @@ impl Compiler {
             JoinType::Full => [true, true],
             _ => return plan_err!("only INNER, LEFT, RIGHT and FULL joins are supported"),
         };
+        for (side, plan) in [&join.left, &join.right].into_iter().enumerate() {
+            if is_reference(plan)? {
+                return self.lookup(join, side, is_outer);
+            }
+        }
         let inputs = [self.settled(&join.left)?, self.settled(&join.right)?];
         let both = join.left.schema().join(join.right.schema())?;
         let Some(Interval { times, low, high }) = interval(join, &both, &inputs) else {
             return plan_err!(
                 "this join would need unbounded state: join on equal window_start and window_end, \
                  or bound the time attributes on both ends, as in a.ts BETWEEN b.ts - INTERVAL '1' \
-                 MINUTE AND b.ts"
+                 MINUTE AND b.ts. Write a reference table as a view of VALUES"
             );
         };
+
+        // Recovery evaluates the condition again, and must find the same rows unmatched.
+        if is_outer.contains(&true) && join.filter.as_ref().is_some_and(reads_clock) {
+            return plan_err!("ON of an outer join cannot use the current time: use PROCTIME()");
+        }
 
         let (mut sides, mut nodes, mut roles) = (Vec::new(), Vec::new(), Vec::new());
         for (side, schema) in [join.left.schema(), join.right.schema()].into_iter().enumerate() {
@@ -97,7 +109,8 @@ fn interval<'a>(join: &Join, both: &DFSchema, inputs: &'a [Rows; 2]) -> Option<I
     let intervals = bounds.into_iter().filter_map(|((left, right), (low, high))| {
         let times =
             [(left, inputs[0].roles[left].time()?), (right, inputs[1].roles[right].time()?)];
-        Some(Interval { times, low: low?, high: high? })
+        let [left, right] = times.map(|(_, time)| time.local);
+        (left == right).then_some(Interval { times, low: low?, high: high? })
     });
     intervals.min_by_key(|interval| interval.high - interval.low)
 }

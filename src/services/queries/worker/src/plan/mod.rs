@@ -2,22 +2,27 @@
 
 mod aggregate;
 mod compile;
+mod constraints;
 pub mod context;
 mod functions;
+mod group_windows;
 mod insert;
 mod join;
 pub mod options;
+mod over;
 mod rank;
+mod reference;
 pub mod table;
 mod time;
+mod unnest;
 mod windows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion_common::{Result, TableReference};
-use datafusion_expr::{LogicalPlan, LogicalPlanBuilder};
-use isthmus_query_protocol::{self as protocol, Format, JobKind, Problem};
+use datafusion_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use isthmus_query_protocol::{self as protocol, Format, JobKind, Problem, Semantics};
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 
@@ -35,13 +40,14 @@ use crate::syntax::{self, Statement};
 pub struct Program {
     pub plan: protocol::Plan,
     pub inputs: Vec<Input>,
+    pub semantics: Semantics,
     pub graph: Graph,
 }
 
-pub fn program(sql: &str, kind: JobKind) -> Result<Program, Problem> {
+pub fn program(sql: &str, kind: JobKind, semantics: Semantics) -> Result<Program, Problem> {
     let mut script = Script {
         kind,
-        context: Context::new(),
+        context: Context::new(semantics),
         tables: BTreeMap::new(),
         usages: Vec::new(),
         outputs: Vec::new(),
@@ -50,11 +56,12 @@ pub fn program(sql: &str, kind: JobKind) -> Result<Program, Problem> {
     for (location, statement) in syntax::parse(sql)? {
         let added = match statement {
             Statement::Table(create) => {
-                let options = Options::read(create.name.span.start, &create.options)?;
+                let options = Options::read(create.name.span.start, &create.options, semantics)?;
                 script.add_table(&create, options)
             }
-            Statement::View { name, query } => {
-                script.context.query(query).and_then(|plan| script.add_view(&name, plan))
+            Statement::Drop(name) => script.check_drop(&name),
+            Statement::View { name, columns, query } => {
+                script.context.query(query).and_then(|plan| script.add_view(&name, &columns, plan))
             }
             Statement::Insert { table, columns, query } => script
                 .context
@@ -73,7 +80,7 @@ pub fn program(sql: &str, kind: JobKind) -> Result<Program, Problem> {
     if script.outputs.is_empty() {
         return Err(problem::at(Location::new(1, 1), "the query has no INSERT INTO … SELECT"));
     }
-    script.finish().map_err(|error| problem::plain(problem::text(&error)))
+    script.finish(syntax::fingerprint(sql)?).map_err(|error| problem::plain(problem::text(&error)))
 }
 
 /// What the statements so far have defined.
@@ -95,6 +102,12 @@ impl Script {
         Ok(())
     }
 
+    /// Notebooks drop a table before they create it. A script starts without any.
+    fn check_drop(&self, name: &Ident) -> Result<()> {
+        let message = "a script cannot drop what it has defined: use another name";
+        self.check_name(name).map_err(|_| located(name.span, message))
+    }
+
     fn add_table(&mut self, create: &syntax::CreateTable, options: Options) -> Result<()> {
         self.check_name(&create.name)?;
         let (table, plan) = table::define(&self.context, create, options)?;
@@ -105,8 +118,19 @@ impl Script {
         Ok(())
     }
 
-    fn add_view(&mut self, name: &Ident, plan: LogicalPlan) -> Result<()> {
+    fn add_view(&mut self, name: &Ident, columns: &[Ident], mut plan: LogicalPlan) -> Result<()> {
         self.check_name(name)?;
+        if !columns.is_empty() {
+            let (given, expected) = (columns.len(), plan.schema().fields().len());
+            if given != expected {
+                let message =
+                    format!("the view names {given} columns, but its query has {expected}");
+                return Err(located(name.span, message));
+            }
+            let columns = plan.schema().columns().into_iter().zip(columns);
+            let columns = columns.map(|(column, name)| Expr::Column(column).alias(&name.value));
+            plan = LogicalPlanBuilder::new(plan).project(columns)?.build()?;
+        }
         let plan =
             LogicalPlanBuilder::new(plan).alias(TableReference::bare(name.value.as_str()))?;
         self.context.relations.insert(name.value.clone(), plan.build()?);
@@ -118,7 +142,9 @@ impl Script {
             let message = format!("there is no table '{}': add a CREATE TABLE before", name.value);
             return Err(located(name.span, message));
         };
-        let (plan, key) = insert::convert(plan, &table, name.span, columns)?;
+        let (plan, key) =
+            insert::convert(plan, &table, name.span, columns, self.context.semantics)?;
+        let (plan, key) = constraints::apply((plan, key), &table, name.span, columns)?;
         let format =
             if self.kind == JobKind::Preview { Format::Json } else { table.options.format };
         let encoder = Encoder::new(plan.schema().as_arrow(), key, format, Some(&table.options));
@@ -142,20 +168,29 @@ impl Script {
         let compiled =
             attempt(Clock::Event).or_else(|error| attempt(Clock::Arrival).map_err(|_| error))?;
         self.usages = compiled.usages;
+        let unbounded = compiled.nodes.iter().filter_map(|(step, _)| match step {
+            Step::Read { input, .. } if !self.usages[*input].table.options.is_bounded => {
+                Some(*input)
+            }
+            _ => None,
+        });
+        let inputs = Some(unbounded.collect());
         compiled.nodes.into_iter().for_each(|(step, inputs)| self.graph.add(step, inputs));
 
-        let output = self.outputs.len();
+        let (output, encoder) = (self.outputs.len(), encoder.with(self.context.semantics));
         self.outputs.push(protocol::Output {
             table: to.map(|table| table.name.clone()).unwrap_or_default(),
             target: to.map(|table| table.options.endpoint.clone()),
             format: to.map_or(Format::Json, |table| table.options.format),
             columns: encoder.columns(),
+            has_key: Some(encoder.has_key()),
+            inputs,
         });
         self.graph.add(Step::Write { output, encoder }, vec![self.graph.len() - 1]);
         Ok(())
     }
 
-    fn finish(self) -> Result<Program> {
+    fn finish(self, fingerprint: String) -> Result<Program> {
         let describe = |usage: &Usage| protocol::Input {
             table: usage.table.name.clone(),
             source: usage.table.options.endpoint.clone(),
@@ -165,8 +200,9 @@ impl Script {
             inputs: self.usages.iter().map(describe).collect(),
             outputs: self.outputs,
             is_stateful: self.graph.is_stateful(),
+            fingerprint: Some(fingerprint),
         };
         let inputs = self.usages.into_iter().map(Input::new).collect::<Result<_>>()?;
-        Ok(Program { plan, inputs, graph: self.graph })
+        Ok(Program { plan, inputs, semantics: self.context.semantics, graph: self.graph })
     }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use isthmus_query_protocol::{Endpoint, Format, Problem, Start};
+use isthmus_query_protocol::{Endpoint, Format, Problem, Semantics, Start};
 use sqlparser::tokenizer::Location;
 
+use crate::ops::zone::Zone;
 use crate::problem;
 
 const CONNECTORS: &str = "'stream', 'topic', 'exchange', 'queue' or 'firehose'";
@@ -15,10 +16,19 @@ pub struct Options {
     pub format: Format,
     pub delimiter: u8,
     pub has_iso_timestamps: bool,
+    /// Between the columns of `PARTITIONED BY`.
+    pub key_delimiter: Option<String>,
+    pub zone: Option<Zone>,
     pub start: Start,
     pub is_bounded: bool,
     pub idle_timeout: Option<Duration>,
+    pub quiet_timeout: Option<Duration>,
     pub ahead_max: Option<Duration>,
+    /// An event time moves the watermark only once the broker's clock has reached it.
+    pub defers_future: bool,
+    /// A backlog waits while a quiet partition of this table holds the watermark back.
+    pub blocks_backlog: bool,
+    pub state_ttl: Option<Duration>,
 }
 
 /// The options that have not been asked for yet.
@@ -30,7 +40,11 @@ struct Given<'a> {
 }
 
 impl Options {
-    pub fn read(table: Location, given: &[(Location, String, String)]) -> Result<Options, Problem> {
+    pub fn read(
+        table: Location,
+        given: &[(Location, String, String)],
+        semantics: Semantics,
+    ) -> Result<Options, Problem> {
         let mut given = Given { table, left: given.iter().collect(), known: Vec::new() };
         let endpoint = endpoint(&mut given)?;
         let formats = [("json", Format::Json), ("csv", Format::Csv), ("raw", Format::Raw)];
@@ -39,10 +53,16 @@ impl Options {
             endpoint,
             delimiter: b',',
             has_iso_timestamps: false,
+            key_delimiter: given.take("sink.partitioner-field-delimiter").map(|it| it.1.into()),
+            zone: None,
             start: Start::Earliest,
             is_bounded: false,
             idle_timeout: None,
+            quiet_timeout: None,
             ahead_max: None,
+            defers_future: false,
+            blocks_backlog: false,
+            state_ttl: None,
         };
         match options.format {
             Format::Json => {
@@ -65,8 +85,15 @@ impl Options {
             options.is_bounded = given.choice("scan.bounded.mode", &modes)?;
         }
         if options.is_readable() {
+            options.zone = zone(&mut given)?;
             options.idle_timeout = given.duration("scan.watermark.idle-timeout", 60)?;
-            options.ahead_max = given.duration("scan.watermark.max-ahead", 86_400)?;
+            options.quiet_timeout = given.duration("scan.watermark.quiet-timeout", 0)?;
+            let is_legacy = semantics == Semantics::Legacy;
+            let ahead_s = if is_legacy { 86_400 } else { 300 };
+            options.ahead_max = given.duration("scan.watermark.max-ahead", ahead_s)?;
+            options.defers_future = !is_legacy && options.ahead_max.is_some();
+            options.blocks_backlog = !is_legacy || options.idle_timeout.is_some();
+            options.state_ttl = given.duration("over.state-ttl", 7 * 86_400)?;
         }
         given.refuse_rest().map(|()| options)
     }
@@ -108,6 +135,12 @@ fn delimiter(given: &mut Given<'_>) -> Result<u8, Problem> {
             Err(problem::at(location, "the delimiter must be one ASCII character, or '\\t'"))
         }
     }
+}
+
+fn zone(given: &mut Given<'_>) -> Result<Option<Zone>, Problem> {
+    let Some((location, name)) = given.take("window.time-zone") else { return Ok(None) };
+    let message = format!("unknown time zone '{name}': write it like 'Europe/Berlin' or '+05:30'");
+    Zone::named(name).map(Some).ok_or_else(|| problem::at(location, message))
 }
 
 fn start(given: &mut Given<'_>) -> Result<Start, Problem> {
@@ -153,7 +186,7 @@ impl<'a> Given<'a> {
     /// Zero turns it off.
     fn duration(&mut self, key: &'static str, default_s: u64) -> Result<Option<Duration>, Problem> {
         let Some((location, text)) = self.take(key) else {
-            return Ok(Some(Duration::from_secs(default_s)));
+            return Ok((default_s > 0).then(|| Duration::from_secs(default_s)));
         };
         let ms = parse_ms(text.trim()).ok_or_else(|| {
             let examples = "'500 ms', '30 s', '1 min', '2 h' or '1 d'";

@@ -4,6 +4,7 @@ use arrow::compute::SortOptions;
 use arrow::datatypes::DataType;
 use arrow::row::SortField;
 use datafusion_common::{DFSchema, Result, ScalarValue, plan_err};
+use datafusion_expr::expr::WindowFunctionParams;
 use datafusion_expr::utils::split_conjunction;
 use datafusion_expr::{BinaryExpr, Expr, ExprSchemable, Operator, Window};
 
@@ -16,21 +17,13 @@ use crate::ops::rank::Rank;
 impl Compiler {
     /// The operator's input has the rows' columns, then those to partition by, then those to sort
     /// by. `filter` is applied to its output.
-    pub fn rank(&mut self, window: &Window, filter: Option<&Expr>) -> Result<Rows> {
+    pub fn rank(
+        &mut self,
+        window: &Window,
+        over: &WindowFunctionParams,
+        filter: Option<&Expr>,
+    ) -> Result<Rows> {
         let (rows, schema) = (self.settled(&window.input)?, window.input.schema());
-        let over = match window.window_expr.as_slice() {
-            [expr] => Some(expr.clone().unalias()),
-            _ => None,
-        };
-        let over = match over {
-            Some(Expr::WindowFunction(call)) if call.fun.name() == "row_number" => call.params,
-            _ => {
-                return plan_err!(
-                    "OVER is supported only for one ROW_NUMBER() in a SELECT. For a moving \
-                     aggregate, which would need unbounded state, use HOP"
-                );
-            }
-        };
         let time_of = |expr| {
             let column = column_of(expr, schema)?;
             Some((column, rows.roles[column].time()?))

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion_common::{Column, DFSchema, Result, TableReference, plan_err};
 use datafusion_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, TableSource, cast};
-use isthmus_query_protocol::Format;
+use isthmus_query_protocol::{Endpoint, Format, Semantics};
 use sqlparser::ast::{self, Ident};
 
 use super::context::{Context, TIMESTAMP, simplify};
 use super::functions::call;
 use super::options::Options;
 use super::time::shifted_column;
+use crate::expr::reads_clock;
+use crate::input::messages::Property;
 use crate::problem::{self, located};
 use crate::syntax::{ColumnKind, CreateTable};
 
@@ -25,6 +27,7 @@ pub enum Origin {
     Timestamp,
     Offset,
     Partition,
+    Property(Property),
     /// The timestamp, raised where needed so that no record is late.
     ProcessingTime,
     /// The event time, which is needed before any operator runs. Other computed columns are
@@ -36,8 +39,12 @@ pub enum Origin {
 pub struct Table {
     pub name: String,
     pub options: Options,
+    pub semantics: Semantics,
     pub schema: SchemaRef,
     pub origins: Vec<Origin>,
+    /// The columns that are `NOT NULL`.
+    pub required: Vec<usize>,
+    pub partitioned_by: Vec<usize>,
     /// The column with the event time, and the watermark's delay in milliseconds.
     pub watermark: Option<(usize, i64)>,
 }
@@ -66,7 +73,7 @@ pub fn define(
                 format!("the column '{}' is defined twice", name.value),
             ));
         }
-        let column = stored(context, kind, options.format);
+        let column = stored(context, kind, &options);
         if let Some((kind, origin)) = column.map_err(|e| located(name.span, problem::text(&e)))? {
             fields.push(Field::new(&name.value, kind, true));
             origins.push(origin);
@@ -85,6 +92,11 @@ pub fn define(
         columns.push(match kind {
             ColumnKind::Computed(expr) if !is_processing_time(expr) => {
                 let expr = context.expr((**expr).clone(), &stored)?;
+                if is_event_time && reads_clock(&expr) {
+                    let message =
+                        "the current time cannot have a WATERMARK: use a column AS PROCTIME()";
+                    return Err(located(name.span, message));
+                }
                 if is_event_time && matches!(expr.get_type(&stored)?, DataType::Timestamp(..)) {
                     fields.push(Field::new(&name.value, TIMESTAMP, true));
                     let expr = simplify(cast(expr, TIMESTAMP), &stored)?;
@@ -101,10 +113,44 @@ pub fn define(
     let (name, schema) = (create.name.value.clone(), Arc::new(Schema::new(fields)));
     let watermark = create.watermark.as_ref().map(|it| watermark(context, &schema, &it.0, &it.1));
     let watermark = watermark.transpose()?;
-    let table = Arc::new(Table { name, options, schema, origins, watermark });
+    let required = create.required.iter().map(|column| schema.index_of(&column.value));
+    let required = required.collect::<Result<_, _>>()?;
+    let partitioned_by = partition_columns(create, &schema, &origins)?;
+    if partitioned_by.is_empty() && options.key_delimiter.is_some() {
+        let message = "'sink.partitioner-field-delimiter' needs PARTITIONED BY";
+        return Err(located(create.name.span, message));
+    }
+    let table = Arc::new(Table {
+        name,
+        options,
+        semantics: context.semantics,
+        schema,
+        origins,
+        required,
+        partitioned_by,
+        watermark,
+    });
     let reference = TableReference::bare(table.name.as_str());
     let scan = LogicalPlanBuilder::scan(reference.clone(), Arc::clone(&table) as _, None)?;
     Ok((table, scan.project(columns)?.alias(reference)?.build()?))
+}
+
+fn partition_columns(
+    create: &CreateTable,
+    schema: &Schema,
+    origins: &[Origin],
+) -> Result<Vec<usize>> {
+    let index = |column: &Ident| match schema.column_with_name(&column.value) {
+        Some((at, field)) if origins[at] == Origin::Body && !field.data_type().is_nested() => {
+            Ok(at)
+        }
+        _ => {
+            let expected = "a column of the body that is not a ROW or ARRAY";
+            let message = format!("PARTITIONED BY needs {expected}, but found '{}'", column.value);
+            Err(located(column.span, message))
+        }
+    };
+    create.partitioned_by.iter().map(index).collect()
 }
 
 fn is_processing_time(expr: &ast::Expr) -> bool {
@@ -114,8 +160,9 @@ fn is_processing_time(expr: &ast::Expr) -> bool {
 fn stored(
     context: &Context,
     kind: &ColumnKind,
-    format: Format,
+    options: &Options,
 ) -> Result<Option<(DataType, Origin)>> {
+    let format = options.format;
     match kind {
         ColumnKind::Computed(expr) => {
             Ok(is_processing_time(expr).then_some((TIMESTAMP, Origin::ProcessingTime)))
@@ -135,8 +182,7 @@ fn stored(
                 "offset" => (Origin::Offset, DataType::Int64, "BIGINT"),
                 "partition" => (Origin::Partition, DataType::Utf8, "STRING"),
                 _ => {
-                    let known = "'key', 'timestamp', 'offset' or 'partition'";
-                    return plan_err!("unknown metadata '{key}': use METADATA FROM {known}");
+                    (Origin::Property(property(key, &options.endpoint)?), DataType::Utf8, "STRING")
                 }
             };
             if context.data_type(kind.clone())? != expected {
@@ -145,6 +191,19 @@ fn stored(
             Ok(Some((expected, origin)))
         }
     }
+}
+
+fn property(key: &str, endpoint: &Endpoint) -> Result<Property> {
+    let Some(property) = Property::named(key) else {
+        return plan_err!(
+            "unknown metadata '{key}': use METADATA FROM 'key', 'timestamp', 'offset', \
+             'partition', 'client-id', 'user', 'headers' or 'headers.NAME'"
+        );
+    };
+    if property.is_of_publisher() && matches!(endpoint, Endpoint::Stream { .. }) {
+        return plan_err!("a stream does not record the '{key}': read a topic or an exchange");
+    }
+    Ok(property)
 }
 
 fn is_encodable(kind: &DataType, format: Format) -> bool {

@@ -6,6 +6,7 @@ use datafusion_expr::{BinaryExpr, Expr, Operator};
 
 use crate::ops::Closing;
 use crate::ops::window::Window;
+use crate::ops::zone::LocalTime;
 
 /// About 100 years. Longer intervals are refused, so that no sum of times overflows.
 const INTERVAL_MS_MAX: i64 = 36_600 * DAY_MS;
@@ -20,11 +21,13 @@ pub struct Time {
     pub family: usize,
     /// The tables whose late records get this far, each with the window that they were put in.
     pub origins: Vec<(usize, Option<Window>)>,
+    /// Set if its values are in local time.
+    pub local: Option<LocalTime>,
 }
 
 impl Time {
     pub fn closing(&self, column: usize) -> Closing {
-        Closing { column, after: self.closes_after }
+        Closing { column, after: self.closes_after, local: self.local }
     }
 }
 
@@ -59,10 +62,13 @@ impl Role {
     /// The role above an operator that holds rows until `closed` closes, and `delay` longer.
     pub fn held(&self, closed: &Time, delay: i64) -> Role {
         match self {
+            // A delay in local time has no fixed length in UTC.
+            Role::Time(time) if delay > 0 && time.local != closed.local => Role::Plain,
             Role::Time(time) if time.family == closed.family => Role::Time(Time {
                 closes_after: time.closes_after + delay,
                 family: time.family,
                 origins: Vec::new(),
+                local: time.local,
             }),
             _ => Role::Plain,
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion_common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion_common::{DFSchema, Result};
 use datafusion_expr::planner::{
     PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
@@ -15,8 +16,10 @@ use sqlparser::tokenizer::Span;
 
 use super::context::{TIMESTAMP, simplify};
 use super::functions::call;
+use super::table::Table;
 use super::time::interval_ms;
 use crate::ops::window::{Hop, Window};
+use crate::ops::zone::Zone;
 use crate::problem::located;
 use crate::syntax::PARTITION_BY;
 
@@ -34,8 +37,30 @@ pub struct Windowed {
     /// The columns of `PARTITION BY`.
     pub keys: Vec<usize>,
     pub window: Window,
+    /// Whether it is written in `GROUP BY`.
+    pub is_group_window: bool,
     pub span: Span,
     schema: SchemaRef,
+}
+
+impl Windowed {
+    pub fn new(
+        input: LogicalPlan,
+        time: usize,
+        keys: Vec<usize>,
+        mut window: Window,
+        span: Span,
+    ) -> Result<Windowed> {
+        match (&mut window, zone(&input, span)?) {
+            (Window::Hop(hop), zone) => hop.zone = zone,
+            (Window::Session { .. }, None) => {}
+            (Window::Session { .. }, Some(_)) => {
+                return Err(located(span, "SESSION needs a table without 'window.time-zone'"));
+            }
+        }
+        let schema = schema(&input, span)?;
+        Ok(Windowed { input, time, keys, window, is_group_window: false, span, schema })
+    }
 }
 
 impl TableSource for Windowed {
@@ -131,8 +156,24 @@ fn plan(
         })
     };
     let keys = keys.into_iter().map(index).collect::<Result<_>>()?;
-    let (time, span, schema) = (index(time)?, time.span, schema(&input, span)?);
-    Ok(Windowed { input, time, keys, window, span, schema })
+    let (time, span) = (index(time)?, time.span);
+    Windowed::new(input, time, keys, window, span)
+}
+
+/// The time zone of the tables that `input` reads.
+fn zone(input: &LogicalPlan, span: Span) -> Result<Option<Zone>> {
+    let mut zones = Vec::new();
+    input.apply(|plan| {
+        if let LogicalPlan::TableScan(scan) = plan {
+            zones.extend(scan.source.downcast_ref::<Table>().map(|table| table.options.zone));
+            zones.extend(scan.source.downcast_ref::<Windowed>().map(|inner| inner.window.zone()));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    if zones.iter().any(|zone| *zone != zones[0]) {
+        return Err(located(span, "the tables of a window must have the same 'window.time-zone'"));
+    }
+    Ok(zones.pop().flatten())
 }
 
 fn identifier(expr: &Expr) -> Option<&Ident> {
@@ -148,7 +189,7 @@ fn interval(expr: &Expr, span: Span, context: &mut dyn RelationPlannerContext) -
     })
 }
 
-fn hop(span: Span, slide: i64, size: i64, offset: Option<i64>) -> Result<Window> {
+pub fn hop(span: Span, slide: i64, size: i64, offset: Option<i64>) -> Result<Window> {
     if slide <= 0 || size <= 0 {
         return Err(located(span, "the size and slide of a window must be greater than 0"));
     }
@@ -156,7 +197,7 @@ fn hop(span: Span, slide: i64, size: i64, offset: Option<i64>) -> Result<Window>
         let message = "the slide is longer than the size: HOP takes the slide first";
         return Err(located(span, message));
     }
-    let hop = Hop { slide, size, offset: offset.unwrap_or(0) };
+    let hop = Hop { slide, size, offset: offset.unwrap_or(0), zone: None };
     if hop.windows_per_row() > WINDOWS_MAX {
         let message = format!("a row may be in {WINDOWS_MAX} windows at most: use a longer slide");
         return Err(located(span, message));

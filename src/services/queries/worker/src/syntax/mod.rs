@@ -1,23 +1,39 @@
 //! Splits a script into statements. sqlparser reads the queries; the rest is Flink's own syntax.
 
+mod fingerprint;
+mod json;
+mod rewrite;
 mod table;
 mod tokens;
 
 use isthmus_query_protocol::Problem;
-use sqlparser::ast::{Ident, Query, SelectItem, SetExpr};
+use sqlparser::ast::{Ident, Query};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{IsOptional, Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token};
 
+pub use self::fingerprint::fingerprint;
+use self::rewrite::rewritten;
+pub use self::rewrite::{GROUP_WINDOWS, WINDOW_BOUNDS, is_unnest};
 pub use self::table::{ColumnKind, CreateTable};
 pub use self::tokens::PARTITION_BY;
 use crate::problem;
 
 pub enum Statement {
     Table(Box<CreateTable>),
-    View { name: Ident, query: Box<Query> },
-    Insert { table: Ident, columns: Vec<Ident>, query: Box<Query> },
+    View {
+        name: Ident,
+        columns: Vec<Ident>,
+        query: Box<Query>,
+    },
+    /// Only with `IF EXISTS`.
+    Drop(Ident),
+    Insert {
+        table: Ident,
+        columns: Vec<Ident>,
+        query: Box<Query>,
+    },
     Select(Box<Query>),
 }
 
@@ -60,8 +76,21 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, ParserError> {
         if kind == Keyword::TABLE {
             return Ok(Statement::Table(Box::new(table::parse(parser, name)?)));
         }
+        let columns = parser.parse_parenthesized_column_list(IsOptional::Optional, false)?;
+        table::comment(parser)?;
         parser.expect_keyword(Keyword::AS)?;
-        return Ok(Statement::View { name, query: parser.parse_query()? });
+        return Ok(Statement::View { name, columns, query: rewritten(parser.parse_query()?) });
+    }
+    if parser.parse_keyword(Keyword::DROP) {
+        let _ = parser.parse_keyword(Keyword::TEMPORARY);
+        parser.expect_one_of_keywords(&[Keyword::TABLE, Keyword::VIEW])?;
+        parser.expect_keywords(&[Keyword::IF, Keyword::EXISTS])?;
+        return Ok(Statement::Drop(parser.parse_identifier()?));
+    }
+    if is_word(&parser.peek_token().token, "SET") {
+        let message = "SET is not supported. For windows in a time zone, add 'window.time-zone' = \
+            'Europe/Berlin' to the WITH clause of the table that they read";
+        return table::refuse(parser.peek_token().span.start, message);
     }
     if parser.parse_keyword(Keyword::INSERT) {
         parser.expect_keyword(Keyword::INTO)?;
@@ -70,36 +99,13 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, ParserError> {
             true => Vec::new(),
             false => parser.parse_parenthesized_column_list(IsOptional::Optional, false)?,
         };
-        let mut query = parser.parse_query()?;
-        name_repeated_columns(&mut query.body);
+        let query = rewritten(parser.parse_query()?);
         return Ok(Statement::Insert { table, columns, query });
     }
     if starts_query(parser) {
-        return Ok(Statement::Select(parser.parse_query()?));
+        return Ok(Statement::Select(rewritten(parser.parse_query()?)));
     }
     parser.expected("CREATE TABLE, CREATE VIEW, INSERT INTO or SELECT", parser.peek_token())
-}
-
-/// An `INSERT` goes by position and may repeat a column, but DataFusion wants distinct names.
-fn name_repeated_columns(body: &mut SetExpr) {
-    match body {
-        SetExpr::Select(select) => {
-            for at in 1..select.projection.len() {
-                if let SelectItem::UnnamedExpr(expr) = &select.projection[at]
-                    && select.projection[..at].contains(&select.projection[at])
-                {
-                    let (expr, alias) = (expr.clone(), Ident::new(format!("EXPR${at}")));
-                    select.projection[at] = SelectItem::ExprWithAlias { expr, alias };
-                }
-            }
-        }
-        SetExpr::Query(query) => name_repeated_columns(&mut query.body),
-        SetExpr::SetOperation { left, right, .. } => {
-            name_repeated_columns(left);
-            name_repeated_columns(right);
-        }
-        _ => {}
-    }
 }
 
 fn starts_query(parser: &Parser<'_>) -> bool {

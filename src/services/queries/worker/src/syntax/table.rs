@@ -2,14 +2,17 @@
 
 use sqlparser::ast::{DataType, Expr, Ident};
 use sqlparser::keywords::Keyword;
-use sqlparser::parser::{Parser, ParserError};
+use sqlparser::parser::{IsOptional, Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token};
 
-use super::words;
+use super::{rewritten, words};
 
 pub struct CreateTable {
     pub name: Ident,
     pub columns: Vec<(Ident, ColumnKind)>,
+    /// The columns that are `NOT NULL`.
+    pub required: Vec<Ident>,
+    pub partitioned_by: Vec<Ident>,
     pub watermark: Option<(Ident, Expr)>,
     /// Position, key and value.
     pub options: Vec<(Location, String, String)>,
@@ -23,7 +26,14 @@ pub enum ColumnKind {
 
 /// Reads what follows the table's name.
 pub fn parse(parser: &mut Parser<'_>, name: Ident) -> Result<CreateTable, ParserError> {
-    let mut table = CreateTable { name, columns: Vec::new(), watermark: None, options: Vec::new() };
+    let mut table = CreateTable {
+        name,
+        columns: Vec::new(),
+        required: Vec::new(),
+        partitioned_by: Vec::new(),
+        watermark: None,
+        options: Vec::new(),
+    };
     parser.expect_token(&Token::LParen)?;
     loop {
         element(parser, &mut table)?;
@@ -33,6 +43,10 @@ pub fn parse(parser: &mut Parser<'_>, name: Ident) -> Result<CreateTable, Parser
     }
     parser.expect_token(&Token::RParen)?;
     comment(parser)?;
+    if words(parser, &["PARTITIONED", "BY"]) {
+        table.partitioned_by =
+            parser.parse_parenthesized_column_list(IsOptional::Mandatory, false)?;
+    }
     parser.expect_keyword(Keyword::WITH)?;
     parser.expect_token(&Token::LParen)?;
     table.options = parser.parse_comma_separated(|parser| {
@@ -55,12 +69,22 @@ fn element(parser: &mut Parser<'_>, table: &mut CreateTable) -> Result<(), Parse
         table.watermark = Some((column, parser.parse_expr()?));
         return Ok(());
     }
-    refuse_constraints(parser)?;
+    refuse_primary_key(parser)?;
     let name = parser.parse_identifier()?;
     let kind = if parser.parse_keyword(Keyword::AS) {
-        ColumnKind::Computed(Box::new(parser.parse_expr()?))
+        ColumnKind::Computed(Box::new(rewritten(parser.parse_expr()?)))
     } else {
-        let kind = parser.parse_data_type()?;
+        let kind = parser.parse_data_type().or_else(|error| match error {
+            ParserError::ParserError(text) if text.to_uppercase().contains("FOUND: NOT ") => {
+                refuse(start, "NOT NULL is supported for columns, but not inside ROW or ARRAY")
+            }
+            error => Err(error),
+        })?;
+        if words(parser, &["NOT", "NULL"]) {
+            table.required.push(name.clone());
+        } else {
+            words(parser, &["NULL"]);
+        }
         if words(parser, &["METADATA"]) {
             let is_named = parser.parse_keyword(Keyword::FROM);
             let key = if is_named { text(parser)? } else { name.value.clone() };
@@ -69,23 +93,21 @@ fn element(parser: &mut Parser<'_>, table: &mut CreateTable) -> Result<(), Parse
             ColumnKind::Body(kind)
         }
     };
-    refuse_constraints(parser)?;
+    refuse_primary_key(parser)?;
     table.columns.push((name, kind));
     comment(parser)
 }
 
-fn refuse_constraints(parser: &mut Parser<'_>) -> Result<(), ParserError> {
+fn refuse_primary_key(parser: &mut Parser<'_>) -> Result<(), ParserError> {
     let start = parser.peek_token().span.start;
     if words(parser, &["PRIMARY", "KEY"]) {
         refuse(start, "PRIMARY KEY is not supported, because results are only appended")
-    } else if words(parser, &["NOT", "NULL"]) {
-        refuse(start, "NOT NULL is not supported: remove it, and filter with IS NOT NULL")
     } else {
         Ok(())
     }
 }
 
-fn comment(parser: &mut Parser<'_>) -> Result<(), ParserError> {
+pub fn comment(parser: &mut Parser<'_>) -> Result<(), ParserError> {
     if parser.parse_keyword(Keyword::COMMENT) { text(parser).map(drop) } else { Ok(()) }
 }
 
@@ -97,6 +119,6 @@ fn text(parser: &mut Parser<'_>) -> Result<String, ParserError> {
     }
 }
 
-fn refuse(location: Location, message: &str) -> Result<(), ParserError> {
+pub fn refuse<T>(location: Location, message: &str) -> Result<T, ParserError> {
     Err(ParserError::ParserError(format!("{message}{location}")))
 }

@@ -18,6 +18,7 @@ pub fn read(sql: &str) -> Result<Vec<TokenWithSpan>, Problem> {
         return Err(problem::at(hint.span.start, message));
     }
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let tokens = super::json::rewrite(&tokens)?;
 
     let mut out: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     let mut rest = tokens.as_slice();
@@ -27,7 +28,9 @@ pub fn read(sql: &str) -> Result<Vec<TokenWithSpan>, Problem> {
             out.last().is_some_and(|last| matches!(last.token, Token::LParen | Token::RArrow));
         match after.first().map(|next| &next.token) {
             Some(Token::Lt) if is_word(&first.token, "ROW") => add(&mut out, first.span, "STRUCT"),
-            Some(Token::Lt) if is_word(&first.token, "MAP") => {
+            Some(next)
+                if is_word(&first.token, "MAP") && (*next == Token::Lt || has_entries(after)) =>
+            {
                 let message = "MAP is not supported: use ROW<…>, or STRING and JSON_VALUE";
                 return Err(problem::at(first.span.start, message));
             }
@@ -39,6 +42,11 @@ pub fn read(sql: &str) -> Result<Vec<TokenWithSpan>, Problem> {
         }
     }
     Ok(out)
+}
+
+/// `['key', …`, as opposed to the subscript of a column named `map`.
+fn has_entries(tokens: &[TokenWithSpan]) -> bool {
+    matches!(tokens, [open, _, comma, ..] if open.token == Token::LBracket && comma.token == Token::Comma)
 }
 
 fn is_hint(token: &Token) -> bool {

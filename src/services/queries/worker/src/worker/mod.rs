@@ -137,6 +137,7 @@ impl Worker {
             id: self.id.clone(),
             name: name.clone(),
             queries_max: *queries_max,
+            knows_semantics: true,
             running: self.jobs.keys().cloned().collect(),
             ended: self.ended.clone(),
             is_leaving,

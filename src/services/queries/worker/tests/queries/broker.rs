@@ -4,7 +4,7 @@ use datafusion_common::{Result, exec_err};
 use isthmus_query_protocol::frame::{self, Record};
 use isthmus_query_protocol::{
     Commit, Counts, Endpoint, Fetched, Opened, PART_BYTES_MAX, Partition, Plan, Position,
-    RESULTS_MAX, Read, Restore, Restored,
+    RESULTS_MAX, Read, Restore, Restored, Shrink,
 };
 use isthmus_sql::job::Requests;
 
@@ -18,7 +18,11 @@ pub struct Broker {
     pub read_max: usize,
     /// A job ends at its commit with this number, which is stored for every second job.
     pub failing_commit: Option<usize>,
+    /// The most results in one commit.
+    pub room: Option<usize>,
     pub results: Vec<(Option<usize>, String)>,
+    /// The column types of all outputs.
+    pub types: Vec<String>,
     pub counts: Counts,
     pub positions: Vec<Position>,
     pub state: Vec<u8>,
@@ -40,10 +44,12 @@ impl Broker {
             let is_it = |name: &str| *source == Endpoint::Stream { name: name.into() };
             self.streams.iter().position(|(name, _)| is_it(name)).unwrap_or(0)
         };
+        let columns = plan.outputs.iter().flat_map(|output| &output.columns);
+        self.types = columns.map(|column| column.kind.clone()).collect();
         self.inputs = plan.inputs.iter().map(|input| stream(&input.source)).collect();
         (self.staged, self.commits, self.jobs) = (Vec::new(), 0, self.jobs + 1);
         let (positions, state_bytes) = (self.positions.clone(), self.state.len() as u64);
-        frame::encode(&Opened { positions, state_bytes })
+        frame::encode(&Opened { positions, state_bytes, ..Opened::default() })
     }
 
     fn restore(&self, request: &Restore) -> Vec<u8> {
@@ -64,7 +70,15 @@ impl Broker {
             let (count, end) = (read.len() as u64, bodies.len() as u64);
             read.for_each(|body| Record { time_ms: NOW_MS, key: "key", body }.write(&mut tail));
             let (id, name) = (name.to_string(), name.to_string());
-            partitions.push(Partition { input, id, name, first, count, end, is_closed: false });
+            partitions.push(Partition {
+                input,
+                id,
+                name,
+                first,
+                count,
+                end,
+                ..Partition::default()
+            });
         }
         [frame::encode(&Fetched { partitions, now_ms: NOW_MS }), tail].concat()
     }
@@ -102,6 +116,10 @@ impl Requests for Broker {
             "read" => return Ok(self.read(&decode(request).0)),
             "stage" => self.staged.extend(decode::<()>(request).1),
             _ => {
+                let written = decode::<Commit>(request).0.counts.written as usize;
+                if let Some(results) = self.room.filter(|room| written > *room) {
+                    return Ok(frame::encode(&Shrink { results }));
+                }
                 self.commits += 1;
                 let fails = self.failing_commit == Some(self.commits);
                 if !fails || self.jobs.is_multiple_of(2) {

@@ -1,10 +1,10 @@
 //! Results depend neither on how records are batched nor on where a job is killed.
 
-use super::{Broker, TABLES, finish};
+use super::{Broker, Semantics, TABLES, finish, finish_with};
 
 const TUMBLE: &str = "TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '5' SECOND)";
 
-/// Every operator with state. All but the joins take late records.
+/// The operators in the stored checkpoint. All but the joins take late records.
 fn every_operator() -> String {
     format!(
         "{TABLES}
@@ -91,6 +91,30 @@ fn kills_change_no_result() {
     }
 }
 
+#[test]
+fn over_depends_neither_on_batching_nor_on_kills() {
+    let sql = committing_often(&format!(
+        "{TABLES} CREATE TABLE t (k INT, s STRING, x DOUBLE, y BIGINT, z BIGINT)
+           WITH ('connector' = 'queue', 'queue' = 't');
+        INSERT INTO t SELECT k, LAG(s, 2) OVER w, avg(sqrt(v)) OVER w, first_value(v) OVER w,
+            count(DISTINCT s) OVER (ORDER BY ts RANGE INTERVAL '0.5' SECOND PRECEDING)
+          FROM a WINDOW w AS (PARTITION BY k ORDER BY ts);
+        INSERT INTO t SELECT k, LISTAGG(s) OVER w, sum(sqrt(v)) OVER w, min(v) OVER w, v
+          FROM a WINDOW w AS (PARTITION BY k ORDER BY ts ROWS 3 PRECEDING);
+        INSERT INTO t (k, y) SELECT k, n - LAG(n) OVER (PARTITION BY k ORDER BY window_time) FROM (
+          SELECT k, window_time, sum(v) AS n FROM {TUMBLE} GROUP BY k, window_end, window_time);"
+    ));
+    let mut calm = Broker::new(streams(7, 160), 1);
+    let expected = finish(&sql, &mut calm);
+    assert!(calm.counts.late > 0 && calm.counts.written > 450, "{:?}", calm.counts);
+    for failing_commit in [1, 3] {
+        let mut broker = Broker::new(streams(7, 160), 20);
+        broker.failing_commit = Some(failing_commit);
+        assert_same(&finish(&sql, &mut broker), &expected);
+        assert!(broker.jobs > 3);
+    }
+}
+
 fn distinct_keys(count: usize) -> Broker {
     let event = |k| format!(r#"{{"k":{k},"v":1,"ts":0}}"#).into_bytes();
     Broker::new(vec![("a", (0..count).map(event).collect())], 500)
@@ -112,6 +136,19 @@ fn a_window_larger_than_a_commit_is_written_once() {
 }
 
 #[test]
+fn commits_that_shrink_keep_results_and_order_through_kills() {
+    let mut calm = distinct_keys(12_500);
+    finish(&sum_per_key(), &mut calm);
+    for failing_commit in [1, 2, 3] {
+        let mut broker = distinct_keys(12_500);
+        (broker.room, broker.failing_commit) = (Some(1_300), Some(failing_commit));
+        finish(&sum_per_key(), &mut broker);
+        assert!(broker.results == calm.results && broker.jobs > 3);
+        assert_eq!(broker.counts, calm.counts);
+    }
+}
+
+#[test]
 fn the_bytes_of_checkpoints_grow_with_the_input_and_no_faster() {
     for count in [4_000, 40_000] {
         let mut broker = distinct_keys(count);
@@ -129,7 +166,9 @@ fn a_checkpoint_of_format_1_is_restored() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/queries/format-1.state");
     let mut broker = Broker::new(streams(7, 160), 20);
     (broker.failing_commit, broker.jobs) = (Some(3), 1);
-    isthmus_sql::job::execute(&sql, super::JobKind::Query, &mut broker).expect_err("it is killed");
+    isthmus_sql::job::execute(&sql, super::JobKind::Query, Semantics::Legacy, &mut broker)
+        .expect_err("it is killed");
     (broker.state, broker.failing_commit) = (std::fs::read(path).expect("the checkpoint"), None);
-    assert!(finish(&sql, &mut broker) == finish(&sql, &mut Broker::new(streams(7, 160), 20)));
+    let results = |broker: &mut Broker| finish_with(Semantics::Legacy, &sql, broker);
+    assert!(results(&mut broker) == results(&mut Broker::new(streams(7, 160), 20)));
 }

@@ -1,6 +1,6 @@
 //! A query that cannot run is refused with a reason and a position.
 
-use super::{Broker, JobKind, TABLES, execute};
+use super::{Broker, JobKind, Semantics, TABLES, execute};
 
 #[test]
 fn refusals_say_what_and_where() {
@@ -16,7 +16,18 @@ fn refusals_say_what_and_where() {
         ("^SELECT k FROM a WHERE k IN (SELECT k FROM b)", "subquery"),
         ("^SELECT k FROM a ORDER BY k", "ORDER BY and LIMIT"),
         ("^SELECT ROW_NUMBER() OVER (PARTITION BY k ORDER BY v) FROM a", "unbounded state"),
-        ("^SELECT sum(v) OVER (ORDER BY ts) FROM a", "use HOP"),
+        ("^SELECT sum(v) OVER (ORDER BY k) FROM a", "one time attribute"),
+        ("^SELECT sum(v) OVER (ORDER BY ts DESC) FROM a", "ascending"),
+        ("^SELECT count(DISTINCT v) OVER (ORDER BY ts) FROM a", "unbounded state"),
+        ("^SELECT LISTAGG(s) OVER (ORDER BY ts) FROM a", "unbounded state"),
+        ("^SELECT sum(v) OVER (ORDER BY ts RANGE INTERVAL '1' MONTH PRECEDING) FROM a", "to days"),
+        (
+            "^SELECT sum(v) OVER (ORDER BY ts ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) FROM a",
+            "must end at the current row",
+        ),
+        ("^SELECT LEAD(v) OVER (ORDER BY ts) FROM a", "LEAD is not supported"),
+        ("^SELECT LAG(v, -1) OVER (ORDER BY ts) FROM a", "constant offset"),
+        ("^SELECT LAG(v) IGNORE NULLS OVER (ORDER BY ts) FROM a", "use WHERE"),
         (&format!("^SELECT * FROM {session}"), "must be aggregated"),
         (
             &format!("^SELECT count(*) FROM {session} GROUP BY window_start, window_end"),
@@ -28,7 +39,11 @@ fn refusals_say_what_and_where() {
         ("SELECT k FROM ^A", "case-sensitive"),
         ("^SELECT k FROM 'events.csv'", "not a table"),
         ("SELECT k FROM ^read_csv('x')", "use TUMBLE, HOP or SESSION"),
-        ("SELECT ^NOW() FROM a", "PROCTIME()"),
+        ("SELECT 1 + ^K FROM a", "there is no column 'K'"),
+        ("SELECT ROUND(^s, 1) FROM a", "ROUND does not take (STRING, INT)"),
+        ("^SELECT a.k FROM a LEFT JOIN b ON a.ts = b.ts AND a.ts < NOW()", "the current time"),
+        (&format!("CREATE TABLE t (^x AS NOW(), WATERMARK FOR x AS x) {with})"), "PROCTIME()"),
+        ("SELECT ^PROCTIME() FROM a", "PROCTIME()"),
         ("SELECT k FROM a ^/*+ OPTIONS('x' = 'y') */", "hints"),
         ("SELECT k FROM a WHERE k = ^;", "Expected: an expression"),
         ("SELECT ^'open FROM a", "Unterminated"),
@@ -45,6 +60,22 @@ fn refusals_say_what_and_where() {
             "1000",
         ),
         ("INSERT INTO ^o SELECT k, v FROM a", "takes 1 columns (line), but the SELECT has 2"),
+        ("SELECT 1 FROM a GROUP BY TUMBLE(^v, INTERVAL '1' DAY)", "not a time attribute"),
+        ("SELECT 1 FROM a GROUP BY HOP(^ts, INTERVAL '1' DAY)", "HOP(ts, slide, size)"),
+        ("^SELECT TUMBLE_END(ts, INTERVAL '1' DAY) FROM a", "needs GROUP BY TUMBLE"),
+        ("SELECT k FROM a, UNNEST(^s)", "takes an ARRAY, not STRING"),
+        ("SELECT k FROM a, UNNEST(ARRAY[k]) AS ^u (x, y)", "names 2 columns"),
+        ("^SELECT k FROM a FULL JOIN (VALUES (1)) r (x) ON k = x", "unmatched rows of VALUES"),
+        ("DROP TABLE IF EXISTS ^a", "cannot drop"),
+        ("^SET 'table.local-time-zone' = 'Asia/Tokyo'", "'window.time-zone'"),
+        (&format!("CREATE TABLE t (x INT) {with}, ^'window.time-zone' = 'Mars')"), "time zone"),
+        (&format!("CREATE TABLE t (x INT) PARTITIONED BY (^y) {with})"), "a column of the body"),
+        (&format!("CREATE TABLE t (^x ARRAY<INT NOT NULL>) {with})"), "not inside ROW or ARRAY"),
+        (
+            "CREATE TABLE t (x INT) PARTITIONED BY (x) WITH ('connector' = 'topic', 'topic' = 't'); \
+             INSERT INTO ^t SELECT k FROM a",
+            "replace its topic",
+        ),
         ("INSERT INTO ^p SELECT k FROM a", "no table 'p'"),
         ("^COPY a TO 'file'", "CREATE TABLE, CREATE VIEW, INSERT INTO or SELECT"),
         ("CREATE TABLE t (x INT) WITH (^'connector' = 'filesystem')", "no access to files"),
@@ -59,7 +90,8 @@ fn refusals_say_what_and_where() {
     let mut wrong = Vec::new();
     for (marked, reason) in cases {
         let sql = format!("\u{feff}{TABLES}{}", marked.replace('^', "")).replace('\n', "\r\n");
-        let problem = execute(&sql, JobKind::Check, &mut Broker::new(vec![], 0)).err();
+        let problem =
+            execute(&sql, JobKind::Check, Semantics::Flink, &mut Broker::new(vec![], 0)).err();
         let problem = problem.unwrap_or_default();
         let position = (Some(4), marked.find('^').map(|at| at as u64 + 1));
         if !problem.message.contains(reason) || (problem.line, problem.column) != position {

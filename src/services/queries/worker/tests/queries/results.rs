@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{Broker, JobKind, TABLES, execute};
+use super::{Broker, JobKind, Semantics, TABLES, execute};
 
 /// The results of the last statement, and the reasons and offsets of rejected records.
 fn preview(sql: &str, bodies: &[&[u8]]) -> (Vec<Value>, Vec<Value>) {
     let mut broker = Broker::new(vec![("a", bodies.iter().map(|it| it.to_vec()).collect())], 100);
-    execute(sql, JobKind::Preview, &mut broker).expect("it runs");
+    execute(sql, JobKind::Preview, Semantics::Flink, &mut broker).expect("it runs");
     let (results, rejected): (Vec<_>, _) = broker.results.iter().partition(|it| it.0.is_some());
     let parse = |(_, body): &(_, String)| serde_json::from_str::<Value>(body).expect("JSON");
     let rejected = rejected.into_iter().map(parse).map(|it| json!([it["reason"], it["offset"]]));
@@ -30,7 +30,7 @@ fn one_bad_body_does_not_affect_its_neighbours() {
         b"null",
         b"{\"k\":\"six\"}",
         b"{\"s\":\"\xff\"}",
-        b"[{\"k\":8}]",
+        b"[{\"k\":8},8]",
         b"{\"k\":\"9\",\"other\":[{}]}",
     ];
     let (results, rejected) = preview(&format!("{TABLES} SELECT k FROM a"), &bodies);
@@ -46,7 +46,7 @@ fn csv_is_read_and_written_with_quotes() {
            INSERT INTO o SELECT s, n FROM t";
     let bodies = ["1;0;\"a,\"\"b\"\"\n\"\r\n", "2;0;\"open", "3;0;x\n4;0;y", "5;0", ";0;z", "\n"];
     let mut broker = Broker::new(vec![("a", bodies.map(|it| it.into()).to_vec())], 100);
-    execute(&sql, JobKind::Query, &mut broker).expect("it runs");
+    execute(&sql, JobKind::Query, Semantics::Flink, &mut broker).expect("it runs");
     let results = broker.results.iter().filter(|it| it.0.is_some()).map(|it| it.1.as_str());
     assert_eq!(results.collect::<Vec<_>>(), ["\"a,\"\"b\"\"\n\",1", "z,"]);
     assert_eq!(broker.counts.unreadable, 4);
@@ -142,4 +142,25 @@ fn an_insert_may_repeat_a_column() {
     );
     let (results, _) = preview(&sql, &[br#"{"k":1,"s":"a","ts":0}"#, br#"{"k":1,"s":"b","ts":0}"#]);
     assert_eq!(results, [json!({"x": 1, "y": 1, "z": "a,b"})]);
+}
+
+#[test]
+fn statements_without_windows_take_the_records_that_a_window_rejects() {
+    let sql = format!(
+        "{TABLES} SELECT k FROM a;
+         SELECT count(*) AS n FROM TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' DAY) GROUP BY window_end"
+    );
+    let times = [(0, "1"), (1, "null"), (2, "9000000000000"), (3, "\"noon\""), (4, "2")];
+    let bodies = times.map(|(k, ts)| format!(r#"{{"k":{k},"ts":{ts}}}"#));
+    let (results, rejected) = preview(&sql, &bodies.each_ref().map(|it| it.as_bytes()));
+    assert_eq!(results, Vec::from_iter((0..5).map(|k| json!({"k": k})).chain([json!({"n": 2})])));
+    assert_eq!(rejected, [3, 1, 2].map(|at| json!(["unreadable", at])));
+}
+
+#[test]
+fn a_window_without_an_aggregate_needs_an_event_time_too() {
+    let sql = format!(
+        "{TABLES} SELECT window_end FROM TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' DAY)"
+    );
+    assert_eq!(preview(&sql, &[b"{}"]), (vec![], vec![json!(["unreadable", 0])]));
 }

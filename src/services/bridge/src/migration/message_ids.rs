@@ -1,0 +1,58 @@
+//! Decides whether messages keep their ids when they go back to ActiveMQ.
+//!
+//! JMS applications may correlate by id, but ActiveMQ's STOMP consumers cannot acknowledge a message
+//! that has kept it.
+
+use isthmus_broker::FORMAT_5;
+use isthmus_contract::jms::binding_key;
+
+use super::actions::Acting;
+use super::survey::{self, Product, Survey};
+use super::{Leg, Move, topics};
+use crate::definition::openwire::MessageIds;
+use crate::definition::{Input, JmsSource, Output};
+
+impl Leg {
+    pub(super) fn replaces_ids(&self) -> bool {
+        matches!(self.definition.output, Output::OpenWire(.., MessageIds::New))
+    }
+}
+
+impl Move {
+    pub(super) fn chosen_ids(&self) -> Option<MessageIds> {
+        self.forward.definition.migration.as_ref()?.rollback_ids
+    }
+
+    pub(super) fn has_stomp_consumer(&self, survey: &Survey) -> bool {
+        let (consumed, from) = match &self.forward.definition.input {
+            Input::OpenWire(_, JmsSource::Queue(from)) => (&survey.stomp_queues, from),
+            Input::OpenWire(_, JmsSource::Topic(from)) => (&survey.stomp_topics, from),
+            _ => return false,
+        };
+        let key = binding_key(&from.destination);
+        consumed.iter().any(|name| topics::overlap(&key, &binding_key(name)))
+    }
+}
+
+impl Acting<'_> {
+    pub(super) async fn needs_new_ids(&self, found: &Move) -> bool {
+        if let Some(ids) = found.chosen_ids() {
+            return ids == MessageIds::New;
+        }
+        // The consumer that an earlier rollback found may not have reconnected yet.
+        if found.back.as_ref().is_some_and(Leg::replaces_ids) {
+            return true;
+        }
+        let Some((uri, of @ Product::ActiveMq)) = self.bridges.trusted_management(found) else {
+            return false;
+        };
+        let shared = &self.bridges.shared;
+        // One request prepares many moves.
+        let surveyed = match found.is_prepared() {
+            true => survey::recent(shared, self.vhost, uri, of).await,
+            false => survey::fresh(shared, self.vhost, uri, of).await,
+        };
+        shared.broker.format().in_use >= FORMAT_5
+            && surveyed.as_ref().as_ref().is_ok_and(|survey| found.has_stomp_consumer(survey))
+    }
+}

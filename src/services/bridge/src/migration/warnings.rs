@@ -1,0 +1,97 @@
+//! What the consumers that are still at the old broker do not receive, or receive changed.
+
+use std::collections::{BTreeSet, HashMap};
+
+use isthmus_api::migrations::OldClientRole;
+use isthmus_contract::jms::{binding_key, is_pattern};
+
+use super::survey::{ADVISORY_PREFIX, Survey};
+use super::{Kind, Leg, Move, names, topics};
+
+/// The most names that a warning lists.
+const NAMES_MAX: usize = 10;
+
+/// The warnings for all `moves` from the surveyed broker into one virtual host.
+pub(super) fn of(moves: &[&Move], survey: &Survey) -> Vec<String> {
+    let going_back = |is_wanted: &dyn Fn(&Move, &Leg) -> bool| {
+        let all = moves.iter().filter(|it| it.rollback().is_some_and(|back| is_wanted(it, back)));
+        all.map(|it| it.name.clone()).collect::<BTreeSet<_>>()
+    };
+    let all = [
+        (
+            not_forwarded(moves, survey),
+            "consumers at the old broker do not receive what is published here. `isthmus migrate \
+             prepare` forwards queues and topics; move the consumers of streams, temporary queues \
+             and composite queues no later than their publishers",
+        ),
+        (
+            going_back(&|each, back| {
+                !back.replaces_ids()
+                    && each.chosen_ids().is_none()
+                    && each.has_stomp_consumer(survey)
+            }),
+            "STOMP consumers at ActiveMQ cannot acknowledge forwarded messages, which have kept \
+             their ids. Stop those consumers, repeat the move with `--option \
+             migration-rollback-ids=new`, and roll it back",
+        ),
+        (
+            going_back(&|_, back| back.replaces_ids()),
+            "messages go to ActiveMQ with new ids, so that STOMP consumers can acknowledge them. \
+             The previous id is in x-isthmus-message-id",
+        ),
+    ];
+    let found = all.into_iter().filter(|(names, _)| !names.is_empty());
+    found.map(|(names, text)| format!("{}: {text}", listed(names))).collect()
+}
+
+/// The warning for a move that cannot be sure to read the same message twice.
+pub(super) fn of_mismatch(each: &Move) -> Option<String> {
+    let text = "RabbitMQ has other consumers or redelivered messages. If a message is consumed or \
+                expires there between the move's two reads, a redelivered AMQP 1.0 message with the \
+                same body, routing key and ids can arrive converted to AMQP 0-9-1. If all publishers \
+                use one protocol, repeat the move with `--option migration-protocol=amqp091` or `amqp10`";
+    each.forward.meter.lock().may_mismatch.then(|| format!("{}: {text}", each.name))
+}
+
+fn listed(names: BTreeSet<String>) -> String {
+    let more = (names.len() > NAMES_MAX).then(|| format!("and {} more", names.len() - NAMES_MAX));
+    names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+/// The queues, streams and topics that are consumed at the old broker, and have no bridge to it.
+fn not_forwarded(moves: &[&Move], survey: &Survey) -> BTreeSet<String> {
+    let by_name: HashMap<_, _> = moves.iter().map(|it| (it.name.as_str(), *it)).collect();
+    let has_moved = |name: &str| by_name.get(name).is_some_and(|it| it.forward.is_running());
+    let mut consumed = BTreeSet::new();
+    for (name, clients) in &survey.clients {
+        if !name.starts_with(names::CLIENT)
+            && clients.iter().any(|it| it.role == OldClientRole::Consumer)
+        {
+            consumed.insert(name.clone());
+        }
+    }
+    // RabbitMQ does not report the clients of the stream protocol with the other consumers.
+    let streams = survey.queues.iter().filter(|(name, it)| it.is_stream && !has_moved(name));
+    consumed.extend(streams.map(|(name, _)| name.clone()));
+    for each in &survey.subscriptions {
+        if !has_moved(&format!("{}{}", names::CLIENT, each.client_id)) {
+            consumed.insert(format!("{}{}", names::TOPIC, each.topic));
+        }
+    }
+    let forwarded = moves.iter().filter(|it| it.kind() == Kind::Topic && it.rollback().is_some());
+    let forwarded: Vec<_> = forwarded.flat_map(|it| it.topics()).collect();
+    let lacks_topic = |topic: &str| {
+        let topic = topic.strip_prefix(names::TOPIC).unwrap_or(topic);
+        !topic.starts_with(ADVISORY_PREFIX)
+            && !forwarded.iter().any(|key| topics::covers(key, &binding_key(topic)))
+    };
+    consumed.retain(|name| match (name.strip_prefix(names::TOPIC), by_name.get(name.as_str())) {
+        (Some(list), _) => list.split(',').any(lacks_topic),
+        (None, Some(found)) => found.rollback().is_none(),
+        // A wildcard or a list of ActiveMQ is no queue.
+        (None, None) => {
+            survey.queues.contains_key(name) || !is_pattern(name) && !name.contains(',')
+        }
+    });
+    consumed
+}

@@ -1,0 +1,90 @@
+//! Halts a move before its reconnections take a message to a quorum queue's delivery limit.
+
+use isthmus_model::{CommandError, QueueDescription, Value};
+
+use super::DEFAULT_DELIVERY_LIMIT;
+use crate::context::Context;
+use crate::end::{Cause, Failure};
+use crate::message::DELIVERY_COUNTS;
+
+/// How often a quorum queue has taken a message back, according to its headers.
+pub(crate) fn returns(count_of: impl Fn(&str) -> Option<i64>) -> u64 {
+    DELIVERY_COUNTS.into_iter().filter_map(count_of).max().map_or(0, i64::unsigned_abs)
+}
+
+/// The queue here, which was declared like the old one.
+pub(crate) async fn describe(cx: &Context, queue: &str) -> Result<QueueDescription, CommandError> {
+    let client = cx.shared.broker.client(cx.vhost.clone(), Box::new(isthmus_broker::Unrestricted));
+    client.await?.describe_queue(queue).await
+}
+
+/// The old queue's delivery limit, unless nothing suggests that it has one.
+pub(crate) fn limit(cx: &Context, here: Option<&QueueDescription>) -> Option<u64> {
+    super::reading(cx).and_then(|it| it.delivery_limit).or_else(|| {
+        let QueueDescription { options, arguments, .. } = here?;
+        // A negative one is no limit.
+        let declared = arguments.get("x-delivery-limit").and_then(Value::as_i64);
+        options.delivery_limit.or(declared.map(i64::cast_unsigned))
+    })
+}
+
+/// An estimate of the highest delivery count at the source. It outlives connections.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deliveries {
+    limit: Option<u64>,
+    /// The deliveries that the end of this connection uses; 0 until it consumes.
+    cost: u64,
+    used: u64,
+    lost_connections: u64,
+    /// Messages also count if they were sent and never arrived.
+    may_hold: bool,
+    /// Redeliveries come first, so more may follow one.
+    was_last_returned: bool,
+}
+
+impl Deliveries {
+    /// A connection starts to consume.
+    pub(crate) fn begin(&mut self, limit: Option<u64>, cost: u64, backlog: u32) {
+        (self.limit, self.cost, self.may_hold) = (limit, cost, backlog > 0);
+    }
+
+    pub(crate) fn receive(&mut self, returns: u64) {
+        (self.used, self.may_hold) = (self.used.max(returns), true);
+        self.was_last_returned = returns > 0;
+        if returns > 0 {
+            self.limit.get_or_insert(DEFAULT_DELIVERY_LIMIT);
+        }
+    }
+
+    /// RabbitMQ has processed the acknowledgements of all redeliveries that were received.
+    pub(crate) fn confirm(&mut self, is_empty: bool) {
+        self.may_hold = !is_empty;
+        if is_empty || !self.was_last_returned {
+            (self.used, self.lost_connections) = (0, 0);
+        }
+    }
+
+    /// The reason to halt if this node crashes now. Earlier crashes show only as redeliveries.
+    pub(crate) fn after_crash(&self) -> Option<Failure> {
+        let lost_connections = self.lost_connections + u64::from(self.used > 0);
+        Deliveries { lost_connections, ..*self }.end()
+    }
+
+    /// An attempt has ended. Returns the reason to halt, if there is one.
+    pub(crate) fn end(&mut self) -> Option<Failure> {
+        let cost = std::mem::take(&mut self.cost);
+        let limit = self.limit.filter(|_| cost > 0 && self.may_hold)?;
+        let used = self.used.saturating_add(cost);
+        (self.used, self.lost_connections) = (used, self.lost_connections + 1);
+        // The other half is left for restarts and the operator's retries.
+        let keeps_failing = self.lost_connections > 1 && used > limit / 2;
+        (keeps_failing || used.saturating_add(cost) > limit).then(|| {
+            let text = format!(
+                "stopped reconnecting, because RabbitMQ drops messages at the delivery limit of \
+                 {limit}, and some have used up to {used} deliveries; make room in the queue here \
+                 or fix the connection, then repeat the command"
+            );
+            Failure::refused(text).caused_by(Cause::Message)
+        })
+    }
+}

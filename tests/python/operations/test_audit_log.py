@@ -1,0 +1,132 @@
+"""Storage, retention and protection of the audit log."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from broker import Broker
+from cluster import STABLE_LEADER, Cluster
+from encrypted import connect, run
+from helpers import eventually
+from rawstomp import Stomp
+from releases import release_binary_or_skip
+from test_management import ask
+from test_mqtt import api, permit
+
+WITHIN_S = 60
+
+
+def cli(broker: Broker, *words: object) -> tuple[int, str]:
+    return run(*words, "--url", f"http://127.0.0.1:{broker.ports['http']}")
+
+
+def status(broker: Broker) -> dict[str, Any]:
+    return ask(broker, "GET", "activity/status").json
+
+
+def wait_stored(broker: Broker) -> None:
+    eventually(lambda: status(broker).get("pending") == 0, WITHIN_S)
+
+
+def names(broker: Broker) -> list[str]:
+    """Oldest first; empty while there is no leader."""
+    response = ask(broker, "GET", "activity")
+    entries = response.json if response.status == 200 else []
+    return [entry["changes"][0]["name"] for entry in reversed(entries)]
+
+
+def test_entries_survive_a_crash_and_expire(own_isthmus: Broker) -> None:
+    broker = own_isthmus
+    with connect(broker) as connection:
+        connection.channel().queue_declare("orders", durable=True)
+    api(broker, "DELETE", "queues/%2F/orders")
+    api(broker, "DELETE", "vhosts/%2F")
+    wait_stored(broker)
+    before = api(broker, "GET", "activity")[1]
+    broker.kill()
+    broker.start()
+    assert api(broker, "GET", "activity")[1] == [entry | {"can_undo": False} for entry in before]
+    deletion = before[1]["id"]
+    assert "restart" in ask(broker, "POST", f"activity/{deletion}/undo").json["reason"]
+    api(broker, "PUT", "vhosts/later")
+    assert names(broker) == ["orders", "orders", "/", "later"]
+
+    options = "--since", "1h", "--filter", "ORDERS", "--limit", 1, "--json"
+    [listed] = json.loads(cli(broker, "audit-log", "list", *options)[1])
+    assert listed["id"] == deletion
+    assert "deleted queue orders in /" in cli(broker, "audit-log", "show", deletion)[1]
+    assert "90d" in cli(broker, "audit-log", "status")[1]
+
+    broker.settings["audit_log.retention"] = "1s"
+    broker.restart()
+    eventually(lambda: status(broker)["entries"] == 0, WITHIN_S)
+    # This entry is stored after the deletions.
+    api(broker, "PUT", "vhosts/last")
+    wait_stored(broker)
+    del broker.settings["audit_log.retention"]
+    broker.restart()
+    assert set(names(broker)) <= {"last"}
+
+
+def test_users_cannot_read_forge_or_purge_it(own_isthmus: Broker) -> None:
+    broker = own_isthmus
+    api(broker, "PUT", "users/ops", {"password": "x", "tags": "monitoring,policymaker"})
+    for path in "activity", "activity/status":
+        assert ask(broker, "GET", path, user="ops:x").status == 403
+        assert ask(broker, "GET", path, user="ops:wrong").status == 401
+        assert ask(broker, "DELETE", path).status == 405
+    [entry] = api(broker, "GET", "activity")[1]
+    for path in "definitions", "parameters", "global-parameters":
+        assert str(entry["id"]) not in str(api(broker, "GET", path))
+    namesake = f"global-parameters/audit-log.{entry['id']}"
+    api(broker, "PUT", namesake, {"value": {"entry": json.dumps(entry | {"user": "ops"})}})
+    api(broker, "DELETE", namesake)
+    wait_stored(broker)
+    broker.restart()
+    assert api(broker, "GET", "activity")[1][2:] == [entry]
+
+
+def test_an_anonymous_flood_in_an_alarm_displaces_no_fix(tmp_path: Path) -> None:
+    settings = {
+        "audit_log.bytes_max": "64 KiB",
+        "alarms.disk_free": "1000 TiB",
+        "listeners.anonymous_users": '{ stomp = "anybody" }',
+    }
+    with Broker(tmp_path / "data", settings) as broker:
+        eventually(lambda: "disk" in broker.get_json("/health/live")["alarms"], WITHIN_S)
+        permit(broker, "anybody")
+        with Stomp(broker.ports["stomp"], login=None, passcode=None) as client:
+            for number in range(120):
+                client.subscribe(f"/queue/q{number}", id=str(number))
+        api(broker, "DELETE", "queues/%2F/q0")
+        kept, counts = names(broker), status(broker)
+        assert (kept[:2], kept[-2:]) == (["anybody", "anybody"], ["q119", "q0"])
+        assert counts["bytes"] <= counts["bytes_max"]
+        assert counts["dropped"] == 123 - len(kept) > 0
+        assert (
+            f"\nisthmus_audit_log_dropped_total {counts['dropped']}\n" in broker.get("/metrics")[1]
+        )
+        eventually(lambda: status(broker)["pending"] == len(kept) - 3, WITHIN_S)
+        broker.kill()
+        assert names(broker.start()) == ["anybody", "anybody", "q0"]
+
+
+@pytest.mark.soak
+@pytest.mark.heavy
+def test_a_cluster_with_the_previous_release(tmp_path: Path) -> None:
+    with Cluster(tmp_path, STABLE_LEADER, program=release_binary_or_skip("b81cc1e0")) as cluster:
+        old, new = cluster.leader(), cluster.standby()
+        new.program = None
+        new.restart()
+        cluster.wait_whole(WITHIN_S)
+        assert "earlier release" in cli(new, "log-level")[1]
+        cluster.transfer(new.number)
+        eventually(lambda: ask(old, "PUT", "vhosts/mixed").status < 300, WITHIN_S)
+        assert "changed on 1 of 3 nodes" in cli(old, "log-level", "reset")[1]
+        wait_stored(new)
+        cluster.transfer(old.number)
+        assert "audit-log" not in str(api(old, "GET", "definitions"))
+        cluster.transfer(new.number)
+        eventually(lambda: "mixed" in names(old), WITHIN_S)

@@ -1,0 +1,68 @@
+"""Runs the scenarios of all selected tests at once, because they mostly wait."""
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+
+from scenarios import Outcome, endless_outage, slow_link
+from sender import NEAR_BYTES_MAX, Lab, Sender
+from sites import Json
+
+Scenario = Callable[[Sender], Outcome]
+Case = tuple[type[Sender], Scenario]
+
+
+def assign_brokers(lab: Lab, label: str, senders: list[Sender]) -> None:
+    """Senders share a broker unless their settings conflict."""
+    groups: list[tuple[Json, list[Sender]]] = []
+    for sender in senders:
+        needed = sender.prepare()
+        for settings, members in groups:
+            if settings | needed == needed | settings:
+                settings.update(needed)
+                members.append(sender)
+                break
+        else:
+            groups.append((needed, [sender]))
+    for number, (settings, members) in enumerate(groups):
+        site = lab.broker(
+            f"{label}{number}", {"limits.message_bytes_max": NEAR_BYTES_MAX} | settings
+        )
+        for sender in members:
+            sender.site = site
+
+
+def run(sender: Sender, scenario: Scenario) -> Outcome:
+    sender.start()
+    return scenario(sender)
+
+
+@pytest.fixture(scope="session")
+def runs(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[dict[Case, Future[Outcome]]]:
+    selected = (item.callspec.params for item in request.session.items)
+    cases = dict.fromkeys((each["kind"], each["scenario"]) for each in selected)
+    started = {}
+    with ThreadPoolExecutor(len(cases)) as pool, Lab(tmp_path_factory.mktemp("senders")) as lab:
+        for number, scenario in enumerate(dict.fromkeys(each for _, each in cases)):
+            # Findings quote the name, so it must not contain the scenario's.
+            senders = [
+                kind(
+                    lab,
+                    f"{kind.__name__.lower()}{number}x",
+                    gives_up=scenario is endless_outage,
+                    is_slow=scenario is slow_link,
+                )
+                for kind, each in cases
+                if each is scenario
+            ]
+            assign_brokers(lab, scenario.__name__, senders)
+            started |= {(type(one), scenario): pool.submit(run, one, scenario) for one in senders}
+        yield started
+
+
+@pytest.fixture
+def outcome(runs: dict[Case, Future[Outcome]], kind: type[Sender], scenario: Scenario) -> Outcome:
+    return runs[kind, scenario].result()
