@@ -18,8 +18,9 @@ services:
       ISTHMUS_DEFAULT_ACCESS_KEY_ID: ${ISTHMUS_DEFAULT_ACCESS_KEY_ID:-}
       ISTHMUS_DEFAULT_SECRET_ACCESS_KEY: ${ISTHMUS_DEFAULT_SECRET_ACCESS_KEY:-}
       ISTHMUS__LISTENERS__STREAM: 0.0.0.0:5552
-      # Stream clients connect again to the address that the broker names.
-      ISTHMUS__STREAM__ADVERTISED_HOST: 127.0.0.1
+      # Stream clients reconnect to this host; by default the container's address. For clients on a
+      # host that cannot reach it (Docker Desktop, rootless engines), set 127.0.0.1 in .env.
+      ISTHMUS__STREAM__ADVERTISED_HOST: ${ISTHMUS_STREAM_HOST:-}
     # These ports use plain text, so they are published to this machine only.
     ports:
       - 127.0.0.1:5672:5672 # AMQP 0-9-1 and 1.0

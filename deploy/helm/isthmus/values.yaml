@@ -1,5 +1,11 @@
 # See docs/guides/kubernetes.md.
 
+# For the `condition` of a parent chart.
+enabled: true
+# Objects are named RELEASE-isthmus. These replace "isthmus" or the whole name, at installation only.
+nameOverride: ""
+fullnameOverride: ""
+
 image:
   # No image is published. Build the Dockerfile, and push it to a registry of your own.
   repository: isthmus
@@ -51,13 +57,26 @@ listeners:
 # cluster's members in the environment, which takes precedence.
 config: ""
 
+# Users, queues and policies to import at the first start, and after each change.
+definitions:
+  # The text of a definitions file, which the chart stores in a Secret. A change restarts the pods.
+  json: ""
+  # A Secret to use instead, with the key definitions.json. Restart the pods after a change.
+  existingSecret: ""
+
 service:
   type: ClusterIP
+  # The listeners to publish and their ports, such as { mqtts: 8883, anys: 443 }; all if empty. If
+  # set, the ClusterIP Service NAME-internal has all ports.
+  ports: {}
+  # The client networks that a LoadBalancer accepts; all if empty.
+  loadBalancerSourceRanges: []
   annotations: {}
 
 persistence:
   # With false, a node loses its data when its pod is deleted. For tests only.
   enabled: true
+  # To raise it later, see "Expanding volumes" in the guide.
   size: 8Gi
   # The default class if empty.
   storageClass: ""
@@ -118,6 +137,7 @@ serviceAccount:
   # For example the IAM role that bridges to AWS use.
   annotations: {}
 
+# Any user ID works. Where the platform assigns them, set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

@@ -6,6 +6,7 @@ The suites load it as a plugin too, for its fixture: PYTEST_DONT_REWRITE.
 
 import json
 import os
+import re
 import shlex
 import shutil
 import socket
@@ -55,7 +56,7 @@ def image(root):
     """Copies the Dockerfile's files, except for the binary."""
     for line in instructions("COPY"):
         _, *sources, target = line.split()
-        for source in (s for s in sources if s.startswith("/src/") and "/target/" not in s):
+        for source in (s for s in sources if s.startswith("/src/")):
             (root / target[1:].rpartition("/")[0]).mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / source.removeprefix("/src/"), root / target[1:])
     (root / "usr/bin").mkdir()
@@ -70,7 +71,9 @@ class Network:
     def __init__(self, directory):
         interfaces = [name for _, name in socket.if_nameindex()]
         assert interfaces == ["lo"], "run this through support/namespace.py"
-        run("ip link add name br0 up type bridge; ip address add 10.77.0.254/24 dev br0")
+        # Without an address of its own, a bridge takes another when a container is removed.
+        run("ip link add name br0 address 02:00:00:00:00:01 up type bridge")
+        run("ip address add 10.77.0.254/24 dev br0")
         self.directory, self.containers = directory, []
         self.hosts = directory / "hosts"
         self.hosts.write_text("127.0.0.1 localhost\n")
@@ -87,6 +90,13 @@ class Network:
         container.environment = environment
         container.command = command or ENTRYPOINT + CMD
         return container
+
+    def forget(self, host_name: str) -> None:
+        """Comments out a host's lines in place, because running containers read the file."""
+        with self.hosts.open("r+") as hosts:
+            text = re.sub(rf"(?m)^1(?=\S+ {re.escape(host_name)}\s)", "#", hosts.read())
+            hosts.seek(0)
+            hosts.write(text)
 
     def close(self):
         for container in self.containers:
@@ -109,7 +119,7 @@ class Container:
         binds |= {f"/usr/bin/{name}": (Path(shutil.which(name)), False) for name in PROGRAMS}
         binds |= {"/etc/hosts": (hosts, False)} | mounts
         if not has_binary:
-            binds["/usr/bin/isthmus"] = (binary(), False)
+            binds.setdefault("/usr/bin/isthmus", (binary(), False))
         script = [f"hostname {self.host_name}", f"mount --bind {self.root} {self.root}"]
         for path, (source, is_read_only) in binds.items():
             target = self.root / path[1:]
@@ -161,6 +171,8 @@ class Container:
         assert self.process.wait(grace_s) == 0, self.log.read_text()
 
     def remove(self):
+        if self.holder and self.holder.returncode is not None:
+            return
         subprocess.run(["ip", "link", "delete", f"v{self.number}"], check=False)
         for process in filter(None, [self.process, self.holder]):
             process.kill()

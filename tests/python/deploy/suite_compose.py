@@ -11,6 +11,7 @@ from paho.mqtt import publish
 from containers import ENTRYPOINT, ENV, ROOT, instructions, volume
 from deploy_clients import Publisher, amqp, http, isthmus, sqs
 from helpers import get_all
+from rawstream import RawStream
 
 pytest_plugins = ["containers"]
 
@@ -42,6 +43,8 @@ def services(network, project):
 def test_one_node_serves_other_machines(network):
     node = services(network, "single")["isthmus"].start().wait_until_healthy()
     assert http((node.address, 15672), "/api/whoami", ("guest", "guest"))[0] == 401
+    with RawStream(5552, node.address).login(*LOGIN) as client:
+        assert client.advertised["advertised_host"] == node.address
     url = sqs((node.address, 4566), KEY).create_queue(QueueName="orders")["QueueUrl"]
     sqs((node.address, 4566), KEY).send_message(QueueUrl=url, MessageBody="kept")
     node.stop(40)

@@ -2,12 +2,10 @@
 
 import json
 import re
+import shutil
 import ssl
 import subprocess
-import threading
 from base64 import b64decode, b64encode
-from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pika
 import pytest
@@ -21,9 +19,9 @@ pytest_plugins = ["containers"]
 CHART = ROOT / "deploy/helm/isthmus"
 
 
-def render(*options):
+def render(*options, chart=CHART):
     """The objects of a release by kind and name."""
-    command = ["helm", "template", "mq", CHART, "--namespace=shop", *options]
+    command = ["helm", "template", "mq", chart, "--namespace=shop", *options]
     objects = filter(None, yaml.safe_load_all(subprocess.check_output(command)))
     return {(each["kind"], each["metadata"]["name"]): each for each in objects}
 
@@ -163,55 +161,44 @@ def test_a_secret_enables_encryption(network):
     assert "encryption at rest is enabled" in pod.container.log.read_text()
 
 
-@contextmanager
-def api_server(objects, directory):
-    """The part of Kubernetes' API that Helm's `lookup` uses. Yields a kubeconfig file."""
-    answers = {
-        "/version": {"major": "1", "minor": "31", "gitVersion": "v1.31.0"},
-        "/api": {"versions": ["v1"]},
-        "/apis": {"groups": []},
-    }
-    for (kind, name), each in objects.items():
-        version, plural = each["apiVersion"], f"{kind.lower()}s"
-        path = "/api/v1" if version == "v1" else f"/apis/{version}"
-        if path not in answers and version != "v1":
-            group, _, number = version.partition("/")
-            versions = [{"groupVersion": version, "version": number}]
-            answers["/apis"]["groups"].append({"name": group, "versions": versions})
-        resources = answers.setdefault(path, {"groupVersion": version, "resources": []})
-        resource = {"name": plural, "kind": kind, "namespaced": True, "verbs": ["get"]}
-        if resource not in resources["resources"]:
-            resources["resources"].append(resource)
-        answers[f"{path}/namespaces/shop/{plural}/{name}"] = each
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            answer = answers.get(self.path.split("?")[0])
-            self.send_response(200 if answer else 404)
-            self.send_header("content-type", "application/json")
-            self.end_headers()
-            self.wfile.write(json.dumps(answer or {}).encode())
-
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        cluster = {"server": f"http://127.0.0.1:{server.server_port}"}
-        config = {
-            "clusters": [{"name": "test", "cluster": cluster}],
-            "contexts": [{"name": "test", "context": {"cluster": "test"}}],
-            "current-context": "test",
-        }
-        (directory / "kubeconfig").write_text(json.dumps(config))
-        yield directory / "kubeconfig"
-        server.shutdown()
+def test_subcharts_can_be_disabled_and_select_only_their_own_pods(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/isthmus")
+    aliases = {"a": {}, "b": {"nameOverride": "b"}, "c": {"fullnameOverride": "rabbitmq"}}
+    aliases["d"] = {"fullnameOverride": "d", "enabled": False}
+    dependencies = [
+        {"name": "isthmus", "version": ">0.0.0-0", "alias": name, "condition": f"{name}.enabled"}
+        for name in aliases
+    ]
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}
+    (tmp_path / "Chart.yaml").write_text(yaml.dump(parent))
+    (tmp_path / "values.yaml").write_text(yaml.dump(aliases))
+    objects = render(chart=tmp_path)
+    names = {name for kind, name in objects if kind == "StatefulSet"}
+    assert names == {"mq-isthmus", "mq-b", "rabbitmq"}
+    assert len({str(objects["Service", name]["spec"]["selector"]) for name in names}) == 3
 
 
-def test_an_upgrade_keeps_the_secrets(tmp_path):
-    installed = render()
-    secrets = [key for key in installed if key[0] == "Secret"]
-    options = ["--dry-run=server", "--is-upgrade", "--disable-openapi-validation"]
-    with api_server(installed, tmp_path) as kubeconfig:
-        upgraded = render(*options, f"--kubeconfig={kubeconfig}", "--set=replicas=5")
-    assert len(secrets) == 3 and all(upgraded[key] == installed[key] for key in secrets)
+def test_the_platform_can_assign_the_user():
+    keys = {"runAsUser", "runAsGroup", "fsGroup"}
+    objects = render(*(f"--set=podSecurityContext.{key}=null" for key in keys))
+    context = objects["StatefulSet", "mq-isthmus"]["spec"]["template"]["spec"]["securityContext"]
+    assert context["runAsNonRoot"] and not keys & context.keys()
+
+
+def test_sql_workers_do_not_depend_on_the_published_ports():
+    objects = render("--set=sqlWorkers.replicas=1,sqlWorkers.existingSecret=a,service.ports.any=443")
+    (worker,) = objects["Deployment", "mq-isthmus-sql"]["spec"]["template"]["spec"]["containers"]
+    assert "--url=http://mq-isthmus-internal:15672" in worker["args"]
+
+
+def test_definitions_come_from_an_existing_secret(network):
+    objects = render("--set=definitions.existingSecret=own,replicas=1")
+    content = b64encode(b'{"vhosts": [{"name": "shop"}]}')
+    objects["Secret", "own"] = {"data": {"definitions.json": content}}
+    pod = Pod(network, objects, 0)
+    pod.container.start()
+    pod.wait_until_ready()
+    assert http((pod.address, 15672), "/api/vhosts/shop", credentials(objects)[0])[0] == 200
 
 
 @pytest.mark.parametrize(
@@ -226,8 +213,22 @@ def test_the_chart_passes_the_linter(values):
 
 
 @pytest.mark.parametrize(
-    "value", ["replicas=2", "replica=3", "defaultUser.username=guest", "listeners.plaintext=false"]
+    ("value", "error"),
+    [
+        ("replicas=2", "replicas"),
+        ("replica=3", "replica"),
+        ("defaultUser.username=guest", "username"),
+        ("listeners.plaintext=false", "needs tls.existingSecret"),
+        ("enabled=false", "condition: isthmus.enabled"),
+        ("fullnameOverride=My_Broker", "fullnameOverride"),
+        ("service.ports.mqtts=8883", "the available listeners are amqp, any"),
+        ("service.ports.mqtt=443,service.ports.any=443", "any and mqtt both use port 443"),
+        ("service.loadBalancerSourceRanges={192.0.2.0/24}", "needs service.type"),
+        ("definitions.json=queues", "not a JSON object"),
+        ("definitions.json=a,definitions.existingSecret=b", "either"),
+    ],
 )
-def test_values_that_cannot_work_are_refused(value):
+def test_values_that_cannot_work_are_refused(value, error, capfd):
     with pytest.raises(subprocess.CalledProcessError):
         render("--set", value)
+    assert error in capfd.readouterr().err

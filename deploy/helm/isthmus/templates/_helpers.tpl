@@ -1,12 +1,19 @@
 {{/* Short enough for the suffixes of pod names and of the StatefulSet's revision label. */}}
 {{- define "isthmus.name" -}}
-{{- $name := ternary .Release.Name (printf "%s-isthmus" .Release.Name) (contains "isthmus" .Release.Name) -}}
-{{- $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- $chart := .Values.nameOverride | default "isthmus" -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- end -}}
+
+{{/* The release, or an overridden name: two subcharts of one release must not select each other's pods. */}}
+{{- define "isthmus.instance" -}}
+{{- $name := include "isthmus.name" . -}}
+{{- ternary .Release.Name $name (eq $name (include "isthmus.name" (dict "Release" .Release "Values" dict))) -}}
 {{- end -}}
 
 {{- define "isthmus.selector" -}}
 app.kubernetes.io/name: isthmus
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "isthmus.instance" . | quote }}
 {{- end -}}
 
 {{- define "isthmus.labels" -}}
@@ -55,6 +62,35 @@ anys: 61617
 awss: 4567
 https: 15671
 {{- end }}
+{{- end -}}
+
+{{/* The Service that has all ports. */}}
+{{- define "isthmus.internalService" -}}
+{{ include "isthmus.name" . }}{{ if .Values.service.ports }}-internal{{ end }}
+{{- end -}}
+
+{{- define "isthmus.servicePorts" -}}
+{{- range $listener, $port := . }}
+- name: {{ $listener }}
+  port: {{ $port }}
+  targetPort: {{ $listener }}
+{{- end }}
+{{- end -}}
+
+{{/* Empty without definitions. With --reuse-values, an earlier release lacks the whole table. */}}
+{{- define "isthmus.definitionsSecret" -}}
+{{- if (.Values.definitions).json -}}
+{{ include "isthmus.name" . }}-definitions
+{{- else -}}
+{{ (.Values.definitions).existingSecret | default "" }}
+{{- end -}}
+{{- end -}}
+
+{{/* A quantity in bytes, because the API server rewrites 1.5Gi as 1536Mi. */}}
+{{- define "isthmus.bytes" -}}
+{{- $units := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
+{{- $unit := regexFind "[A-Za-z]*$" . -}}
+{{- mulf (trimSuffix $unit .) (get $units $unit | default 1) | ceil | int64 -}}
 {{- end -}}
 
 {{- define "isthmus.defaultUserSecret" -}}

@@ -23,3 +23,16 @@
 ---
 {{ include "isthmus.keptSecret" (dict "root" . "name" (include "isthmus.clusterTlsSecret" .) "data" $data) }}
 {{- end }}
+
+{{- with (.Values.definitions).json }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "isthmus.definitionsSecret" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "isthmus.labels" $ | nindent 4 }}
+data:
+  definitions.json: {{ b64enc . | quote }}
+{{- end }}

@@ -8,13 +8,25 @@ metadata:
   annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  {{- end }}
   selector: {{- include "isthmus.selector" . | nindent 4 }}
-  ports:
-    {{- range $name, $port := include "isthmus.ports" . | fromYaml }}
-    - name: {{ $name }}
-      port: {{ $port }}
-      targetPort: {{ $name }}
-    {{- end }}
+  {{- $ports := include "isthmus.ports" . | fromYaml }}
+  ports: {{- include "isthmus.servicePorts" (.Values.service.ports | default $ports) | trim | nindent 4 }}
+{{- if .Values.service.ports }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "isthmus.internalService" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "isthmus.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "isthmus.selector" . | nindent 4 }}
+  ports: {{- include "isthmus.servicePorts" $ports | trim | nindent 4 }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service

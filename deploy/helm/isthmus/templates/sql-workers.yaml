@@ -5,7 +5,7 @@
 {{- end }}
 {{- $secret := required "sqlWorkers.replicas needs sqlWorkers.existingSecret" $workers.existingSecret }}
 {{- /* Another name than the nodes', so that the Services and the disruption budget leave these pods out. */}}
-{{- $selector := dict "app.kubernetes.io/name" "isthmus-sql" "app.kubernetes.io/instance" .Release.Name }}
+{{- $selector := dict "app.kubernetes.io/name" "isthmus-sql" "app.kubernetes.io/instance" (include "isthmus.instance" .) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -33,7 +33,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/usr/bin/isthmus-sql]
           args:
-            - {{ printf "--url=%s" ($workers.url | default (printf "http://%s:15672" (include "isthmus.name" .))) | quote }}
+            - {{ printf "--url=%s" ($workers.url | default (printf "http://%s:15672" (include "isthmus.internalService" .))) | quote }}
             - --password-file=/etc/isthmus/sql-worker/password
             - --max-queries={{ $workers.maxQueries }}
             {{- range $workers.extraArgs }}

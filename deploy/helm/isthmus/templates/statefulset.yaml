@@ -1,5 +1,6 @@
 {{- $name := include "isthmus.name" . }}
 {{- $address := .Values.listeners.address }}
+{{- $definitions := include "isthmus.definitionsSecret" . }}
 {{- $ports := merge (dict "http" 15672) (include "isthmus.ports" . | fromYaml) }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -27,6 +28,9 @@ spec:
         {{- end }}
       annotations:
         checksum/config: {{ .Values.config | sha256sum | quote }}
+        {{- with (.Values.definitions).json }}
+        checksum/definitions: {{ sha256sum . | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -101,6 +105,10 @@ spec:
             {{- if .Values.encryption.existingSecret }}
             - name: ISTHMUS__ENCRYPTION__KEY_FILE
               value: /etc/isthmus/encryption/master.key
+            {{- end }}
+            {{- if $definitions }}
+            - name: ISTHMUS__DEFINITIONS__FILE
+              value: /etc/isthmus/definitions/definitions.json
             {{- end }}
             {{- if .Values.sqlWorkers.replicas }}
             - name: ISTHMUS__SQL__LOCAL_WORKER
@@ -180,6 +188,9 @@ spec:
             {{- if .Values.encryption.existingSecret }}
             - {name: encryption, mountPath: /etc/isthmus/encryption, readOnly: true}
             {{- end }}
+            {{- if $definitions }}
+            - {name: definitions, mountPath: /etc/isthmus/definitions, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -193,6 +204,7 @@ spec:
         {{- $_ := set $secrets "default-user" (include "isthmus.defaultUserSecret" .) }}
         {{- $_ := set $secrets "cluster-token" (include "isthmus.tokenSecret" .) }}
         {{- $_ := set $secrets "cluster-tls" (include "isthmus.clusterTlsSecret" .) }}
+        {{- $_ := set $secrets "definitions" $definitions }}
         {{- range $volume, $secret := $secrets }}
         {{- if $secret }}
         - name: {{ $volume }}
