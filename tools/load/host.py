@@ -22,6 +22,19 @@ def stolen_s() -> float:
     return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
 
 
+def cpu_s(*pids: int) -> float:
+    """From each process's CPU clock, which is more precise than the ticks in /proc."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def disk_written_bytes(path: Path) -> int:
+    """Bytes that the disk of `path` has received from any process; 0 if it has no disk."""
+    # A process's own `write_bytes` counts a whole folio of the page cache for each small write.
+    device = path.stat().st_dev
+    disk = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return 512 * int(disk.read_text().split()[6]) if disk.exists() else 0
+
+
 def least_disturbed(measure: Callable[[], T], attempts: int) -> tuple[T, float]:
     """Measures until the host leaves a run alone, at most `attempts` times. Returns the result of the
     least disturbed run, whatever it is, and the share of its time that was stolen."""
@@ -33,5 +46,5 @@ def least_disturbed(measure: Callable[[], T], attempts: int) -> tuple[T, float]:
         runs.append((result, share))
         if share <= STOLEN_SHARE_MAX:
             break
-        print(f"  the host held the processors for {share:.0%} of a run", file=sys.stderr)
+        print(f"  a run had {share:.0%} steal time", file=sys.stderr)
     return min(runs, key=lambda run: run[1])

@@ -24,7 +24,7 @@ from broker import Broker
 from load_import import QUEUES, definitions, import_definitions, queue_name
 from rawamqp import Connection
 from steady import METRICS_AGE_S, TURN_S, Steady, long_turns, metric
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 from viewers import (
     HISTORY_MS,
     OPEN_LISTS,

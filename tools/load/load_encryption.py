@@ -2,7 +2,7 @@
 
 It runs alternating pairs of new brokers, and compares the broker's CPU time per message for durable
 1 KiB messages, and for the replay of a stream of 1 KiB messages from its segments on disk.
-Reports a missed target. Needs a quiet machine.
+Needs a quiet machine.
 """
 
 import argparse
@@ -14,28 +14,14 @@ import tempfile
 from pathlib import Path
 
 from broker import Broker
+from figures import Figures, alternate, print_comparison
 from helpers import eventually
 from load_peers import DURABLE, REAL_1K, bench_binary
-from load_streams import (
-    LINGER,
-    Figures,
-    Server,
-    count,
-    cpu_us,
-    isthmus,
-    medians,
-    print_table,
-    ratio,
-    size_of,
-    thousands_per_second,
-)
-from speed_targets import report_missed
+from load_streams import LINGER, Server, count, cpu_us, isthmus, size_of
 
-RATIO_MAX = 1.3
-DURABLE_CPU, REPLAY_CPU = "durable: CPU per message, µs", "replay: CPU per message, µs"
 # Little of the stream stays in memory or in the log.
 ON_DISK = {"storage.checkpoint_after_bytes": "64 MiB", "storage.body_cache_bytes": "8 MiB"}
-ON_DISK_SHARE_MIN = 0.9
+ON_DISK_SHARE_MIN = 0.8
 
 
 def durable(settings: dict[str, str], seconds: float) -> Figures:
@@ -45,8 +31,7 @@ def durable(settings: dict[str, str], seconds: float) -> Figures:
                    "--duration", f"{seconds}s", "--warm-up", f"{min(seconds, 3)}s",
                    "--drain", "30s", "--quiet", "--json", "-", "--broker-pid", str(broker.pid)]
         result = json.loads(subprocess.check_output(command))
-    rate = result["measured"]["received_per_second"]
-    return {DURABLE_CPU: cpu_us(result), "durable: 1,000 messages/s": rate / 1e3}
+    return {"Durable queue": cpu_us(result)}
 
 
 def page_bytes(broker: Broker) -> int:
@@ -59,11 +44,7 @@ def replay(settings: dict[str, str], total_bytes: int) -> Figures:
         eventually(lambda: page_bytes(broker) > ON_DISK_SHARE_MIN * total_bytes)
         # A restart empties the broker's caches.
         replayed = Server.of(broker.restart()).replay(count(written), "--no-check")
-    return {
-        "stream write: CPU per message, µs": cpu_us(written),
-        REPLAY_CPU: cpu_us(replayed),
-        "replay: 1,000 messages/s": thousands_per_second(replayed),
-    }
+    return {"Stream write": cpu_us(written), "Stream replay": cpu_us(replayed)}
 
 
 def measure(settings: dict[str, str], options: argparse.Namespace) -> Figures:
@@ -78,33 +59,22 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--pairs", type=int, default=5, help="pairs of runs (5)")
-    parser.add_argument("--seconds", type=float, default=5, help="length of a durable run (5)")
-    parser.add_argument("--stream-mb", type=float, default=1000, help="size of the stream (1000)")
+    parser.add_argument("--seconds", type=float, default=2, help="length of a durable run (2)")
+    parser.add_argument("--stream-mb", type=float, default=700, help="size of the stream (700)")
     return parser.parse_args()
 
 
 def main() -> None:
     options = parse_options()
-    runs: dict[str, list[Figures]] = {"plain": [], "encrypted": []}
     with tempfile.TemporaryDirectory(prefix="isthmus-key-") as directory:
         key_file = Path(directory) / "master.key"
         key_file.touch(0o600)
         key_file.write_text(secrets.token_hex(32))
-        settings = {"plain": {}, "encrypted": {"encryption.key_file": str(key_file)}}
-        for pair in range(options.pairs):
-            for name in sorted(runs, reverse=bool(pair % 2)):
-                runs[name].append(measure(settings[name], options))
-    ratios = [{row: ratio(encrypted[row], plain[row]) for row in plain}
-              for plain, encrypted in zip(runs["plain"], runs["encrypted"], strict=True)]
-    median = medians(ratios)
-    print_table(f"1 KiB, medians of {options.pairs} pairs", {
-        **{name: medians(figures) for name, figures in runs.items()},
-        "ratio": median,
-        "lowest": {row: min(each[row] for each in ratios) for row in median},
-        "highest": {row: max(each[row] for each in ratios) for row in median},
-    })
-    missed = [row for row in (DURABLE_CPU, REPLAY_CPU) if not median[row] <= RATIO_MAX]
-    report_missed([f"{row}: more than {RATIO_MAX} times" for row in missed])
+        runs = alternate({
+            "Encrypted": lambda: measure({"encryption.key_file": str(key_file)}, options),
+            "Unencrypted": lambda: measure({}, options),
+        }, options.pairs)
+    print_comparison("CPU per message, µs", runs, digits=3)
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ from load_console import need_descriptors
 from load_import import QUEUES, definitions, import_definitions
 from load_peers import bench_binary
 from rawmqtt import Mqtt
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 from viewers import OPEN_LISTS, Browser, open_pages
 
 SIZES = ("16", "1k")

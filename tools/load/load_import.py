@@ -17,7 +17,7 @@ from pathlib import Path
 
 from broker import Broker
 from steady import Steady, latency_for
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 from viewers import basic
 
 QUEUES = 100_000

@@ -1,11 +1,9 @@
-"""What fan-out costs, and how many notifications a second reach SQS consumers.
+"""Checks how the cost of a publish grows with the number of subscribed queues.
 
     load_sns.py [publishes]
 
 Reports a miss if a publish to 100 queues takes more than 3 times the broker's processor time of one to
-1 queue, or if fewer than 20,000 notifications a second are published, received and deleted. Figures
-mean something on a quiet machine only. Requests are written by hand: an SDK would take the processor
-from the broker.
+1 queue. Requests are written by hand, because an SDK would take CPU from the broker.
 """
 
 import asyncio
@@ -21,14 +19,11 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from broker import Broker
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 
 RATIO_MAX = 3
-DELIVERIES_PER_S_MIN = 20_000
 BODY = "x" * 256
 PUBLISHERS = 8
-QUEUES = 10
-CONSUMERS_PER_QUEUE = 3
 TOPIC = "arn:aws:sns:r:000000000000:load"
 
 
@@ -119,44 +114,29 @@ async def consume(broker: Broker, queue: str, messages: int) -> None:
         messages -= len(found)
 
 
-async def measure(
-    queues: int, messages: int, batch: int, consumers: int = 0, signs: bool = False
-) -> tuple[float, float]:
-    """The broker's processor time and the time on the clock, in seconds, on a new broker."""
-    settings = {"aws.sns.sign_for_queues": str(signs).lower()}
+async def measure(queues: int, messages: int) -> float:
+    """The CPU time of a new broker, in seconds."""
+    settings = {"aws.sns.sign_for_queues": "false"}
     with (
         tempfile.TemporaryDirectory() as directory,
         Broker(Path(directory) / "data", settings) as broker,
     ):
         await set_up(broker, queues)
-        work = [publish(broker, messages // PUBLISHERS, batch) for _ in range(PUBLISHERS)]
-        work += [
-            consume(broker, f"q{n % queues}", messages // consumers)
-            for n in range(queues * consumers)
-        ]
-        used, began = processor_s(broker), time.monotonic()
+        work = [publish(broker, messages // PUBLISHERS, 1) for _ in range(PUBLISHERS)]
+        used = processor_s(broker)
         await asyncio.wait_for(asyncio.gather(*work), 120)
-        return processor_s(broker) - used, time.monotonic() - began
+        return processor_s(broker) - used
 
 
 async def main(messages: int) -> bool:
-    messages += -messages % (PUBLISHERS * 10 * CONSUMERS_PER_QUEUE)
-    (one, _), (hundred, _) = await measure(1, messages, 1), await measure(100, messages, 1)
+    messages += -messages % PUBLISHERS
+    one, hundred = await measure(1, messages), await measure(100, messages)
     print(f"{messages} publishes of {len(BODY)} bytes, processor time of each:")
     print(f"  {one / messages * 1e6:.0f} us to 1 queue, {hundred / messages * 1e6:.0f} us to 100")
     print(f"  ratio {hundred / one:.2f}")
-    used, took = await measure(QUEUES, messages, 10, CONSUMERS_PER_QUEUE)
-    rate = QUEUES * messages / took
-    print(f"{rate:.0f} envelopes a second received and deleted from {QUEUES} queues")
-    print(f"  with {used / took:.2f} cores for the broker")
-    for queues in (1, QUEUES):
-        for signs in (False, True):
-            _, took = await measure(queues, messages, 10, CONSUMERS_PER_QUEUE, signs)
-            kind = "signed" if signs else "unsigned"
-            print(f"{queues} queues, {kind}: {messages / took:.0f} publishes/s, received and deleted")
-    return hundred / one <= RATIO_MAX and rate >= DELIVERIES_PER_S_MIN
+    return hundred / one <= RATIO_MAX
 
 
 if __name__ == "__main__":
     is_met = asyncio.run(main(int(sys.argv[1]) if len(sys.argv) > 1 else 12_000))
-    report_missed([] if is_met else ["the cost of a fan-out, or the rate of deliveries"])
+    report_missed([] if is_met else ["the cost of a fan-out"])

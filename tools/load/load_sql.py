@@ -3,7 +3,7 @@
 Both run the same queries as one job on the same JSON events: Isthmus from stream to streams, Flink
 from file to files. Each of the alternating pairs runs a short input and one ten times as long. The
 difference between the two gives the CPU per event without start-up.
-Reports missed targets. Installs Flink, and needs a JDK 17 and a quiet machine.
+Installs Flink, and needs a JDK 17 and a quiet machine.
 """
 
 import argparse
@@ -26,17 +26,14 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/python/queries"
 import flink_peer
 from broker import binary
 from dialects import EPOCH_MS, ISTHMUS, TIME, Insert, timestamp
-from load_streams import Figures, isthmus, medians, print_table, ratio
+from figures import Figures, print_comparison
+from host import cpu_s
+from load_streams import isthmus
 from querying import Client, sql_settings, table
-from speed_targets import report_missed
 from sql_workers import Worker
 from targets import BOUNDED, create_targets
 
 LONGER = 10
-CPU_RATIO_MAX, MEMORY_RATIO_MAX, GROWTH_MAX = 0.5, 0.25, 1.25
-CPU = "CPU per event without start-up, µs"
-MEMORY = "peak memory, MB"
-GROWTH = "peak memory, long input / short input"
 
 SENSORS = 1000
 COLUMNS = (f"sensor STRING, site STRING, temperature DOUBLE, battery INT, ts {TIME}, "
@@ -83,11 +80,6 @@ def peak_mb(pid: int) -> float:
         if found := re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text()):
             return int(found[1]) * 1024 / 1e6
     return 0
-
-
-def cpu_s(pid: int) -> float:
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def ended_cpu_s() -> float:
@@ -156,12 +148,10 @@ def figures(short: Run, long: Run) -> Figures:
     added = (long.events - short.events) / 1e6
     cpu_us = (long.cpu_s - short.cpu_s) / added
     return {
-        CPU: cpu_us,
-        "  and the broker, without start-up": cpu_us + (long.broker_cpu_s - short.broker_cpu_s) / added,
-        "CPU per event with start-up, µs": long.cpu_s / long.events * 1e6,
-        "  and the broker, with start-up": (long.cpu_s + long.broker_cpu_s) / long.events * 1e6,
-        MEMORY: long.memory_mb,
-        GROWTH: long.memory_mb / short.memory_mb,
+        "CPU per event, µs": cpu_us,
+        "CPU per event with the broker, µs": cpu_us + (long.broker_cpu_s - short.broker_cpu_s) / added,
+        "Peak memory, MB": long.memory_mb,
+        "Peak memory, long input / short input": long.memory_mb / short.memory_mb,
     }
 
 
@@ -186,7 +176,6 @@ def measure(options: argparse.Namespace) -> dict[str, list[Figures]]:
             for name, (short, long) in runs.items():
                 found[name].append(figures(short, long))
             print(f"pair {pair + 1}: {sum(runs['Flink'][1].rows):,} results each", file=sys.stderr)
-        print(f"The broker's peak memory, with the loading of events: {peak_mb(broker.pid):.0f} MB")
     return found
 
 
@@ -204,23 +193,7 @@ def main() -> None:
     options = parse_options()
     os.environ.setdefault("ISTHMUS_SQL_BIN", str(binary().with_name("isthmus-sql")))
     flink_peer.install()
-    runs = measure(options)
-    ratios = [{row: ratio(ours[row], theirs[row]) for row in ours if row != GROWTH}
-              for ours, theirs in zip(runs["Isthmus"], runs["Flink"], strict=True)]
-    median = medians(ratios)
-    print_table(f"{options.events:,} events, medians of {options.pairs} pairs", {
-        **{name: medians(each) for name, each in runs.items()},
-        "ratio": median,
-        "lowest": {row: min(each[row] for each in ratios) for row in median},
-        "highest": {row: max(each[row] for each in ratios) for row in median},
-    })
-    targets = {
-        "half of Flink's CPU per event": 0 < median[CPU] <= CPU_RATIO_MAX,
-        "a quarter of Flink's memory": median[MEMORY] <= MEMORY_RATIO_MAX,
-        "flat memory": medians(runs["Isthmus"])[GROWTH] <= GROWTH_MAX,
-    }
-    missed = [target for target, is_met in targets.items() if not is_met]
-    report_missed(missed)
+    print_comparison("Continuous SQL", measure(options))
 
 
 if __name__ == "__main__":

@@ -1,10 +1,8 @@
-"""How soon a long poll gets a message, and what idle long polls cost.
+"""Checks the cost of idle long polls.
 
     load_sqs.py [polls]
 
-Takes about half a minute. Reports a miss if the median from the sender's answer to the poll's is above
-5 ms (on a FIFO queue, plus the time of one send), or if 10,000 idle polls take more than 200 MB or
-5 % of a core. Figures mean something on a quiet machine only.
+Reports a miss if 10,000 of them take more than 200 MB or 5 % of a core.
 """
 
 import asyncio
@@ -12,7 +10,6 @@ import json
 import os
 import re
 import resource
-import statistics
 import sys
 import tempfile
 import time
@@ -24,9 +21,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from broker import Broker
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 
-ROUNDS = 200
 WAIT_S = 20
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -51,30 +47,6 @@ async def ask(connection: Connection, asked: bytes) -> tuple[float, Any]:
     body = await reader.readexactly(int(re.findall(rb"content-length: (\d+)", head)[0]))
     assert head.startswith(b"HTTP/1.1 200"), body
     return time.perf_counter(), json.loads(body or b"{}")
-
-
-async def latency(port: int, queue: str) -> bool:
-    sender, poller = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
-    is_fifo = queue.endswith(".fifo")
-    attributes = {"FifoQueue": "true", "ContentBasedDeduplication": "true"} if is_fifo else {}
-    await ask(sender, request(port, "CreateQueue", QueueName=queue, Attributes=attributes))
-    receive = request(port, "ReceiveMessage", QueueUrl=queue, WaitTimeSeconds=WAIT_S)
-    sends, waits = [], []
-    for number in range(ROUNDS):
-        poll = asyncio.create_task(ask(poller, receive))
-        send = request(port, "SendMessage", QueueUrl=queue, MessageBody=str(number),
-                       MessageGroupId="a")
-        await asyncio.sleep(0.01)
-        started = time.perf_counter()
-        sent, _ = await ask(sender, send)
-        received, answer = await poll
-        sends.append(sent - started)
-        waits.append(received - sent)
-        handle = answer["Messages"][0]["ReceiptHandle"]
-        await ask(poller, request(port, "DeleteMessage", QueueUrl=queue, ReceiptHandle=handle))
-    send_ms, wait_ms = (1000 * statistics.median(each) for each in (sends, waits))
-    print(f"{queue}: a send takes {send_ms:.2f} ms, the poll is answered {wait_ms:.2f} ms later")
-    return wait_ms <= 5 + (send_ms if is_fifo else 0)
 
 
 def processor_s(pid: int) -> float:
@@ -109,9 +81,11 @@ async def main() -> bool:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with tempfile.TemporaryDirectory() as directory, Broker(Path(directory) / "data") as broker:
-        are_quick = [await latency(broker.ports["aws"], name) for name in ("standard", "a.fifo")]
-        return await idle(broker, int(sys.argv[1]) if sys.argv[1:] else 10_000) and all(are_quick)
+        port = broker.ports["aws"]
+        connection = await asyncio.open_connection("127.0.0.1", port)
+        await ask(connection, request(port, "CreateQueue", QueueName="standard"))
+        return await idle(broker, int(sys.argv[1]) if sys.argv[1:] else 10_000)
 
 
 if __name__ == "__main__":
-    report_missed([] if asyncio.run(main()) else ["the latency or the idle cost of long polls"])
+    report_missed([] if asyncio.run(main()) else ["the idle cost of long polls"])

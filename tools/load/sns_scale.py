@@ -22,7 +22,7 @@ from pathlib import Path
 
 from broker import Broker
 from load_sns import Client
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 from viewers import basic
 
 SHAPES = ["queues-one-topic", "queues-many-topics", "hooks-one-topic", "hooks-many-topics"]

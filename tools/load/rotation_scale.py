@@ -1,7 +1,7 @@
 """Measures a rotation of the data key, which re-encrypts all stored data, at two backlogs.
 
-Meanwhile a client publishes one message at a time, and measures how long its confirms take. Exits
-with 1 if the user CPU per GB grows by more than 1.3 times. Needs about 1.5 times the larger backlog
+Meanwhile a client publishes one message at a time, and measures how long its confirms take. Reports
+a miss if the user CPU per GB grows by more than 1.3 times. Needs about 1.5 times the larger backlog
 in TMPDIR, and a quiet machine.
 """
 
@@ -19,10 +19,10 @@ from pathlib import Path
 
 import pika
 
+from backlog_scale import Publisher
 from broker import Broker, binary
-from load_backlog import Publisher
-from load_streams import Figures, print_table
-from speed_targets import report_missed
+from figures import Figures, print_table
+from scaling_bounds import report_missed
 
 RATIO_MAX = 1.3
 CPU = "user CPU per GB, s"

@@ -1,6 +1,6 @@
 """What scheduled messages cost while none is due, and how long it takes to remove them.
 
-    load_scheduler.py [JOBS ...]
+    scheduler_scale.py [JOBS ...]
 
 A third each of the jobs are plain delays, repeats and cron schedules. Reports a miss if they add more
 than 0.2 % of a core to the idle broker.
@@ -15,7 +15,7 @@ from pathlib import Path
 from broker import Broker
 from helpers import eventually
 from rawstomp import Stomp
-from speed_targets import report_missed
+from scaling_bounds import report_missed
 
 COUNTS = [10_000, 100_000]
 IDLE_S = 10
