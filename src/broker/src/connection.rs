@@ -469,7 +469,7 @@ impl Connection {
         let has_room = !self.eof && self.input.len() < limit && !self.session.is_holding();
         // Most rounds have nothing to read, and need no buffer.
         if has_room && self.stream.may_read(cx) && self.has_turn(cx) {
-            let room = self.read_room().min(room_max);
+            let room = self.read_room().min(room_max).min(self.common.pressure.read_bytes_max());
             let buffer = self.input.buffer(room);
             let before = buffer.len();
             let read = tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, buffer);

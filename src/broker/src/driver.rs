@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::engine::{Engine, Input, Wakes};
+use crate::pressure::Pressure;
 
 /// Brings inputs to the engine. Never blocks for longer than a turn.
 pub trait Driver: Send + Sync + 'static {
@@ -25,6 +26,7 @@ pub trait Driver: Send + Sync + 'static {
 pub struct Combining {
     inbox: Mutex<Inbox>,
     engine: Mutex<Work>,
+    pressure: Arc<Pressure>,
     /// Wakes the task that runs the turns which submitters leave undone.
     helper: Arc<Notify>,
 }
@@ -63,6 +65,7 @@ impl Combining {
         let helper = Arc::new(Notify::new());
         let driver = Arc::new(Combining {
             inbox: Mutex::default(),
+            pressure: Arc::clone(&engine.pressure),
             engine: Mutex::new(Work { engine, inputs: Vec::new() }),
             helper: Arc::clone(&helper),
         });
@@ -87,7 +90,7 @@ impl Combining {
                 busy += abort_on_panic(|| engine.turn(inputs, &mut wakes));
             }
             wakes.wake();
-            if self.inbox.lock().inputs.is_empty() {
+            if self.end_turn() {
                 return busy >= BUSY_MAX;
             }
             if busy >= BUSY_MAX {
@@ -96,6 +99,18 @@ impl Combining {
         }
         self.helper.notify_one();
         true
+    }
+
+    /// Returns whether the inbox is empty.
+    fn end_turn(&self) -> bool {
+        let inbox = self.inbox.lock();
+        let is_empty = inbox.inputs.is_empty();
+        let has_changed = self.pressure.set_inbox_bytes(inbox.bytes);
+        drop(inbox);
+        if has_changed {
+            self.pressure.wake();
+        }
+        is_empty
     }
 }
 
@@ -113,8 +128,12 @@ impl Driver for Combining {
         let mut inbox = self.inbox.lock();
         inbox.inputs.push(input);
         inbox.bytes += bytes;
+        let has_changed = self.pressure.set_inbox_bytes(inbox.bytes);
         let waits = bytes > 0 && inbox.bytes >= INBOX_BYTES_MAX;
         drop(inbox);
+        if has_changed {
+            self.pressure.wake();
+        }
         if waits {
             drop(self.engine.try_lock_for(WAIT_MAX));
         }

@@ -156,7 +156,7 @@ pub struct Engine {
     backpressure: Backpressure,
     turn_times: Durations,
     commits: Arc<CommitMonitor>,
-    pressure: Arc<Pressure>,
+    pub(crate) pressure: Arc<Pressure>,
     prefilter: Arc<Prefilter>,
     on_change: OnChange,
     author_of: AuthorOf,

@@ -14,6 +14,7 @@ const DISK: u8 = 2;
 const PAGING: u8 = 4;
 const DISK_FULL: u8 = 8;
 const PEER_DISKS: u8 = 16;
+const INBOX: u8 = 32;
 
 /// The shortage of now; connections are woken when it changes. A connection looks each time it is
 /// polled, for the price of one load.
@@ -45,7 +46,7 @@ impl Pressure {
     pub(crate) fn shortage(&self) -> Shortage {
         let bits = self.shortage.load(Ordering::Acquire);
         let disk = bits & (DISK | DISK_FULL | PEER_DISKS) != 0;
-        Shortage { memory: bits & MEMORY != 0, disk, paging: bits & PAGING != 0 }
+        Shortage { memory: bits & MEMORY != 0, disk, paging: bits & (PAGING | INBOX) != 0 }
     }
 
     /// The same for one session, which the engine may hold by itself.
@@ -62,6 +63,18 @@ impl Pressure {
     /// How many bytes may be uncommitted before publishers are held.
     pub(crate) fn window(&self) -> Option<u64> {
         Some(self.window.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// How much a connection may read at once without overrunning the window.
+    pub(crate) fn read_bytes_max(&self) -> usize {
+        self.window().map_or(usize::MAX, |window| (window / 8).max(16 << 10) as usize)
+    }
+
+    /// Holds publishers while too many bytes wait for a turn. The engine checks the window only in
+    /// turns, and its thread can be preempted. Returns whether [`Pressure::wake`] must follow.
+    pub(crate) fn set_inbox_bytes(&self, bytes: usize) -> bool {
+        let is_full = self.window().is_some_and(|window| bytes as u64 > window / 2);
+        self.store(INBOX, u8::from(is_full) * INBOX)
     }
 
     pub(crate) fn set_window(&self, bytes: Option<u64>) {
@@ -95,17 +108,21 @@ impl Pressure {
         self.change(PAGING, u8::from(is_behind) * PAGING);
     }
 
-    /// Changes only the bits in `mask`.
     fn change(&self, mask: u8, bits: u8) {
-        let changed = self
-            .shortage
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |old| {
-                (old & mask != bits).then_some(old & !mask | bits)
-            })
-            .is_ok();
-        if changed {
-            self.registry.wake_all();
+        if self.store(mask, bits) {
+            self.wake();
         }
+    }
+
+    /// Sets only the bits in `mask`, and returns whether they changed.
+    fn store(&self, mask: u8, bits: u8) -> bool {
+        let changed = |old| (old & mask != bits).then_some(old & !mask | bits);
+        self.shortage.fetch_update(Ordering::AcqRel, Ordering::Acquire, changed).is_ok()
+    }
+
+    /// Tells all connections of a change. Clients within the process may submit input meanwhile.
+    pub(crate) fn wake(&self) {
+        self.registry.wake_all();
     }
 }
 
@@ -136,6 +153,18 @@ mod tests {
         assert_eq!(pressure.shortage(), Shortage { disk: true, paging: true, memory: false });
         pressure.set_paging(false);
         assert_eq!(pressure.shortage(), Shortage { disk: true, ..Shortage::NONE });
+    }
+
+    #[test]
+    fn the_inbox_holds_publishers_only_under_a_window() {
+        let pressure = Pressure::new(Arc::default());
+        for (window, bytes, holds) in
+            [(None, 600, false), (Some(1000), 600, true), (Some(1000), 0, false)]
+        {
+            pressure.set_window(window);
+            pressure.set_inbox_bytes(bytes);
+            assert_eq!(pressure.shortage().paging, holds);
+        }
     }
 
     #[test]

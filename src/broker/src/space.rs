@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_cluster::member::{Member, MemberId};
+use isthmus_cluster::member::{ClusterSpace, Member, MemberId};
 use isthmus_cluster::peer::Allowance;
 use isthmus_core::Ledger;
 use isthmus_storage::fs::{Reserve, ReserveLoan, ReserveOptions};
@@ -23,6 +23,9 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause between snapshots for a full node. Each costs the leader I/O, and most will not fit.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
+
+/// By then, the voters have heard that the leader no longer needs their reserves.
+const RELEASE_DELAY: Duration = Duration::from_secs(2);
 
 /// Below this much space, fast publishers could fill a disk within a few health reports.
 const NEARLY_FULL_BYTES: u64 = 4 << 30;
@@ -47,6 +50,23 @@ struct State {
     refused_index: Option<u64>,
     is_purge_due: bool,
     last_snapshot: Option<Instant>,
+    /// When this node, as the leader, last asked full voters to use their reserves.
+    needed_full_voters_at: Option<Instant>,
+}
+
+impl State {
+    /// The voters that block publishers. That outlasts their alarms, because publishers would use
+    /// up the reserve of a voter that still believes that it is needed.
+    fn blocking(&mut self, cluster: &ClusterSpace, now: Instant) -> Vec<MemberId> {
+        if cluster.needs_full_voters {
+            self.needed_full_voters_at = Some(now);
+        }
+        let is_recent = self.needed_full_voters_at.is_some_and(|at| now < at + RELEASE_DELAY);
+        if is_recent && cluster.blocking.is_empty() {
+            return self.status.blocking.clone();
+        }
+        cluster.blocking.clone()
+    }
 }
 
 pub(crate) struct Space {
@@ -116,7 +136,8 @@ impl Space {
     fn update(&self, member: Option<&Member>, available: Option<u64>) {
         let cluster = member.map(Member::cluster_space).unwrap_or_default();
         let is_needed = member.is_some_and(Member::is_needed_when_full);
-        let mut status = DiskStatus { blocking: cluster.blocking, ..DiskStatus::default() };
+        let blocking = self.state.lock().blocking(&cluster, Instant::now());
+        let mut status = DiskStatus { blocking, ..DiskStatus::default() };
         let (mut refused_index, mut window_bytes, mut log_space_bytes) = (None, None, None);
         if let Some((reserve, available)) = self.reserve.as_ref().zip(available) {
             let options = reserve.options();
@@ -250,5 +271,20 @@ impl Write for ByteCount {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn publishers_stay_blocked_while_voters_may_use_their_reserves() {
+        let (mut state, now, voters) = (State::default(), Instant::now(), vec![MemberId(2)]);
+        let clear = ClusterSpace::default();
+        let full = ClusterSpace { blocking: voters.clone(), needs_full_voters: true, ..clear };
+        state.status.blocking = state.blocking(&full, now);
+        assert_eq!(state.blocking(&clear, now + RELEASE_DELAY / 2), voters);
+        assert_eq!(state.blocking(&clear, now + RELEASE_DELAY), []);
     }
 }
