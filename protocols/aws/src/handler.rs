@@ -97,8 +97,7 @@ async fn handle(connection: &Connection, head: &Head<'_>, body: &mut impl Exchan
             let (content_type, reservation) = (answer.content_type(), answer.take_reservation());
             let mut response = Response::new(200, content_type, Bytes::new());
             response.body = Payload::new(answer.finish(&id), reservation);
-            // A batch reports its failures with this status too, and a session that has ended while
-            // it was throttled stays throttled.
+            // A batch reports its failures with this status too.
             response.must_close = connection.was_ended();
             response
         }

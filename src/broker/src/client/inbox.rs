@@ -157,10 +157,7 @@ impl Inbox {
         bytes_max: u64,
         cx: &Context<'_>,
     ) -> Result<bool, CommandError> {
-        if let Some(reason) = self.closed {
-            return Err(closed(reason));
-        }
-        let may = self.has_room_to_publish(bytes_max);
+        let may = self.has_room_to_publish(bytes_max)?;
         if !may {
             self.wait_to_publish(cx);
         }
@@ -168,8 +165,8 @@ impl Inbox {
     }
 
     /// Whether less than `bytes_max` that was published is unanswered.
-    pub(super) fn has_room_to_publish(&self, bytes_max: u64) -> bool {
-        self.publishing_bytes < bytes_max
+    pub(super) fn has_room_to_publish(&self, bytes_max: u64) -> Result<bool, CommandError> {
+        self.closed.map_or(Ok(self.publishing_bytes < bytes_max), |reason| Err(closed(reason)))
     }
 
     pub(super) fn wait_to_publish(&mut self, cx: &Context<'_>) {

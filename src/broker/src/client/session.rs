@@ -375,11 +375,11 @@ impl ClientSession {
     pub(super) fn try_to_publish(&self, batch: &Batch) -> Result<(), CommandError> {
         let Some(Limited { principal, share, .. }) = self.limited.as_deref() else { return Ok(()) };
         let refused = |why: &str| Err(CommandError::Limit(format!("{why}: try again later")));
+        let has_room = self.inbox.lock().has_room_to_publish(self.common.publish_bytes_max)?;
         let shortage = self.shortage();
         if shortage.is_persistent() {
             return refused(&format!("the broker is {}", shortage.reason()));
         }
-        let has_room = self.inbox.lock().has_room_to_publish(self.common.publish_bytes_max);
         if shortage.is_any() || !has_room {
             return refused("messages are arriving faster than they can be stored");
         }
