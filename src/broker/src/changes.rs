@@ -1,12 +1,12 @@
 //! Reports changes of definitions and their authors, for the audit log.
 
 use std::collections::{HashMap, VecDeque};
+use std::fmt::Debug;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use isthmus_core::{Definition, DefinitionChange};
-use isthmus_model::SessionId;
+use isthmus_core::{AuditStamp, Definition, DefinitionChange};
+use isthmus_model::{SessionId, SettingKey, Table};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -36,22 +36,37 @@ pub struct Change {
     pub removed: Vec<Definition>,
     /// Whether everything that was removed is in the list.
     pub is_complete: bool,
+    /// See [`DefinitionChange::audit`].
+    pub audit: Option<AuditStamp>,
+}
+
+/// Turns changes into audit log entries before they are proposed.
+pub trait RecordChanges: Debug + Send + Sync {
+    /// Stamps the changes of one log entry, and returns the settings to commit with them. It is
+    /// called in a turn, so it must not block.
+    fn record(
+        &self,
+        changes: Vec<(Author, &mut DefinitionChange)>,
+    ) -> Vec<(SettingKey, Arc<Table>)>;
 }
 
 /// Committed changes that nobody has taken yet.
 #[derive(Debug, Default)]
 pub struct NewChanges {
-    /// Whether anybody takes them; otherwise they are not kept.
-    is_watched: AtomicBool,
+    recorder: OnceLock<Arc<dyn RecordChanges>>,
     waiting: Mutex<Vec<Change>>,
     added: Notify,
 }
 
 impl NewChanges {
-    /// The changes since the last call, oldest first. Changes before the first call are not kept. A
-    /// change is available before its author gets the response.
+    /// Records and keeps changes from now on. Only the first call has an effect.
+    pub fn watch(&self, recorder: Arc<dyn RecordChanges>) {
+        self.recorder.set(recorder).ok();
+    }
+
+    /// The changes since the last call, oldest first. A change is available before its author gets
+    /// the response.
     pub fn take(&self) -> Vec<Change> {
-        self.is_watched.store(true, Ordering::Relaxed);
         std::mem::take(&mut *self.waiting.lock())
     }
 
@@ -97,22 +112,45 @@ impl Changes {
     pub(crate) fn author(&self, session: SessionId) -> Option<Author> {
         self.authors.lock().by_session.get(&session).cloned()
     }
+}
 
-    /// Reports a change, unless the broker itself made it. Called in a turn, before the author gets
-    /// the response.
-    pub(crate) fn tell(&self, registry: &Registry, change: DefinitionChange) {
-        if !self.new.is_watched.load(Ordering::Relaxed) {
-            return;
+/// The engine's side of the audit log.
+pub(crate) struct Auditor {
+    pub(crate) changes: Arc<Changes>,
+    pub(crate) registry: Arc<Registry>,
+}
+
+impl Auditor {
+    /// Whom a session acts for; `None` for the broker itself.
+    pub(crate) fn author(&self, session: SessionId) -> Option<Author> {
+        self.changes.author(session).or_else(|| self.registry.author(session))
+    }
+
+    fn audited_author(&self, session: SessionId) -> Option<Author> {
+        // The subscriptions of MQTT clients are part of their sessions.
+        self.author(session).filter(|author| !author.protocol.starts_with("MQTT"))
+    }
+
+    /// See [`RecordChanges::record`].
+    pub(crate) fn record(
+        &self,
+        changes: Vec<&mut DefinitionChange>,
+    ) -> Vec<(SettingKey, Arc<Table>)> {
+        let Some(recorder) = self.changes.new.recorder.get() else { return Vec::new() };
+        let changes =
+            changes.into_iter().filter_map(|it| Some((self.audited_author(it.session)?, it)));
+        recorder.record(changes.collect())
+    }
+
+    /// Reports a committed change, before its author gets the response.
+    pub(crate) fn report(&self, change: DefinitionChange) {
+        let DefinitionChange { session, added, removed, is_complete, audit, .. } = change;
+        let new = &self.changes.new;
+        if new.recorder.get().is_some()
+            && let Some(author) = self.audited_author(session)
+        {
+            new.waiting.lock().push(Change { author, added, removed, is_complete, audit });
+            new.added.notify_one();
         }
-        let DefinitionChange { session, added, removed, is_complete } = change;
-        let Some(author) = self.author(session).or_else(|| registry.author(session)) else {
-            return;
-        };
-        // What MQTT's clients subscribe to is part of their sessions.
-        if author.protocol.starts_with("MQTT") {
-            return;
-        }
-        self.new.waiting.lock().push(Change { author, added, removed, is_complete });
-        self.new.added.notify_one();
     }
 }

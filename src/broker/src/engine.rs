@@ -31,8 +31,7 @@ use isthmus_cluster::member::{Committed, Content};
 use isthmus_core::codec::DecodeError;
 use isthmus_core::paging::PageKey;
 use isthmus_core::{
-    DefinitionChange, Dispatcher, DispatcherOptions, Formats, FormatsHeard, Ledger, LogPosition,
-    codec,
+    Dispatcher, DispatcherOptions, Formats, FormatsHeard, Ledger, LogPosition, codec,
 };
 use isthmus_model::{Batch, Time};
 use isthmus_storage::threads::{Sender, Threads};
@@ -42,6 +41,7 @@ use tokio::time::Instant;
 use self::backpressure::Backpressure;
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::state_machine::{Applied, StateMachine};
+use crate::changes::Auditor;
 use crate::clock::{Clocks, monotonic};
 use crate::durations::Durations;
 use crate::member::Checkpointed;
@@ -102,20 +102,13 @@ pub(crate) struct EngineContext {
     pub(crate) commits: Arc<CommitMonitor>,
     pub(crate) on_settings: OnSettings,
     /// Told of committed changes of definitions.
-    pub(crate) on_change: OnChange,
-    pub(crate) author_of: AuthorOf,
+    pub(crate) auditor: Auditor,
     pub(crate) notices: Arc<QueueNotices>,
     /// Receives the trace records of each turn.
     pub(crate) traced: Arc<Feed>,
     /// How threads are run.
     pub(crate) threads: Threads,
 }
-
-/// Called with a change of definitions, before the client that has made it is answered.
-pub(crate) type OnChange = Box<dyn Fn(DefinitionChange) + Send>;
-
-/// Gives the user that a session acts for.
-pub(crate) type AuthorOf = Box<dyn Fn(isthmus_model::SessionId) -> Option<Arc<str>> + Send>;
 
 enum Role {
     Standby(Option<Elected>),
@@ -158,8 +151,7 @@ pub struct Engine {
     commits: Arc<CommitMonitor>,
     pub(crate) pressure: Arc<Pressure>,
     prefilter: Arc<Prefilter>,
-    on_change: OnChange,
-    author_of: AuthorOf,
+    auditor: Auditor,
     notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     threads: Threads,
@@ -240,8 +232,7 @@ impl Engine {
             commits: context.commits,
             pressure: context.pressure,
             prefilter: context.prefilter,
-            on_change: context.on_change,
-            author_of: context.author_of,
+            auditor: context.auditor,
             notices: context.notices,
             traced: context.traced,
             threads: context.threads,
@@ -290,7 +281,8 @@ impl Engine {
         self.check_memory();
         if !is_frozen && let Role::Leading(leading) = &mut self.role {
             leading.dispatcher.set_alarm(self.pressure.shortage().is_persistent());
-            leading.dispatcher.publish_events(&self.state_machine.ledger, &*self.author_of);
+            let user_of = |session| Some(self.auditor.author(session)?.user);
+            leading.dispatcher.publish_events(&self.state_machine.ledger, &user_of);
             leading.dispatcher.dispatch(&self.state_machine.ledger);
             timeout = leading.dispatcher.next_timeout();
             match leading.wait_until(now) {
@@ -307,7 +299,7 @@ impl Engine {
                 self.stream_reads.send(read);
             }
             self.prefilter.follow(&leading.dispatcher);
-            leading.dispatcher.take_changes().into_iter().for_each(&self.on_change);
+            leading.dispatcher.take_changes().into_iter().for_each(|it| self.auditor.report(it));
             self.notices.follow(&mut leading.dispatcher);
             if !is_frozen {
                 leading.post(wakes);
@@ -536,8 +528,12 @@ impl Engine {
             return;
         }
         if let Role::Leading(leading) = &mut self.role
-            && let Some((index, bytes)) =
-                leading.propose(&self.state_machine.ledger, in_flight_max, &self.commits)
+            && let Some((index, bytes)) = leading.propose(
+                &self.state_machine.ledger,
+                in_flight_max,
+                &self.commits,
+                &self.auditor,
+            )
         {
             self.state_machine.log_positions.add(index, bytes);
         }

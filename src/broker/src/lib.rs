@@ -86,7 +86,7 @@ pub use activemq::{DestinationStatistics, Destinations, DurableSubscription};
 pub use backup::{Backup, BackupError, BackupOptions, Stale};
 pub use blocking::blocking;
 pub use broker::{Broker, BrokerOptions, Stats};
-pub use changes::{Author, Change, NewChanges};
+pub use changes::{Author, Change, NewChanges, RecordChanges};
 pub use checkpointer::PagingOptions;
 pub use client::{Answer, Client, Consume, Consumer, ConsumerEnd, Message, Receive};
 pub use clock::{ClockStatus, is_skewed};
@@ -101,7 +101,9 @@ pub use federation::FederationNotices;
 pub use formats::FormatStatus;
 pub use isthmus_core::fan_out::FAN_OUT_SLICE;
 pub use isthmus_core::policy::Policy;
-pub use isthmus_core::{Definition, FORMAT_4, FORMAT_5, Federated, Settings};
+pub use isthmus_core::{
+    AuditStamp, Definition, DefinitionChange, FORMAT_4, FORMAT_5, Federated, Settings,
+};
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;
 pub use logins::{LoginCount, LoginCounts, LoginSource};

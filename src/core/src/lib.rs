@@ -42,11 +42,11 @@ mod testing;
 pub mod topology;
 
 pub use dispatcher::{
-    Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
-    DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link, LinkCount,
-    Links, Named, Output, ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats,
-    QueueStatus, QueueTotals, ReaderStatus, RoutingChanges, SilentSubscription, Stop, StreamStatus,
-    TopicCounters, Warning, Watch,
+    AuditStamp, Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters,
+    Definition, DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link,
+    LinkCount, Links, Named, Output, ProtocolCounters, QueueChanges, QueueContents, QueueCounters,
+    QueueStats, QueueStatus, QueueTotals, ReaderStatus, RoutingChanges, SilentSubscription, Stop,
+    StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

@@ -23,7 +23,7 @@ export type AccessKind =
   | 'manage_vhost'
 /** `return` sends dead letters back to their source queues. */
 export type MessageAction = 'delete' | 'move' | 'copy' | 'return'
-export type AuditAction = 'created' | 'changed' | 'deleted' | 'restarted'
+export type AuditAction = 'created' | 'changed' | 'deleted' | 'restarted' | 'requested'
 export type BodyFormat = 'gzip' | 'cbor' | 'message_pack' | 'kpl'
 export type BridgeSourceType = 'stream'
 export type BridgeState =

@@ -1,14 +1,19 @@
 """Storage, retention and protection of the audit log."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
 import pytest
+from pika.exceptions import AMQPError
 
 from broker import Broker
 from cluster import STABLE_LEADER, Cluster
 from encrypted import connect, run
+from faults import Shim
 from helpers import eventually
 from rawstomp import Stomp
 from releases import release_binary_or_skip
@@ -104,13 +109,82 @@ def test_an_anonymous_flood_in_an_alarm_displaces_no_fix(tmp_path: Path) -> None
         kept, counts = names(broker), status(broker)
         assert (kept[:2], kept[-2:]) == (["anybody", "anybody"], ["q119", "q0"])
         assert counts["bytes"] <= counts["bytes_max"]
-        assert counts["dropped"] == 123 - len(kept) > 0
+        assert (counts["evicted"], counts["dropped"]) == (123 - len(kept), 0)
         assert (
-            f"\nisthmus_audit_log_dropped_total {counts['dropped']}\n" in broker.get("/metrics")[1]
+            f"\nisthmus_audit_log_evicted_total {counts['evicted']}\n" in broker.get("/metrics")[1]
         )
-        eventually(lambda: status(broker)["pending"] == len(kept) - 3, WITHIN_S)
         broker.kill()
-        assert names(broker.start()) == ["anybody", "anybody", "q0"]
+        assert names(broker.start()) == kept
+
+
+def declare_until_killed(broker: Broker, prefix: str) -> None:
+    declared = []
+
+    def over_amqp() -> None:
+        with suppress(AMQPError), connect(broker) as connection:
+            channel = connection.channel()
+            for number in range(500):
+                declared.append(channel.queue_declare(f"{prefix}-amqp-{number}", durable=True))
+
+    def over_http() -> None:
+        with suppress(OSError, HTTPException):
+            for number in range(500):
+                ask(broker, "PUT", f"queues/%2F/{prefix}-http-{number}")
+
+    with ThreadPoolExecutor() as pool:
+        clients = [pool.submit(over_amqp), pool.submit(over_http)]
+        eventually(lambda: len(declared) > 20, WITHIN_S)
+        broker.kill()
+    for client in clients:
+        client.result()
+
+
+def assert_all_queues_are_audited(broker: Broker) -> None:
+    eventually(lambda: names(broker), WITHIN_S)
+    queues = [queue["name"] for queue in api(broker, "GET", "definitions")[1]["queues"]]
+    assert sorted(names(broker)) == sorted(queues)
+
+
+def test_a_crash_keeps_a_change_only_with_its_entry(own_isthmus: Broker) -> None:
+    for prefix in "abc":
+        declare_until_killed(own_isthmus, prefix)
+        assert_all_queues_are_audited(own_isthmus.start())
+
+
+@pytest.mark.heavy
+def test_a_failover_keeps_a_change_only_with_its_entry(tmp_path: Path) -> None:
+    with Cluster(tmp_path, STABLE_LEADER) as cluster:
+        declare_until_killed(cluster.leader(), "a")
+        assert_all_queues_are_audited(cluster.leader(WITHIN_S))
+
+
+def test_an_interrupted_operation_stays_as_requested(own_isthmus: Broker) -> None:
+    broker = own_isthmus
+    api(broker, "PUT", "queues/%2F/events", {"arguments": {"x-queue-type": "stream"}})
+    shim = Shim(broker)
+    broker.restart()
+    assert names(broker) == ["events"]
+
+    def actions() -> list[str]:
+        return [entry["changes"][0]["action"] for entry in api(broker, "GET", "activity")[1]]
+
+    path = "streams/%2F/events/offsets/reader"
+    assert api(broker, "PUT", path, {"to": "first"})[0] == 200
+    assert actions() == ["created", "created"]
+    shim.delay(3)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(ask, broker, "DELETE", path)
+        eventually(lambda: "requested" in actions() and not status(broker)["pending"], WITHIN_S)
+        broker.kill()
+    shim.heal()
+    broker.start()
+    assert actions() == ["requested", "created", "created"]
+
+
+def test_a_bad_query_string_is_rejected_in_json(own_isthmus: Broker) -> None:
+    response = ask(own_isthmus, "GET", "log-level?nod=1")
+    assert (response.status, response.json["error"]) == (400, "bad_request")
+    assert "nod" in response.json["reason"]
 
 
 @pytest.mark.soak

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::{Broker, BrokerOptions, Inner, OnFailure};
 use crate::access::watch_permissions;
 use crate::backup::Backups;
-use crate::changes::Changes;
+use crate::changes::{Auditor, Changes};
 use crate::checkpointer::Checkpointer;
 use crate::clock::Clocks;
 use crate::connection::Common;
@@ -205,11 +205,7 @@ impl Assembly {
             prefilter: Arc::clone(&self.prefilter),
             commits: Arc::clone(&self.monitors.commits),
             on_settings,
-            author_of: {
-                let (changes, registry) = (Arc::clone(&changes), Arc::clone(&registry));
-                Box::new(move |id| Some(changes.author(id).or_else(|| registry.author(id))?.user))
-            },
-            on_change: Box::new(move |change| changes.tell(&registry, change)),
+            auditor: Auditor { changes, registry },
             notices: Arc::clone(&self.notices),
             traced: Arc::clone(&self.traced),
             threads: options.threads.clone(),

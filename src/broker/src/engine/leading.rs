@@ -17,6 +17,7 @@ use isthmus_storage::EncodeEntry;
 use super::backpressure::HeldSessions;
 use super::log_space::LargeEntries;
 use super::{Input, Wakes};
+use crate::changes::Auditor;
 use crate::clock::ClockSource;
 use crate::mailbox::Mailbox;
 use crate::pressure::Pressure;
@@ -301,6 +302,7 @@ impl Leading {
         ledger: &Ledger,
         in_flight_max: usize,
         commits: &CommitMonitor,
+        auditor: &Auditor,
     ) -> Option<(u64, u64)> {
         if self.in_flight.len() >= in_flight_max {
             return None;
@@ -308,6 +310,7 @@ impl Leading {
         if let LogAccess::Single(None) = self.log {
             return None;
         }
+        self.dispatcher.record_changes(|changes| auditor.record(changes));
         let bytes = self.dispatcher.gathered_bytes();
         let entry = Arc::new(self.dispatcher.take_entry()?);
         if let Some(notes) = &mut self.notes {

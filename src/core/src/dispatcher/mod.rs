@@ -66,7 +66,7 @@ mod views;
 use std::sync::Arc;
 
 use isthmus_model::presence::Arrival;
-use isthmus_model::{Batch, Behaviour, Event, IdMap, Reply, SessionId};
+use isthmus_model::{Batch, Behaviour, Event, IdMap, Reply, SessionId, SettingKey, Table};
 
 use self::cleanup::Cleanup;
 use self::clients::ClientSessions;
@@ -80,7 +80,7 @@ use self::topology::Catalog;
 use self::transactions::Transactions;
 use self::turn::{Effect, Turn, has_attributes, has_jms_dead_letters};
 use crate::paging::{PageContent, PageKey};
-use crate::{FORMAT_5, FormatsHeard, Ledger, LogEntry};
+use crate::{FORMAT_5, Fact, FormatsHeard, Ledger, LogEntry};
 
 pub use self::advisories::{ConsumerStatistics, SilentSubscription};
 pub use self::clients::ClientStatus;
@@ -93,7 +93,8 @@ pub use self::stats::{
 };
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
-pub use self::topology::{Definition, DefinitionChange};
+use self::topology::SETTING_BYTES;
+pub use self::topology::{AuditStamp, Definition, DefinitionChange};
 pub use self::turn::{Clock, DispatcherOptions};
 
 /// The leader's state for one term. It executes commands, proposes facts and delivers messages.
@@ -138,6 +139,22 @@ impl Dispatcher {
         dispatcher.finish_deletions(ledger);
         dispatcher.report_reset(ledger);
         dispatcher
+    }
+
+    /// Adds the settings in which `record` describes the next entry's changes of definitions to
+    /// that entry, so that neither is committed without the other. Call it just before
+    /// [`Dispatcher::take_entry`].
+    pub fn record_changes(
+        &mut self,
+        record: impl FnOnce(Vec<&mut DefinitionChange>) -> Vec<(SettingKey, Arc<Table>)>,
+    ) {
+        let proposals = &mut self.turn.proposals;
+        let (has_facts, changes) = (proposals.has_facts(), proposals.definition_changes());
+        if has_facts && !changes.is_empty() {
+            for (key, value) in record(changes) {
+                proposals.add(Fact::Setting { key, value: Some(value) }, SETTING_BYTES);
+            }
+        }
     }
 
     /// The entry to propose next, if there is anything to propose. Entries must be committed in

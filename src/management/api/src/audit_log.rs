@@ -36,6 +36,8 @@ pub enum AuditAction {
     Changed,
     Deleted,
     Restarted,
+    // An operation that is running, or whose outcome is unknown.
+    Requested,
 }
 
 impl AuditAction {
@@ -45,6 +47,7 @@ impl AuditAction {
             Self::Changed => "changed",
             Self::Deleted => "deleted",
             Self::Restarted => "restarted",
+            Self::Requested => "requested",
         }
     }
 }

@@ -6,6 +6,7 @@
 //! Requests need the cluster's token (`Authorization: Bearer …`). If there is no token, they are
 //! allowed from this machine only.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +17,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use isthmus_admin::Api;
-use isthmus_api::audit_log::AuditAction;
 use isthmus_api::cluster::{
     ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRecovery, ClusterRefusal, ClusterState,
     ClusterView, JoinCluster, PromoteReplica, RecoverCluster, RemoveMember, ReplicaPromotion,
@@ -110,12 +110,27 @@ impl Operations {
 
     pub(crate) fn set_broker(&self, broker: Broker) {
         if let Some(own) = self.forming.identity()
-            && let Err(error) = takeover::audit(&**self.forming.storage(), own, &self.api)
+            && let Err(error) = takeover::audit(self.forming.storage(), own, &self.api)
         {
             tracing::warn!(%error, "the audit log may lack the last promotion or recovery; check the file `takeover` in the data directory");
         }
         // Set once, when the broker has started.
         self.broker.set(broker).ok();
+    }
+
+    fn audit_end_of_fence(&self, operator: SocketAddr, successor: u16, is_done: bool) {
+        let (Some(own), storage) = (self.forming.identity(), self.forming.storage()) else {
+            return;
+        };
+        let operation = takeover::Operation::EndFence { successor, is_done };
+        let record = takeover::Takeover { cluster: own.cluster.to_string(), operation, operator };
+        let mut result = record.save(&**storage);
+        if is_done {
+            result = result.and_then(|()| takeover::audit(storage, own, &self.api));
+        }
+        if let Err(error) = result {
+            tracing::warn!(%error, "cannot save the end of the fence for the audit log");
+        }
     }
 
     pub(crate) fn set_clients(&self, clients: Clients) {
@@ -312,12 +327,13 @@ async fn resume(
         if !force {
             return Err(ChangeError::Fenced(successor.node()).into());
         }
-        let (member, api) = (membership.member().clone(), Arc::clone(&operations.api));
+        let (member, operations) = (membership.member().clone(), Arc::clone(&operations));
         let address = peer.address;
         // In its own task, so that the audit log is complete even if the client disconnects.
         let ending = tokio::spawn(async move {
+            operations.audit_end_of_fence(address, successor.node(), false);
             member.unfence().await?;
-            api.audit_cluster(address, AuditAction::Deleted, "cluster_fence", successor.node());
+            operations.audit_end_of_fence(address, successor.node(), true);
             Ok(())
         });
         ending.await.unwrap_or(Err(ChangeError::Ended))?;

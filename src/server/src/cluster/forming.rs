@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use super::control::{Answer, Hello, Join, Question, ask, is_unknown_question};
 use super::identity::{self, Kind, Known};
-use super::takeover::Takeover;
+use super::takeover::{Operation, Takeover};
 use crate::config::{Config, NodeRole};
 
 /// The interval between two rounds of requests.
@@ -155,7 +155,8 @@ impl Forming {
             identity::save_predecessor(&*self.storage, identity.cluster, old.cluster)?;
         }
         let cluster = identity.cluster.to_string();
-        Takeover { cluster, is_promotion: self.is_replica(), operator }.save(&*self.storage)?;
+        let operation = if self.is_replica() { Operation::Promotion } else { Operation::Recovery };
+        Takeover { cluster, operation, operator }.save(&*self.storage)?;
         let kind = if self.is_replica() { Kind::Promoting } else { Kind::Recovering };
         identity::save(&*self.storage, &Known { identity, kind })?;
         self.promoted.send_replace(Some(identity.cluster));

@@ -69,6 +69,9 @@ impl Dispatcher {
                 self.clean_up_deleted_queues();
                 if self.turn.is_budget_spent() && !all_at_once {
                     self.topology_editor().log_deleting(&deletion.name, None);
+                    let mut change = Box::new(DefinitionChange::new(session));
+                    change.deleting = Some(Definition::Vhost(Arc::clone(&deletion.name)));
+                    self.turn.report_with_next(change);
                     let rest = Request::DeleteVhost(deletion);
                     return self.sessions.suspend(session, rest, ResumeOn::NextTurn);
                 }

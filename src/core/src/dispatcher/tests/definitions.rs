@@ -1,8 +1,11 @@
 //! Which changes of definitions are reported, and when.
 
-use isthmus_model::{ExchangeKind, Lifetime, QueueDef, SettingKind, TopologyChange, Value};
+use isthmus_model::{
+    ExchangeKind, Lifetime, QueueDef, SettingKey, SettingKind, TopologyChange, Value,
+};
 
 use super::rig::*;
+use crate::Fact;
 use crate::dispatcher::Definition;
 
 /// The changes reported by now: `+` for what is defined, `-` for what was.
@@ -72,4 +75,31 @@ fn settings_are_reported_with_their_old_value() {
     rig.delete_vhost("anna", "unknown");
     rig.run();
     assert_eq!(changes(&mut rig), [format!("-vhost {VHOST}")]);
+}
+
+#[test]
+fn a_deletion_in_steps_is_recorded_in_its_first_entry() {
+    for name in ["q", "e", VHOST] {
+        let mut rig = Rig::new();
+        rig.open("anna");
+        rig.declare("anna", queue("q"));
+        rig.declare_exchange("anna", exchange("e", ExchangeKind::Direct));
+        for number in 0..5000 {
+            rig.bind("anna", "e", &number.to_string(), "q");
+            rig.run();
+        }
+        let exchange = TopologyChange::DeleteExchange { name: name.into(), if_unused: false };
+        match name {
+            "q" => rig.delete("anna", name),
+            "e" => rig.topology("anna", exchange),
+            _ => rig.delete_vhost("anna", name),
+        };
+        let key = SettingKey::global(SettingKind::Parameter, "record");
+        rig.dispatcher.record_changes(|changes| {
+            assert!(changes[0].deleting.is_some(), "{name}");
+            vec![(key.clone(), Default::default())]
+        });
+        let entry = rig.dispatcher.take_entry().expect("the first step");
+        assert!(matches!(entry.facts.last(), Some(Fact::Setting { key: it, .. }) if *it == key));
+    }
 }

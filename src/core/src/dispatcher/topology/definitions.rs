@@ -1,8 +1,8 @@
 //! Reports the definitions that sessions change, for the audit log.
 //!
 //! Definitions are the contents of an export: settings, and durable exchanges, queues and bindings
-//! that clients declare by name. A change is reported once its entry is committed, before its
-//! author gets the response.
+//! that clients declare by name. A change is offered for recording before its entry is proposed,
+//! and reported once that is committed, before its author gets the response.
 
 use std::sync::Arc;
 
@@ -72,11 +72,31 @@ pub struct DefinitionChange {
     pub removed: Vec<Definition>,
     /// Whether everything that was removed is in the list.
     pub is_complete: bool,
+    /// What is partly deleted now. If the next leader finishes that, nothing more is reported.
+    pub deleting: Option<Definition>,
+    /// The audit log entry that is committed together with the change.
+    pub audit: Option<AuditStamp>,
+}
+
+/// Identifies an entry of the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuditStamp {
+    /// Its ID.
+    pub id: u64,
+    /// Its time.
+    pub unix_ms: u64,
 }
 
 impl DefinitionChange {
     pub(crate) fn new(session: SessionId) -> DefinitionChange {
-        DefinitionChange { session, added: Vec::new(), removed: Vec::new(), is_complete: true }
+        DefinitionChange {
+            session,
+            added: Vec::new(),
+            removed: Vec::new(),
+            is_complete: true,
+            deleting: None,
+            audit: None,
+        }
     }
 
     /// Adds what was removed from `vhost`, as far as it was durable.
@@ -182,6 +202,13 @@ impl Catalog {
         }
     }
 
+    /// Records that a client's command has partly deleted a queue or an exchange.
+    pub(super) fn note_deleting(&mut self, definition: Option<Definition>) {
+        if let Some(change) = &mut self.changing {
+            change.deleting = definition;
+        }
+    }
+
     /// Notes the settings of super streams that the facts from number `from` on replace or remove.
     pub(crate) fn note_super_stream_settings(&mut self, turn: &Turn, ledger: &Ledger, from: usize) {
         let Some(change) = &mut self.changing else { return };
@@ -243,7 +270,7 @@ impl Catalog {
             _ => return,
         };
         let (added, removed) = (Vec::from_iter(after), Vec::from_iter(before));
-        let change = DefinitionChange { session, added, removed, is_complete: true };
+        let change = DefinitionChange { added, removed, ..DefinitionChange::new(session) };
         match is_durable {
             true => turn.report_with_next(Box::new(change)),
             false => self.changes.push(change),

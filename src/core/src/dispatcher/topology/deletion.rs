@@ -9,7 +9,7 @@ use isthmus_model::{
 };
 
 use super::atomic_deletion::may_be_sliced;
-use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
+use super::{DECLARATION_BYTES, Declarations, Definition, TopologyEditor};
 use crate::dispatcher::turn::Effect;
 use crate::topology::{Removed, TopologyError, holding_queue};
 use crate::{Fact, Ledger};
@@ -250,6 +250,9 @@ impl Declarations<'_> {
                     may_be_sliced(ledger) && self.topology_editor().unbind_some_of(vhost, &end);
                 if has_more {
                     self.topology_editor().log_deleting(vhost, Some(Arc::clone(name)));
+                    let def = self.catalog.topology.exchange(vhost, name).ok().cloned();
+                    let vhost = Arc::clone(vhost);
+                    self.catalog.note_deleting(def.map(|def| Definition::Exchange { vhost, def }));
                 }
                 return has_more;
             }
@@ -261,6 +264,7 @@ impl Declarations<'_> {
         if has_more {
             self.catalog.deleting.insert(queue);
             self.catalog.deletions.insert(id, queue);
+            self.catalog.note_deleting(self.catalog.queue_definition(self.queues, vhost, name));
         }
         has_more
     }

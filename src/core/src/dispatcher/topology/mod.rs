@@ -42,8 +42,9 @@ use crate::topology::{Topology, TopologyError};
 pub(crate) use self::atomic_deletion::may_be_sliced;
 pub(crate) use self::declarations::Declarer;
 pub(crate) use self::definitions::is_of_definitions;
-pub use self::definitions::{Definition, DefinitionChange};
+pub use self::definitions::{AuditStamp, Definition, DefinitionChange};
 pub(crate) use self::search::QueueSearch;
+pub(crate) use self::settings::SETTING_BYTES;
 
 /// About how many bytes a declaration has in the log.
 pub(crate) const DECLARATION_BYTES: u64 = 256;

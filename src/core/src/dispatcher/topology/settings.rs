@@ -27,7 +27,7 @@ fn default_queue_type<'a>(ledger: &'a Ledger, vhost: &str) -> Option<&'a str> {
 }
 
 /// About how many bytes a setting has in the log.
-const SETTING_BYTES: u64 = 256;
+pub(crate) const SETTING_BYTES: u64 = 256;
 
 impl Declarations<'_> {
     /// Sets a setting, or removes it.

@@ -125,6 +125,15 @@ impl Proposals {
         None
     }
 
+    /// The changes of definitions in the next entry.
+    pub(crate) fn definition_changes(&mut self) -> Vec<&mut DefinitionChange> {
+        let changes = self.next.effects.iter_mut().filter_map(|effect| match effect {
+            Effect::Report { change } => Some(&mut **change),
+            _ => None,
+        });
+        changes.collect()
+    }
+
     /// How many facts the next entry has so far.
     pub(crate) fn facts_len(&self) -> usize {
         self.next.facts.len()

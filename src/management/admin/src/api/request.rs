@@ -22,9 +22,12 @@ tokio::task_local! {
     static CURRENT: Arc<Current>;
 }
 
+#[derive(Default)]
 struct Current {
     id: u64,
     author: OnceLock<Author>,
+    /// The ID of its `requested` entry in the audit log.
+    audit_intent: OnceLock<u64>,
     /// Cookies to be set with the answer.
     cookies: Mutex<Vec<HeaderValue>>,
 }
@@ -33,7 +36,7 @@ struct Current {
 pub(super) async fn serve(request: Request, next: Next) -> Response {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let id = LAST.fetch_add(1, Ordering::Relaxed) + 1;
-    let current = Arc::new(Current { id, author: OnceLock::new(), cookies: Mutex::default() });
+    let current = Arc::new(Current { id, ..Current::default() });
     let is_of_console = request.headers().contains_key(CONSOLE);
     let mut response = CURRENT.scope(Arc::clone(&current), next.run(request)).await;
     let headers = response.headers_mut();
@@ -64,6 +67,14 @@ pub(crate) fn set_cookie(cookie: HeaderValue) {
 /// The request's user, as the author of changes.
 pub(crate) fn author() -> Option<Author> {
     CURRENT.try_with(|current| current.author.get().cloned()).ok().flatten()
+}
+
+pub(crate) fn set_audit_intent(id: u64) {
+    CURRENT.try_with(|current| current.audit_intent.set(id)).ok();
+}
+
+pub(crate) fn audit_intent() -> Option<u64> {
+    CURRENT.try_with(|current| current.audit_intent.get().copied()).ok().flatten()
 }
 
 /// Whatever `client` changes from now on is the work of the request's user.

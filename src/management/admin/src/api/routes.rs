@@ -6,8 +6,10 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::handler::Handler;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 
 use super::caller::{Caller, Tag};
@@ -90,7 +92,21 @@ pub(super) fn router(api: &Arc<Api>) -> Router<Arc<Api>> {
         router.route(route.path, handler)
     });
     let routes = routes.layer(middleware::from_fn_with_state(Arc::clone(api), topics::catch_up));
-    routes.layer(middleware::from_fn(columns::filter))
+    routes
+        .layer(middleware::from_fn(columns::filter))
+        .layer(middleware::map_response(json_rejection))
+}
+
+/// axum rejects a bad path or query string in plain text, but clients expect JSON.
+async fn json_rejection(response: Response) -> Response {
+    let is_text = |value: &HeaderValue| value.as_bytes().starts_with(b"text/plain");
+    if response.status() != StatusCode::BAD_REQUEST
+        || !response.headers().get(CONTENT_TYPE).is_some_and(is_text)
+    {
+        return response;
+    }
+    let reason = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap_or_default();
+    ApiError::Invalid(String::from_utf8_lossy(&reason).into_owned()).into_response()
 }
 
 /// Lets only users through who may do what needs the tag. The handler gets the same [`Caller`].
@@ -106,7 +122,7 @@ async fn must_be(
     let may_change = !parts.method.is_safe();
     let response = next.run(Request::from_parts(parts, body)).await;
     if may_change {
-        api.await_audit_entry().await;
+        api.finish_audit(response.status()).await;
     }
     Ok(response)
 }

@@ -15,7 +15,7 @@ const TITLE = 'Audit log'
 
 /** @type {Record<Api.AuditChange['action'], [string, import('../ui/badge.js').Tone]>} */
 const ACTIONS = { created: ['Created', 'ok'], changed: ['Changed', 'info'], deleted: ['Deleted', 'danger'],
-  restarted: ['Restarted', 'info'] }
+  restarted: ['Restarted', 'info'], requested: ['Requested', 'info'] }
 
 /** @type {Record<string, string>} those whose name in the API is not the label */
 const KINDS = {

@@ -33,7 +33,7 @@ settings! {
         /// SDK, which rejects envelopes that name another host. Empty for aws.url.
         certificate_url: Url = "";
         /// The maximum number of topics, across all virtual hosts. They are kept in memory on every
-        /// node: see docs/performance.md. Lowering the limit deletes nothing.
+        /// node. Lowering the limit deletes nothing.
         topics_max: u32 = 100000, range(1..=1_000_000);
         /// The same for subscriptions.
         subscriptions_max: u32 = 100000, range(1..=12_500_000);

@@ -8,6 +8,8 @@ use isthmus_definitions::objects::query;
 use isthmus_model::internal::{MESH_PREFIX, is_link_name};
 use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
 
+use crate::traffic::HTTP;
+
 /// Not the module's path, because users filter their logs by it.
 pub(super) const LOG_TARGET: &str = "isthmus_admin::api::activity::change";
 
@@ -29,7 +31,14 @@ pub(super) struct Changed {
 
 /// What is different between `removed` and `added`. Bindings that went with what they led to are not
 /// named.
-pub(super) fn compare(added: &[Definition], removed: &[Definition]) -> Vec<Changed> {
+pub(super) fn describe(
+    author: &Author,
+    added: &[Definition],
+    removed: &[Definition],
+) -> Vec<Changed> {
+    if author.protocol != HTTP && added.iter().chain(removed).all(is_of_link) {
+        return Vec::new();
+    }
     let is_binding = |definition: &&Definition| matches!(definition, Definition::Binding { .. });
     let are_all_bindings = removed.iter().all(|definition| is_binding(&definition));
     let deleted = removed
@@ -48,7 +57,7 @@ pub(super) fn compare(added: &[Definition], removed: &[Definition]) -> Vec<Chang
 
 /// Whether it is one of the exchanges of another broker's federation link, or their binding. A link
 /// replaces these at each reconnect. Its queue is an ordinary definition.
-pub(super) fn is_of_link(definition: &Definition) -> bool {
+fn is_of_link(definition: &Definition) -> bool {
     let is_link_exchange =
         |name: &str| is_link_name(name) && [" A", " B"].iter().any(|letter| name.ends_with(letter));
     match definition {

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use isthmus_api::audit_log::{AuditEntry, AuditLogStatus};
 
+use super::SHOWN_MAX;
 use crate::traffic::HTTP;
 
 /// What an entry and a change count beside their names, for field names and indexes.
 const ENTRY_BYTES: usize = 512;
 const CHANGE_BYTES: usize = 128;
 
-/// The most entries that one turn stores, and the most that it deletes.
-const BATCH_ENTRIES: usize = 256;
-const BATCH_BYTES: u64 = 256 << 10;
+/// The most entries that one turn deletes.
+const DELETED_MAX: usize = 4096;
 
 /// How much of the audit log is kept.
 #[derive(Clone, Copy, Debug)]
@@ -29,8 +29,7 @@ pub struct AuditRetention {
     pub bytes: u64,
 }
 
-/// The management API is first, so that its entries are stored first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 enum Source {
     Management,
     /// Messaging protocols, whose clients may be anonymous.
@@ -110,9 +109,9 @@ pub(super) struct History {
     pub(super) is_loaded: bool,
     records: BTreeMap<u64, Record>,
     usage: [Usage; 2],
-    unwritten: BTreeSet<(Source, u64)>,
+    unwritten: BTreeSet<u64>,
     /// Written, but not committed yet.
-    in_flight: BTreeSet<(Source, u64)>,
+    in_flight: BTreeSet<u64>,
     /// Still to be deleted from the log.
     obsolete: Vec<u64>,
     evicted: u64,
@@ -126,21 +125,26 @@ impl History {
     }
 
     /// Adds an entry, or appends its changes to the entry with the same ID.
-    pub(super) fn add(&mut self, new: AuditEntry) {
+    pub(super) fn add(&mut self, new: AuditEntry, is_stored: bool) {
         let (id, source) = (new.id, source(&new));
         match self.records.get_mut(&id) {
             Some(record) => {
                 let entry = Arc::make_mut(&mut record.entry);
                 entry.changes.extend(new.changes);
-                entry.changes_count = new.changes_count;
+                entry.changes.truncate(SHOWN_MAX);
+                entry.changes_count += new.changes_count;
                 self.usage[source as usize].set(entry, size(entry));
             }
             // The rest of a long request whose entry was evicted.
-            None if new.changes.is_empty() => return,
-            None => self.insert(new, false),
+            None if new.changes.is_empty() => return self.obsolete.push(id),
+            None => self.insert(new, is_stored),
         }
-        self.unwritten.insert((source, id));
+        self.unwritten.extend((!is_stored).then_some(id));
         self.evict();
+    }
+
+    pub(super) fn contains(&self, id: u64) -> bool {
+        self.records.contains_key(&id)
     }
 
     pub(super) fn load(&mut self, stored: Vec<AuditEntry>) {
@@ -159,10 +163,10 @@ impl History {
     }
 
     /// Returns whether the entry was written.
-    fn remove(&mut self, id: u64) -> bool {
+    pub(super) fn remove(&mut self, id: u64) -> bool {
         let Some(Record { entry, is_written }) = self.records.remove(&id) else { return false };
         self.usage[source(&entry) as usize].set(&entry, 0);
-        self.unwritten.remove(&(source(&entry), id));
+        self.unwritten.remove(&id);
         self.obsolete.extend(is_written.then_some(id));
         self.dropped += u64::from(!is_written);
         is_written
@@ -198,21 +202,13 @@ impl History {
     }
 
     /// The next entries to store and delete. [`History::finish`] must follow.
-    pub(super) fn next_batch(&mut self, defers_clients: bool) -> Batch {
-        let deleted = self.obsolete.split_off(self.obsolete.len().saturating_sub(BATCH_ENTRIES));
+    pub(super) fn next_batch(&mut self) -> Batch {
+        let deleted = self.obsolete.split_off(self.obsolete.len().saturating_sub(DELETED_MAX));
         let mut batch = Batch { deleted, has_more: !self.obsolete.is_empty(), ..Batch::default() };
-        let mut bytes = 0;
-        while let Some(&(source, id)) = self.unwritten.first()
-            && !(defers_clients && source == Source::Clients)
-        {
-            if batch.entries.len() == BATCH_ENTRIES || bytes >= BATCH_BYTES {
-                batch.has_more = true;
-                break;
-            }
-            self.in_flight.extend(self.unwritten.pop_first());
-            if let Some(record) = self.records.get_mut(&id) {
+        self.in_flight = std::mem::take(&mut self.unwritten);
+        for id in &self.in_flight {
+            if let Some(record) = self.records.get_mut(id) {
                 record.is_written = true;
-                bytes += size(&record.entry);
                 batch.entries.push(Arc::clone(&record.entry));
             }
         }
@@ -224,17 +220,16 @@ impl History {
         let written = std::mem::take(&mut self.in_flight);
         if !is_committed {
             let (kept, lost): (Vec<_>, Vec<_>) =
-                written.into_iter().partition(|(_, id)| self.records.contains_key(id));
+                written.into_iter().partition(|id| self.records.contains_key(id));
             self.unwritten.extend(kept);
             self.dropped += lost.len() as u64;
             self.obsolete.extend(&batch.deleted);
         }
     }
 
-    /// Whether an entry of the management API is waiting to be stored.
+    /// Whether an entry is waiting to be stored.
     pub(super) fn is_pending(&self, id: u64) -> bool {
-        let key = (Source::Management, id);
-        self.unwritten.contains(&key) || self.in_flight.contains(&key)
+        self.unwritten.contains(&id) || self.in_flight.contains(&id)
     }
 
     pub(super) fn pending(&self) -> usize {

@@ -4,15 +4,15 @@
 mod change;
 mod history;
 mod metrics;
+mod operations;
+mod recorder;
 mod store;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 use std::collections::{HashSet, VecDeque};
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, SystemTime};
 
 use axum::Json;
@@ -20,24 +20,24 @@ use axum::extract::{Path, State};
 pub(crate) use isthmus_api::audit_log::AuditAction as Action;
 use isthmus_api::audit_log::{AuditEntry, AuditLogStatus};
 use isthmus_api::field;
-use isthmus_broker::{Author, Change, Definition, NewChanges};
+use isthmus_broker::{AuditStamp, Author, Change, Definition, NewChanges};
 use isthmus_definitions::acts_as;
 use isthmus_definitions::objects::user::owner;
-use isthmus_model::{SettingKind, unix_ms};
+use isthmus_model::SettingKind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::change::Changed;
 pub use self::history::AuditRetention;
 use self::history::History;
+use self::recorder::{Recorder, new_entry};
 use crate::api::caller::{Caller, Tag};
 use crate::api::pages::{Key, Part, Row};
 use crate::api::routes::{Route, table};
 use crate::api::signature::List;
 use crate::api::view::spawn_blocking;
-use crate::api::{Api, ApiError, ApiState, request};
+use crate::api::{ApiError, ApiState, request};
 use crate::resources::definitions::{ImportResponse, import_response};
-use crate::traffic::HTTP;
 
 pub(super) const ROUTES: &[Route] = table! {
     get    "/api/activity" administrator list "The audit log: changes of definitions, newest first";
@@ -67,7 +67,9 @@ const TOO_MUCH: &str = "the change was too large to keep";
 
 /// A recent request.
 struct Entry {
-    id: u64,
+    stamp: AuditStamp,
+    /// Whether it is stored together with its changes, instead of by the writer.
+    is_atomic: bool,
     at: SystemTime,
     author: Author,
     /// The number of its changes.
@@ -87,15 +89,13 @@ pub(crate) struct AuditLog {
     awaited: Notify,
     /// Changes whenever the writer has loaded or stored entries.
     progress: watch::Sender<()>,
-    /// The number of flushes in progress.
-    flushes: AtomicUsize,
 }
 
 #[derive(Default)]
 struct Last {
     /// Oldest first.
     entries: VecDeque<Entry>,
-    last_id: u64,
+    recorder: Arc<Recorder>,
     history: History,
 }
 
@@ -108,8 +108,8 @@ impl AuditLog {
         mut leads: watch::Receiver<bool>,
     ) {
         let (weak, changes) = (Arc::downgrade(self), Arc::clone(changes));
-        // Changes are kept from the first look on.
-        self.add(changes.take());
+        let recorder = Arc::clone(&self.last.lock().recorder);
+        changes.watch(recorder);
         tokio::spawn(async move {
             loop {
                 let is_over = tokio::select! {
@@ -119,7 +119,9 @@ impl AuditLog {
                 let Some(audit_log) = weak.upgrade() else { return };
                 audit_log.catch_up(&changes);
                 if is_over {
-                    audit_log.last.lock().entries.clear();
+                    let mut last = audit_log.last.lock();
+                    last.entries.clear();
+                    last.recorder.close_entries();
                 }
             }
         });
@@ -129,14 +131,7 @@ impl AuditLog {
     fn catch_up(&self, changes: &NewChanges) {
         // Locked first: two that catch up at once must not mix up the order.
         let mut last = self.last.lock();
-        self.add_to(&mut last, changes.take());
-    }
-
-    fn add(&self, changes: Vec<Change>) {
-        self.add_to(&mut self.last.lock(), changes);
-    }
-
-    fn add_to(&self, last: &mut Last, changes: Vec<Change>) {
+        let changes = changes.take();
         if !changes.is_empty() {
             self.changed.notify_one();
         }
@@ -144,83 +139,40 @@ impl AuditLog {
     }
 }
 
-impl Api {
-    /// Records a change by the current request that is no definition, such as a stream's offset.
-    pub(crate) fn audit(&self, action: Action, kind: &'static str, vhost: &str, name: &str) {
-        let (Some(author), Ok(broker)) = (request::author(), self.broker()) else { return };
-        let mut change = Changed::new(action, kind, vhost, name);
-        if *broker.leads().borrow() {
-            self.audit_as(author, change);
-        } else {
-            // Only a leader can store it.
-            change.log(&author);
-            self.audit_log.last.lock().history.dropped += 1;
-        }
-    }
-
-    /// Records a cluster operation. It is authorised by the cluster's token, so it has no user.
-    pub fn audit_cluster(
-        &self,
-        address: SocketAddr,
-        action: Action,
-        kind: &'static str,
-        node: u16,
-    ) {
-        let author =
-            Author { user: "(cluster operator)".into(), address, protocol: HTTP, request: 0 };
-        self.audit_as(author, Changed::new(action, kind, "", &format!("node {node}")));
-    }
-
-    fn audit_as(&self, author: Author, change: Changed) {
-        let Ok(broker) = self.broker() else { return };
-        self.audit_log.catch_up(broker.changes());
-        let mut last = self.audit_log.last.lock();
-        let at = last.activity_of(author, SystemTime::now());
-        let entry = &mut last.entries[at];
-        entry.final_because = Some("only definitions can be restored");
-        let added = entry.add(vec![change], Vec::new(), true);
-        last.history.add(added);
-        self.audit_log.changed.notify_one();
-    }
-}
-
 impl Last {
     fn add(&mut self, change: Change, now: SystemTime) {
-        let Change { author, added, removed, is_complete } = change;
-        if author.protocol != HTTP && added.iter().chain(&removed).all(change::is_of_link) {
-            return;
-        }
-        let changes = change::compare(&added, &removed);
+        let Change { author, added, removed, is_complete, audit } = change;
+        let changes = change::describe(&author, &added, &removed);
         if changes.is_empty() {
             return;
         }
-        let at = self.activity_of(author, now);
+        let at = self.activity_of(author, audit, now);
         let has_removed = !removed.is_empty();
         let users: Vec<Box<str>> =
             changes.iter().filter_map(Changed::deleted_user).map(Into::into).collect();
         changes.iter().filter_map(Changed::created_user).for_each(|user| self.forget_owned(user));
-        self.history.add(self.entries[at].add(changes, removed, is_complete));
+        self.history.add(self.entries[at].add(changes, removed, is_complete), audit.is_some());
         users.iter().for_each(|user| self.forget_rights(user, at));
         if has_removed {
             self.limit_deleted();
         }
     }
 
-    /// The ID of the entry of a request of the management API.
-    fn id_of(&self, request: u64) -> Option<u64> {
-        self.entries.iter().rfind(|entry| entry.author.request == request).map(|entry| entry.id)
-    }
-
     /// The place of the entry of this request, which is added if it is new.
-    fn activity_of(&mut self, author: Author, now: SystemTime) -> usize {
+    fn activity_of(
+        &mut self,
+        author: Author,
+        stored: Option<AuditStamp>,
+        now: SystemTime,
+    ) -> usize {
         self.forget(now);
-        let request = author.request;
-        let is_same = |a: &Entry| request != 0 && a.author.request == request;
-        self.entries.iter().rposition(is_same).unwrap_or_else(|| {
-            // From the time, so that a new leader does not reuse the IDs of lost or expired entries.
-            self.last_id = (self.last_id + 1).max(unix_ms(now) * 1000);
+        let is_same =
+            |it: &Entry| it.is_atomic.then_some(it.stamp) == stored && it.author == author;
+        let known = (author.request != 0).then(|| self.entries.iter().rposition(is_same));
+        known.flatten().unwrap_or_else(|| {
             self.entries.push_back(Entry {
-                id: self.last_id,
+                stamp: stored.unwrap_or_else(|| self.recorder.stamp(now)),
+                is_atomic: stored.is_some(),
                 at: now,
                 author,
                 count: 0,
@@ -310,12 +262,13 @@ impl Entry {
             Some(_) => self.deleted = Vec::new(),
             None => self.deleted.extend(removed),
         }
-        let mut shown = Vec::with_capacity(changes.len().min(SHOWN_MAX));
+        let mut added = new_entry(self.stamp, &self.author);
+        added.changes_count = changes.len();
         for mut change in changes {
             self.count += 1;
             if self.count <= SHOWN_MAX {
                 change.log(&self.author);
-                shown.push(change.show());
+                added.changes.push(change.show());
             } else if change.is_access_policy() {
                 change.log(&self.author);
             } else if self.count == SHOWN_MAX + 1 || self.count.is_power_of_two() {
@@ -327,17 +280,7 @@ impl Entry {
                 );
             }
         }
-        let Author { user, address, protocol, .. } = &self.author;
-        AuditEntry {
-            id: self.id,
-            timestamp: unix_ms(self.at),
-            user: user.to_string(),
-            address: address.ip().to_canonical().to_string(),
-            protocol: (*protocol).to_owned(),
-            changes: shown,
-            changes_count: self.count,
-            can_undo: false,
-        }
+        added
     }
 
     /// Why what was deleted cannot be restored.
@@ -383,7 +326,7 @@ async fn list(
     spawn_blocking(move || {
         let (last, now) = (api.audit_log.last.lock(), SystemTime::now());
         let undoable = last.entries.iter().filter(|entry| entry.why_final(now).is_none());
-        let undoable: HashSet<u64> = undoable.map(|entry| entry.id).collect();
+        let undoable: HashSet<u64> = undoable.map(|entry| entry.stamp.id).collect();
         let entries = last.history.entries().rev();
         let rows =
             Vec::from_iter(entries.map(|it| Listed(Arc::clone(it), undoable.contains(&it.id))));
@@ -412,7 +355,7 @@ async fn undo(
     let deleted = {
         let mut last = api.audit_log.last.lock();
         let is_listed = last.history.entries().any(|entry| entry.id == id);
-        let Some(entry) = last.entries.iter_mut().find(|entry| entry.id == id) else {
+        let Some(entry) = last.entries.iter_mut().find(|entry| entry.stamp.id == id) else {
             let why = "this cannot be undone: it is too old, or from before a restart or failover";
             return Err(if is_listed {
                 ApiError::Invalid(why.to_owned())
@@ -434,7 +377,7 @@ async fn undo(
     let left_out = restored.inspect_err(|_| {
         // It can be tried again.
         let mut last = api.audit_log.last.lock();
-        if let Some(entry) = last.entries.iter_mut().find(|entry| entry.id == id) {
+        if let Some(entry) = last.entries.iter_mut().find(|entry| entry.stamp.id == id) {
             (entry.final_because, entry.deleted) = (None, kept);
         }
     })?;

@@ -4,7 +4,6 @@
 //! belong to no virtual host, alarms do not block them, and earlier releases ignore unknown ones.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
@@ -17,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::history::{AuditRetention, Batch, History};
 use super::{AuditLog, LOG_TARGET};
 use crate::api::view::spawn_blocking;
-use crate::api::{Api, ApiError, request};
+use crate::api::{Api, ApiError};
 
 /// A parameter's name is this and the entry's ID. [`FIELD`] has the entry as JSON.
 const PREFIX: &str = "audit-log.";
@@ -27,7 +26,7 @@ const FIELD: &str = "entry";
 const LINGER: Duration = Duration::from_millis(100);
 
 /// How long a response or a shutdown waits for entries to be stored.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a request waits for a new leader to read the stored entries.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,11 +34,17 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
-fn key(id: u64) -> SettingKey {
+pub(super) fn key(id: u64) -> SettingKey {
     SettingKey::global(SettingKind::Parameter, &format!("{PREFIX}{id}"))
 }
 
-fn read(settings: &Settings) -> Vec<AuditEntry> {
+pub(super) fn value(entry: &AuditEntry) -> Arc<Table> {
+    // These fields can always be serialized.
+    let json = serde_json::to_string(entry).unwrap_or_default();
+    Arc::new(Table(vec![(FIELD.to_owned(), Value::String(json))]))
+}
+
+pub(super) fn read(settings: &Settings) -> Vec<AuditEntry> {
     let from_first = settings.starting_at(SettingKey::global(SettingKind::Parameter, PREFIX));
     let entries = from_first.take_while(|(key, _)| key.name.starts_with(PREFIX));
     let entries = entries.filter_map(|(key, table)| {
@@ -70,6 +75,17 @@ impl AuditLog {
         };
         timeout(limit, waiting).await.is_ok()
     }
+
+    /// Returns false after `limit`, or if the term ends first.
+    pub(super) async fn wait_stored(&self, id: u64, limit: Duration) -> bool {
+        self.wait_until(limit, |it| it.retention.is_none() || !it.is_pending(id)).await
+            && self.last.lock().history.contains(id)
+    }
+
+    /// Stores the pending entries. Returns false after `limit`.
+    pub(super) async fn flush(&self, limit: Duration) -> bool {
+        self.wait_until(limit, |it| it.retention.is_none() || it.pending() == 0).await
+    }
 }
 
 impl Api {
@@ -84,24 +100,11 @@ impl Api {
         Box::pin(async {
             let (Ok(broker), log) = (self.broker(), &self.audit_log) else { return };
             log.catch_up(broker.changes());
-            let _flushing = Flushing::begin(log);
-            if !log.wait_until(FLUSH_TIMEOUT, |it| it.pending() == 0).await {
+            if !log.flush(FLUSH_TIMEOUT).await {
                 let entries = log.last.lock().history.pending();
-                tracing::warn!(target: LOG_TARGET, entries, "audit log entries are not stored yet, and are lost if this node stops");
+                tracing::warn!(target: LOG_TARGET, entries, "the outcomes of recent operations are not in the audit log yet");
             }
         })
-    }
-
-    /// Delays the response until the entry of the current request is stored, except in an alarm.
-    pub(crate) async fn await_audit_entry(&self) {
-        let (Ok(broker), Some(author)) = (self.broker(), request::author()) else { return };
-        self.audit_log.catch_up(broker.changes());
-        let Some(id) = self.audit_log.last.lock().id_of(author.request) else { return };
-        if self.status.alarms().is_empty() {
-            self.audit_log
-                .wait_until(FLUSH_TIMEOUT, |it| it.retention.is_none() || !it.is_pending(id))
-                .await;
-        }
     }
 
     /// Waits until the audit log has all stored and recent entries.
@@ -117,22 +120,7 @@ impl Api {
     }
 }
 
-/// While it exists, a disk alarm defers no entries.
-struct Flushing<'a>(&'a AuditLog);
-
-impl<'a> Flushing<'a> {
-    fn begin(log: &'a AuditLog) -> Self {
-        log.flushes.fetch_add(1, Ordering::Relaxed);
-        Flushing(log)
-    }
-}
-
-impl Drop for Flushing<'_> {
-    fn drop(&mut self) {
-        self.0.flushes.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
+/// Applies retention, and stores the entries of operations.
 struct Writer {
     api: Arc<Api>,
     expiry_interval: Duration,
@@ -142,8 +130,10 @@ impl Writer {
     async fn load(&self) -> Result<(), ApiError> {
         let (settings, log) = (self.api.settings().await?, &self.api.audit_log);
         let stored = spawn_blocking(move || read(&settings)).await?;
+        // First, because changes would be appended to stored entries that already have them.
+        log.catch_up(self.api.broker()?.changes());
         let mut last = log.last.lock();
-        last.last_id = stored.iter().map(|entry| entry.id).fold(last.last_id, u64::max);
+        last.recorder.continue_after(stored.iter().map(|entry| entry.id).max().unwrap_or(0));
         last.history.load(stored);
         log.progress.send_replace(());
         Ok(())
@@ -167,8 +157,7 @@ impl Writer {
             move |token| Command::Manage { token, op: ManageOp::Set { key: key(id), value } }
         };
         for entry in &batch.entries {
-            let json = Value::String(serde_json::json!(**entry).to_string());
-            commands.push(set(entry.id, Some(Arc::new(Table(vec![(FIELD.to_owned(), json)])))));
+            commands.push(set(entry.id, Some(value(entry))));
         }
         for id in &batch.deleted {
             commands.push(set(*id, None));
@@ -191,21 +180,17 @@ impl Writer {
                 self.expire().await;
                 expire_at = Instant::now() + self.expiry_interval;
             }
-            // Clients must not use up the disk reserve twice as fast.
-            let defers_clients = self.api.status.alarms().contains(&"disk")
-                && log.flushes.load(Ordering::Relaxed) == 0;
-            let batch = log.last.lock().history.next_batch(defers_clients);
+            let batch = log.last.lock().history.next_batch();
             let written = self.write(&batch).await;
             log.last.lock().history.finish(&batch, written.is_ok());
             log.progress.send_replace(());
             if let Err(error) = written {
                 tracing::debug!(%error, "cannot store the audit log yet");
                 sleep(RETRY_INTERVAL).await;
-            } else if !batch.has_more {
-                let pause = if defers_clients { RETRY_INTERVAL } else { self.expiry_interval };
-                if timeout(pause, log.changed.notified()).await.is_ok() {
-                    timeout(LINGER, log.awaited.notified()).await.ok();
-                }
+            } else if !batch.has_more
+                && timeout(self.expiry_interval, log.changed.notified()).await.is_ok()
+            {
+                timeout(LINGER, log.awaited.notified()).await.ok();
             }
         }
     }
@@ -227,7 +212,7 @@ impl LeaderService for Writer {
             if entries > 0 {
                 tracing::warn!(
                     target: LOG_TARGET, entries,
-                    "leadership ended before audit log entries were stored; this node's log has them"
+                    "leadership ended before the outcomes of recent operations were audited; this node's log has them"
                 );
             }
         })

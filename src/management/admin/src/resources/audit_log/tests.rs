@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::api::tests::World;
+use crate::traffic::HTTP;
 
 impl World {
     /// The entries, newest first, as `ACTION KIND VHOST NAME, …`.
@@ -161,6 +162,19 @@ async fn permissions_do_not_come_back_to_another_user_of_the_name() {
 }
 
 #[tokio::test]
+async fn changes_are_stored_without_the_writer() {
+    let world = World::start();
+    let queues: Vec<_> =
+        (0..300).map(|n| json!({ "name": format!("q{n}"), "vhost": "v" })).collect();
+    let document = json!({ "vhosts": [{ "name": "v" }], "queues": queues });
+    assert_eq!(world.ask(Method::POST, "definitions", &document).await.status, 204);
+    assert_eq!(world.delete("vhosts/v").await, 204);
+    let mut stored = store::read(&world.api.settings().await.unwrap());
+    stored.reverse();
+    assert_eq!((stored.len(), json!(stored)), (2, world.get("activity").await.json));
+}
+
+#[tokio::test]
 async fn an_import_is_one_activity() {
     let world = World::start();
     let queues: Vec<_> =
@@ -191,6 +205,7 @@ fn deleted_definitions_are_bounded() {
         added: Vec::new(),
         removed: (0..count).map(definition).collect(),
         is_complete: true,
+        audit: None,
     };
     let (mut last, now) = (Last::default(), SystemTime::now());
     for count in [DEFINITIONS_MAX, DEFINITIONS_MAX + 1, 1] {
@@ -222,7 +237,10 @@ async fn nothing_can_be_undone_once_another_node_leads() {
         request: 0,
     };
     let (added, removed) = (vec![Definition::Vhost("v".into())], Vec::new());
-    audit_log.add(vec![Change { author, added, removed, is_complete: true }]);
+    audit_log
+        .last
+        .lock()
+        .add(Change { author, added, removed, is_complete: true, audit: None }, SystemTime::now());
     assert_eq!(audit_log.last.lock().entries.len(), 1);
     leads.send(false).unwrap();
     while !audit_log.last.lock().entries.is_empty() {
@@ -234,7 +252,7 @@ fn create_vhost(last: &mut Last, user: &str, protocol: &'static str) {
     let author =
         Author { user: user.into(), address: ([127, 0, 0, 1], 1).into(), protocol, request: 0 };
     let (added, removed) = (vec![Definition::Vhost("v".into())], Vec::new());
-    last.add(Change { author, added, removed, is_complete: true }, SystemTime::now());
+    last.add(Change { author, added, removed, is_complete: true, audit: None }, SystemTime::now());
 }
 
 #[test]
@@ -256,13 +274,13 @@ fn floods_evict_their_own_entries() {
 #[test]
 fn failed_writes_are_retried_and_counted_when_the_term_ends() {
     let mut last = Last::default();
-    create_vhost(&mut last, "app", "STOMP");
     create_vhost(&mut last, "admin", HTTP);
-    for (is_committed, pending) in [(false, 2), (true, 1)] {
-        let batch = last.history.next_batch(true);
+    for (is_committed, pending) in [(false, 1), (true, 0)] {
+        let batch = last.history.next_batch();
         assert_eq!(Vec::from_iter(batch.entries.iter().map(|entry| &*entry.user)), ["admin"]);
         last.history.finish(&batch, is_committed);
         assert_eq!(last.history.pending(), pending);
     }
+    create_vhost(&mut last, "admin", HTTP);
     assert_eq!((last.history.unload(), last.history.status().dropped), (1, 1));
 }

@@ -76,7 +76,9 @@ pub(super) async fn import_mqtt(
     body: Body<MqttImport>,
 ) -> Result<Json<MqttImportResult>, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let result = api.bridges()?.import_mqtt(&*caller.user, &vhost, body.0?).await?;
+    let import = body.0?;
+    api.audit_intent("MQTT import", &vhost, &vhost).await?;
+    let result = api.bridges()?.import_mqtt(&*caller.user, &vhost, import).await?;
     let MqttImportResult { sessions, messages, retained, .. } = result;
     if sessions + messages + retained > 0 {
         let name = format!("{sessions} sessions, {messages} queued, {retained} retained");

@@ -38,6 +38,7 @@ pub(super) async fn start(
     caller.must_manage(&api, &vhost).await?;
     let request = serde_json::from_value(fields(body)?.into())
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
+    api.audit_intent("rehearsal", &vhost, &vhost).await?;
     let started = api.bridges()?.start_rehearsal(&*caller.user, &vhost, request).await?;
     api.audit(Action::Created, "rehearsal", &vhost, &started.from);
     Ok(Json(started))

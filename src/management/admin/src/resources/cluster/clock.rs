@@ -22,6 +22,7 @@ pub(super) async fn get(State(api): ApiState) -> Result<Json<ClockReport>, ApiEr
 }
 
 pub(super) async fn correct(State(api): ApiState) -> Result<Json<ClockCorrected>, ApiError> {
+    api.audit_intent("log_time", "", "correction").await?;
     // In its own task, so that the audit log is complete even if the client disconnects.
     let correcting = request::spawn(async move {
         let offset_ms = api.broker()?.correct_time().await?;

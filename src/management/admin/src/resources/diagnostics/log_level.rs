@@ -101,6 +101,8 @@ pub(super) async fn reset(
 }
 
 async fn change(api: Arc<Api>, selection: Selection, operation: LogLevelOperation) -> Levels {
+    // A leader that cannot commit is a reason to change the level.
+    api.audit_intent("log_level", "", selection.node.as_deref().unwrap_or("all nodes")).await.ok();
     // In its own task, so that the audit log is complete even if the client disconnects.
     let changing = request::spawn(async move {
         let Json(nodes) = run(&api, selection, &operation).await?;

@@ -161,6 +161,8 @@ async fn rotate(
     kind: &'static str,
 ) -> Result<(StatusCode, Json<EncryptionRotation>), ApiError> {
     let nodes = select(&rotation.node, api.all_node_names()?)?;
+    let names = Vec::from_iter(nodes.iter().map(|node| node.name.as_str())).join(", ");
+    api.audit_intent(kind, "", &names).await?;
     // In its own task, so that the audit log is complete even if the client disconnects.
     let rotating = request::spawn(async move {
         let results = join_all(nodes.iter().map(|node| run_on(&api, node, operation))).await;

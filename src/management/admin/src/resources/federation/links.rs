@@ -139,6 +139,7 @@ pub(super) async fn restart(
     Path((vhost, id, _node)): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
+    api.audit_intent("federation_link", &vhost, &id).await?;
     if !api.federation()?.restart(&vhost, &id) {
         return Err(ApiError::NotFound);
     }

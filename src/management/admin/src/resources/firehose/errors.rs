@@ -33,15 +33,19 @@ pub(super) async fn list(
 }
 
 pub(super) async fn redrive(target: Target, _: NoBody) -> Result<Json<ErrorRecordCount>, ApiError> {
-    let count = open(&target).await?.redrive().await?;
     let (api, _, _, Path((vhost, name))) = &target;
+    let stream = open(&target).await?;
+    api.audit_intent("delivery_stream_redrive", vhost, name).await?;
+    let count = stream.redrive().await?;
     api.audit(Action::Created, "delivery_stream_redrive", vhost, name);
     Ok(Json(count))
 }
 
 pub(super) async fn purge(target: Target, _: NoBody) -> Result<StatusCode, ApiError> {
-    open(&target).await?.purge_errors().await?;
     let (api, _, _, Path((vhost, name))) = &target;
+    let stream = open(&target).await?;
+    api.audit_intent("delivery_stream_error_records", vhost, name).await?;
+    stream.purge_errors().await?;
     api.audit(Action::Deleted, "delivery_stream_error_records", vhost, name);
     Ok(StatusCode::NO_CONTENT)
 }

@@ -163,6 +163,7 @@ pub(super) async fn reset_offset(
     let client = caller.client(&api, &vhost).await?;
     let status = status(&api, &caller, &vhost, &stream).await?;
     let next = resolve(&client, &stream, &status.description, start).await?;
+    api.audit_intent(OFFSET, &vhost, &format!("{stream}: {name} (offset {next})")).await?;
     // In its own task, so that a client that disconnects does not escape the audit log.
     let resetting = request::spawn(async move {
         let previous = status.offsets.get(name.as_str()).copied();
@@ -207,6 +208,7 @@ async fn delete(
         let what = format!("{} '{name}' of stream", kind.trim_start_matches("stream_"));
         return Err(super::missing(&what, &vhost, &stream));
     }
+    api.audit_intent(kind, &vhost, &format!("{stream}: {name}")).await?;
     let deleting = request::spawn(async move {
         client.ask_stream(&stream, op).await?;
         api.audit(Action::Deleted, kind, &vhost, &format!("{stream}: {name}"));
