@@ -63,7 +63,7 @@ impl NameTemplate {
     }
 
     /// The name for a queue. It may be too long, or reserved.
-    pub(crate) fn fill(&self, def: &QueueDef) -> String {
+    pub fn fill(&self, def: &QueueDef) -> String {
         let Some((variable, suffix)) = &self.rest else { return self.prefix.to_string() };
         let topic = (*variable == Variable::Destination).then(|| subscribed_topic(def)).flatten();
         format!("{}{}{suffix}", self.prefix, topic.as_deref().unwrap_or(&def.name))

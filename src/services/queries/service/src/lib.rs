@@ -9,7 +9,7 @@
 //! | `job`, `commit`, `owner` | the requests of a job, and whose permissions they have |
 //! | `sources`, `reading`, `records`, `buffers` | inputs; the hidden streams of topics and exchanges |
 //! | `targets`, `results` | outputs; the results of a commit, and those that are refused |
-//! | `loops` | results that would return to their own statement |
+//! | `loops`, `routes` | results that would return to their own statement |
 //! | `edits` | what a change of the SQL keeps and discards |
 //! | `store` | checkpoints and state, committed together with results |
 //! | `manage`, `trials`, `status`, `convert` | what operators do and see; checks and previews |
@@ -28,6 +28,7 @@ mod query;
 mod reading;
 mod records;
 mod results;
+mod routes;
 mod sources;
 mod status;
 mod store;

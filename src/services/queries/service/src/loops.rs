@@ -1,18 +1,19 @@
 //! Finds results that would return to the statement that wrote them, also through other queries.
 //!
-//! Bindings can change at any time, so every commit is checked against the current topology. Computed
+//! Bindings and policies can change at any time, so every commit is checked against them. Computed
 //! keys are known only then: a query remembers one for each input that it has reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_api::queries::QuerySemantics;
-use isthmus_broker::{Settings, Topology};
-use isthmus_model::{Destination, QueueDef, QueueId, Table};
+use isthmus_broker::Settings;
+use isthmus_model::{Destination, QueueDef, QueueId};
 use isthmus_query_protocol::{Endpoint, Format, Output, Plan};
 
 use crate::query::Query;
 use crate::results::{Tail, Unwritable};
+use crate::routes::Routes;
 use crate::sources::Source;
 use crate::stored::{Key, Progress};
 use crate::term::Term;
@@ -81,15 +82,14 @@ type Statement = (usize, usize);
 /// The queries of a virtual host. The first is the one that is checked.
 struct Graph<'a> {
     config: &'a Config,
-    topology: Topology,
-    vhost: &'a str,
+    routes: Routes<'a>,
     members: Vec<Member>,
     readers: BTreeMap<QueueId, Vec<Statement>>,
 }
 
 impl<'a> Graph<'a> {
-    fn new(config: &'a Config, topology: Topology, vhost: &'a str, members: Vec<Member>) -> Self {
-        let mut graph = Graph { config, topology, vhost, members, readers: BTreeMap::new() };
+    fn new(config: &'a Config, routes: Routes<'a>, members: Vec<Member>) -> Self {
+        let mut graph = Graph { config, routes, members, readers: BTreeMap::new() };
         for (member, Member { wiring, .. }) in graph.members.iter().enumerate() {
             for (input, source) in wiring.sources.iter().enumerate() {
                 let reads = |at: &usize| {
@@ -106,14 +106,15 @@ impl<'a> Graph<'a> {
 
     /// The stream with this name, or else the partitions of the super stream.
     fn streams(&self, name: &str) -> Vec<QueueId> {
-        let queue = |name: &str| self.topology.queue(self.vhost, name).ok();
+        let Routes { topology, vhost, .. } = &self.routes;
+        let queue = |name: &str| topology.queue(vhost, name).ok();
         if let Some(stream) = queue(name).filter(|queue| queue.def.is_stream()) {
             return vec![stream.id];
         }
-        if let Some(routes) = self.topology.shard_routes(self.vhost, name) {
+        if let Some(routes) = topology.shard_routes(vhost, name) {
             return routes.map.shards.iter().map(|shard| shard.id).collect();
         }
-        let bindings = self.topology.bindings_from(self.vhost, name).into_iter().flatten();
+        let bindings = topology.bindings_from(vhost, name).into_iter().flatten();
         let bound = bindings.filter_map(|binding| match &binding.destination {
             Destination::Queue(name) => Some(queue(name)?.id),
             Destination::Exchange(_) => None,
@@ -123,13 +124,7 @@ impl<'a> Graph<'a> {
 
     /// The streams that queries read, among those that a result with this key reaches.
     fn reached(&self, output: &Output, key: &str) -> Vec<QueueId> {
-        let route = |exchange: &str, key: &str| {
-            let mut queues = Vec::new();
-            self.topology
-                .route(self.vhost, exchange, &[key], &mut Table::default, &mut queues)
-                .ok();
-            queues
-        };
+        let route = |exchange: &str, key: &str| self.routes.reached(exchange, key);
         let own = Some(key).filter(|key| !key.is_empty());
         let mut queues = match &output.target {
             Some(Endpoint::Stream { name }) => self.streams(name),
@@ -181,7 +176,8 @@ impl<'a> Graph<'a> {
             |member: &usize| format!(" through query '{}'", self.members[*member].wiring.name);
         format!(
             "feedback loop: what is written to `{}` returns{} to the statement that writes it; \
-             change the target, the source's filter, or the binding between them",
+             change the target, the source's filter, or the binding, forward-to policy or \
+             dead-letter target between them",
             self.members[0].wiring.outputs[output].table,
             passed.iter().skip(1).map(name).collect::<Vec<_>>().join(" and"),
         )
@@ -229,20 +225,20 @@ impl Term {
         is_guarded: bool,
         mut members: Vec<Member>,
     ) -> Result<(), Error> {
-        let (config, mut topology) = (&self.shared.config, self.topology().await?);
+        let (config, mut routes) = (&self.shared.config, Routes::of(self, &key.vhost).await?);
         let sources = Source::of_trial(config, plan, "check")?;
         // Its buffers need not exist, so this copy of the topology gets some.
         for (source, id) in sources.iter().zip((0..u64::MAX).rev()) {
             let Some(binding) = &source.binding else { continue };
             let buffer = QueueDef::stream(Arc::clone(&source.stream));
-            let declared = topology.declare_system_queue(&key.vhost, buffer, QueueId(id));
-            let bound = declared.and_then(|_| topology.bind(&key.vhost, binding));
+            let declared = routes.topology.declare_system_queue(&key.vhost, buffer, QueueId(id));
+            let bound = declared.and_then(|_| routes.topology.bind(&key.vhost, binding));
             bound
                 .map_err(|error| Error::invalid(error.to_string()).of_table(&source.input.table))?;
         }
         let wiring = Wiring::new(key, sources, plan.outputs.clone());
         members.insert(0, Member { wiring, samples: Arc::default(), is_guarded });
-        let graph = Graph::new(config, topology, &key.vhost, members);
+        let graph = Graph::new(config, routes, members);
         (0..=plan.outputs.len()).try_for_each(|output| graph.check(output))
     }
 
@@ -257,7 +253,7 @@ impl Term {
         let own = Member::of(query, config, &self.settings()).filter(|_| !tail.results.is_empty());
         let Some(own) = own else { return Ok(looping) };
         let members = std::iter::once(own).chain(self.neighbours(&query.key)).collect();
-        let graph = Graph::new(config, self.topology().await?, &query.key.vhost, members);
+        let graph = Graph::new(config, Routes::of(self, &query.key.vhost).await?, members);
         let Member { wiring, samples, is_guarded } = &graph.members[0];
         let mut samples = Samples::clone(samples);
         samples.retain(|(_, stream), _| graph.readers.contains_key(stream));

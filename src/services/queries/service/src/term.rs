@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::board::{Board, Outcome};
 use crate::query::Query;
+use crate::routes::QueueIndex;
 use crate::stored::{Hidden, Key, Stored};
 use crate::{Error, Shared, buffers};
 
@@ -24,6 +25,7 @@ pub(crate) struct Term {
     pub(crate) shared: Arc<Shared>,
     pub(crate) began: Instant,
     pub(crate) board: Mutex<Board>,
+    pub(crate) queue_index: QueueIndex,
     /// Wakes polls when jobs were assigned or ended.
     pub(crate) assignments: watch::Sender<()>,
     /// Wakes the loop that keeps the time.
@@ -44,6 +46,7 @@ impl Term {
             shared,
             began: Instant::now(),
             board: Mutex::default(),
+            queue_index: Mutex::default(),
             assignments: watch::Sender::default(),
             wake: Notify::new(),
             is_over: AtomicBool::new(false),
