@@ -10,8 +10,9 @@ use arrow::datatypes::DataType::{
     Timestamp, Utf8,
 };
 use arrow::datatypes::{Field, Schema};
+use datafusion_common::tree_node::TreeNode;
 use datafusion_common::{Result, ScalarValue, exec_err, plan_datafusion_err, plan_err};
-use datafusion_expr::col;
+use datafusion_expr::{Expr, col};
 
 use super::decimal::{self, Decimal, Rounding};
 use super::kernel::{Output, checked_cast, kernel, map, map_text};
@@ -73,6 +74,14 @@ pub fn float_text<T: Copy + Into<f64> + Display + LowerExp>(value: T) -> String 
     }
 }
 
+/// Flink gives a timestamp literal the precision that it is written with, which shows in its text.
+fn has_other_precision(expr: &Expr) -> bool {
+    let Expr::Cast(cast) = expr else { return false };
+    let Some(ScalarValue::Utf8(Some(text))) = cast.expr.as_literal() else { return false };
+    matches!(cast.field.data_type(), Timestamp(..))
+        && text.split_once('.').is_none_or(|(_, fraction)| fraction.len() != 3)
+}
+
 impl Typed {
     pub fn cast(&self, to: &DataType, mode: Mode) -> Result<Typed> {
         let verb = match mode {
@@ -110,6 +119,9 @@ impl Typed {
             (Float64, Utf8) => {
                 map_text(name, value, |row| Ok(Some(float_text(row.double(0)).into())))
             }
+            (Timestamp(..), Utf8) if self.expr.exists(|it| Ok(has_other_precision(it)))? => refuse(
+                ": write its TIMESTAMP literals with three decimal places, or use DATE_FORMAT",
+            ),
             (Timestamp(..), Utf8) => map_text(name, value, |row| {
                 Ok(Some(datetime(row.integer(0))?.format("%F %T%.3f").to_string().into()))
             }),

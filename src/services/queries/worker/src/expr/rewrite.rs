@@ -300,6 +300,10 @@ fn cast(kind: &CastKind, value: &mut Expr, data_type: &DataType) -> Result<Expr>
             let message = "timestamps have milliseconds: use TIMESTAMP(3), or FLOOR(ts TO SECOND)";
             return Err(located(value.span(), message));
         }
+        DataType::Timestamp(None, _) => {
+            let message = "TIMESTAMP without a precision has microseconds: CAST to TIMESTAMP(3)";
+            return Err(located(value.span(), message));
+        }
         DataType::Varchar(most) => (DataType::Text, length(most)),
         DataType::Decimal(ExactNumberInfo::None) | DataType::Numeric(ExactNumberInfo::None) => {
             (DataType::Decimal(ExactNumberInfo::Precision(10)), None)

@@ -11,8 +11,8 @@ use datafusion_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 use isthmus_query_protocol::Semantics;
 use regex::Regex;
 use sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Spanned, Value, VisitMut,
-    visit_expressions_mut,
+    DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Spanned,
+    Value, Visit, VisitMut, visit_expressions, visit_expressions_mut,
 };
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::Parser;
@@ -38,7 +38,10 @@ pub fn argument(argument: &FunctionArg) -> Option<&Expr> {
 }
 
 /// Replaces calls of Flink's functions in `node`.
-pub fn translate(node: &mut impl VisitMut, semantics: Semantics) -> Result<()> {
+pub fn translate(node: &mut (impl Visit + VisitMut), semantics: Semantics) -> Result<()> {
+    if semantics == Semantics::Flink {
+        refuse_unordered(&*node)?;
+    }
     let visited = visit_expressions_mut(node, |expr| match translated(expr, semantics) {
         Ok(Some(new)) => {
             *expr = new;
@@ -48,6 +51,32 @@ pub fn translate(node: &mut impl VisitMut, semantics: Semantics) -> Result<()> {
         Err(error) => ControlFlow::Break(error),
     });
     visited.break_value().map_or_else(|| rewrite(node, semantics), Err)
+}
+
+/// Flink merges distinct values from hash tables, so their order depends on its plan and batching.
+fn refuse_unordered(node: &impl Visit) -> Result<()> {
+    // A call is visited directly before its first argument.
+    let mut previous = String::new();
+    let visited = visit_expressions(node, |expr| {
+        let is_sorted = std::mem::take(&mut previous) == "array_sort";
+        let Expr::Function(function) = expr else { return ControlFlow::Continue(()) };
+        let is_distinct = matches!(&function.args, FunctionArguments::List(list)
+            if list.duplicate_treatment == Some(DuplicateTreatment::Distinct));
+        let name = function.name.0.last().and_then(|it| it.as_ident());
+        let name = name.map(|it| it.value.to_lowercase()).unwrap_or_default();
+        let advice = match name.as_str() {
+            "listagg" if is_distinct => "ARRAY_JOIN(ARRAY_SORT(ARRAY_AGG(DISTINCT x)), ',')",
+            "array_agg" if is_distinct && !is_sorted => "ARRAY_SORT(ARRAY_AGG(DISTINCT x))",
+            _ => {
+                previous = name;
+                return ControlFlow::Continue(());
+            }
+        };
+        let name = name.to_uppercase();
+        let message = format!("{name}(DISTINCT x) has no defined order: use {advice}");
+        ControlFlow::Break(located(expr.span(), message))
+    });
+    visited.break_value().map_or(Ok(()), Err)
 }
 
 fn translated(expr: &Expr, semantics: Semantics) -> Result<Option<Expr>> {

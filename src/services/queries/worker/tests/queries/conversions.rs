@@ -131,6 +131,33 @@ fn legacy_queries_keep_their_meaning_and_get_new_functions() {
 }
 
 #[test]
+fn refused_expressions_have_an_alternative_and_run_in_legacy_queries() {
+    let rows = [Some("b"), None, Some("a"), Some("b")].map(|s| json!({"s": s}));
+    let select = |semantics, expression: &str| {
+        let sql = format!(
+            "SELECT {expression} AS v FROM TUMBLE(TABLE t, DESCRIPTOR(w), INTERVAL '1' DAY)
+             GROUP BY window_end"
+        );
+        run(semantics, "s STRING, w AS PROCTIME()", &sql, &rows)
+    };
+    let time = json!("2026-01-04 00:00:00.000");
+    let cases = [
+        ("LISTAGG(DISTINCT s)", "ARRAY_JOIN(ARRAY_SORT(ARRAY_AGG(DISTINCT s)), ',')", json!("a,b")),
+        ("ARRAY_AGG(DISTINCT s)", "ARRAY_SORT(ARRAY_AGG(DISTINCT s))", json!([null, "a", "b"])),
+        ("CAST('2026-01-04' AS TIMESTAMP)", "CAST('2026-01-04' AS TIMESTAMP(3))", time.clone()),
+        (
+            "CAST(TIMESTAMP '2026-01-04 00:00:00' AS STRING)",
+            "CAST(TIMESTAMP '2026-01-04 00:00:00.000' AS STRING)",
+            time,
+        ),
+    ];
+    for (refused, alternative, v) in cases {
+        assert_eq!(BOTH.map(|it| select(it, refused).is_ok()), [true, false], "{refused}");
+        assert_eq!(select(Semantics::Flink, alternative), Ok(vec![json!({"v": v}).to_string()]));
+    }
+}
+
+#[test]
 fn expressions_know_their_types_in_every_clause() {
     let windows = "TUMBLE(TABLE t, DESCRIPTOR(w), INTERVAL '1' DAY)";
     let union = "SELECT n FROM t UNION ALL SELECT 0.5 FROM t UNION ALL SELECT d FROM t";

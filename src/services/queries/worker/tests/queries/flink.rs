@@ -101,27 +101,12 @@ fn is_same(kind: &str, ours: &str, flinks: &str) -> bool {
         (.., Some((a, b))) if kind == "DOUBLE" => (a - b).abs() <= 1e-15 * b.abs(),
         (.., Some((a, b))) if kind == "FLOAT" => a as f32 == b as f32,
         (.., Some((a, b))) => a == b && digits(ours) == digits(flinks),
+        // Compares milliseconds: Flink's JSON omits trailing zeros, and can exceed the type's precision.
         (Value::String(a), Value::String(b), _) if kind == "TIMESTAMP(3)" => {
             let b = b.trim_end_matches('Z');
             format!("{b}{}000", if b.contains('.') { "" } else { "." }).starts_with(&a)
         }
         (a, b, _) => a == b,
-    }
-}
-
-/// The differences that the SQL reference lists.
-fn is_documented(expression: &str, ours: &str, flinks: &str) -> bool {
-    let [ours, flinks] = [ours, flinks].map(|it| it.trim_matches(['"', '[', ']']));
-    match expression {
-        // Flink has the order of a hash table.
-        "LISTAGG(DISTINCT s)" | "ARRAY_AGG(DISTINCT n)" => {
-            ours.len() == flinks.len()
-                && BTreeSet::from_iter(ours.split(',')) == flinks.split(',').collect()
-        }
-        // Every timestamp has three decimal places.
-        "CAST(CAST(ts AS TIMESTAMP) AS STRING)" => format!("{ours}000") == flinks,
-        "CAST(TIMESTAMP '2026-01-04 15:04:05' AS STRING)" => ours == format!("{flinks}.000"),
-        _ => false,
     }
 }
 
@@ -176,9 +161,6 @@ fn check(header: &Header, case: &Case, wrong: &mut Vec<String>) -> Vec<&'static 
             (None, _) => "values rejected",
             (Some(_), ERROR) => "values that fail in Flink",
             (Some(ours), flinks) if is_same(&kind, ours, flinks) => "values same",
-            (Some(ours), flinks) if is_documented(&case.expression, ours, flinks) => {
-                "values that differ as documented"
-            }
             (Some(ours), flinks) => {
                 report(format!("row {number} is {ours}, but {flinks} in Flink"));
                 "values different"
@@ -197,13 +179,12 @@ fn expressions_give_flinks_results_or_a_clear_error() {
     assert!(wrong.is_empty(), "{counts:?}\n{}", wrong.join("\n"));
     // An error passes the comparison, so these notice a result that has become one.
     let expected = [
-        ("expressions accepted by both", 1312),
-        ("expressions refused", 110),
+        ("expressions accepted by both", 1307),
+        ("expressions refused", 115),
         ("expressions refused by Flink", 49),
         ("expressions refused by both", 106),
         ("values rejected", 670),
-        ("values same", 22367),
-        ("values that differ as documented", 22),
+        ("values same", 22340),
         ("values that fail in Flink", 67),
         ("values that fail in both", 799),
     ];
