@@ -2,6 +2,9 @@
 
 from urllib.parse import quote
 
+import pytest
+from botocore.exceptions import ClientError
+
 from broker import Broker
 from helpers import eventually
 from test_mqtt import api
@@ -10,7 +13,7 @@ from .objects import Stream
 from .suite_restore import client_of, restart
 
 
-def test_a_throttled_batch_closes_an_ended_connection(tmp_path):
+def test_an_ended_connection_is_not_reported_as_throttled(tmp_path):
     with Broker(tmp_path / "data") as broker:
         stream = Stream(client_of(broker))
         broker.settings["alarms.disk_free"] = "1000 TiB"
@@ -18,10 +21,11 @@ def test_a_throttled_batch_closes_an_ended_connection(tmp_path):
 
         def put():
             response = stream.put_records(Records=[{"Data": b"x", "PartitionKey": "a"}])
-            closes = response["ResponseMetadata"]["HTTPHeaders"].get("connection") == "close"
-            return response["FailedRecordCount"], closes
+            return response["FailedRecordCount"]
 
-        eventually(lambda: put() == (1, False), 30)
+        eventually(put, 30)
         [connection] = api(broker, "GET", "connections")[1]
         assert api(broker, "DELETE", f"connections/{quote(connection['name'])}")[0] == 204
-        eventually(lambda: put() == (1, True), 10)
+        with pytest.raises(ClientError, match="ServiceUnavailable"):
+            eventually(lambda: not put(), 10)
+        assert put() == 1
