@@ -75,11 +75,18 @@ pub fn float_text<T: Copy + Into<f64> + Display + LowerExp>(value: T) -> String 
 }
 
 /// Flink gives a timestamp literal the precision that it is written with, which shows in its text.
-fn has_other_precision(expr: &Expr) -> bool {
+pub fn has_other_precision(expr: &Expr) -> bool {
     let Expr::Cast(cast) = expr else { return false };
     let Some(ScalarValue::Utf8(Some(text))) = cast.expr.as_literal() else { return false };
     matches!(cast.field.data_type(), Timestamp(..))
         && text.split_once('.').is_none_or(|(_, fraction)| fraction.len() != 3)
+}
+
+const TIMESTAMP_TEXT: &str = "timestamp_text";
+
+/// Whether this is the conversion of a timestamp to text.
+pub fn is_timestamp_text(expr: &Expr) -> bool {
+    matches!(expr, Expr::ScalarFunction(call) if call.name() == TIMESTAMP_TEXT)
 }
 
 impl Typed {
@@ -122,7 +129,7 @@ impl Typed {
             (Timestamp(..), Utf8) if self.expr.exists(|it| Ok(has_other_precision(it)))? => refuse(
                 ": write its TIMESTAMP literals with three decimal places, or use DATE_FORMAT",
             ),
-            (Timestamp(..), Utf8) => map_text(name, value, |row| {
+            (Timestamp(..), Utf8) => map_text(TIMESTAMP_TEXT, value, |row| {
                 Ok(Some(datetime(row.integer(0))?.format("%F %T%.3f").to_string().into()))
             }),
             (Date32 | Binary, Utf8) => by_arrow(to),

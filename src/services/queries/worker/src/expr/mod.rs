@@ -37,7 +37,7 @@ use datafusion_expr::{
 use isthmus_query_protocol::Semantics;
 use sqlparser::ast::BinaryOperator;
 
-pub use self::cast::{Mode, float_text};
+pub use self::cast::{Mode, float_text, has_other_precision, is_timestamp_text};
 pub use self::rewrite::{operand, rewrite};
 pub use self::time::{TIMESTAMPS, reads_clock};
 pub use self::time_text::Pattern;

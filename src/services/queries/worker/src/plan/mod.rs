@@ -10,6 +10,7 @@ mod insert;
 mod join;
 pub mod options;
 mod over;
+mod precision;
 mod rank;
 mod reference;
 pub mod table;
@@ -162,6 +163,9 @@ impl Script {
         to: Option<&Table>,
         encoder: Encoder,
     ) -> Result<()> {
+        if self.context.semantics == Semantics::Flink {
+            precision::check(&plan)?;
+        }
         let plan = context::optimize(plan)?;
         // A table with both a watermark and PROCTIME() has the clock that this statement can use.
         let attempt = |clock| Compiler::new(clock, &self.usages, self.graph.len()).run(&plan);

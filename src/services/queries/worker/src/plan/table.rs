@@ -11,6 +11,7 @@ use sqlparser::ast::{self, Ident};
 use super::context::{Context, TIMESTAMP, simplify};
 use super::functions::call;
 use super::options::Options;
+use super::precision::other_precision;
 use super::time::shifted_column;
 use crate::expr::reads_clock;
 use crate::input::messages::Property;
@@ -45,6 +46,8 @@ pub struct Table {
     /// The columns that are `NOT NULL`.
     pub required: Vec<usize>,
     pub partitioned_by: Vec<usize>,
+    /// A column that is declared with another precision than `TIMESTAMP(3)`.
+    pub other_precision: Option<String>,
     /// The column with the event time, and the watermark's delay in milliseconds.
     pub watermark: Option<(usize, i64)>,
 }
@@ -128,6 +131,7 @@ pub fn define(
         origins,
         required,
         partitioned_by,
+        other_precision: other_precision(create),
         watermark,
     });
     let reference = TableReference::bare(table.name.as_str());

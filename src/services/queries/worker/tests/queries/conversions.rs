@@ -158,6 +158,26 @@ fn refused_expressions_have_an_alternative_and_run_in_legacy_queries() {
 }
 
 #[test]
+fn timestamps_of_other_precisions_are_not_converted_to_text() {
+    let text = "SELECT CAST(a AS STRING) AS v FROM t";
+    let literal = "TIMESTAMP '2026-01-04 00:00:00'";
+    for (columns, sql, is_accepted) in [
+        ("a TIMESTAMP(3)", &*format!("{text} WHERE a > {literal}"), true),
+        ("a TIMESTAMP_LTZ(3)", text, true),
+        ("a TIMESTAMP", "SELECT a, DATE_FORMAT(a, 'HH') AS v FROM t", true),
+        ("a TIMESTAMP", text, false),
+        ("a TIMESTAMP_LTZ(0)", text, false),
+        ("r ROW<a TIMESTAMP>", "SELECT CAST(r.a AS STRING) AS v FROM t", false),
+        (&format!("n INT, a AS {literal}"), text, false),
+    ] {
+        let result = run(Semantics::Flink, columns, sql, &[]);
+        assert_eq!(result.is_ok(), is_accepted, "{columns}: {result:?}");
+        assert!(result.err().is_none_or(|why| why.contains("three decimal places")), "{columns}");
+        assert!(run(Semantics::Legacy, columns, sql, &[]).is_ok(), "{columns}");
+    }
+}
+
+#[test]
 fn expressions_know_their_types_in_every_clause() {
     let windows = "TUMBLE(TABLE t, DESCRIPTOR(w), INTERVAL '1' DAY)";
     let union = "SELECT n FROM t UNION ALL SELECT 0.5 FROM t UNION ALL SELECT d FROM t";
