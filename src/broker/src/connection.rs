@@ -469,10 +469,12 @@ impl Connection {
         let has_room = !self.eof && self.input.len() < limit && !self.session.is_holding();
         // Most rounds have nothing to read, and need no buffer.
         if has_room && self.stream.may_read(cx) && self.has_turn(cx) {
-            let room = self.read_room().min(room_max).min(self.common.pressure.read_bytes_max());
+            let read_max = self.common.pressure.read_bytes_max();
+            let room = self.read_room().min(room_max).min(read_max);
             let buffer = self.input.buffer(room);
             let before = buffer.len();
-            let read = tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, buffer);
+            let limited = &mut bytes::BufMut::limit(&mut *buffer, read_max);
+            let read = tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, limited);
             let taken = buffer.len() - before;
             self.note_read(cx, taken);
             if let Poll::Ready(read) = read {
