@@ -1,8 +1,8 @@
 //! The open connections, for operators and for limits.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use isthmus_contract::{
@@ -69,13 +69,16 @@ struct Open {
     /// Bytes received from and sent to those that have ended.
     ended: (u64, u64),
     /// Who those were that ended last, newest first: what they have changed may not be committed yet.
-    gone: VecDeque<(SessionId, Author)>,
+    gone: VecDeque<(SessionId, Author, Weak<Mailbox>)>,
     /// The permission templates that connections have had.
     templates: HashSet<Arc<str>>,
 }
 
 /// How many connections that have ended are remembered.
 const GONE_MAX: usize = 1024;
+
+/// The same while the engine keeps their mailboxes, because their last changes are not committed.
+const UNCOMMITTED_GONE_MAX: usize = 100_000;
 
 /// Those that are in a virtual host.
 #[derive(Debug, Default)]
@@ -251,7 +254,7 @@ impl Registry {
         match open.connections.get(&id) {
             Some(connection) => connection.author(),
             None => {
-                open.gone.iter().find(|(gone, _)| *gone == id).map(|(_, author)| author.clone())
+                open.gone.iter().find(|(gone, ..)| *gone == id).map(|(_, author, _)| author.clone())
             }
         }
     }
@@ -503,8 +506,16 @@ impl Drop for Registered {
         let author = self.connection.author();
         let mut open = self.registry.open.lock();
         if let Some(author) = author {
-            open.gone.truncate(GONE_MAX - 1);
-            open.gone.push_front((self.connection.id, author));
+            open.gone.truncate(UNCOMMITTED_GONE_MAX - 1);
+            while open.gone.len() >= GONE_MAX
+                && open.gone.pop_back_if(|(.., mailbox)| mailbox.strong_count() == 0).is_some()
+            {
+            }
+            open.gone.push_front((
+                self.connection.id,
+                author,
+                Arc::downgrade(&self.connection.mailbox),
+            ));
         }
         let (received, sent) = self.connection.traffic.totals();
         open.ended.0 += received;
@@ -606,6 +617,10 @@ mod tests {
         (2..GONE_MAX as u64 + 2).for_each(|id| drop(connect(&registry, id, "bert")));
         assert_eq!((of(1), of(2).as_deref()), (None, Some("bert")));
         assert_eq!(registry.open.lock().gone.len(), GONE_MAX);
+
+        let _uncommitted = Arc::clone(&connect(&registry, 1, "anna").connection.mailbox);
+        (2..GONE_MAX as u64 + 2).for_each(|id| drop(connect(&registry, id, "bert")));
+        assert_eq!(of(1).as_deref(), Some("anna"));
     }
 
     #[test]

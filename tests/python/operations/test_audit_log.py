@@ -158,6 +158,25 @@ def test_a_failover_keeps_a_change_only_with_its_entry(tmp_path: Path) -> None:
         assert_all_queues_are_audited(cluster.leader(WITHIN_S))
 
 
+@pytest.mark.parametrize("kind", ["queue", "exchange"])
+def test_a_deletion_in_steps_is_one_restorable_entry(own_isthmus: Broker, kind: str) -> None:
+    broker = own_isthmus
+    named = [{"vhost": "/", "name": "busy", "type": "direct", "durable": True}]
+    binding = {"vhost": "/", "source": "busy", "destination": "busy", "destination_type": "queue"}
+    bindings = [binding | {"routing_key": str(number)} for number in range(700)]
+    api(broker, "PUT", "queues/%2F/busy")
+    api(broker, "POST", "definitions", {"exchanges": named, "bindings": bindings})
+    with connect(broker) as connection:
+        getattr(connection.channel(), f"{kind}_delete")("busy")
+    deletion, _, _ = api(broker, "GET", "activity")[1]
+    assert [(it["action"], it["kind"]) for it in deletion["changes"]] == [("deleted", kind)]
+    assert api(broker, "POST", f"activity/{deletion['id']}/undo")[0] == 204
+    assert len(api(broker, "GET", "definitions")[1]["bindings"]) == len(bindings)
+    before = api(broker, "GET", "activity")[1]
+    broker.kill()
+    assert api(broker.start(), "GET", "activity")[1] == before
+
+
 def test_an_interrupted_operation_stays_as_requested(own_isthmus: Broker) -> None:
     broker = own_isthmus
     api(broker, "PUT", "queues/%2F/events", {"arguments": {"x-queue-type": "stream"}})

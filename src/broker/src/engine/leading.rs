@@ -109,6 +109,10 @@ pub(crate) struct Leading {
     pub(super) in_flight: InFlight,
     large_entries: LargeEntries,
     pub(super) mailboxes: IdMap<SessionId, Arc<Mailbox>>,
+    /// Those of closed sessions that may have requests left.
+    closing: Vec<(SessionId, Arc<Mailbox>)>,
+    /// Those of the other closed sessions, each until so many entries are committed.
+    closed: VecDeque<(u64, Arc<Mailbox>)>,
     pub(super) held_sessions: HeldSessions,
     pub(super) clock: ClockSource,
     /// The term of its entries.
@@ -139,6 +143,8 @@ impl Leading {
             in_flight: InFlight::new(),
             large_entries: LargeEntries::default(),
             mailboxes: IdMap::default(),
+            closing: Vec::new(),
+            closed: VecDeque::new(),
             held_sessions: HeldSessions::default(),
             clock,
             term: ledger.term(),
@@ -218,8 +224,8 @@ impl Leading {
                 if let Some(notes) = &mut self.notes {
                     notes.left(session);
                 }
-                self.mailboxes.remove(&session);
                 self.dispatcher.close_session(ledger, session);
+                self.closing.extend(self.mailboxes.remove_entry(&session));
             }
             Input::Refuse { session, token, error, transaction } => {
                 self.dispatcher.refuse(ledger, session, token, error, transaction);
@@ -358,6 +364,18 @@ impl Leading {
         }
         drop(rest);
         self.dispatcher.give_back(outputs);
+        self.release_closed();
+    }
+
+    /// Drops the mailboxes of closed sessions whose changes are committed. Until then, the registry
+    /// remembers their authors for the audit log.
+    fn release_closed(&mut self) {
+        let entries = self.entries_proposed + u64::from(self.dispatcher.has_gathered());
+        let done =
+            self.closing.extract_if(.., |(id, _)| !self.dispatcher.has_waiting_requests(*id));
+        self.closed.extend(done.map(|(_, mailbox)| (entries, mailbox)));
+        let committed = self.entries_proposed - self.in_flight.len() as u64;
+        while self.closed.pop_front_if(|(entries, _)| *entries <= committed).is_some() {}
     }
 
     /// Logs warnings, each time their number has doubled: one bad queue must not flood the log.

@@ -273,6 +273,12 @@ impl Dispatcher {
         self.stats.advisories.note_arrival(vhost, id, self.turn.clock.monotonic);
     }
 
+    /// Whether a closed session has requests left before its departure.
+    pub fn has_waiting_requests(&self, id: SessionId) -> bool {
+        let waiting = self.sessions.get(id).and_then(|session| session.waiting.as_ref());
+        waiting.is_some_and(|waiting| waiting.len() > 1)
+    }
+
     /// Sets the time of this turn; clocks that go back are held still.
     pub fn set_clock(&mut self, clock: Clock) {
         self.turn.set_clock(clock);

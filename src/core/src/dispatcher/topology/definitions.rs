@@ -20,6 +20,9 @@ use crate::{Fact, Ledger};
 /// The most deleted bindings that a change keeps. A queue can have a hundred thousand.
 const BINDINGS_MAX: usize = 1000;
 
+/// The most definitions that are collected from the steps of a deletion.
+const COLLECTED_MAX: usize = 10_000;
+
 /// The prefix of names that only the broker gives.
 const RESERVED_PREFIX: &str = "amq.";
 
@@ -72,7 +75,8 @@ pub struct DefinitionChange {
     pub removed: Vec<Definition>,
     /// Whether everything that was removed is in the list.
     pub is_complete: bool,
-    /// What is partly deleted now. If the next leader finishes that, nothing more is reported.
+    /// What is partly deleted now. The last step reports all that was removed, unless the next
+    /// leader takes it.
     pub deleting: Option<Definition>,
     /// The audit log entry that is committed together with the change.
     pub audit: Option<AuditStamp>,
@@ -231,11 +235,25 @@ impl Catalog {
     /// reported with that entry.
     pub(crate) fn end_change(&mut self, turn: &mut Turn, from: usize) {
         let Some(mut change) = self.changing.take() else { return };
+        self.collect_steps(&mut change);
         let facts = turn.proposals.facts_since(from);
         // Without a fact, whatever has changed was transient.
         if !facts.is_empty() {
             facts.iter().for_each(|fact| change.add_declared(fact));
             turn.report_with_next(change);
+        }
+    }
+
+    /// Moves what the steps of a deletion remove to its last step.
+    fn collect_steps(&mut self, change: &mut DefinitionChange) {
+        if change.deleting.is_some() {
+            let collected = self.removed_in_steps.entry(change.session).or_default();
+            collected.append(&mut change.removed);
+            collected.truncate(COLLECTED_MAX);
+        } else if let Some(collected) = self.removed_in_steps.remove(&change.session) {
+            change.is_complete &= collected.len() < COLLECTED_MAX;
+            change.removed.extend(collected);
+            change.removed.sort_by_key(|it| matches!(it, Definition::Binding { .. }));
         }
     }
 

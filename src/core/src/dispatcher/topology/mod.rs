@@ -71,6 +71,8 @@ pub(crate) struct Catalog {
     deleted: VecDeque<Box<Queue>>,
     /// What the command that is being executed changes of the definitions.
     changing: Option<Box<DefinitionChange>>,
+    /// What each session's unfinished deletion has removed so far.
+    removed_in_steps: BTreeMap<SessionId, Vec<Definition>>,
     /// Committed changes of definitions.
     changes: Vec<DefinitionChange>,
 }
@@ -112,6 +114,7 @@ impl Catalog {
             rebinding: Vec::new(),
             deleted: VecDeque::new(),
             changing: None,
+            removed_in_steps: BTreeMap::new(),
             changes: Vec::new(),
         }
     }

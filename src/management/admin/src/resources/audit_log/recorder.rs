@@ -76,8 +76,9 @@ impl RecordChanges for Recorder {
             entry.changes.extend(described.iter().take(room).map(Changed::show));
             entry.changes_count += described.len();
             change.audit = Some(AuditStamp { id: entry.id, unix_ms: entry.timestamp });
+            let is_last = author.request == 0 && deleting.is_empty();
             touched.insert(entry.id, deleting);
-            if author.request == 0 {
+            if is_last {
                 closed.push(entry);
             } else {
                 open.push_back((author, entry));

@@ -1,6 +1,7 @@
 //! The log level at run time. Nodes are asked directly, so it also works without a majority.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -59,6 +60,9 @@ pub(super) struct Selection {
     node: Option<String>,
 }
 
+/// A leader that cannot commit is a reason to change the level, so that does not wait for long.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
+
 type Levels = Result<Json<Vec<NodeLogLevel>>, ApiError>;
 
 async fn run_on(api: &Api, node: &NodeName, operation: &LogLevelOperation) -> NodeLogLevel {
@@ -101,10 +105,11 @@ pub(super) async fn reset(
 }
 
 async fn change(api: Arc<Api>, selection: Selection, operation: LogLevelOperation) -> Levels {
-    // A leader that cannot commit is a reason to change the level.
-    api.audit_intent("log_level", "", selection.node.as_deref().unwrap_or("all nodes")).await.ok();
     // In its own task, so that the audit log is complete even if the client disconnects.
     let changing = request::spawn(async move {
+        let intent =
+            api.audit_intent("log_level", "", selection.node.as_deref().unwrap_or("all nodes"));
+        tokio::time::timeout(AUDIT_TIMEOUT, intent).await.ok();
         let Json(nodes) = run(&api, selection, &operation).await?;
         let duration = match operation {
             LogLevelOperation::Set(SetLogLevel { duration_seconds: Some(seconds), .. }) => {
