@@ -48,8 +48,11 @@ class Link(Relay):
             while not connection.is_reset:
                 if not (data := source.recv(2 * SEGMENT_BYTES if self.bytes_per_s else 1 << 18)):
                     break
-                self._transmit(len(data))
-                in_flight.put((0, data))
+                # The limit may have been set during a large read, which must not block heartbeats.
+                step = 2 * SEGMENT_BYTES if self.bytes_per_s else len(data)
+                for at in range(0, len(data), step):
+                    self._transmit(len(part := data[at : at + step]))
+                    in_flight.put((0, part))
         in_flight.put((0, b""))
 
     def _transmit(self, size: int) -> None:
