@@ -1,11 +1,11 @@
 """Runs the scenarios of all selected tests at once, because they mostly wait."""
 
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 
 import pytest
 
-from scenarios import Outcome, endless_outage, slow_link
+from scenarios import Outcome, bad_records, endless_outage, slow_link
 from sender import NEAR_BYTES_MAX, Lab, Sender
 from sites import Json
 
@@ -46,7 +46,8 @@ def runs(
     cases = dict.fromkeys((each["kind"], each["scenario"]) for each in selected)
     started = {}
     with ThreadPoolExecutor(len(cases)) as pool, Lab(tmp_path_factory.mktemp("senders")) as lab:
-        for number, scenario in enumerate(dict.fromkeys(each for _, each in cases)):
+        scenarios = dict.fromkeys(each for _, each in cases)
+        for number, scenario in enumerate(sorted(scenarios, key=lambda it: it is not bad_records)):
             # Findings quote the name, so it must not contain the scenario's.
             senders = [
                 kind(
@@ -60,6 +61,9 @@ def runs(
             ]
             assign_brokers(lab, scenario.__name__, senders)
             started |= {(type(one), scenario): pool.submit(run, one, scenario) for one in senders}
+            # It runs alone: if overloaded mocks time out, the retries count as repeated records.
+            if scenario is bad_records:
+                wait(started.values())
         yield started
 
 
