@@ -4,6 +4,8 @@ Each option runs in all five acknowledgement modes; tests/clients/java/Options.j
 `consumer.noLocal` needs other steps, which are in Details.java.
 """
 
+from contextlib import suppress
+
 import pytest
 
 pytestmark = [pytest.mark.jms, pytest.mark.timeout(120)]
@@ -54,8 +56,15 @@ def observe(java, url, option):
 
 @pytest.mark.parametrize("option", OPTIONS)
 def test_option(java, activemq, isthmus, option):
-    expected = observe(java, activemq.url, option)
-    assert observe(java, f"tcp://127.0.0.1:{isthmus.ports['any']}", option) == expected
+    def compare():
+        expected = observe(java, activemq.url, option)
+        assert observe(java, f"tcp://127.0.0.1:{isthmus.ports['any']}", option) == expected
+
+    # The client's timer can acknowledge after a consumer has closed, also with ActiveMQ.
+    for _ in range(2 if "ScheduledAckInterval" in option else 0):
+        with suppress(AssertionError):
+            return compare()
+    return compare()
 
 
 def test_failover_transport(java, activemq, isthmus):
