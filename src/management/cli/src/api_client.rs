@@ -76,8 +76,8 @@ pub enum ApiError {
     #[error("{0} did not respond with JSON: check that --url is the management API")]
     NotJson(String),
     /// The name of an object is empty, as from an unset shell variable.
-    #[error("a name must not be empty")]
-    EmptyName,
+    #[error("{0}: a name in this path must not be empty; check the command's arguments")]
+    EmptyName(String),
     /// The response does not have the expected fields.
     #[error("{path}: unexpected response ({error}); use the CLI of the broker's release")]
     Unexpected {
@@ -131,7 +131,7 @@ impl ApiError {
                     reason.push_str("; an administrator can check `isthmus permissions list`");
                 }
                 404 | 405 if path.ends_with('/') || path.contains("//") => {
-                    "a name must not be empty".clone_into(reason);
+                    *reason = ApiError::EmptyName(path.to_owned()).to_string();
                 }
                 404 => {
                     let specific = Some(reason.as_str()).filter(|reason| *reason != "Not Found");
@@ -156,7 +156,7 @@ impl<T: DeserializeOwned> Reply<T> {
         match T::deserialize(&json) {
             Ok(body) => Ok(Reply { body, json }),
             // Without the name, the path is that of the list.
-            Err(_) if path.ends_with('/') => Err(ApiError::EmptyName),
+            Err(_) if path.ends_with('/') => Err(ApiError::EmptyName(path.to_owned())),
             Err(error) => Err(ApiError::Unexpected { path: path.to_owned(), error }),
         }
     }

@@ -102,7 +102,7 @@ impl Api {
             log.catch_up(broker.changes());
             if !log.flush(FLUSH_TIMEOUT).await {
                 let entries = log.last.lock().history.pending();
-                tracing::warn!(target: LOG_TARGET, entries, "the outcomes of recent operations are not in the audit log yet");
+                tracing::warn!(target: LOG_TARGET, entries, "timed out storing the outcomes of recent operations in the audit log; check `isthmus cluster status`, and whether those operations took effect");
             }
         })
     }
