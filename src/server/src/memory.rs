@@ -40,9 +40,10 @@ pub(crate) fn look_after(workers: &Handle) {
     WORKERS.get_or_init(|| workers.clone());
 }
 
-/// As [`give_back`], with the pages that belong to the workers. A worker that sleeps would keep
-/// its own for good.
+/// As [`give_back`], with the pages that belong to other threads. Sleeping workers are woken; the
+/// remaining threads follow when they next allocate a buffer.
 pub(crate) fn give_back_everywhere() {
+    isthmus_allocator::request_give_back();
     if let Some(workers) = WORKERS.get() {
         crate::workers::on_each(workers, give_back);
     }

@@ -12,6 +12,8 @@
 #![allow(unsafe_code, reason = "an allocator calls C and hands out raw memory")]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use libmimalloc_sys as mi;
 
@@ -20,6 +22,17 @@ const ALIGNED_ANYHOW: usize = 8;
 
 /// The alignment of every block that is not smaller than this, in bytes.
 const ALIGNED_FROM: usize = 16;
+
+/// Smaller allocations are too frequent to check for a request to give back memory.
+const CHECKED_BYTES_MIN: usize = 8 * 1024;
+
+/// Counts the calls of [`request_give_back`].
+static REQUESTS: AtomicU32 = AtomicU32::new(0);
+
+thread_local! {
+    // Constant and without a destructor, so using it neither allocates nor panics.
+    static HANDLED_REQUESTS: Cell<u32> = const { Cell::new(0) };
+}
 
 /// mimalloc.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +54,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
+        before_allocating(size);
         // SAFETY: any size may be asked for, and an alignment that is a power of two, which that of
         // a layout is.
         unsafe {
@@ -55,6 +69,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
+        before_allocating(size);
         // SAFETY: as in `alloc`.
         unsafe {
             if is_aligned_anyhow(size, align) {
@@ -74,6 +89,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let align = layout.align();
+        before_allocating(size);
         // SAFETY: the caller gives back what it got from here; and as in `alloc`.
         unsafe {
             if is_aligned_anyhow(size, align) {
@@ -88,14 +104,35 @@ unsafe impl GlobalAlloc for Allocator {
 /// Gives memory that was just freed back to the system. The allocator does so by itself only when
 /// it is next asked for something, which an idle program may not do for hours.
 ///
-/// Pages that belong to another thread stay, even if all their blocks are free: that thread has to
-/// call this itself.
+/// Pages that belong to another thread stay, even if all their blocks are free: see
+/// [`request_give_back`].
 pub fn give_back() {
     // mimalloc does nothing for a thread that has never allocated.
     drop(std::hint::black_box(Box::new(0_u8)));
     // SAFETY: the function takes a flag and touches the allocator's own state only; it may be
     // called at any time from any thread.
     unsafe { mi::mi_collect(true) };
+}
+
+/// Makes each thread give back its free pages at its next large allocation. Otherwise a thread that
+/// reads files for others keeps several megabytes, because it rarely calls the allocator.
+pub fn request_give_back() {
+    REQUESTS.fetch_add(1, Ordering::Relaxed);
+}
+
+#[inline]
+fn before_allocating(size: usize) {
+    if size >= CHECKED_BYTES_MIN {
+        give_back_if_requested();
+    }
+}
+
+#[cold]
+fn give_back_if_requested() {
+    let requests = REQUESTS.load(Ordering::Relaxed);
+    if HANDLED_REQUESTS.replace(requests) != requests {
+        give_back();
+    }
 }
 
 /// `mi_option_purge_delay`, for which the bindings have no name.
