@@ -154,7 +154,7 @@ pub(super) fn text(message: &MessageContent) -> String {
         "exchange `{}`, routing key `{}`{}",
         cell(&message.exchange),
         cell(&message.routing_key),
-        if message.redelivered { ", delivered before" } else { "" },
+        if message.redelivered { ", redelivered" } else { "" },
     )];
     for (name, value) in json!(message.properties).as_object().into_iter().flatten() {
         lines.push(format!("  {}: {}", cell(&name.as_str()), cell(value)));
@@ -206,7 +206,7 @@ mod tests {
         });
         assert_eq!(
             text(&serde_json::from_value(message).expect("a message")),
-            "exchange ``, routing key `jobs`, delivered before\n  delivery_mode: 2\n  \
+            "exchange ``, routing key `jobs`, redelivered\n  delivery_mode: 2\n  \
              message_id: 7\na\n\\u{1b}[2J"
         );
     }

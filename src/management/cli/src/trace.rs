@@ -164,7 +164,7 @@ fn text(event: &MessageEvent) -> String {
         },
     };
     if event.redelivered == Some(true) {
-        what += ", delivered before";
+        what += ", redelivered";
     }
     if let Some(died) = &event.died {
         what += &format!(", dead-lettered from {} ({})", cell(&died.queue), cell(&died.reason));
@@ -237,7 +237,7 @@ mod tests {
         });
         assert_eq!(
             text(&decode(deliver)),
-            "00:00:00.000  deliver      a #3 from a, delivered before  to bert c"
+            "00:00:00.000  deliver      a #3 from a, redelivered  to bert c"
         );
         let ack = json!({
             "timestamp": 0, "event": "ack", "queue": "a", "sequence": 3, "messages": 4,

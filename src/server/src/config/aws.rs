@@ -19,7 +19,7 @@ settings! {
         /// listener's.
         url: Url = "";
         /// The origins of web pages that may call the listeners `aws` and `awss` (CORS), like
-        /// ["https://app.example.com"]. Pages of other origins are refused.
+        /// ["https://app.example.com"]. Pages of other origins are rejected.
         cors_origins: Origins = [];
         /// Account numbers of virtual hosts, like ["123456789012=things"]. The default virtual host
         /// is 000000000000, and every other one has a number derived from its name.
@@ -29,12 +29,12 @@ settings! {
         /// key `test` works.
         anonymous_user: String = "";
         /// Enforce the server-side encryption that clients request, such as with KmsMasterKeyId. A
-        /// broker without a master key in [encryption] then refuses such requests instead of
+        /// broker without a master key in [encryption] then rejects such requests instead of
         /// logging a warning, and the messages of those queues, topics and streams need HTTPS and a
         /// signature.
         require_encryption: bool = false;
         /// The AWS organization that IAM policies see for all accounts (aws:PrincipalOrgID and
-        /// others): an id like "o-a1b2c3d4e5", or a path like
+        /// others): an ID like "o-a1b2c3d4e5", or a path like
         /// "o-a1b2c3d4e5/r-ab12/ou-ab12-11111111". Empty for none.
         organization: Organization = "";
         /// Client networks that IAM policies see as VPC endpoints (aws:SourceVpc, aws:SourceVpce),

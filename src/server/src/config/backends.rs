@@ -91,7 +91,7 @@ settings! {
         refresh_interval: TimeSpan = "1h", range("1s"..="7d");
         /// The minimum interval if a token has an unknown key.
         min_refresh_interval: TimeSpan = "10s", range("1s"..="1h");
-        /// The id of the key for tokens that name none.
+        /// The ID of the key for tokens that name none.
         default_key: String = "";
         /// The accepted signature algorithms. "HS256", "HS384" and "HS512" use shared secrets,
         /// which are keys of the type "oct" in jwks_file.

@@ -50,7 +50,7 @@ settings! {
         /// A leader that is silent for 1.3 to 1.6 times this long is replaced. A leader that has
         /// not heard from a majority for 0.8 times this long holds all client requests.
         election_timeout: TimeSpan = "500ms", range("100ms"..="1m");
-        /// How long client requests are held while there is no leader, before they are refused.
+        /// How long client requests are held while there is no leader, before they are rejected.
         hold: TimeSpan = "5s", range("0s"..="1m");
         /// How standbys handle clients: "pass_through" to the leader, or "refuse".
         standby_clients: StandbyClients = "pass_through";

@@ -40,7 +40,7 @@ settings! {
 
 settings! {
     struct Kms in "encryption" {
-        /// A key in AWS KMS: its id, alias ("alias/isthmus") or ARN.
+        /// A key in AWS KMS: its ID, alias ("alias/isthmus") or ARN.
         key_id as "kms_key_id": String = "", check(|id| kms_key_id(id));
         /// Its region, unless kms_key_id is an ARN.
         region as "kms_region": String = "";

@@ -85,7 +85,7 @@ settings! {
         });
         /// The user of MQTT, STOMP, OpenWire and AMQP 1.0 clients that send no credentials, by
         /// listener: { mqtt = "devices", any = "apps" }. It must not have a management tag. Other
-        /// listeners refuse them.
+        /// listeners reject them.
         anonymous_users: PerListener<Arc<str>> = {}, custom(|config, value| {
             // The AWS listeners have `aws.anonymous_user`.
             PerListener::read(value, &config.listeners, |name| !crate::aws::is_listener(name))

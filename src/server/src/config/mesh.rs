@@ -33,7 +33,7 @@ settings! {
         /// The size limit of each queue in which another member buffers an exchange's messages for
         /// this one.
         buffer_bytes: ByteSize = "1 GiB", range("1 KiB"..="1024 TiB");
-        /// What a full buffer does: "reject-publish" refuses publishers, "drop-head" drops the
+        /// What a full buffer does: "reject-publish" rejects publishers, "drop-head" drops the
         /// oldest messages.
         overflow: Overflow = "reject-publish";
     }

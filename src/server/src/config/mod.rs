@@ -277,7 +277,7 @@ settings! {
         argon2_iterations: u32 = 2, range(1..=16);
         /// The number of lanes.
         argon2_parallelism: u32 = 1, range(1..=16);
-        /// Longer passwords are refused without hashing them.
+        /// Longer passwords are rejected without hashing them.
         password_bytes_max: u32 = 256, range(8..=1024);
         oauth2: OAuth2 = section;
         oidc: oidc::Oidc = section;
@@ -342,7 +342,7 @@ settings! {
         /// 16 MB per second, counted in the same way, the limit is at most 96 KiB. Above 700 KiB, a
         /// client's acknowledgements may be delayed until it has read its pending deliveries.
         outbox_bytes_max: ByteSize = "512 KiB", range("16 KiB"..="64 MiB");
-        /// Memory for the retained messages of a virtual host; beyond it further ones are refused.
+        /// Memory for the retained messages of a virtual host; beyond it further ones are rejected.
         retained_bytes: ByteSize = "256 MiB", range("0"..="64 GiB");
     }
 }
@@ -362,7 +362,7 @@ settings! {
         /// The largest frame before login. It must hold the password, which may be an access token.
         initial_frame_bytes_max: ByteSize = "8 KiB", range("4 KiB"..="128 KiB");
         /// At listeners that are not in listeners.anonymous_users, AMQP 1.0 clients without
-        /// credentials are logged in as this user. They are refused while it is empty.
+        /// credentials are logged in as this user. They are rejected while it is empty.
         anonymous_user: String = "";
         /// That user's password.
         anonymous_password: backends::Password = "";

@@ -53,7 +53,7 @@ settings! {
         /// The maximum total size of their bodies.
         queue_bytes_max: ByteSize = "1 GiB", range("1 KiB"..="1 TiB");
         /// If the queue is full, "drop-head" drops the oldest messages, and "drop-newest" the
-        /// newest, as Mosquitto does; both drop QoS 0 messages first. "reject-publish" refuses
+        /// newest, as Mosquitto does; both drop QoS 0 messages first. "reject-publish" rejects
         /// new ones with the reason code 0x97 (Quota exceeded); with 3.1.1 it closes the
         /// publisher's connection.
         queue_overflow: QueueOverflow = "drop-head";
@@ -61,7 +61,7 @@ settings! {
         /// They always do while the behaviour flag mqtt-offline-qos0 is disabled.
         queue_qos0_messages: bool = false;
         /// The maximum number of messages in a connected client's queue for QoS 0. Beyond its
-        /// limits, messages are dropped, never refused.
+        /// limits, messages are dropped, never rejected.
         qos0_messages_max: u32 = 10000, range(1..=10_000_000);
         /// The maximum total size of their bodies.
         qos0_bytes_max: ByteSize = "64 MiB", range("1 KiB"..="16 GiB");
@@ -72,7 +72,7 @@ settings! {
         /// The interval at which statistics are published below $SYS/broker, as Mosquitto does.
         sys_interval: SysInterval = "10s", accepts(r#"100ms to 1h, or "off""#);
         /// The plain-text addresses of the cluster's nodes for clients, as "1@host:port". A standby
-        /// that refuses clients (cluster.standby_clients) sends 5.0 clients to the leader's
+        /// that rejects clients (cluster.standby_clients) sends 5.0 clients to the leader's
         /// address.
         servers: Nodes = [];
         /// The same for TLS clients.

@@ -18,7 +18,7 @@ settings! {
     struct Oidc in "auth.oidc" {
         /// The provider's issuer URL, exactly as in its tokens.
         issuer: String = "";
-        /// The console's client id at the provider.
+        /// The console's client ID at the provider.
         client_id: String = "";
         /// The secret of a confidential client. A public client has none.
         client_secret: Password = "";

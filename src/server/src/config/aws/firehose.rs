@@ -28,7 +28,7 @@ settings! {
         /// "*".
         functions: Vec<String> = [], check(|all| names(all));
         /// Networks in which destinations are allowed on any port and without TLS, like
-        /// ["10.2.0.0/16"]. Other loopback, link-local and private addresses are refused, and the
+        /// ["10.2.0.0/16"]. Other loopback, link-local and private addresses are rejected, and the
         /// broker's own always are.
         targets: Vec<String> = [], check(|all| sns::networks(all));
         /// The allowed ports of destinations at public addresses.

@@ -13,7 +13,7 @@ settings! {
     /// Amazon SNS: see docs/reference/sns.md.
     struct Sns in "aws.sns" {
         /// Networks in which webhooks are allowed on any port, like ["10.2.0.0/16", "127.0.0.1"].
-        /// Other loopback, link-local and private addresses are refused, and the broker's own
+        /// Other loopback, link-local and private addresses are rejected, and the broker's own
         /// always are.
         targets: Vec<String> = [], check(|all| networks(all));
         /// The allowed ports of webhooks at public addresses.
