@@ -142,7 +142,7 @@ pub struct BridgeCounts {
     pub bytes: u64,
     /// Sent again, although the destination may have had them.
     pub repeated: u64,
-    /// Recognised as duplicates, and not stored again.
+    /// Detected as duplicates and not stored again.
     pub deduplicated: u64,
     pub rejected: u64,
     /// Attempts that a function has failed.

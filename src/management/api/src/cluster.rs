@@ -31,13 +31,13 @@ pub enum ClusterState {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterView {
-    /// The cluster's id.
+    /// The cluster's ID.
     pub cluster: Option<String>,
     pub member: u64,
     pub node: u16,
     pub role: ClusterMemberRole,
     pub term: u64,
-    /// The leader's member id.
+    /// The leader's member ID.
     pub leader: Option<u64>,
     pub leader_silent_ms: Option<u64>,
     pub serving: bool,
@@ -80,7 +80,7 @@ pub enum ClusterDrain {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterMember {
-    /// The member id. A node that lost its data gets a new one.
+    /// The member ID. A node that lost its data gets a new one.
     pub member: u64,
     pub node: u16,
     pub address: String,
@@ -98,7 +98,7 @@ pub struct ClusterMember {
     pub problems: Vec<String>,
 }
 
-/// Why a cluster operation was refused.
+/// Why a cluster operation was rejected.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterRefusal {
     pub error: String,
@@ -143,7 +143,7 @@ pub struct PromoteReplica {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaPromotion {
-    /// The id of the new cluster.
+    /// The ID of the new cluster.
     pub cluster: String,
     pub drained: OldSiteDrained,
     /// Whether the old cluster is fenced when it reaches this node.
@@ -163,7 +163,7 @@ pub struct RecoverCluster {
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterRecovery {
-    /// The id of the new cluster.
+    /// The ID of the new cluster.
     pub cluster: String,
     /// Which nodes were unreachable, and what may be lost.
     pub warning: String,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A free-form JSON object, such as the arguments of a queue.
 pub type Object = serde_json::Map<String, serde_json::Value>;
 
-/// Why a request was refused or has failed.
+/// Why a request was rejected or has failed.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorResponse {
     pub error: String,

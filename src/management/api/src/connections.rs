@@ -189,7 +189,7 @@ pub struct ChannelRef {
     pub peer_port: u16,
 }
 
-/// The recent refusals of one client for one reason.
+/// The recent rejections of one client for one reason.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedClient {
     pub node: String,
@@ -198,7 +198,7 @@ pub struct RefusedClient {
     pub peer_host: String,
     /// The listener, until the protocol is known.
     pub protocol: Option<String>,
-    /// The MQTT client ID, or the subject of a refused certificate. Not verified.
+    /// The MQTT client ID, or the subject of a rejected certificate. Not verified.
     pub client: Option<String>,
     pub user: Option<String>,
     pub reason: String,

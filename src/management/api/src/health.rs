@@ -138,7 +138,7 @@ pub struct FindingSubject {
     pub vhost: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The id of one of the topic's subscriptions.
+    /// The ID of one of the topic's subscriptions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
 }

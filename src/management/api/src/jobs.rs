@@ -56,7 +56,7 @@ pub struct JobPreview {
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SkippedMessages {
     pub messages: u64,
-    /// The queue that refuses them.
+    /// The queue that rejects them.
     pub to: Option<Arc<str>>,
     pub reason: String,
 }

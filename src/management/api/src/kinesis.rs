@@ -68,7 +68,7 @@ pub struct FanOutConsumer {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ShardRange {
-    /// The shard's id.
+    /// The shard's ID.
     pub name: String,
     pub number: u32,
     /// Its first hash key, as a fraction of all.
@@ -175,7 +175,7 @@ pub struct ScaleDataStream {
 #[serde(deny_unknown_fields)]
 #[schemars(example = json!({"shard": "shardId-000000000000"}))]
 pub struct SplitShard {
-    /// The shard, by its id or number.
+    /// The shard, by its ID or number.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub shard: Value,
     /// The first hash key of the second child; by default the middle.
@@ -186,10 +186,10 @@ pub struct SplitShard {
 #[serde(deny_unknown_fields)]
 #[schemars(example = json!({"shard": 0, "adjacent_shard": 1}))]
 pub struct MergeShards {
-    /// One shard, by its id or number.
+    /// One shard, by its ID or number.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub shard: Value,
-    /// Its neighbour, by its id or number.
+    /// Its neighbour, by its ID or number.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub adjacent_shard: Value,
 }

@@ -74,7 +74,7 @@ pub struct OldSubscription {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StartMoveResult {
     pub name: String,
-    /// Why the move was refused.
+    /// Why the move was rejected.
     pub error: Option<String>,
     /// Why it was left out.
     pub skipped: Option<String>,

@@ -41,7 +41,7 @@ pub struct Rehearsal {
     pub queues: Vec<RehearsedQueue>,
     /// Only for an MQTT broker, at the end.
     pub retained: Option<RehearsedRetained>,
-    /// The logins and requests that this broker refused meanwhile.
+    /// The logins and requests that this broker rejected meanwhile.
     pub refusals: Vec<String>,
     /// What no verdict covers.
     pub not_compared: Vec<String>,

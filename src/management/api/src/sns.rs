@@ -105,7 +105,7 @@ pub struct PutTopic {
     pub attributes: Object,
     /// Tags to set; null removes one.
     pub tags: TagChanges,
-    /// Refuse to change a topic that exists.
+    /// Fail if the topic already exists.
     pub create_only: bool,
 }
 

@@ -89,12 +89,12 @@ pub struct NamedPublisher {
     pub publishing_id: u64,
 }
 
-/// Stored offsets and publishing ids in RabbitMQ's form.
+/// Stored offsets and publishing IDs in RabbitMQ's form.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct StreamTracking {
     /// The last processed offset, by consumer name.
     pub offsets: BTreeMap<String, u64>,
-    /// The highest publishing id, by publisher name.
+    /// The highest publishing ID, by publisher name.
     pub writers: BTreeMap<String, u64>,
 }
 

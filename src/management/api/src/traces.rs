@@ -80,7 +80,7 @@ pub struct MessageEvent {
     /// The number of settled messages, starting at `sequence`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages: Option<u32>,
-    /// Why the message was refused or dead-lettered.
+    /// Why the message was rejected or dead-lettered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

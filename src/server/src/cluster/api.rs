@@ -129,7 +129,7 @@ impl Operations {
             result = result.and_then(|()| takeover::audit(storage, own, &self.api));
         }
         if let Err(error) = result {
-            tracing::warn!(%error, "the audit log may lack the end of the fence; check that the data directory is writable and has free space");
+            tracing::warn!(%error, successor, "cannot record the removal of the fence in the audit log; check that the data directory is writable and has free space");
         }
     }
 

@@ -15,7 +15,7 @@ pub trait TopicSource: Send + Sync {
     /// The counters of the topics that have changed since the last call, and of `others`.
     fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicMetrics>;
 
-    /// The subscription with this id.
+    /// The subscription with this ID.
     fn subscriber(&self, vhost: &str, id: &str) -> Option<Subscriber>;
 }
 
@@ -73,7 +73,7 @@ pub struct SnsHealth {
 pub struct TopicFailures {
     pub vhost: String,
     pub name: String,
-    /// Subscriptions whose last attempt failed, and the ids of the first few.
+    /// Subscriptions whose last attempt failed, and the IDs of the first few.
     pub failing: u64,
     pub failing_ids: Vec<String>,
     pub error: Option<String>,
@@ -122,7 +122,7 @@ pub struct ShardUsage {
     pub stream: (Arc<str>, Arc<str>),
     /// Its number.
     pub shard: u32,
-    /// The id of its stream.
+    /// The ID of its stream.
     pub id: QueueId,
     /// Records put.
     pub records_in: u64,
@@ -132,9 +132,9 @@ pub struct ShardUsage {
     pub records_out: u64,
     /// Their bytes.
     pub bytes_out: u64,
-    /// Records that were refused for lack of throughput.
+    /// Records that were rejected for lack of throughput.
     pub throttled_records: u64,
-    /// Read requests that were refused for the same reason.
+    /// Read requests that were rejected for the same reason.
     pub throttled_reads: u64,
     /// The most frequent partition keys of the last minute or two, the hottest first.
     pub hot_keys: Vec<HotKey>,
