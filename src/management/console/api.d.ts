@@ -291,7 +291,7 @@ export interface Binding {
 /** Totals since this node started the bridge. */
 export interface BridgeCounts {
   bytes: number
-  /** Recognised as duplicates, and not stored again. */
+  /** Detected as duplicates and not stored again. */
   deduplicated: number
   /** Not sent, because their time to live had run out. */
   expired: number
@@ -796,7 +796,7 @@ export interface HotPartitionKey {
   share: number
 }
 export interface ShardRange {
-  /** The shard's id. */
+  /** The shard's ID. */
   name: string
   number: number
   publish_rate: number
@@ -817,7 +817,7 @@ export interface DataStreamShard {
   first_hash_key: string
   last_hash_key: string
   messages: number
-  /** The shard's id. */
+  /** The shard's ID. */
   name: string
   number: number
   open: boolean
@@ -1084,7 +1084,7 @@ export interface FirehoseErrorRecord {
   failed_at: number
   size: number
 }
-/** Why a request was refused or has failed. */
+/** Why a request was rejected or has failed. */
 export interface ErrorResponse {
   error: string
   reason: string
@@ -1254,7 +1254,7 @@ export interface FindingSubject {
   /** The kind of object, such as `node` or `queue`. */
   kind: string
   name?: string | null
-  /** The id of one of the topic's subscriptions. */
+  /** The ID of one of the topic's subscriptions. */
   subscription?: string | null
   vhost?: string | null
 }
@@ -1481,7 +1481,7 @@ export interface JobPreview {
 export interface SkippedMessages {
   messages: number
   reason: string
-  /** The queue that refuses them. */
+  /** The queue that rejects them. */
   to: string | null
 }
 /** The optional fields are set after the first batch. */
@@ -1578,9 +1578,9 @@ export interface NodeMemory {
   total: MemoryTotal
 }
 export interface MergeShards {
-  /** Its neighbour, by its id or number. */
+  /** Its neighbour, by its ID or number. */
   adjacent_shard: string | number
-  /** One shard, by its id or number. */
+  /** One shard, by its ID or number. */
   shard: string | number
 }
 export interface MeshMember {
@@ -1620,7 +1620,7 @@ export interface MessageEvent {
   queue?: string | null
   /** The destinations of a published or dead-lettered message. */
   queues?: string[] | null
-  /** Why the message was refused or dead-lettered. */
+  /** Why the message was rejected or dead-lettered. */
   reason?: string | null
   redelivered?: boolean | null
   routing_key?: string | null
@@ -2181,7 +2181,7 @@ export interface PutTableSchema {
 export interface PutTopic {
   /** SNS topic attributes, such as DisplayName, FifoTopic and Policy. */
   attributes?: Record<string, unknown>
-  /** Refuse to change a topic that exists. */
+  /** Fail if the topic already exists. */
   create_only?: boolean
   /** The region in the ARN of a new topic. */
   region?: string | null
@@ -2517,9 +2517,9 @@ export interface ReceiveSqsMessages {
   /** How long to wait for a message. */
   wait_seconds?: number
 }
-/** The recent refusals of one client for one reason. */
+/** The recent rejections of one client for one reason. */
 export interface RefusedClient {
-  /** The MQTT client ID, or the subject of a refused certificate. Not verified. */
+  /** The MQTT client ID, or the subject of a rejected certificate. Not verified. */
   client: string | null
   count: number
   /** The log message, such as `TLS handshake failed` or `login refused`. */
@@ -2546,7 +2546,7 @@ export interface Rehearsal {
   /** The protocol in which messages were compared. */
   protocol: string
   queues: RehearsedQueue[]
-  /** The logins and requests that this broker refused meanwhile. */
+  /** The logins and requests that this broker rejected meanwhile. */
   refusals: string[]
   /** Only for an MQTT broker, at the end. */
   retained: RehearsedRetained | null
@@ -2839,7 +2839,7 @@ export interface SmsStatus {
 export interface SplitShard {
   /** The first hash key of the second child; by default the middle. */
   hash_key?: string | null
-  /** The shard, by its id or number. */
+  /** The shard, by its ID or number. */
   shard: string | number
 }
 export interface SqsMessage {
@@ -2874,7 +2874,7 @@ export interface SqsSettings {
 export interface StartMoveResult {
   /** Its clients at the old broker, if known. */
   clients: number | null
-  /** Why the move was refused. */
+  /** Why the move was rejected. */
   error: string | null
   /** Its messages at the old broker, if known. */
   messages: number | null
@@ -3054,11 +3054,11 @@ export interface StreamSubscription {
   queue: QueueRef
   subscription_id: number
 }
-/** Stored offsets and publishing ids in RabbitMQ's form. */
+/** Stored offsets and publishing IDs in RabbitMQ's form. */
 export interface StreamTracking {
   /** The last processed offset, by consumer name. */
   offsets: Record<string, number>
-  /** The highest publishing id, by publisher name. */
+  /** The highest publishing ID, by publisher name. */
   writers: Record<string, number>
 }
 export interface SubscribeToTopic {
