@@ -278,8 +278,8 @@ dist-arm64: arm64-toolchain
 	python3 tools/build/dist.py --arm64 --build release --out $(TARGET)/$@ \
 	  --broker $(TARGET)/$(ARM64)/release/isthmus --bench $(TARGET)/$(ARM64)/release/isthmus-bench \
 	  $(if $(ARM64_SQL),--sql $(TARGET)/sql/$(ARM64)/release/isthmus-sql)
-	python3 $(PYTHON_TESTS)/support/namespace.py python3 $(PYTHON_TESTS)/deploy/smoke.py \
-	  $(TARGET)/$@/*.tar.gz "$$(command -v qemu-aarch64)" -L /usr/aarch64-linux-gnu
+	python3 $(PYTHON_TESTS)/support/namespace.py tools/build/emulate-arm64 \
+	  python3 $(PYTHON_TESTS)/deploy/smoke.py $(TARGET)/$@/*.tar.gz
 
 check-workflows:
 	prefix=$$(tools/build/conda-install actionlint); $$prefix/bin/actionlint .github/workflows/*.yml

@@ -1,17 +1,15 @@
 """Runs the README's example, a restart and a SQL query with the programs of a package.
 
-    smoke.py TARBALL [EMULATOR…]
+    smoke.py TARBALL
 
 The broker uses the default ports, so run this in a network namespace.
 """
 
 import os
-import shlex
 import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -42,19 +40,10 @@ isthmus queues receive results --wait 20s | grep '{"doubled":42}'
 """
 
 
-def smoke_test(programs: Path, readme: Path, scratch: Path, emulator: Sequence[str] = ()) -> None:
+def smoke_test(programs: Path, readme: Path, scratch: Path) -> None:
     example = readme.read_text().split("```sh\n")[2].split("```")[0].strip()
     page = f"{START}```sh\n{example} | grep '<Body>too warm</Body>'\n```\n{RESTART}"
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ISTHMUS")}
-    if emulator:
-        # Without binfmt_misc, the kernel cannot start foreign binaries.
-        for program in programs.iterdir():
-            wrapper = scratch / program.name
-            wrapper.write_text(f'#!/bin/sh\nexec {shlex.join([*emulator, str(program)])} "$@"\n')
-            wrapper.chmod(0o755)
-            if program.name == "isthmus-sql":
-                environment["ISTHMUS__SQL__PROGRAM"] = str(wrapper)
-        programs = scratch
     if (programs / "isthmus-sql").exists():
         page += QUERY
     else:
@@ -74,5 +63,5 @@ def unpack_tarball(tarball: Path, directory: Path) -> Path:
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as temporary:
         top = unpack_tarball(Path(sys.argv[1]), Path(temporary))
-        smoke_test(top / "bin", top / "README.md", Path(temporary), sys.argv[2:])
+        smoke_test(top / "bin", top / "README.md", Path(temporary))
     print("the smoke test passed")
