@@ -269,6 +269,7 @@ class Sqs(Client):
         super().__init__(name)
         self.key = key
         self.keeps_order = self.is_fifo = name.endswith(".fifo")
+        self.undeleted = set()
 
     def connect(self, node, service):
         # A retry could store a message twice.
@@ -313,12 +314,15 @@ class Sqs(Client):
                 MessageAttributeNames=["All"],
             )
             for got in answer.get("Messages", []):
-                record(
-                    Received(
-                        *self.content(got), int(got["Attributes"]["ApproximateReceiveCount"]) > 1
-                    )
-                )
+                record(Received(*self.content(got), self.is_redelivered(got)))
+                self.undeleted.add(got["MessageId"])
                 sqs.delete_message(QueueUrl=self.url, ReceiptHandle=got["ReceiptHandle"])
+                self.undeleted.remove(got["MessageId"])
+
+    def is_redelivered(self, got):
+        # A standard queue may not count a receive just before a failover (docs/reference/sqs.md).
+        may_be_uncounted = not self.is_fifo and got["MessageId"] in self.undeleted
+        return may_be_uncounted or int(got["Attributes"]["ApproximateReceiveCount"]) > 1
 
 
 class Sns(Sqs):
