@@ -249,7 +249,9 @@ async fn stop_waits_for_the_running_checkpoint() {
     gate.shut();
     client.publish("q", &[vec![0; 5000]]).await;
     let is_written = || sim.list().unwrap().iter().any(|name| name.ends_with(".ckp.tmp"));
-    eventually("a checkpoint", is_written).await;
+    // Before its sync, a stop cancels the checkpoint and rightly releases the directory.
+    eventually("the sync of a checkpoint", || gate.is_reached()).await;
+    assert!(is_written());
     drop(client);
     let stopping = tokio::spawn(node.stop());
     tokio::time::sleep(Duration::from_millis(20)).await;

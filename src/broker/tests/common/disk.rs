@@ -246,11 +246,12 @@ impl<O: Onlooker> File for WatchedFile<O> {
 pub(crate) struct Gate {
     shut: Mutex<bool>,
     opened: Signal,
+    is_reached: Mutex<bool>,
 }
 
 impl Default for Gate {
     fn default() -> Gate {
-        Gate { shut: Mutex::new(false), opened: threads().signal() }
+        Gate { shut: Mutex::new(false), opened: threads().signal(), is_reached: Mutex::new(false) }
     }
 }
 
@@ -268,9 +269,15 @@ impl Gate {
         *self.shut.lock()
     }
 
+    /// Whether it has blocked a thread.
+    pub(crate) fn is_reached(&self) -> bool {
+        *self.is_reached.lock()
+    }
+
     pub(crate) fn pass(&self) {
         let mut shut = self.shut.lock();
         while *shut {
+            *self.is_reached.lock() = true;
             self.opened.wait(&mut shut);
         }
     }
