@@ -99,6 +99,27 @@ groups:
         annotations:
           summary: "Nodes with a network problem: {{ $value }}"
           description: *details
+      - alert: IsthmusNodeCannotConnect
+        expr: isthmus_findings{kind="node_connect", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes that cannot open new connections to other nodes: {{ $value }}"
+          description: *details
+      - alert: IsthmusNodeDnsFailing
+        expr: isthmus_findings{kind="node_dns", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes that cannot resolve the names of other nodes: {{ $value }}"
+          description: *details
+      - alert: IsthmusSettingsDiffer
+        expr: isthmus_findings{kind="settings_differ", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes whose settings differ from the leader's: {{ $value }}"
+          description: *details
       - alert: IsthmusDiskSlow
         expr: isthmus_findings{kind="disk_slow", severity!="note"} > 0
         for: 1m
@@ -399,6 +420,13 @@ groups:
         annotations:
           summary: "Audit log entries were not stored"
           description: "Keep the log of {{ $labels.instance }}, which has these changes."
+      - alert: IsthmusReloadFailed
+        expr: isthmus_findings{kind="reload_failed", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Failed certificate reloads: {{ $value }}"
+          description: *details
       - alert: IsthmusKeyRingLocked
         expr: isthmus_findings{kind="key_ring_locked", severity!="note"} > 0
         for: 1m

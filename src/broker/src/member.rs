@@ -72,6 +72,9 @@ const ROOM_BYTES: usize = 1 << 10;
 /// that do not come by themselves.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
+/// How much longer a transfer waits for an election on slow disks.
+const SLOW_ELECTION: Duration = Duration::from_secs(10);
+
 /// The longest time between health reports, on which readiness depends.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
@@ -149,8 +152,8 @@ impl Membership {
         self.member.condition_of(id).unwrap_or_default().problems()
     }
 
-    /// Whether stopping this voter would leave no majority of working nodes that are in sync. An
-    /// only voter is not critical, because waiting would not help it.
+    /// Whether stopping this voter would leave no majority of working nodes that are in sync and
+    /// can connect to each other. An only voter is not critical, because waiting would not help it.
     pub fn is_quorum_critical(&self) -> bool {
         let status = self.status();
         status.peers.iter().any(|peer| peer.peer.id == status.id && peer.is_voter)
@@ -227,9 +230,18 @@ impl Membership {
         }
         self.member.transfer(heir).await.map_err(|_| HandOverError::Refused)?;
         let is_led = |role_state: &RoleState| role_state.term > term && role_state.leader.is_some();
-        let led = tokio::time::timeout_at(deadline, role_state.wait_for(is_led)).await;
-        let Ok(Ok(led)) = led else { return Err(HandOverError::Refused) };
-        match led.leader {
+        let expired = async {
+            tokio::time::sleep_until(deadline).await;
+            while self.member.is_electing() && deadline.elapsed() < SLOW_ELECTION {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        let leader = tokio::select! {
+            biased;
+            led = role_state.wait_for(is_led) => led.ok().and_then(|led| led.leader.clone()),
+            () = expired => None,
+        };
+        match leader {
             Some((leader, _)) if leader == heir || to.is_none() => Ok(leader),
             Some((leader, _)) => Err(HandOverError::Another(leader)),
             None => Err(HandOverError::Refused),

@@ -41,6 +41,8 @@ pub enum NotReady {
     TakingOver,
     #[error("this node cannot connect to the leader, node {0}")]
     LeaderUnreachable(u16),
+    #[error("this node cannot open new connections to the leader, node {0}: see `isthmus status`")]
+    CannotForward(u16),
     #[error("the leader, node {0}, is not ready")]
     LeaderNotReady(u16),
     #[error("this node is catching up with the leader")]

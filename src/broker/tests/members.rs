@@ -35,7 +35,7 @@ pub(crate) async fn start_on(disk: &SimStorage) -> (Broker, Failures) {
         options: PeerOptions::default(),
         random: Arc::new(|nonce| nonce.fill(1)),
     };
-    let network = Network::new(Dialer::new(local, TcpDial));
+    let network = Network::new(Dialer::new(local, TcpDial::default()));
     let (options, failures) = Setup::default().options(Arc::new(disk.clone()));
     let SingleOptions { log, writer } = options.node.clone();
     let cluster = ClusterOptions {

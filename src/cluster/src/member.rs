@@ -187,7 +187,7 @@ impl Member {
     async fn build(
         options: MemberOptions,
         network: Network,
-        log: RaftLog,
+        mut log: RaftLog,
         state_machine: Arc<dyn StateMachine>,
     ) -> io::Result<Member> {
         let config = options.config()?;
@@ -199,6 +199,7 @@ impl Member {
         let dialer = network.dialer().clone();
         let directory = dialer.local().directory.clone();
         let newest_format = *dialer.local().options.versions.log_format.end();
+        log.vote_timer = directory.vote_timer();
         let raft = Raft::build(id, config, network, log, machine).await;
         let raft = raft.map_err(io::Error::other)?;
         is_built.store(true, Ordering::Release);

@@ -103,15 +103,20 @@
 //! *run* of appends ends with the first answer that is not 0. The receiver ignores further appends
 //! until one begins a new run. A connection carries one run or one other request at a time; the
 //! dialler opens more connections as needed. So heartbeats and votes never wait behind entries.
+//!
+//! From protocol version 3 on, a connection for clients is a *tunnel*: HTTP/2 follows the handshake.
+//! Each client is a `POST` with status 200, whose two bodies carry what a connection of its own would.
 
 mod addresses;
 mod append;
 mod client;
 mod conn;
+mod connect_probe;
 mod control;
 mod dial;
 mod divergence;
 mod fitness;
+mod forwarding;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -121,6 +126,7 @@ mod identity;
 mod last_contact;
 mod mtu_probe;
 mod network;
+mod node_report;
 mod options;
 mod pending_handshakes;
 mod pool;
@@ -128,33 +134,42 @@ mod pre_vote;
 mod preface;
 mod prefixed_stream;
 mod prior_acks;
+mod relay;
 mod replica;
+mod resolver;
 mod rpc;
 mod serve_raft;
 mod server;
 mod snapshot;
 mod space;
 mod succession;
+mod tcp;
 mod tls;
+mod tunnel;
 mod wire;
 
 pub use self::{
     addresses::Addresses,
     client::{ClientHeader, ClientStream},
-    dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
+    dial::{BoxedStream, Dial, Dialer, Listen, PeerStream},
     divergence::Divergence,
     fitness::{Fitness, Problem, Progress},
+    forwarding::{Forwarding, ForwardingStats},
     handshake::{PeerError, Random},
     health::{Condition, Health, PeerHealth},
     identity::{ClusterId, Directory, Identity, MemberId},
     network::{Link, Network},
+    node_report::{Expiry, NodeReport},
     options::{Local, PeerOptions, Security, Token, Versions},
     preface::{Purpose, Refusal, RefusalCode},
     prefixed_stream::PrefixedStream,
-    server::{Handler, PeerServer},
+    relay::relay,
+    server::{Handler, PeerServer, Runtimes},
     snapshot::SnapshotMeta,
     space::Allowance,
     succession::Succession,
+    tcp::{TcpDial, TcpListen},
     tls::{PeerTls, TlsError},
+    tunnel::StreamStatus,
 };
 pub(crate) use self::{last_contact::LastContact, replica::Cutoff};

@@ -20,6 +20,8 @@ mod runtime;
 mod settings;
 mod snapshot;
 mod tail;
+pub(crate) mod timeout;
+mod vote_timer;
 mod watch;
 
 use std::fmt;
@@ -27,6 +29,7 @@ use std::fmt;
 use bytes::Bytes;
 
 pub(crate) use self::node::drain_of;
+pub(crate) use self::vote_timer::{VOTE_TIMEOUT, VoteTimer};
 pub use self::{
     convert::{EntryKind, alone, member_ids},
     log_store::{OnDamage, OpenError, RaftLog, RaftLogOptions, RaftLogReader},

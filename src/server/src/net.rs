@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use crate::config::{ListenAddr, ListenAddrs};
 
 /// Connections that the system queues until the accept loop takes them.
-const BACKLOG: u32 = 1024;
+const BACKLOG: u32 = 4096;
 
 /// Connections that are accepted before other tasks run.
 const ACCEPTED_MAX: u32 = 8;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
 mod common;
+mod forwarding;
 mod log_store;
 mod members;
 mod openraft_suite;

@@ -51,7 +51,7 @@ impl Node {
         let (log, _) = RaftLog::open(storage, RaftLogOptions::default(), |_| {}).expect("opens");
         let listener = listen(port.address).await;
         let (server, task) = serve(listener, local.clone(), Arc::new(TestHandler::default()));
-        let network = Network::new(Dialer::new(local, TcpDial));
+        let network = Network::new(Dialer::new(local, TcpDial::default()));
         // Long enough that there are no elections while a node is unreachable.
         let election_timeout = Duration::from_secs(10);
         let options = MemberOptions { id, heartbeat: Duration::from_millis(100), election_timeout };

@@ -46,7 +46,7 @@ impl Node {
 
     /// Sends a control request from the node `own`.
     async fn ask(&self, own: Local) -> io::Result<Bytes> {
-        let dialer = Dialer::new(own, TcpDial);
+        let dialer = Dialer::new(own, TcpDial::default());
         let asked = dialer.control(&self.address, Bytes::from_static(b"status")).await;
         asked.map(|(_, answer)| answer)
     }
@@ -54,7 +54,7 @@ impl Node {
     /// Connects from the node `own` on behalf of a client, which only members may do.
     async fn client(&self, own: Local, member: MemberId) -> io::Result<()> {
         let header = ClientHeader::default();
-        Dialer::new(own, TcpDial).client(&self.address, member, &header).await.map(drop)
+        Dialer::new(own, TcpDial::default()).client(&self.address, member, &header).await.map(drop)
     }
 
     /// Checks that a request failed, and that both nodes report `reason`.
@@ -118,7 +118,7 @@ async fn non_member_may_send_control_requests() {
     let node = Node::start(token(b"a secret")).await;
     let answer = node.ask(joiner(&token(b"a secret"))).await.expect("answered");
     assert_eq!(answer.as_ref(), b"node 2: status");
-    let dialer = Dialer::new(joiner(&token(b"a secret")), TcpDial);
+    let dialer = Dialer::new(joiner(&token(b"a secret")), TcpDial::default());
     let (peer, _) = dialer.control(&node.address, Bytes::new()).await.expect("answered");
     assert_eq!(peer, identity(MemberId(1)));
     let large = Bytes::from(vec![0; (1 << 20) + 1]);
@@ -189,12 +189,12 @@ async fn rejects_unknown_versions() {
         own
     };
     let log = Versions::default().log_format;
-    let refused = node.ask(with(3..=4, log.clone())).await;
-    node.refuses(refused, "this node supports 1 to 2, the caller 3 to 4").await;
+    let refused = node.ask(with(4..=5, log.clone())).await;
+    node.refuses(refused, "this node supports 1 to 3, the caller 4 to 5").await;
     let refused = node.ask(with(1..=1, 100..=101)).await;
     node.refuses(refused, "no common log format").await;
     // A later release that still supports these versions.
-    node.ask(with(1..=3, 1..=101)).await.expect("the highest common one");
+    node.ask(with(1..=4, 1..=101)).await.expect("the highest common one");
 }
 
 #[tokio::test]
@@ -288,14 +288,14 @@ async fn forwards_client_connections() {
     let ours = authority();
     for security in [Security::default(), with(&tls(&ours, &ours, "127.0.0.1"))] {
         let node = Node::start(security.clone()).await;
-        let dialer = Dialer::new(local(identity(MemberId(2)), &security), TcpDial);
+        let dialer = Dialer::new(local(identity(MemberId(2)), &security), TcpDial::default());
         let header = ClientHeader {
             listener: "amqp".to_owned(),
             client: "192.0.2.7:5000".to_owned(),
             ..ClientHeader::default()
         };
         let mut stream =
-            dialer.client(&node.address, MemberId(1), &header).await.expect("accepted");
+            dialer.client(&node.address, MemberId(1), &header).await.expect("accepted").io;
         // Sends more than the buffers on the way can hold, then closes this direction.
         let said = vec![7; 300_000];
         stream.write_all(&said).await.expect("open");

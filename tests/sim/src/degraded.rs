@@ -48,6 +48,8 @@ pub enum LastingFault {
     LostMajority,
     /// An operator runs random commands, sometimes while a node has failed.
     Operator,
+    /// The leader restarts while each sync of every disk takes up to a second.
+    SlowElection,
 }
 
 impl LastingFault {
@@ -63,6 +65,7 @@ impl LastingFault {
         Self::SmallPackets,
         Self::LostMajority,
         Self::Operator,
+        Self::SlowElection,
     ];
 }
 
@@ -121,6 +124,7 @@ impl Trial<'_, '_> {
                 self.expect_other_leader(node).await?;
             }
             LastingFault::SlowCluster => self.slow_down_all().await?,
+            LastingFault::SlowElection => self.elect_slowly().await?,
             LastingFault::FullDisk => {
                 let disk = self.cluster.disk(node);
                 disk.set_capacity(disk.used());
@@ -199,6 +203,23 @@ impl Trial<'_, '_> {
         let elections = self.oracle.tally().terms - before;
         if elections > 1 {
             return Err(format!("{elections} new leaders while all syncs took {sync:?}"));
+        }
+        nodes.for_each(|node| self.cluster.set_speed(node, Speed::Normal));
+        self.probe.excuse_outage();
+        Ok(())
+    }
+
+    async fn elect_slowly(&mut self) -> Result<(), Violation> {
+        let nodes = 0..self.cluster.nodes();
+        for node in nodes.clone() {
+            let sync = Duration::from_millis([100, 250, 1000, 1000][self.rng.below(4) as usize]);
+            self.cluster.set_speed(node, Speed::Slow(sync));
+        }
+        let before = self.oracle.tally().terms;
+        if let Some(leader) = self.cluster.running.acting().first() {
+            self.restart(*leader);
+            let has_begun = |trial: &mut Self| trial.oracle.tally().terms > before;
+            self.expect("a new leader serves", RECOVERY_MAX, has_begun).await?;
         }
         nodes.for_each(|node| self.cluster.set_speed(node, Speed::Normal));
         self.probe.excuse_outage();

@@ -35,7 +35,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::disk::SlowDisk;
 use crate::net::{Net, address};
-use crate::protocols::ENCODINGS;
+use crate::protocols::{ENCODINGS, forwarding};
 
 /// The virtual host of all clients.
 pub(crate) const VHOST: &str = "/";
@@ -103,7 +103,7 @@ impl NodeIncarnation {
     }
 }
 
-/// Handles requests of peers: only snapshots are accepted.
+/// Handles requests of peers: snapshots and forwarded clients.
 #[derive(Clone, Default)]
 struct Serving(Arc<Mutex<Option<Broker>>>);
 
@@ -136,12 +136,16 @@ impl Handler for Serving {
         Box::pin(std::future::ready(Bytes::new()))
     }
 
-    fn admit(&self, _peer: Identity, _header: &ClientHeader) -> Result<(), String> {
-        Err("clients connect to the leader".to_owned())
+    fn admit(&self, _peer: Identity, _header: &ClientHeader, _: bool) -> Result<(), String> {
+        let leads = self.0.lock().as_ref().is_some_and(|broker| *broker.leads().borrow());
+        if leads { Ok(()) } else { Err("this node is not the leader".to_owned()) }
     }
 
-    fn client(&self, _header: ClientHeader, _stream: ClientStream) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
+    fn client(&self, _: Identity, header: ClientHeader, stream: ClientStream) -> BoxFuture<'_, ()> {
+        match self.0.lock().clone() {
+            Some(broker) => Box::pin(forwarding::serve(broker, header, stream.io)),
+            None => Box::pin(std::future::ready(())),
+        }
     }
 
     fn failed(&self, remote: &str, error: &PeerError) {
@@ -152,6 +156,7 @@ impl Handler for Serving {
 /// A running node.
 pub(crate) struct Node {
     pub(crate) broker: Broker,
+    pub(crate) dialer: Dialer,
     pub(crate) aws: Option<Endpoint>,
     driver: Weak<Combining>,
     storage: SharedStorage,
@@ -259,7 +264,7 @@ impl Node {
             security: Security::default(),
             options: PeerOptions {
                 versions: if incarnation.is_old {
-                    Versions { log_format: 1..=OLD_FORMAT, ..Versions::default() }
+                    Versions { log_format: 1..=OLD_FORMAT, protocol: 1..=2 }
                 } else {
                     Versions::default()
                 },
@@ -287,7 +292,8 @@ impl Node {
                 }
             }
         });
-        let network = Network::new(Dialer::new(local, net.dialling(incarnation.node)));
+        let dialer = Dialer::new(local, net.dialling(incarnation.node));
+        let network = Network::new(dialer.clone());
         let mut options = broker_options(setup, disk, threads.clone(), on_failure);
         let cluster = cluster_options(incarnation);
         let (network, watch) = network.guard_pre_votes(cluster.member.election_timeout);
@@ -345,6 +351,7 @@ impl Node {
         let services = Mutex::new(Some(runner));
         let this = Node {
             broker,
+            dialer,
             aws,
             driver,
             storage,

@@ -58,6 +58,7 @@ struct State {
     prepared: u64,
     bridged: u64,
     notified: u64,
+    forwarded: u64,
     streams: StreamTally,
 }
 
@@ -80,6 +81,8 @@ pub struct Tally {
     pub redeliveries: u64,
     /// Messages that were published over AMQP or STOMP and confirmed.
     pub confirmed_by_protocol: u64,
+    /// Connections that a standby has forwarded.
+    pub forwarded: u64,
     /// Messages that were taken by leases.
     pub taken: u64,
     /// Two-phase transactions that were prepared.
@@ -177,6 +180,7 @@ impl Oracle {
             streams: state.streams,
             exactly_once: count(|message| message.exactly_once && message.deliveries > 0),
             terms: state.leaders.len() as u64,
+            forwarded: state.forwarded,
             ..Tally::default()
         }
     }
@@ -263,6 +267,11 @@ impl Oracle {
             state.bridged += messages as u64;
             None
         });
+    }
+
+    /// Records that a standby has forwarded a connection.
+    pub(crate) fn forwarded(&self) {
+        self.0.lock().forwarded += 1;
     }
 
     /// Records what was done with streams, and a hash of it.
@@ -414,6 +423,7 @@ impl Tally {
             settled: self.settled + other.settled,
             redeliveries: self.redeliveries + other.redeliveries,
             confirmed_by_protocol: self.confirmed_by_protocol + other.confirmed_by_protocol,
+            forwarded: self.forwarded + other.forwarded,
             taken: self.taken + other.taken,
             prepared: self.prepared + other.prepared,
             bridged: self.bridged + other.bridged,

@@ -49,14 +49,13 @@ impl ClientContext {
         Some(running.swap_remove(chosen).1)
     }
 
-    /// Connects to the leader over AMQP, STOMP or OpenWire; `None` when the run ends.
+    /// Connects to any node over AMQP, STOMP or OpenWire; `None` when the run ends.
     async fn connect_protocol_client(&self, rng: &mut Rng) -> Option<ProtocolClient> {
         let protocols = [Protocol::Amqp, Protocol::Amqp10, Protocol::Stomp, Protocol::OpenWire];
         let protocol = protocols[rng.below(protocols.len() as u64) as usize];
         while !self.stops() {
             if let Some(node) = self.some_node(rng) {
-                let serving = |task| node.serves(task);
-                let connected = ProtocolClient::connect(&node.broker, protocol, rng, serving).await;
+                let connected = ProtocolClient::connect(&node, protocol, rng, &self.oracle).await;
                 if let Ok(client) = connected {
                     return Some(client);
                 }

@@ -121,7 +121,7 @@ fn run_seeds(short: u64, plan: Plan) {
             .or(match plan.faults {
                 // With other faults, few nodes fall behind far enough to be sent a segment.
                 Faults::LostTails => first_zero!(sent, sum.tails_lost),
-                Faults::All => first_zero!(sum.joined),
+                Faults::All => first_zero!(sum.joined, sum.forwarded),
                 _ => None,
             })
     });
@@ -155,7 +155,15 @@ fn serves_with_each_lasting_fault() {
         let plan = Plan { events: 1, ..lasting(std::slice::from_ref(kind)) };
         Ok(run(seed + seed / 10, plan, &untouched)?.tally)
     };
-    cover(10, Tally::and, run, |sum| first_zero!(sum.confirmed, sum.page_files));
+    cover(LastingFault::ALL.len() as u64, Tally::and, run, |sum| {
+        first_zero!(sum.confirmed, sum.page_files)
+    });
+}
+
+#[test]
+fn elects_on_slow_disks() {
+    let plan = Plan { events: 1, ..lasting(&[LastingFault::SlowElection]) };
+    cover_plan(3, plan, |sum| first_zero!(sum.confirmed));
 }
 
 #[test]

@@ -74,6 +74,13 @@ impl Readiness {
         progress.loses_large_packets = !progress.is_isolated && usable + 1 < majority(status);
     }
 
+    /// Unlike heartbeats, health reports do not wait for a disk.
+    fn majority_responds(&self, status: &ClusterStatus) -> bool {
+        let reports = other_voters(status).filter_map(|peer| self.member.health().of(peer.peer.id));
+        let recent = reports.filter(|report| report.received.elapsed() < self.election_timeout);
+        recent.count() + 1 >= majority(status)
+    }
+
     fn assess_leader(
         &self,
         status: &ClusterStatus,
@@ -88,9 +95,11 @@ impl Readiness {
         if self.member.lease().holds() {
             state.lease_held_at = Some(now);
         }
-        // Clients are held, not refused, during a short gap in the lease.
+        // Clients are held, not refused, during a gap in the lease. Slow disks cause longer gaps,
+        // which the engine tolerates for `cluster.hold`.
         progress.is_in_sync =
-            state.lease_held_at.is_some_and(|at| now - at < self.election_timeout);
+            state.lease_held_at.is_some_and(|at| now - at < self.election_timeout)
+                || *self.leads.borrow() && self.majority_responds(status);
         let result = progress::check(progress).and(if !progress.is_in_sync {
             Err(NotReady::NoMajority)
         } else if !*self.leads.borrow() && status.drain == Drain::Off {
@@ -148,6 +157,8 @@ impl Readiness {
             Err(NotReady::LeaderUnreachable(leader.node()))
         } else if health.loses_large_packets(leader) {
             Err(NotReady::LargePacketLoss)
+        } else if !self.member.can_forward_to(leader) {
+            Err(NotReady::CannotForward(leader.node()))
         } else {
             Ok(())
         }

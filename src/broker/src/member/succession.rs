@@ -48,9 +48,21 @@ pub(super) fn is_in_sync(member: &Member, status: &ClusterStatus, peer: &PeerSta
         }
 }
 
-/// Whether the other voters can commit without this node.
+/// Whether the other voters can elect a leader and commit without this node.
 pub(super) fn others_have_majority(member: &Member, status: &ClusterStatus) -> bool {
-    other_voters(status).filter(|peer| is_in_sync(member, status, peer)).count() >= majority(status)
+    let in_sync = other_voters(status).filter(|peer| is_in_sync(member, status, peer));
+    let in_sync: Vec<MemberId> = in_sync.map(|peer| peer.peer.id).collect();
+    in_sync.iter().any(|id| connected(member, *id, in_sync.iter().copied()) >= majority(status))
+}
+
+/// With how many of `voters` a `candidate` can open new connections in both directions.
+fn connected(
+    member: &Member,
+    candidate: MemberId,
+    voters: impl Iterator<Item = MemberId>,
+) -> usize {
+    let fails = |id| member.cannot_connect(candidate, id) || member.cannot_connect(id, candidate);
+    voters.filter(|id| !fails(*id)).count()
 }
 
 /// The best of the `candidates` for leadership.
@@ -60,7 +72,9 @@ pub(super) fn best<'a>(
     candidates: impl Iterator<Item = &'a PeerStatus>,
 ) -> Option<&'a PeerStatus> {
     candidates.max_by_key(|peer| {
-        let is_available = (is_heard(peer), is_near(peer, status.committed));
+        let voters = other_voters(status).map(|voter| voter.peer.id).chain([status.id]);
+        let is_electable = connected(member, peer.peer.id, voters) >= majority(status);
+        let is_available = (is_heard(peer), is_electable, is_near(peer, status.committed));
         (is_available, fitness(member, peer.peer.id), peer.matched, Reverse(peer.silent))
     })
 }

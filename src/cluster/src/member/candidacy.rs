@@ -21,6 +21,11 @@ impl Member {
         self.heard.suspend(term, from..from + duration);
     }
 
+    /// Whether this member has voted in an election that may still be waiting for a disk.
+    pub fn is_electing(&self) -> bool {
+        self.directory.vote_timer().is_running()
+    }
+
     /// The condition of any member, if it is known.
     pub fn condition_of(&self, member: MemberId) -> Option<Condition> {
         match member == self.id {

@@ -2,17 +2,32 @@
 
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join3};
 use isthmus_storage::Threads;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::{Member, MemberAddress};
-use crate::peer::Health;
+use super::{Member, MemberAddress, MemberId};
+use crate::peer::{ForwardingStats, Health};
 
 impl Member {
     /// The condition of this node, and the reports of the other members.
     pub fn health(&self) -> &Health {
         self.directory.health()
+    }
+
+    /// Whether `from` reports that its new connections to `to` fail.
+    pub fn cannot_connect(&self, from: MemberId, to: MemberId) -> bool {
+        self.condition_of(from).is_some_and(|it| it.connect_errors.contains_key(&to.0))
+    }
+
+    /// Whether this node can forward another client to a reachable `leader`.
+    pub fn can_forward_to(&self, leader: MemberId) -> bool {
+        !self.cannot_connect(self.id, leader) || self.directory.forwarding().has_capacity(leader)
+    }
+
+    /// The statistics of this node's tunnels.
+    pub fn forwarding_stats(&self) -> ForwardingStats {
+        self.directory.forwarding().stats()
     }
 
     /// Exchanges reports with all other members at every `interval`, until consensus ends.
@@ -26,6 +41,7 @@ impl Member {
             for (peer, task) in polled.extract_if(.., |(peer, _)| !others.contains(peer)) {
                 task.abort();
                 self.health().forget(peer.id);
+                self.health().clear_probe_errors(peer.id);
             }
             while tasks.try_join_next().is_some() {}
             for peer in others {
@@ -38,7 +54,8 @@ impl Member {
                         member.is_replica && [self.id, peer.id].contains(&member.peer.id)
                     });
                     let probe = OptionFuture::from((!is_remote).then_some(probe));
-                    polled.push((peer, tasks.spawn(join(poll, probe))));
+                    let connect = self.dialer.clone().probe_connections(peer.id, peer.addr.clone());
+                    polled.push((peer, tasks.spawn(join3(poll, probe, connect))));
                 }
             }
             tokio::time::sleep(interval).await;

@@ -269,9 +269,10 @@ mod tests {
     use super::*;
     use crate::{
         peer::{
-            dial::{Dialer, TcpDial},
+            dial::Dialer,
             identity::{ClusterId, Directory, Identity, MemberId},
             options::{Local, PeerOptions, Security},
+            tcp::TcpDial,
         },
         raft::{Vote, convert::id_from_log},
     };
@@ -287,7 +288,12 @@ mod tests {
             options: PeerOptions::default(),
             random: Arc::new(|_| {}),
         };
-        Peer::new(Dialer::new(local, TcpDial), MemberId(2), "127.0.0.1:1".to_owned(), None)
+        Peer::new(
+            Dialer::new(local, TcpDial::default()),
+            MemberId(2),
+            "127.0.0.1:1".to_owned(),
+            None,
+        )
     }
 
     /// An append without entries after entry `index`.

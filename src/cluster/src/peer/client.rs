@@ -1,17 +1,18 @@
 //! Forwards client connections from one node to another.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use bytes::{BufMut, Bytes};
-use tokio::time::timeout;
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     conn::{Conn, expect},
     dial::BoxedStream,
     frame::{CLIENT_HEADER_MAX, Kind},
     handshake::Agreed,
-    prefixed_stream::PrefixedStream,
+    identity::Identity,
     server::Shared,
+    tunnel::{self, StreamStatus},
     wire::{Malformed, Reader, Writer},
 };
 
@@ -69,17 +70,21 @@ impl ClientHeader {
     }
 }
 
-/// A client's bytes between two nodes. A shutdown closes only the sending direction, as with a
-/// socket: the other end reads to the end and may continue to send.
-pub type ClientStream = PrefixedStream<BoxedStream>;
-
-fn begun(conn: Conn) -> ClientStream {
-    let (stream, first) = conn.into_parts();
-    PrefixedStream::new(first, stream)
+/// A forwarded client, between two nodes.
+pub struct ClientStream {
+    /// Its bytes. A shutdown closes only the sending direction, as with a socket: the other end
+    /// reads to the end and may continue to send.
+    pub io: BoxedStream,
+    /// `None` if the client has its own connection, because a node runs a release without tunnels.
+    pub tunnel: Option<StreamStatus>,
 }
 
 /// Announces a client and waits until it is accepted.
-pub(super) async fn open(mut conn: Conn, header: &ClientHeader) -> io::Result<ClientStream> {
+pub(super) async fn open(
+    mut conn: Conn,
+    tunnel: Option<StreamStatus>,
+    header: &ClientHeader,
+) -> io::Result<ClientStream> {
     let header = header.encode();
     if header.len() > CLIENT_HEADER_MAX {
         let text = format!(
@@ -89,22 +94,47 @@ pub(super) async fn open(mut conn: Conn, header: &ClientHeader) -> io::Result<Cl
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     conn.ask(Kind::ClientHeader, header.into(), Kind::ClientAccepted).await?;
-    Ok(begun(conn))
+    Ok(ClientStream { io: conn.into_stream(), tunnel })
 }
 
-/// Passes a client connection to the embedder, if it accepts it.
-pub(super) async fn serve(mut conn: Conn, agreed: &Agreed, shared: &Shared) -> io::Result<()> {
+/// Serves the clients that a peer forwards on `conn`.
+pub(super) async fn serve(conn: Conn, agreed: Agreed, shared: Arc<Shared>) -> io::Result<()> {
+    if agreed.protocol < tunnel::PROTOCOL {
+        return accept(conn, None, agreed.peer, shared).await;
+    }
+    let directory = &shared.local.directory;
+    let buffers = Arc::clone(&directory.forwarding().buffers);
+    let mut clients = JoinSet::new();
+    tunnel::serve(conn.into_stream(), buffers, |stream| {
+        // The member may have been replaced since its handshake.
+        directory.check(&agreed.peer, agreed.purpose).map_err(io::Error::other)?;
+        while clients.try_join_next().is_some() {}
+        let status = Some(stream.status());
+        let conn = Conn::new(Box::new(stream));
+        clients.spawn(accept(conn, status, agreed.peer, Arc::clone(&shared)));
+        Ok(())
+    })
+    .await
+}
+
+/// Passes a client to the embedder, if it accepts it.
+async fn accept(
+    mut conn: Conn,
+    tunnel: Option<StreamStatus>,
+    peer: Identity,
+    shared: Arc<Shared>,
+) -> io::Result<()> {
     let frame = timeout(shared.local.options.handshake, conn.frame()).await??;
     let request = frame.request;
     let header = expect(frame, Kind::ClientHeader)?;
     let header = ClientHeader::decode(header).map_err(io::Error::from)?;
-    if let Err(reason) = shared.handler.admit(agreed.peer, &header) {
+    if let Err(reason) = shared.handler.admit(peer, &header, tunnel.is_none()) {
         conn.fail(request, &reason).await;
         return Ok(());
     }
     conn.out.frame(Kind::ClientAccepted, request, Bytes::new());
     conn.flush().await?;
-    shared.handler.client(header, begun(conn)).await;
+    shared.handler.client(peer, header, ClientStream { io: conn.into_stream(), tunnel }).await;
     Ok(())
 }
 

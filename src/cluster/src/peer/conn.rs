@@ -18,6 +18,7 @@ use tokio_util::io::poll_read_buf;
 use super::{
     dial::BoxedStream,
     frame::{Frame, Inbox, Kind, Outbox, REASON_MAX},
+    prefixed_stream::PrefixedStream,
     wire::cut,
 };
 
@@ -125,9 +126,13 @@ impl Conn {
         drop(timeout(FAREWELL, told).await);
     }
 
-    /// The underlying stream, and bytes that were read from it but not used.
-    pub(super) fn into_parts(self) -> (BoxedStream, Bytes) {
-        (self.stream, self.inbox.into_rest())
+    /// The underlying stream, from the end of the last frame.
+    pub(super) fn into_stream(self) -> BoxedStream {
+        match &self.inbox.into_rest()[..] {
+            [] => self.stream,
+            // Copied, so that the read buffer is freed.
+            rest => Box::new(PrefixedStream::new(Bytes::copy_from_slice(rest), self.stream)),
+        }
     }
 
     /// Whether nothing was received since the last answer, not even the end of the stream.

@@ -24,6 +24,8 @@ pub(super) enum Request {
     Address(String),
     /// Whether the receiver has replaced this cluster.
     Replaces([u8; 16]),
+    /// The receiver's [`NodeReport`](super::NodeReport).
+    NodeReport,
 }
 
 impl Request {
@@ -42,6 +44,7 @@ impl Request {
                 addresses.note_announced(peer.member, address);
                 serde_json::to_vec(&addresses.configured(directory.own().node))
             }
+            Request::NodeReport => serde_json::to_vec(&directory.health().own_node_report()),
             Request::Replaces(cluster) => {
                 serde_json::to_vec(&directory.succession().respond(ClusterId(cluster), peer.node))
             }
@@ -78,7 +81,7 @@ pub(super) async fn serve(mut conn: Conn, agreed: &Agreed, shared: &Shared) -> i
         let answer = match report.flatten().or_else(respond) {
             Some(report) => report,
             None if frame.body == mtu_probe::REQUEST[..] => frame.body,
-            None => shared.handler.control(agreed.peer, frame.body).await,
+            None => shared.control(agreed.peer, frame.body).await?,
         };
         if answer.len() > CONTROL_MAX {
             let text =

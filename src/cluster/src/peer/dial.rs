@@ -1,17 +1,15 @@
 //! Makes connections to peers, and abstracts from sockets.
 
-use std::{fmt, io, sync::Arc, time::Duration};
+use std::{fmt, io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{
-    client::{self, ClientHeader, ClientStream},
     conn::Conn,
     control,
     handshake::{self, Agreed, PeerError},
@@ -28,67 +26,26 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> PeerStream for T {}
 /// A stream of any type.
 pub type BoxedStream = Box<dyn PeerStream>;
 
-/// Connects to addresses: [`TcpDial`] in production, another implementation in a simulation.
+/// Connects to addresses: TCP in production, another implementation in a simulation.
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `address`, a host and port. The caller sets a timeout.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
+
+    /// As [`Dial::dial`], for a connection that may stay unread for any length of time.
+    fn dial_for_clients<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        self.dial(address)
+    }
+
+    /// Why the last DNS lookup of `address` failed, if it did.
+    fn lookup_error(&self, _address: &str) -> Option<String> {
+        None
+    }
 }
 
-/// Accepts connections: [`TcpListen`] in production, another implementation in a simulation.
+/// Accepts connections: TCP in production, another implementation in a simulation.
 pub trait Listen: Send + 'static {
     /// The next connection, and the address of the caller for messages.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, String)>>;
-}
-
-/// Connects over TCP.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct TcpDial;
-
-impl Dial for TcpDial {
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            tune(&stream)?;
-            Ok(Box::new(stream) as BoxedStream)
-        })
-    }
-}
-
-/// Accepts TCP connections. Errors of single connections and a lack of file descriptors do not end
-/// it.
-#[derive(Debug)]
-pub struct TcpListen(pub TcpListener);
-
-impl Listen for TcpListen {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, String)>> {
-        Box::pin(async move {
-            let (stream, address) = loop {
-                match self.0.accept().await {
-                    Ok(accepted) => break accepted,
-                    // The connection is closed already, or there are no file descriptors left. Both
-                    // are temporary, and without its listener the node would drop out of its
-                    // cluster.
-                    Err(_) => sleep(Duration::from_millis(100)).await,
-                }
-            };
-            // If the connection is closed already, its first use returns the error.
-            drop(tune(&stream));
-            Ok((Box::new(stream) as BoxedStream, address.to_string()))
-        })
-    }
-}
-
-/// Detects a peer that vanished silently within about ten seconds: by the retransmission limit if
-/// data is in flight, otherwise by three keepalive probes.
-fn tune(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let socket = socket2::SockRef::from(stream);
-    let probes = socket2::TcpKeepalive::new()
-        .with_time(Duration::from_secs(5))
-        .with_interval(Duration::from_secs(2))
-        .with_retries(3);
-    socket.set_tcp_keepalive(&probes)?;
-    isthmus_platform::set_retransmission_timeout(stream, Duration::from_secs(10))
 }
 
 /// Makes connections to peers. Clones share their configuration.
@@ -130,20 +87,8 @@ impl Dialer {
         ))
     }
 
-    /// Forwards a client connection to `member` at `address`. Returns the stream once the member
-    /// has accepted `header`; it then carries the client's bytes.
-    ///
-    /// # Errors
-    /// As [`Dialer::control`]; if the peer refuses the client, the error has the reason.
-    pub async fn client(
-        &self,
-        address: &str,
-        member: MemberId,
-        header: &ClientHeader,
-    ) -> io::Result<ClientStream> {
-        let (conn, _) = self.connect(address, Purpose::Client, member).await?;
-        let opened = timeout(self.local.options.dial, client::open(conn, header)).await;
-        opened.unwrap_or_else(|_| Err(late("the response to a client's connection")))
+    pub(super) fn lookup_error(&self, address: &str) -> Option<String> {
+        self.dial.lookup_error(address)
     }
 
     /// A dialer that presents this node as belonging to no cluster.
@@ -160,7 +105,10 @@ impl Dialer {
         target: MemberId,
         token: Option<&Token>,
     ) -> Result<(Conn, Agreed), PeerError> {
-        let mut stream = self.dial.dial(address).await?;
+        let mut stream = match purpose {
+            Purpose::Client => self.dial.dial_for_clients(address).await?,
+            _ => self.dial.dial(address).await?,
+        };
         if let Some(tls) = &self.local.security.tls {
             stream = tls.connect(address, stream).await?;
         }

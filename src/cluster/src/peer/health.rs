@@ -14,13 +14,20 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Dialer, MemberId, Progress, Purpose, frame::Kind, space::SpaceGate};
+use super::control::Request;
+use super::{Dialer, MemberId, NodeReport, Progress, Purpose, frame::Kind, space::SpaceGate};
 
 /// The control request for a report.
 pub(super) const REQUEST: &[u8] = br#""health""#;
 
 /// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The first version of the peer protocol with node reports.
+const NODE_REPORT_PROTOCOL: u16 = 3;
+
+/// Node reports are larger than conditions, and change slowly.
+const NODE_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +38,11 @@ pub struct Condition {
 
     /// How its disk, its network and its log are doing.
     pub progress: Progress,
+
+    /// Why it cannot open a new connection to a member, by member id.
+    pub connect_errors: BTreeMap<u64, String>,
+    /// Why it cannot resolve a member's name, by member id.
+    pub lookup_errors: BTreeMap<u64, String>,
 
     /// Its wall clock disagrees with the majority's.
     pub has_wrong_clock: bool,
@@ -83,6 +95,8 @@ pub struct Health {
     own: Mutex<Condition>,
     pub(crate) space: SpaceGate,
     peers: Mutex<BTreeMap<MemberId, Option<PeerHealth>>>,
+    own_node_report: Mutex<Option<NodeReport>>,
+    node_reports: Mutex<BTreeMap<MemberId, NodeReport>>,
     /// The members that only small packets reach.
     broken_paths: Mutex<BTreeSet<MemberId>>,
 }
@@ -101,6 +115,27 @@ impl Health {
     /// The report of `member`; `None` if it is unreachable, is starting, or runs an earlier release.
     pub fn of(&self, member: MemberId) -> Option<PeerHealth> {
         self.peers.lock().get(&member).cloned().flatten()
+    }
+
+    /// Sets the report that other members get.
+    pub fn set_node_report(&self, report: NodeReport) {
+        *self.own_node_report.lock() = Some(report);
+    }
+
+    pub(super) fn own_node_report(&self) -> Option<NodeReport> {
+        self.own_node_report.lock().clone()
+    }
+
+    /// The report of another member; `None` in the same cases as [`Health::of`].
+    pub fn node_report(&self, member: MemberId) -> Option<NodeReport> {
+        self.node_reports.lock().get(&member).cloned()
+    }
+
+    /// Forgets the failed probes of a member that has connected again, moved or left.
+    pub(crate) fn clear_probe_errors(&self, member: MemberId) {
+        let mut own = self.own.lock();
+        own.connect_errors.remove(&member.0);
+        own.lookup_errors.remove(&member.0);
     }
 
     /// Whether `member` responded to the last request, with or without a report.
@@ -128,6 +163,7 @@ impl Health {
 
     pub(crate) fn forget(&self, member: MemberId) {
         self.peers.lock().remove(&member);
+        self.node_reports.lock().remove(&member);
     }
 
     /// The response to [`REQUEST`]; `None` until the member has started.
@@ -157,8 +193,11 @@ impl Dialer {
         interval: Duration,
     ) -> io::Result<()> {
         let connecting = self.connect(address, Purpose::Control, member);
-        let (mut conn, _) = timeout(TIMEOUT, connecting).await??;
+        let (mut conn, agreed) = timeout(TIMEOUT, connecting).await??;
         timeout(TIMEOUT, self.exchange_addresses(&mut conn, member)).await??;
+        let known = self.local().directory.health();
+        known.clear_probe_errors(member);
+        let mut node_report_due = Instant::now();
         loop {
             let sent = Instant::now();
             let request = conn.ask(Kind::ControlRequest, REQUEST.into(), Kind::ControlAnswer);
@@ -169,7 +208,15 @@ impl Dialer {
                 round_trip: sent.elapsed(),
                 received: Instant::now(),
             });
-            self.local().directory.health().peers.lock().insert(member, health);
+            known.peers.lock().insert(member, health);
+            if agreed.protocol >= NODE_REPORT_PROTOCOL && sent >= node_report_due {
+                node_report_due = sent + NODE_REPORT_INTERVAL;
+                if let Some(report) =
+                    timeout(TIMEOUT, Request::NodeReport.send(&mut conn)).await??
+                {
+                    known.node_reports.lock().insert(member, report);
+                }
+            }
             sleep(interval).await;
         }
     }

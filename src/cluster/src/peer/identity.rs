@@ -9,12 +9,14 @@ use tokio::time::Instant;
 
 use super::{
     addresses::Addresses,
+    forwarding::Forwarding,
     health::Health,
     preface::{Purpose, Refusal, RefusalCode},
     prior_acks::PriorAcks,
     succession::Succession,
     wire::{Malformed, Reader},
 };
+use crate::raft::VoteTimer;
 
 /// The id of a cluster, a random number chosen when it begins. Zeros mean no cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -117,6 +119,8 @@ pub struct Directory(Arc<Mutex<Known>>, Arc<PriorAcks>, Arc<Health>);
 struct Known {
     own: Identity,
     addresses: Arc<Addresses>,
+    forwarding: Arc<Forwarding>,
+    vote_timer: VoteTimer,
     succession: Arc<Succession>,
     /// The latest member id of each node.
     newest: BTreeMap<u16, MemberId>,
@@ -137,6 +141,8 @@ impl Directory {
         let known = Known {
             own,
             addresses: Arc::default(),
+            forwarding: Arc::default(),
+            vote_timer: VoteTimer::default(),
             succession: Arc::default(),
             newest: BTreeMap::new(),
             formats: BTreeMap::new(),
@@ -183,6 +189,16 @@ impl Directory {
         let mut known = self.0.lock();
         let newest = known.newest.entry(member.node()).or_default();
         *newest = member.max(*newest);
+    }
+
+    /// The tunnels of this node.
+    #[must_use]
+    pub fn forwarding(&self) -> Arc<Forwarding> {
+        Arc::clone(&self.0.lock().forwarding)
+    }
+
+    pub(crate) fn vote_timer(&self) -> VoteTimer {
+        self.0.lock().vote_timer.clone()
     }
 
     /// Whether a later incarnation of the node is known.

@@ -34,7 +34,9 @@ use super::{
     snapshot,
     wire::Malformed,
 };
-use crate::raft::{MemberNode, RaftTypes, SnapshotData, Vote};
+use crate::raft::{
+    MemberNode, RaftTypes, SnapshotData, VOTE_TIMEOUT, Vote, timeout::instead_of_openrafts,
+};
 
 type RpcResult<T> = Result<T, RPCError<RaftTypes>>;
 
@@ -159,12 +161,12 @@ impl Link {
         kinds: [Kind; 2],
         body: Bytes,
         decode: impl FnOnce(Bytes) -> Result<T, Malformed>,
-        (action, option): (RPCTypes, &RPCOption),
+        (action, limit): (RPCTypes, Duration),
         ready: impl Future<Output = io::Result<()>>,
     ) -> RpcResult<T> {
-        match self.try_ask(kinds, body, decode, option, ready).await {
+        match self.try_ask(kinds, body, decode, limit, ready).await {
             Some(answer) => answer.map_err(|e| unreachable(&e)),
-            None => Err(self.timeout(action, option.soft_ttl())),
+            None => Err(self.timeout(action, limit)),
         }
     }
 
@@ -174,10 +176,10 @@ impl Link {
         [kind, answer]: [Kind; 2],
         body: Bytes,
         decode: impl FnOnce(Bytes) -> Result<T, Malformed>,
-        option: &RPCOption,
+        limit: Duration,
         ready: impl Future<Output = io::Result<()>>,
     ) -> Option<io::Result<T>> {
-        let asked = timeout(option.soft_ttl(), async {
+        let asked = instead_of_openrafts(limit, async {
             let mut conn = self.peer.take().await?;
             // If this fails, the connection is closed. It may be dead, which only a request would
             // show. The next connection brings a new report of the peer, or shows that it has
@@ -288,7 +290,8 @@ impl RaftNetworkV2<RaftTypes> for Link {
         let body = rpc::put_vote_request(&request);
         let kinds = [Kind::Vote, Kind::Voted];
         let may_stand = self.may_stand(&request);
-        self.ask(kinds, body, rpc::vote_response, (RPCTypes::Vote, &option), may_stand).await
+        let limit = option.soft_ttl().max(VOTE_TIMEOUT);
+        self.ask(kinds, body, rpc::vote_response, (RPCTypes::Vote, limit), may_stand).await
     }
 
     async fn pre_vote(
@@ -301,7 +304,11 @@ impl RaftNetworkV2<RaftTypes> for Link {
         // Before the first await, so that all requests of a round are counted.
         let may_stand = self.may_stand(&request);
         let pre_vote = self.pre_vote_guard.as_ref().map(PreVoteGuard::ask);
-        let asked = self.try_ask(kinds, body, rpc::vote_response, &option, may_stand).await;
+        let mut asked =
+            self.try_ask(kinds, body, rpc::vote_response, option.soft_ttl(), may_stand).await;
+        if let Some(Ok(answer)) = &mut asked {
+            answer.vote_granted &= !self.peer.dialer().local().directory.vote_timer().is_running();
+        }
         match (asked, pre_vote) {
             (None, _) => Err(self.timeout(RPCTypes::Vote, option.soft_ttl())),
             (Some(Ok(answer)), None) => Ok(answer),
@@ -350,7 +357,7 @@ impl RaftNetworkV2<RaftTypes> for Link {
     ) -> RpcResult<TransferLeaderResponse<RaftTypes>> {
         let body = rpc::put_transfer(&request);
         let kinds = [Kind::Transfer, Kind::Transferred];
-        let action = (RPCTypes::TransferLeader, &option);
+        let action = (RPCTypes::TransferLeader, option.soft_ttl());
         self.ask(kinds, body, rpc::transferred, action, async { Ok(()) }).await
     }
 

@@ -18,7 +18,7 @@ pub struct Versions {
 impl Default for Versions {
     fn default() -> Self {
         // The format number is small, so the cast is exact.
-        Self { protocol: 1..=2, log_format: 1..=isthmus_storage::FORMAT_VERSION as u16 }
+        Self { protocol: 1..=3, log_format: 1..=isthmus_storage::FORMAT_VERSION as u16 }
     }
 }
 
@@ -46,7 +46,7 @@ pub struct PeerOptions {
     /// Timeout for connecting, including the handshake; 10 s by default.
     pub dial: Duration,
     /// How many connections may be in their handshake at the same time; 64 by default. A further
-    /// one closes the oldest.
+    /// one waits, and closes the oldest if that is stalled.
     pub handshakes_max: usize,
     /// A connection counts as dead if appends get no answer and nothing can be written for this
     /// long; 3 s by default. Large appends get additional time, enough to write them at 16 MB/s. A

@@ -306,7 +306,7 @@ impl Session<'_> {
             Kind::Vote | Kind::PreVote => {
                 let pre = kind == Kind::PreVote;
                 let vote = rpc::vote_request(body).map_err(io::Error::from)?;
-                let answer = vote_of(self.consensus, self.prior_acks, vote, pre);
+                let answer = vote_of(self.consensus, self.directory, vote, pre);
                 let kind = if pre { Kind::PreVoted } else { Kind::Voted };
                 let done =
                     async move { Ok((request, kind, rpc::put_vote_response(&answer.await?))) };
@@ -330,12 +330,15 @@ impl Session<'_> {
 /// acknowledged; waits while a leader may rely on this node.
 async fn vote_of(
     consensus: &dyn Consensus,
-    prior_acks: &PriorAcks,
+    directory: &Directory,
     request: VoteRequest<RaftTypes>,
     pre: bool,
 ) -> io::Result<VoteResponse<RaftTypes>> {
+    let prior_acks = directory.prior_acks();
     if prior_acks.may_vote_for(request.last_log_id.as_ref(), request.leadership_transfer).await {
-        return consensus.vote(request, pre).await;
+        let mut answer = consensus.vote(request, pre).await?;
+        answer.vote_granted &= !(pre && directory.vote_timer().is_running());
+        return Ok(answer);
     }
     // openraft delays the next attempt of a candidate whose log is behind.
     Ok(VoteResponse::new(consensus.current_vote(), id_from_log(prior_acks.required()), false))

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use isthmus_storage::LogId;
 use openraft::{Raft, storage::RaftStateMachine};
 use parking_lot::RwLock;
-use tokio::{sync::watch, task::JoinSet, time::timeout};
+use tokio::{runtime::Handle, sync::watch, task::JoinSet, time::timeout};
 
 use super::{
     client::{self, ClientHeader, ClientStream},
@@ -18,7 +18,7 @@ use super::{
     handshake::{self, Agreed, PeerError},
     identity::{Identity, MemberId},
     options::Local,
-    pending_handshakes::PendingHandshakes,
+    pending_handshakes::{PendingHandshake, PendingHandshakes},
     preface::Purpose,
     prior_acks::PriorAcks,
     serve_raft::{self, Consensus},
@@ -51,17 +51,44 @@ pub trait Handler: Send + Sync + 'static {
     /// configured.
     fn control(&self, peer: Identity, request: Bytes) -> BoxFuture<'_, Bytes>;
 
-    /// Decides whether to accept a client that `peer` forwards.
+    /// Decides whether to accept a client that `peer` forwards. Unless it is in a tunnel, it
+    /// `has_socket` of its own.
     ///
     /// # Errors
     /// The reason for a refusal, which is sent to the peer.
-    fn admit(&self, peer: Identity, header: &ClientHeader) -> Result<(), String>;
+    fn admit(&self, peer: Identity, header: &ClientHeader, has_socket: bool) -> Result<(), String>;
 
-    /// Serves an accepted client. The connection ends when the future completes.
-    fn client(&self, header: ClientHeader, stream: ClientStream) -> BoxFuture<'_, ()>;
+    /// Serves an accepted client. The connection ends when `stream` is dropped.
+    fn client(
+        &self,
+        peer: Identity,
+        header: ClientHeader,
+        stream: ClientStream,
+    ) -> BoxFuture<'_, ()>;
 
     /// Logs that a connection from `remote` was refused or failed.
     fn failed(&self, remote: &str, error: &PeerError);
+}
+
+/// Where connections continue after their handshake, so that clients cannot delay consensus.
+/// Handshakes and health reports stay on the listener's runtime.
+#[derive(Clone, Debug, Default)]
+pub struct Runtimes {
+    /// For votes and appends; `None` for the listener's runtime.
+    pub consensus: Option<Handle>,
+    /// For clients, snapshots and control requests; `None` for the listener's runtime.
+    pub handler: Option<Handle>,
+}
+
+/// Runs `work` on `runtime` until it ends or the returned future is dropped.
+async fn run_on<T: Send + 'static>(
+    runtime: Option<&Handle>,
+    work: impl Future<Output = T> + Send + 'static,
+) -> io::Result<T> {
+    let Some(runtime) = runtime else { return Ok(work.await) };
+    let mut task = JoinSet::new();
+    task.spawn_on(work, runtime);
+    Ok(task.join_next().await.expect("the set has a task")?)
 }
 
 /// Serves peers. Clones share it.
@@ -74,7 +101,8 @@ pub(super) struct Shared {
     pub(super) local: Local,
     pub(super) handler: Arc<dyn Handler>,
     consensus: RwLock<Option<Arc<dyn Consensus>>>,
-    pending_handshakes: PendingHandshakes,
+    runtimes: Runtimes,
+    pending_handshakes: Arc<PendingHandshakes>,
     receiving: snapshot::Receiving,
     divergence: watch::Sender<Option<Divergence>>,
 }
@@ -88,12 +116,24 @@ impl fmt::Debug for PeerServer {
 impl PeerServer {
     /// Serves peers as the node that `local` describes.
     pub fn new(local: Local, handler: Arc<dyn Handler>) -> Self {
-        let pending_handshakes = PendingHandshakes::new(local.options.handshakes_max);
+        Self::with_runtimes(local, handler, Runtimes::default())
+    }
+
+    /// As [`PeerServer::new`], on several runtimes.
+    pub fn with_runtimes(local: Local, handler: Arc<dyn Handler>, runtimes: Runtimes) -> Self {
+        let pending_handshakes = Arc::new(PendingHandshakes::new(local.options.handshakes_max));
         let consensus = RwLock::new(None);
         let receiving = snapshot::Receiving::default();
         let divergence = watch::Sender::default();
-        let shared =
-            Shared { local, handler, consensus, pending_handshakes, receiving, divergence };
+        let shared = Shared {
+            local,
+            handler,
+            consensus,
+            runtimes,
+            pending_handshakes,
+            receiving,
+            divergence,
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -139,8 +179,8 @@ impl PeerServer {
                 biased;
                 accepted = listener.accept() => {
                     let (stream, remote) = accepted?;
-                    let server = self.clone();
-                    connections.spawn(async move { server.serve(stream, &remote).await });
+                    self.shared.pending_handshakes.ready().await;
+                    connections.spawn(self.serve(stream, &remote));
                 }
                 Some(_) = connections.join_next() => {}
             }
@@ -150,10 +190,12 @@ impl PeerServer {
     /// Serves one connection to its end. Errors go to [`Handler::failed`].
     // Boxed, so that it is compiled and optimised in this crate.
     #[inline(never)]
-    pub fn serve<'a>(&'a self, stream: BoxedStream, remote: &'a str) -> BoxFuture<'a, ()> {
+    pub fn serve(&self, stream: BoxedStream, remote: &str) -> BoxFuture<'static, ()> {
+        let (shared, remote) = (Arc::clone(&self.shared), remote.to_owned());
+        let pending = shared.pending_handshakes.add();
         Box::pin(async move {
-            if let Err(error) = self.shared.serve(stream).await {
-                self.shared.handler.failed(remote, &error);
+            if let Err(error) = shared.serve(stream, pending).await {
+                shared.handler.failed(&remote, &error);
             }
         })
     }
@@ -182,37 +224,50 @@ where
 }
 
 impl Shared {
-    async fn serve(&self, stream: BoxedStream) -> Result<(), PeerError> {
-        let (conn, agreed) = self.admit(stream).await?;
-        Ok(match agreed.purpose {
-            Purpose::Control => control::serve(conn, &agreed, self).await,
-            Purpose::Client => client::serve(conn, &agreed, self).await,
-            Purpose::Raft | Purpose::Snapshot => {
-                let consensus = self.consensus.read().clone();
-                let Some(consensus) = consensus else {
-                    conn.fail(0, "the node is starting").await;
-                    return Ok(());
-                };
-                let consensus = consensus.as_ref();
-                if agreed.purpose == Purpose::Raft {
-                    serve_raft::serve(conn, &agreed, consensus, self).await
-                } else {
-                    snapshot::receive(
-                        conn,
-                        &agreed,
-                        self.handler.as_ref(),
-                        consensus,
-                        &self.receiving,
-                    )
-                    .await
-                }
-            }
-        }?)
+    async fn serve(
+        self: &Arc<Self>,
+        stream: BoxedStream,
+        pending: PendingHandshake,
+    ) -> Result<(), PeerError> {
+        let (conn, agreed) = self.admit(stream, pending).await?;
+        let runtime = match agreed.purpose {
+            Purpose::Control => None,
+            Purpose::Raft => self.runtimes.consensus.as_ref(),
+            Purpose::Client | Purpose::Snapshot => self.runtimes.handler.as_ref(),
+        };
+        Ok(run_on(runtime, Box::pin(Arc::clone(self).dispatch(conn, agreed))).await??)
+    }
+
+    async fn dispatch(self: Arc<Self>, conn: Conn, agreed: Agreed) -> io::Result<()> {
+        let consensus = match agreed.purpose {
+            Purpose::Control => return control::serve(conn, &agreed, &self).await,
+            Purpose::Client => return client::serve(conn, agreed, self).await,
+            Purpose::Raft | Purpose::Snapshot => self.consensus.read().clone(),
+        };
+        let Some(consensus) = consensus.as_deref() else {
+            conn.fail(0, "the node is starting").await;
+            return Ok(());
+        };
+        if agreed.purpose == Purpose::Raft {
+            serve_raft::serve(conn, &agreed, consensus, &self).await
+        } else {
+            snapshot::receive(conn, &agreed, &*self.handler, consensus, &self.receiving).await
+        }
+    }
+
+    /// Passes a control request to the handler.
+    pub(super) async fn control(&self, peer: Identity, request: Bytes) -> io::Result<Bytes> {
+        let handler = Arc::clone(&self.handler);
+        let respond = async move { handler.control(peer, request).await };
+        run_on(self.runtimes.handler.as_ref(), respond).await
     }
 
     /// Does the handshake. Nothing else is processed before the peer has proven its identity.
-    async fn admit(&self, mut stream: BoxedStream) -> Result<(Conn, Agreed), PeerError> {
-        let mut pending = self.pending_handshakes.add();
+    async fn admit(
+        &self,
+        mut stream: BoxedStream,
+        mut pending: PendingHandshake,
+    ) -> Result<(Conn, Agreed), PeerError> {
         let handshake = async {
             if let Some(tls) = &self.local.security.tls {
                 stream = tls.accept(stream).await?;

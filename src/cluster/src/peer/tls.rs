@@ -84,6 +84,9 @@ impl PeerTls {
             .with_client_auth_cert(chain, key)
             .map_err(|e| wrong(&e))?;
         client.alpn_protocols = vec![ALPN.to_vec()];
+        // A resumed session would hide an expired certificate until the next restart.
+        client.resumption = rustls::client::Resumption::disabled();
+        server.send_tls13_tickets = 0;
         Ok(Self::new(Arc::new(server), Arc::new(client)))
     }
 

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use self::damage::DamageHook;
 pub use self::damage::OnDamage;
 use super::{
-    RaftLogEntry, RaftLogId, RaftTypes, Vote,
+    RaftLogEntry, RaftLogId, RaftTypes, Vote, VoteTimer,
     convert::{
         Body, entry_from_log, id_from_log, id_to_log, index_to_log, invalid, vote_from_hard,
         vote_to_hard,
@@ -83,6 +83,7 @@ pub enum OpenError {
 pub struct RaftLog {
     writer: Arc<LogWriter<Body>>,
     reader: RaftLogReader,
+    pub(crate) vote_timer: VoteTimer,
 }
 
 /// The log store that openraft reads from.
@@ -146,7 +147,7 @@ impl RaftLog {
             damage: DamageHook::default(),
         };
         let writer = LogWriter::start(log, options.writer, on_event).map_err(OpenError::Threads)?;
-        Ok((Self { writer: Arc::new(writer), reader }, recovered))
+        Ok((Self { writer: Arc::new(writer), reader, vote_timer: VoteTimer::default() }, recovered))
     }
 
     /// A reader for any thread.
@@ -335,7 +336,8 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let committed = self.reader.state.lock().hard.committed;
         let hard = vote_to_hard(vote, committed);
-        self.durable(|writer, done| writer.save_hard_state(hard, done)).await?;
+        let store = self.durable(|writer, done| writer.save_hard_state(hard, done));
+        self.vote_timer.time(store).await?;
         self.reader.state.lock().hard = hard;
         Ok(())
     }

@@ -9,6 +9,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 use rand::TryRng;
 use rand::rngs::ThreadRng;
 
+use super::timeout::Timeout;
 use super::watch::OrderedWatch;
 use crate::draws::drawn;
 
@@ -50,8 +51,7 @@ impl AsyncRuntime for Runtime {
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> =
-        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = Draws;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = OrderedWatch;
@@ -78,14 +78,14 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        Timeout(Box::pin(TokioRuntime::timeout(duration, future)))
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
+        Timeout(Box::pin(TokioRuntime::timeout_at(deadline, future)))
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {

@@ -83,6 +83,7 @@ impl Broker {
                     is_damaged: membership.is_damaged(),
                     repairs: membership.repairs(),
                     format: format.in_use.into(),
+                    forwarding: membership.member().forwarding_stats(),
                     fenced_nodes: membership.member().fenced_nodes() as u64,
                     members_without_newest_format: format.waits_for.len() as u64,
                     ..cluster(&membership.status())

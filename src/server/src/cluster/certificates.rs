@@ -21,6 +21,7 @@ pub(crate) struct Certificates {
     files: tls::Files,
     /// When the certificates in use expire.
     dates: Mutex<Vec<Dated>>,
+    reload_error: Mutex<Option<String>>,
 }
 
 impl Certificates {
@@ -45,12 +46,23 @@ impl Certificates {
                 (Some(tls), dates)
             }
         };
-        Ok(Certificates { config: Arc::clone(config), tls, files, dates: Mutex::new(dates) })
+        Ok(Certificates {
+            config: Arc::clone(config),
+            tls,
+            files,
+            dates: Mutex::new(dates),
+            reload_error: Mutex::default(),
+        })
     }
 
     /// When the certificates in use expire.
     pub(crate) fn dates(&self) -> Vec<Dated> {
         self.dates.lock().clone()
+    }
+
+    /// Why the last reload failed, if it did.
+    pub(crate) fn reload_error(&self) -> Option<String> {
+        self.reload_error.lock().clone()
     }
 
     /// The TLS settings of connections, which each reload updates.
@@ -71,9 +83,11 @@ impl Certificates {
             Ok(Ok((new, dates))) => {
                 tls.replace(&new);
                 *self.dates.lock() = dates;
+                *self.reload_error.lock() = None;
                 tracing::info!("peer certificates reloaded; new connections use them");
             }
             Ok(Err(error)) => {
+                *self.reload_error.lock() = Some(error.to_string());
                 tracing::error!(%error, "reload of peer certificates failed; keeping the current ones");
             }
             Err(error) => {

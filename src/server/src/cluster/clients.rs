@@ -1,42 +1,51 @@
 //! Clients of a cluster: the leader serves them, and the other nodes pass them through to it.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{Role, RoleState};
-use isthmus_broker::cluster::peer::{BoxedStream, ClientHeader, Dialer, MemberId, PeerStream};
-use isthmus_broker::{Broker, CertificateIdentity, Peer, Stream, Template, TlsPeer};
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use isthmus_broker::cluster::peer::{
+    BoxedStream, ClientHeader, ClientStream, Dialer, MemberId, PeerStream, StreamStatus, relay,
+};
+use isthmus_broker::{Broker, Closing, Peer, Stream};
+use tokio::io::AsyncReadExt;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout};
 
+use super::client_tls::encode_tls;
 use super::control::{Answer, Question, ask};
 use super::replica::refusal;
 use crate::config::StandbyClients;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
-/// to, and with the address that the peer advertises to it.
+/// to, and with the address that the peer advertises to it. The client gets its own task; the
+/// future only waits for its end.
 pub(crate) type Serve =
-    Arc<dyn Fn(&str, String, BoxedStream, Peer) -> BoxFuture<'static, ()> + Send + Sync>;
+    Arc<dyn Fn(&str, String, BoxedStream, Peer, Closing) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The pause before the next attempt to connect to the leader.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// How long a client may take to close its connection once the leader has closed it.
-const GOODBYE: Duration = Duration::from_secs(3);
+/// How many clients look for the leader at a time. The others wait in order of arrival, so a storm
+/// proceeds at the leader's pace. `limits.connections_max` bounds their number.
+const CONNECTING_MAX: usize = 128;
 
-/// How long a client may read nothing before the leader is asked whether it still serves it, and
-/// how long the answer may take.
-const STUCK: Duration = Duration::from_secs(30);
+/// How long a client may wait in that queue, in addition to `cluster.hold`.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A client that has closed its connection after waiting this long has given up. An earlier close
+/// may be a half-close after a complete request.
+const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
+
+/// A client that has sent more than this has not just sent a login.
+const LOGIN_BYTES_MAX: u64 = 4 << 10;
+
+/// How long the leader may take to respond to a question about clients.
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The buffer for data from the leader to a client, in bytes.
-const PIECE: usize = 8 << 10;
 
 /// Decides where clients are served. Clones share it.
 #[derive(Clone)]
@@ -52,6 +61,7 @@ struct Way {
     standby: StandbyClients,
     is_replica: bool,
     leader_lost: Notify,
+    connecting: Semaphore,
 }
 
 /// Where a client is to be served.
@@ -65,8 +75,10 @@ enum Place {
 pub(crate) enum Taken {
     /// Serve it here. If there is no leader, its session tells it so.
     Here(Stream, Peer),
-    /// The leader has served it, and the connection is over.
-    Elsewhere,
+    /// The leader has accepted it. The future relays its bytes until the connection ends.
+    Forwarded(BoxFuture<'static, ()>),
+    /// It disconnected while it waited.
+    Gone,
     /// Refuse it: it has to connect to the leader, this member, itself.
     Refused(Stream, Peer, MemberId),
 }
@@ -98,6 +110,7 @@ impl Clients {
                 standby,
                 is_replica,
                 leader_lost: Notify::new(),
+                connecting: Semaphore::new(CONNECTING_MAX),
             })
         }))
     }
@@ -124,6 +137,19 @@ impl Clients {
         if let Some(way) = &self.0 {
             way.leader_lost.notify_waiters();
         }
+    }
+
+    /// Has the leader close the forwarded clients as a stopping broker does. Disconnects them if it
+    /// cannot.
+    pub(crate) async fn close_forwarded(&self) {
+        let Some(way) = &self.0 else { return };
+        if let Place::There(_, addr) = way.place()
+            && let Ok(Ok((_, Answer::ClosingClients))) =
+                timeout(TIMEOUT, ask(&way.dialer, &addr, &Question::CloseClients)).await
+        {
+            return;
+        }
+        self.disconnect_forwarded();
     }
 
     /// Completes at the first change of leadership after this call.
@@ -154,7 +180,9 @@ impl Clients {
     ) -> Option<io::Result<impl PeerStream + use<>>> {
         let way = self.0.as_ref()?;
         match way.place() {
-            Place::There(member, addr) => Some(way.dial(listener, "", member, &addr, peer).await),
+            Place::There(member, addr) => {
+                Some(way.dial(listener, "", member, &addr, peer).await.map(|there| there.io))
+            }
             Place::Here | Place::Nowhere => None,
         }
     }
@@ -179,7 +207,7 @@ impl Clients {
         None
     }
 
-    /// Decides where a client of `listener` is served, and passes it through if that is the leader.
+    /// Decides where a client of `listener` is served.
     /// Waits up to `cluster.hold` for a leader.
     pub(crate) async fn take(
         &self,
@@ -189,8 +217,8 @@ impl Clients {
         peer: Peer,
     ) -> Taken {
         match &self.0 {
-            None => Taken::Here(stream, peer),
-            Some(way) => way.take(listener, advertised, stream, peer).await,
+            Some(way) if !self.is_serving() => way.take(listener, advertised, stream, peer).await,
+            _ => Taken::Here(stream, peer),
         }
     }
 }
@@ -212,17 +240,26 @@ impl Way {
     }
 
     async fn take(
-        &self,
+        self: &Arc<Self>,
         listener: &str,
         advertised: &str,
         mut stream: Stream,
         peer: Peer,
     ) -> Taken {
-        let until = Instant::now() + self.hold;
+        let arrived = Instant::now();
+        let until = arrived + self.hold;
+        let Ok(_permit) = timeout(self.hold + QUEUE_TIMEOUT, self.connecting.acquire()).await
+        else {
+            return Taken::Here(stream, peer);
+        };
         let (mut serves, mut role_state) = (self.serves.clone(), self.role_state.clone());
         loop {
             serves.borrow_and_update();
             role_state.borrow_and_update();
+            if arrived.elapsed() >= GIVEN_UP_AFTER {
+                let Some(open) = unless_closed(stream) else { return Taken::Gone };
+                stream = open;
+            }
             if self.refusal().is_some() {
                 // Its login fails with the reason.
                 return Taken::Here(stream, peer);
@@ -234,14 +271,16 @@ impl Way {
                 }
                 Place::There(member, addr) => {
                     match self.dial(listener, advertised, member, &addr, &peer).await {
-                        Ok(mut there) => {
-                            let is_served = || self.is_served(&addr, &peer);
-                            self.pass(member, &mut stream, &mut there, is_served).await;
-                            return Taken::Elsewhere;
+                        Ok(there) => {
+                            let forward =
+                                Arc::clone(self).forward((member, addr), stream, peer, there);
+                            return Taken::Forwarded(Box::pin(forward));
                         }
                         Err(error) => {
                             tracing::debug!(leader = %member, %error, "cannot connect a client to the leader; retrying");
-                            tokio::time::sleep(RETRY).await;
+                            if Instant::now() < until {
+                                tokio::time::sleep(RETRY).await;
+                            }
                         }
                     }
                 }
@@ -268,7 +307,7 @@ impl Way {
         member: MemberId,
         addr: &str,
         peer: &Peer,
-    ) -> io::Result<impl PeerStream + use<>> {
+    ) -> io::Result<ClientStream> {
         let header = ClientHeader {
             listener: listener.to_owned(),
             client: peer.address.to_string(),
@@ -276,320 +315,84 @@ impl Way {
             tls: encode_tls(peer.tls.as_deref()),
             anonymous_user: peer.anonymous_user.as_deref().map(str::to_owned),
         };
-        let check_descriptors = || match crate::descriptors::are_available(listener) {
-            true => Ok(()),
-            false => Err(io::Error::other("this node is out of file descriptors")),
+        let there = tokio::select! {
+            biased;
+            there = Box::pin(self.dialer.client(addr, member, &header)) => there?,
+            () = self.lost(member) => return Err(io::Error::other("contact with it was lost")),
         };
-        check_descriptors()?;
-        let stream = self.dialer.client(addr, member, &header).await?;
-        // Again, because other clients may have connected during the name lookup.
-        check_descriptors()?;
-        Ok(stream)
+        if there.tunnel.is_none() && !crate::descriptors::are_available(listener) {
+            return Err(io::Error::other("this node is out of file descriptors"));
+        }
+        Ok(there)
     }
 
-    /// Whether the leader, at `addr`, still serves a client that was passed to it.
-    async fn is_served(&self, addr: &str, peer: &Peer) -> bool {
-        let question = Question::Serves { client: peer.address.to_string() };
-        let asked = tokio::time::timeout(TIMEOUT, ask(&self.dialer, addr, &question)).await;
-        // A leader that does not answer is replaced soon, or answers the next time.
-        !matches!(asked, Ok(Ok((_, Answer::Serves(false)))))
-    }
-
-    /// Passes bytes in both directions until both ends have closed, or the leader is lost.
-    async fn pass<F: Future<Output = bool>>(
-        &self,
-        member: MemberId,
-        stream: &mut Stream,
-        there: &mut impl PeerStream,
-        is_served: impl Fn() -> F,
-    ) {
+    /// Completes when `member` no longer leads, or has been unreachable for too long.
+    async fn lost(&self, member: MemberId) {
         let mut role_state = self.role_state.clone();
         let leads = |role_state: &RoleState| {
             role_state.leader.as_ref().is_some_and(|(leader, _)| *leader == member)
         };
         tokio::select! {
             biased;
-            // The old leader is gone; the client has to connect again.
             _ = role_state.wait_for(|role_state| !leads(role_state)) => {}
             () = self.leader_lost.notified() => {}
-            () = copy_both(stream, there, is_served) => {}
+        }
+    }
+
+    /// Whether the leader, at `addr`, still serves a client that was passed to it.
+    async fn is_served(&self, addr: &str, peer: &Peer, tunnel: Option<&StreamStatus>) -> bool {
+        if let Some(status) = tunnel {
+            return !status.has_ended();
+        }
+        let question = Question::Serves { client: peer.address.to_string() };
+        let asked = timeout(TIMEOUT, ask(&self.dialer, addr, &question)).await;
+        // A leader that does not answer is replaced soon, or answers the next time.
+        !matches!(asked, Ok(Ok((_, Answer::Serves(false)))))
+    }
+
+    /// Relays bytes in both directions until both ends have closed, or the leader is lost.
+    async fn forward(
+        self: Arc<Self>,
+        (member, addr): (MemberId, String),
+        mut stream: Stream,
+        peer: Peer,
+        mut there: ClientStream,
+    ) {
+        let is_served = || self.is_served(&addr, &peer, there.tunnel.as_ref());
+        tokio::select! {
+            biased;
+            () = self.lost(member) => {}
+            () = relay(&mut stream, &mut there.io, is_served) => {}
         }
     }
 }
 
-/// Passes bytes in both directions until both ends have closed. Once the leader has closed, the
-/// client has a few seconds to do so as well: otherwise it could occupy a connection for ever.
-async fn copy_both<S: PeerStream, T: PeerStream, F: Future<Output = bool>>(
-    client: &mut S,
-    leader: &mut T,
-    is_served: impl Fn() -> F,
-) {
-    let (mut from_client, mut to_client) = split(client);
-    let (mut from_leader, mut to_leader) = split(leader);
-    let up = async {
-        let ended = copy(&mut from_client, &mut to_leader).await;
-        let _ = to_leader.shutdown().await;
-        ended
-    };
-    let down = async {
-        // An error ends the connection, as its end does.
-        let _ = copy_down(&mut from_leader, &mut to_client, is_served).await;
-    };
-    tokio::pin!(up, down);
-    tokio::select! {
-        ended = &mut up => match ended {
-            // The client sends no more, and may still receive.
-            Ok(_) => down.await,
-            // The client or the leader has disconnected.
-            Err(_) => drop(tokio::time::timeout(GOODBYE, down).await),
-        },
-        () = &mut down => drop(tokio::time::timeout(GOODBYE, up).await),
-    }
-}
-
-/// Passes data of the leader to the client. The end of the leader's data comes last, so it is not
-/// noticed while the client reads nothing: then the leader is asked whether it still serves the
-/// client.
-async fn copy_down<F: Future<Output = bool>>(
-    leader: &mut (impl AsyncRead + Unpin),
-    client: &mut (impl AsyncWrite + Unpin),
-    is_served: impl Fn() -> F,
-) -> io::Result<()> {
-    let mut piece = vec![0; PIECE];
-    loop {
-        let len = leader.read(&mut piece).await?;
-        let written = async {
-            if len == 0 {
-                return client.shutdown().await;
-            }
-            client.write_all(&piece[..len]).await?;
-            client.flush().await
-        };
-        tokio::pin!(written);
-        loop {
-            match tokio::time::timeout(STUCK, &mut written).await {
-                Ok(written) => break written?,
-                Err(_) if is_served().await => {}
-                Err(elapsed) => return Err(elapsed.into()),
-            }
-        }
-        if len == 0 {
-            return Ok(());
-        }
-    }
-}
-
-/// What TLS says of a client, as it is sent to the leader.
-#[derive(Serialize, Deserialize)]
-struct Tls {
-    version: String,
-    cipher: String,
-    #[serde(default)]
-    server_name: Option<Box<str>>,
-    certificate: Option<Certificate>,
-    /// Replaces `certificate` if a template may apply. A leader that predates templates ignores this
-    /// field, so it cannot log the device in as the user with its name.
-    #[serde(default)]
-    device: Option<Certificate>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Certificate {
-    subject: String,
-    common_name: Option<String>,
-    dns_names: Vec<String>,
-    emails: Vec<String>,
-    uris: Vec<String>,
-    // Earlier releases do not send these.
-    #[serde(default)]
-    subject_in_ascii: Option<String>,
-    #[serde(default)]
-    subject_unescaped: Option<String>,
-    #[serde(default)]
-    issuer: String,
-    #[serde(default)]
-    issuer_key: String,
-    #[serde(default)]
-    serial: String,
-    /// The template's user, or empty for a CA without one; `None` if that is not established.
-    #[serde(default)]
-    template: Option<String>,
-    #[serde(default)]
-    pin: Option<[u8; 32]>,
-}
-
-impl From<CertificateIdentity> for Certificate {
-    fn from(identity: CertificateIdentity) -> Certificate {
-        Certificate {
-            subject: identity.subject,
-            common_name: identity.common_name,
-            dns_names: identity.dns_names,
-            emails: identity.emails,
-            uris: identity.uris,
-            subject_in_ascii: identity.subject_in_ascii,
-            subject_unescaped: identity.subject_unescaped,
-            issuer: identity.issuer,
-            issuer_key: identity.issuer_key,
-            serial: identity.serial,
-            pin: identity.pin,
-            template: match identity.template {
-                Template::Unknown | Template::Unverified => None,
-                Template::None => Some(String::new()),
-                Template::User(user) => Some(user.to_string()),
-            },
-        }
-    }
-}
-
-impl From<Certificate> for CertificateIdentity {
-    fn from(sent: Certificate) -> CertificateIdentity {
-        CertificateIdentity {
-            subject: sent.subject,
-            subject_in_ascii: sent.subject_in_ascii,
-            subject_unescaped: sent.subject_unescaped,
-            common_name: sent.common_name,
-            dns_names: sent.dns_names,
-            emails: sent.emails,
-            uris: sent.uris,
-            issuer: sent.issuer,
-            issuer_key: sent.issuer_key,
-            serial: sent.serial,
-            pin: sent.pin,
-            template: match sent.template.as_deref() {
-                None => Template::Unknown,
-                Some("") => Template::None,
-                Some(user) => Template::User(user.into()),
-            },
-        }
-    }
-}
-
-fn encode_tls(tls: Option<&TlsPeer>) -> Bytes {
-    let Some(tls) = tls else { return Bytes::new() };
-    let mut certificate = tls.certificate.clone();
-    let device =
-        certificate.take_if(|it| matches!(it.template, Template::User(_) | Template::Unverified));
-    let tls = Tls {
-        version: tls.version.clone(),
-        cipher: tls.cipher.clone(),
-        server_name: tls.server_name.clone(),
-        certificate: certificate.map(Certificate::from),
-        device: device.map(Certificate::from),
-    };
-    // Plain strings can always be serialized.
-    serde_json::to_vec(&tls).unwrap_or_default().into()
-}
-
-/// A client that a peer has passed through. The peer is trusted with its address and certificate:
-/// it has authenticated as a member of the cluster.
-pub(super) fn peer_of(address: SocketAddr, tls: &[u8]) -> Peer {
-    let tls = serde_json::from_slice::<Tls>(tls).ok().map(|tls| {
-        let device = tls.device.map(CertificateIdentity::from).map(|mut device| {
-            if device.template == Template::Unknown {
-                device.template = Template::Unverified;
-            }
-            device
-        });
-        let certificate = device.or(tls.certificate.map(CertificateIdentity::from));
-        Arc::new(TlsPeer {
-            version: tls.version,
-            cipher: tls.cipher,
-            server_name: tls.server_name,
-            certificate,
-        })
-    });
-    Peer { tls, ..Peer::plain(address) }
+/// `None` if the client has closed its connection after its login. Serving it would waste the
+/// leader's time, and could take over the session of its next connection.
+fn unless_closed(mut stream: Stream) -> Option<Stream> {
+    let (mut login, mut limited) = (Vec::new(), (&mut stream).take(LOGIN_BYTES_MAX));
+    let has_ended = unconstrained(limited.read_to_end(&mut login)).now_or_never().is_some();
+    (!has_ended || limited.limit() == 0).then(|| stream.preceded_by(login.into()))
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{DuplexStream, duplex};
+    use tokio::io::{AsyncWriteExt, duplex};
 
     use super::*;
 
-    #[test]
-    fn tls_identity_of_a_client_reaches_the_leader() {
-        let identity = CertificateIdentity {
-            subject: "CN=a".to_owned(),
-            common_name: Some("a".to_owned()),
-            dns_names: vec!["a.example".to_owned()],
-            ..CertificateIdentity::default()
-        };
-        let tls = TlsPeer {
-            version: "TLSv1.3".to_owned(),
-            cipher: "TLS_AES_128_GCM_SHA256".to_owned(),
-            server_name: Some("broker.example".into()),
-            certificate: Some(identity),
-        };
-        let address = SocketAddr::from(([192, 0, 2, 1], 5));
-        let peer = peer_of(address, &encode_tls(Some(&tls)));
-        assert_eq!((peer.address, peer.tls.as_deref()), (address, Some(&tls)));
-        assert_eq!(peer_of(address, &encode_tls(None)).tls, None);
-    }
-
-    #[test]
-    fn old_leaders_see_no_certificate_of_a_device() {
-        for (template, is_hidden) in [
-            (Template::User("devices".into()), true),
-            (Template::Unverified, true),
-            (Template::Unknown, false),
-            (Template::None, false),
-        ] {
-            let identity = CertificateIdentity {
-                template,
-                pin: Some([7; 32]),
-                ..CertificateIdentity::default()
-            };
-            let tls = TlsPeer {
-                version: String::new(),
-                cipher: String::new(),
-                server_name: None,
-                certificate: Some(identity),
-            };
-            let sent = encode_tls(Some(&tls));
-            let json: serde_json::Value = serde_json::from_slice(&sent).expect("JSON");
-            assert_eq!(json["certificate"].is_null(), is_hidden);
-            assert_eq!(peer_of(([192, 0, 2, 1], 5).into(), &sent).tls.as_deref(), Some(&tls));
+    #[tokio::test]
+    async fn a_waiting_client_is_dropped_only_if_it_closed_after_a_login() {
+        for (bytes, closes, is_kept) in [(50, false, true), (50, true, false), (5000, true, true)] {
+            let (mut client, near) = duplex(8 << 10);
+            client.write_all(&vec![7; bytes]).await.expect("there is room");
+            let client = (!closes).then_some(client);
+            let kept = unless_closed(Stream::new(near)).and_then(unless_closed);
+            assert_eq!(kept.is_some(), is_kept);
+            drop(client);
+            if let Some(mut stream) = kept {
+                assert_eq!(stream.read_to_end(&mut Vec::new()).await.expect("open"), bytes);
+            }
         }
-    }
-
-    /// A client that reads nothing, and the task that passes it data. The leader has sent more than
-    /// the buffers hold, and closed.
-    async fn stuck(is_served: bool) -> (DuplexStream, tokio::task::JoinHandle<()>) {
-        let (client, mut near_client) = duplex(64);
-        let (mut leader, mut near_leader) = duplex(64);
-        let passing = tokio::spawn(async move {
-            copy_both(&mut near_client, &mut near_leader, || async move { is_served }).await;
-        });
-        // The leader closes after this, which cannot be noticed yet.
-        tokio::spawn(async move { leader.write_all(&[7; 3 * PIECE]).await });
-        tokio::time::sleep(Duration::from_secs(3600)).await;
-        (client, passing)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn client_that_reads_nothing_stays_while_the_leader_serves_it() {
-        let (_client, passing) = stuck(false).await;
-        assert!(passing.is_finished(), "its place is kept though nobody serves it");
-        let (mut client, passing) = stuck(true).await;
-        assert!(!passing.is_finished(), "it may read again at any time");
-        let mut heard = Vec::new();
-        client.read_to_end(&mut heard).await.expect("to the end");
-        assert_eq!(heard, [7; 3 * PIECE]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn client_is_disconnected_when_the_leader_is_gone() {
-        let (mut client, mut near_client) = duplex(64);
-        let (leader, mut near_leader) = duplex(64);
-        let passing = tokio::spawn(async move {
-            copy_both(&mut near_client, &mut near_leader, || async { true }).await;
-        });
-        let (_from, mut to) = split(leader);
-        to.write_all(&[7; 100]).await.expect("there is room");
-        drop((_from, to));
-        client.write_all(b"a heartbeat").await.expect("there is room");
-        tokio::time::sleep(2 * GOODBYE).await;
-        assert!(passing.is_finished());
     }
 }

@@ -47,6 +47,8 @@ pub(super) enum Question {
         /// The client's address.
         client: String,
     },
+    /// I am stopping: close the clients that I forward, each as its protocol requires.
+    CloseClients,
     /// How are your memory and disk?
     #[serde(rename = "figures")]
     Stats,
@@ -91,6 +93,8 @@ pub(super) enum Answer {
     Belongs(bool),
     /// To [`Question::Serves`].
     Serves(bool),
+    /// To [`Question::CloseClients`].
+    ClosingClients,
     /// To [`Question::Stats`]: what the management API shows of the node.
     #[serde(rename = "figures")]
     Stats(Box<NodeStats>),

@@ -9,6 +9,7 @@
 
 mod api;
 mod certificates;
+mod client_tls;
 mod clients;
 mod control;
 mod forming;
@@ -32,12 +33,13 @@ use std::sync::{Arc, OnceLock};
 use isthmus_admin::Api;
 use isthmus_broker::cluster::SELF_ID;
 use isthmus_broker::cluster::peer::{
-    ClusterId, Dialer, Divergence, Identity, Local, Network, PeerOptions, PeerServer, Security,
-    TcpDial, TcpListen, TlsError, Token,
+    ClusterId, Dialer, Divergence, Identity, Local, Network, PeerOptions, PeerServer, Runtimes,
+    Security, TcpDial, TcpListen, TlsError, Token,
 };
 use isthmus_broker::storage::verify::has_data;
 use isthmus_broker::storage::{Error as StorageError, SharedStorage};
 use isthmus_broker::{Authenticate, Broker};
+use tokio::runtime::Handle;
 use tokio::sync::watch as watched;
 use tokio::task::JoinSet;
 
@@ -161,6 +163,8 @@ pub(crate) struct Peers {
     leadership: Arc<OnceLock<Leadership>>,
     /// Where consensus runs.
     runtime: Runtime,
+    /// Where handshakes with peers and health reports run.
+    listener_runtime: Runtime,
     listening: JoinSet<()>,
 }
 
@@ -208,14 +212,24 @@ impl Peers {
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "this node cannot fence its old cluster"),
         }
-        let dialer = Dialer::new(local.clone(), TcpDial);
+        let dialer = Dialer::new(local.clone(), TcpDial::default());
         let forming = Forming::new(config, storage, dialer.clone(), known);
         local.directory.addresses().configure(forming.nodes().iter().cloned());
         let forming = Arc::new(forming);
         let handling = Arc::new(Handling::new(Arc::clone(&forming)));
-        let server = PeerServer::new(local, Arc::clone(&handling) as _);
+        let start = |name| {
+            Runtime::start(name)
+                .map_err(|source| ClusterError::System { doing: "starting a thread", source })
+        };
+        let (runtime, listener_runtime) = (start("consensus")?, start("peers")?);
+        let runtimes = Runtimes {
+            consensus: Some(runtime.handle().clone()),
+            handler: Some(Handle::current()),
+        };
+        let server = PeerServer::with_runtimes(local, Arc::clone(&handling) as _, runtimes);
         let reserved = Reserved::bind(PEERS, &cluster.listened()).await?;
         let mut listening = JoinSet::new();
+        let entered = listener_runtime.handle().enter();
         for listener in reserved.listen()? {
             let server = server.clone();
             listening.spawn(async move {
@@ -224,12 +238,11 @@ impl Peers {
                 }
             });
         }
+        drop(entered);
         let followed = Arc::clone(&certificates);
         // From now on: a node may wait for the others for a long time, because they refuse its
         // certificate.
         listening.spawn(async move { match followed.reload_at_change().await {} });
-        let runtime = Runtime::start()
-            .map_err(|source| ClusterError::System { doing: "starting a thread", source })?;
         let (config, leadership) = (Arc::clone(config), Arc::default());
         Ok(Peers {
             config,
@@ -240,6 +253,7 @@ impl Peers {
             certificates,
             leadership,
             runtime,
+            listener_runtime,
             listening,
         })
     }
@@ -339,10 +353,16 @@ impl Peers {
         api.set_other_nodes(Arc::new(Others::new(broker.clone(), self.dialer.clone())));
     }
 
+    /// Closes the clients that peers forward to this node.
+    pub(crate) fn close_clients(&self) {
+        self.handling.close_clients();
+    }
+
     /// Stops listening for peers. Consensus must have ended.
     pub(crate) async fn stop(mut self) {
         self.server.clear_raft();
         self.listening.shutdown().await;
+        self.listener_runtime.stop();
         self.runtime.stop();
     }
 }

@@ -19,11 +19,12 @@ use isthmus_broker::cluster::peer::{
 };
 use isthmus_broker::cluster::raft::{Incoming, Install, Outgoing};
 use isthmus_broker::storage::LogId;
-use isthmus_broker::{Broker, Membership};
+use isthmus_broker::{Broker, Closing, Membership};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::clients::{Serve, peer_of};
+use super::client_tls::peer_of;
+use super::clients::Serve;
 use super::control::{Answer, Hello, Join, MALFORMED, Question};
 use super::forming::{Forming, parse};
 use crate::log_filter::ProcessFilter;
@@ -71,6 +72,8 @@ pub(super) struct Handling {
     /// may be several for an address, if the client has connected to several peers from the same
     /// port.
     passed: Mutex<HashMap<String, usize>>,
+    /// Closes the clients that each member forwards.
+    closings: Mutex<HashMap<MemberId, Closing>>,
 }
 
 /// Counts a client that a peer has passed through, until it is dropped.
@@ -106,6 +109,7 @@ impl Handling {
             joining: Arc::default(),
             duplicates: Arc::default(),
             passed: Mutex::default(),
+            closings: Mutex::default(),
         }
     }
 
@@ -122,6 +126,11 @@ impl Handling {
     pub(super) fn set_serve(&self, serves: watch::Receiver<bool>, serve: Serve) {
         // Set once, when clients are served.
         self.serve.set((serves, serve)).ok();
+    }
+
+    /// Closes the clients that peers forward to this node.
+    pub(super) fn close_clients(&self) {
+        self.closings.lock().values().for_each(Closing::request);
     }
 
     /// Whether this refusal of the peer was not logged lately.
@@ -173,7 +182,7 @@ impl Handling {
     }
 
     /// Answers a question of a peer.
-    pub(super) async fn answer(&self, question: Question) -> Answer {
+    pub(super) async fn answer(&self, from: MemberId, question: Question) -> Answer {
         match question {
             Question::Hello | Question::Found { .. } if self.is_starting() => refused(STARTS),
             Question::Hello if self.forming.is_replica() && self.forming.identity().is_none() => {
@@ -205,6 +214,11 @@ impl Handling {
                 None => refused(STARTS),
             },
             Question::LogLevel(operation) => Answer::LogLevel(ProcessFilter.apply(&operation)),
+            Question::CloseClients => {
+                // Removed, so that the member can forward clients again after its restart.
+                self.closings.lock().remove(&from).inspect(Closing::request);
+                Answer::ClosingClients
+            }
             Question::Serves { client } => Answer::Serves(self.passed.lock().contains_key(&client)),
         }
     }
@@ -371,10 +385,10 @@ impl Handler for Handling {
         })
     }
 
-    fn control(&self, _peer: Identity, request: Bytes) -> BoxFuture<'_, Bytes> {
+    fn control(&self, peer: Identity, request: Bytes) -> BoxFuture<'_, Bytes> {
         Box::pin(async move {
             let answer = match serde_json::from_slice(&request) {
-                Ok(question) => self.answer(question).await,
+                Ok(question) => self.answer(peer.member, question).await,
                 Err(error) => refused(format!("{MALFORMED}: {error}")),
             };
             // Answers can always be serialized.
@@ -382,8 +396,13 @@ impl Handler for Handling {
         })
     }
 
-    fn admit(&self, _peer: Identity, header: &ClientHeader) -> Result<(), String> {
-        if !crate::descriptors::are_available(&header.listener) {
+    fn admit(
+        &self,
+        _peer: Identity,
+        header: &ClientHeader,
+        has_socket: bool,
+    ) -> Result<(), String> {
+        if has_socket && !crate::descriptors::are_available(&header.listener) {
             return Err("the leader is out of file descriptors".to_owned());
         }
         // A drained leader still answers `isthmus cluster`.
@@ -401,16 +420,26 @@ impl Handler for Handling {
         }
     }
 
-    fn client(&self, header: ClientHeader, stream: ClientStream) -> BoxFuture<'_, ()> {
+    fn client(
+        &self,
+        standby: Identity,
+        header: ClientHeader,
+        stream: ClientStream,
+    ) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let Some((_, serve)) = self.serve.get() else { return };
-            let _passed = Passed::new(self, &header.client);
             match header.client.parse::<SocketAddr>() {
                 Ok(address) => {
                     let mut peer = peer_of(address, &header.tls);
                     // Like TLS, this is a setting of the node that accepted the client.
                     peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
-                    serve(&header.listener, header.local.clone(), Box::new(stream), peer).await;
+                    let closing = self.closings.lock().entry(standby.member).or_default().clone();
+                    let ended = serve(&header.listener, header.local, stream.io, peer, closing);
+                    // Without a tunnel, the standby has to ask whether the client is still served.
+                    if stream.tunnel.is_none() {
+                        let _passed = Passed::new(self, &header.client);
+                        ended.await;
+                    }
                 }
                 Err(_) => {
                     let client = header.client;

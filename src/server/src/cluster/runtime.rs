@@ -1,4 +1,4 @@
-//! The thread of consensus. It has one of its own so that no other work delays heartbeats.
+//! The threads of consensus and of the peer listener, which clients must not delay.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -18,7 +18,7 @@ impl Runtime {
     ///
     /// # Errors
     /// If the system has none.
-    pub(super) fn start() -> io::Result<Runtime> {
+    pub(super) fn start(name: &str) -> io::Result<Runtime> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel();
@@ -26,7 +26,7 @@ impl Runtime {
             // An error means that the sender was dropped, which ends the thread as well.
             runtime.block_on(stopped).unwrap_or_default();
         };
-        let thread = std::thread::Builder::new().name("consensus".to_owned()).spawn(run)?;
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
         Ok(Runtime { handle, stop: Some(stop), thread: Some(thread) })
     }
 
@@ -41,7 +41,7 @@ impl Runtime {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the consensus thread panicked");
+            tracing::error!("a cluster thread panicked");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Forming a cluster, as far as it goes without a network.
 
-use isthmus_broker::cluster::peer::Directory;
+use isthmus_broker::cluster::peer::{Directory, MemberId};
 use isthmus_broker::storage::{Log, LogOptions, SimStorage};
 
 use super::control::{Answer, Question};
@@ -33,7 +33,7 @@ fn node(node: u32, storage: &SimStorage) -> Forming {
         options: PeerOptions::default(),
         random: Arc::new(fill),
     };
-    let dialer = Dialer::new(local, TcpDial);
+    let dialer = Dialer::new(local, TcpDial::default());
     Forming::new(&config(node), Arc::new(storage.clone()), dialer, known)
 }
 
@@ -70,14 +70,14 @@ fn node_with_the_lowest_number_forms_the_cluster() {
 async fn member_that_has_not_read_its_data_forms_no_cluster() {
     let storage = SimStorage::new(1);
     let handling = Handling::new(Arc::new(node(2, &storage)));
-    assert!(matches!(handling.answer(Question::Hello).await, Answer::Hello(_)));
+    assert!(matches!(handling.answer(MemberId::NONE, Question::Hello).await, Answer::Hello(_)));
     let cluster = forming::new_id().to_string();
     let found = || Question::Found { cluster: cluster.clone() };
-    assert!(matches!(handling.answer(found()).await, Answer::Founding));
+    assert!(matches!(handling.answer(MemberId::NONE, found()).await, Answer::Founding));
     // Started again: it may have been a member for years.
     let handling = Handling::new(Arc::new(node(2, &storage)));
     for question in [Question::Hello, found()] {
-        match handling.answer(question).await {
+        match handling.answer(MemberId::NONE, question).await {
             Answer::Refused { reason, .. } => assert_eq!(reason, "this node is starting"),
             answer => panic!("{answer:?}"),
         }

@@ -197,7 +197,7 @@ async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, is_led: bool) {
             }
             Ok(Ok((other, _))) if other.member != id => format!("it is member {}", other.member),
             Ok(Ok((_, Answer::Refused { reason, .. }))) => reason,
-            Ok(Ok(_)) => "it answers now".to_owned(),
+            Ok(Ok(_)) => "the node is reachable; if this persists, check the disks".to_owned(),
         };
         tracing::warn!(node = id.node(), addr, "{what}: {says}");
     }

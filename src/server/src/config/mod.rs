@@ -7,6 +7,7 @@
 //! [`keys`] reads each value into its field and checks its range, and [`Config::check`] checks what
 //! concerns several keys. Every step reports all the problems it finds.
 
+pub(crate) mod agreement;
 mod alarms;
 mod auth_http;
 mod aws;

@@ -185,6 +185,11 @@ impl Connections {
         self.shared.open.lock().len()
     }
 
+    /// Whether the next connection would be refused.
+    pub(crate) fn is_full(&self) -> bool {
+        self.open() >= self.shared.connections_max
+    }
+
     /// Connections opened since the start.
     pub(crate) fn opened_total(&self) -> u64 {
         self.shared.opened.load(Ordering::Relaxed)

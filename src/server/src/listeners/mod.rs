@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use isthmus_admin::Router;
 use isthmus_broker::{Closing, Peer, Refusal, RefusalKind, RefusalLog, Stream};
 use isthmus_contract::model::Behaviour;
@@ -235,7 +236,7 @@ impl Accepting {
     }
 }
 
-/// Serves a client of `listener`: here, which is the next stage, or by passing its bytes to the
+/// Serves a client of `listener`: the next stage serves it here, or relays its bytes to the
 /// leader. With the client come the address that is advertised to it, and how much of
 /// `limits.handshake_timeout` it has spent.
 pub(crate) async fn take(
@@ -248,13 +249,14 @@ pub(crate) async fn take(
     let taken = tokio::select! {
         biased;
         taken = clients.take(listener, &advertised, stream, peer) => taken,
-        // A client that is passed through is cut off, and connects to another node.
         () = closing.clone().requested() => return Next::END,
     };
     let (stream, peer, elsewhere) = match taken {
         Taken::Here(stream, peer) => (stream, peer, None),
         Taken::Refused(stream, peer, leader) => (stream, peer, Some(leader.node())),
-        Taken::Elsewhere => return Next::END,
+        // When this node stops, `Clients::close_forwarded` ends it.
+        Taken::Forwarded(relay) => return Next::new(relay),
+        Taken::Gone => return Next::END,
     };
     let client = any::Client { stream, peer, advertised, elsewhere, closing, spent };
     any::serve(broker, listener, client).await
@@ -267,24 +269,25 @@ pub(crate) fn serve_for_peers(
     router: &Router,
 ) -> Serve {
     let (broker, connections, router) = (broker.clone(), connections.clone(), router.clone());
-    Arc::new(move |listener, advertised, stream, peer| {
+    Arc::new(move |listener, advertised, stream, peer, closing| {
         let (served, done) = oneshot::channel::<()>();
         let (broker, router) = (broker.clone(), router.clone());
         let is_http = listener == cluster::HTTP;
         let is_known = is_http || any::is_served(&broker, listener);
         let listener = listener.to_owned();
         let (refusals, address) = (Arc::clone(broker.inner().refusals()), peer.address);
-        let serve = |closing: Closing| async move {
+        // `closing` is requested when either this node or the standby stops.
+        let serve = |_| async move {
             let stream = Stream::from(stream);
-            if is_http {
-                http::serve(stream, peer, router, None, closing).await;
+            let next = if is_http {
+                Next::new(http::serve(stream, peer, router, None, closing))
             } else {
                 let spent = Duration::ZERO;
                 let client =
                     any::Client { stream, peer, advertised, elsewhere: None, closing, spent };
-                any::serve(broker, &listener, client).await.run().await;
-            }
-            drop(served);
+                any::serve(broker, &listener, client).await
+            };
+            Next::new(next.run().map(|()| drop(served)))
         };
         let is_accepted = is_known
             && connections

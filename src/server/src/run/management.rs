@@ -1,10 +1,12 @@
 //! HTTP: health, metrics and management. It runs before the broker, so that health can be asked for
 //! while the data is recovered, and gets the broker once that has started.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use isthmus_admin::{Admin, Api, Metrics, Router, Snapshot, Status};
+use isthmus_broker::cluster::peer::{Expiry, NodeReport};
 use tokio::net::TcpListener;
 
 use crate::alarms::Alarms;
@@ -12,11 +14,11 @@ use crate::any::{self, Detection, Gate};
 use crate::broker::Broker;
 use crate::cloudwatch::Target;
 use crate::cluster::{self, Certificates, Clients, Operations, Peers};
-use crate::config::Config;
+use crate::config::{Config, agreement};
 use crate::connections::Connections;
 use crate::listeners::HttpServer;
 use crate::protocols::IDLE_CONNECTIONS;
-use crate::tls::{Dated, Tls};
+use crate::tls::Tls;
 use crate::traces::{Outbox, Traces};
 use crate::users::Users;
 
@@ -56,6 +58,7 @@ impl Management {
             cloudwatch,
             tls: tls.cloned(),
             peers: peers.map(|peers| Arc::clone(peers.certificates())),
+            settings: agreement::digests(config),
             broker: OnceLock::new(),
             traces: OnceLock::new(),
         };
@@ -136,6 +139,7 @@ struct Stats {
     tls: Option<Tls>,
     /// `None` for a node that is in no cluster.
     peers: Option<Arc<Certificates>>,
+    settings: BTreeMap<String, u32>,
     broker: OnceLock<Broker>,
     /// Empty if messages are not traced.
     traces: OnceLock<Arc<Outbox>>,
@@ -147,7 +151,28 @@ impl fmt::Debug for Stats {
     }
 }
 
+impl Stats {
+    fn expiries(&self) -> Vec<Expiry> {
+        let of_peers = self.peers.iter().flat_map(|certificates| certificates.dates());
+        self.tls.iter().flat_map(Tls::dates).chain(of_peers).map(|dated| dated.stat()).collect()
+    }
+}
+
 impl Metrics for Stats {
+    fn node_report(&self) -> NodeReport {
+        let of_peers = self.peers.as_deref().and_then(Certificates::reload_error);
+        let mut settings = self.settings.clone();
+        let pins = self.tls.as_ref().map_or(0, Tls::pins_digest);
+        settings.insert("tls.pinned_client_certificates".to_owned(), pins);
+        NodeReport {
+            expiries: self.expiries(),
+            reload_errors: self.tls.iter().filter_map(Tls::reload_error).chain(of_peers).collect(),
+            connections: (self.connections.open() as u64, self.connections_max),
+            settings,
+            ..NodeReport::default()
+        }
+    }
+
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             connections: self.connections.open() as u64,
@@ -156,13 +181,7 @@ impl Metrics for Stats {
             connections_max: self.connections_max,
             idle_connections: IDLE_CONNECTIONS.count(),
             idle_connections_evicted_total: IDLE_CONNECTIONS.evicted_total(),
-            expiries: self
-                .tls
-                .iter()
-                .flat_map(Tls::dates)
-                .chain(self.peers.iter().flat_map(|certificates| certificates.dates()))
-                .map(|dated: Dated| dated.stat())
-                .collect(),
+            expiries: self.expiries(),
             alarms: self.alarms.report(),
             cloudwatch: self.cloudwatch.as_deref().map(Target::status),
             traces: self.traces.get().map(|outbox| outbox.stats()),

@@ -8,18 +8,24 @@ use isthmus_broker::{Broker, NotReady};
 use tokio::time::Instant;
 
 use crate::cluster::Clients;
+use crate::config::ANY;
+use crate::connections::Connections;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Shorter outages, such as elections, are not logged.
 const LOG_AFTER: Duration = Duration::from_secs(3);
 
-/// How long forwarded clients wait for a lost leader. TCP gives up after the same time, but not if
-/// a proxy between the nodes keeps the connection open.
+/// How long forwarded clients wait for a lost leader. A tunnel gives up after the same time.
 const DISCONNECT_AFTER: Duration = Duration::from_secs(10);
 
 /// Runs until it is dropped.
-pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>) {
+pub(super) async fn report(
+    broker: Broker,
+    clients: Clients,
+    connections: Connections,
+    status: Arc<Status>,
+) {
     let leads = broker.leads();
     let (mut ready_at, mut logged) = (Instant::now(), None);
     let mut contact_at = ready_at;
@@ -32,6 +38,8 @@ pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>
         let reason = clients.refusal_as(is_leader).map(str::to_owned).or_else(|| {
             problem.or(is_preparing.then_some(NotReady::TakingOver)).map(|it| it.to_string())
         });
+        // The leader stays ready at its limits, so that a load balancer still reaches the API.
+        let reason = reason.or_else(|| (!is_leader).then(|| exhausted_limit(&connections))?);
         status.set_service(is_leader, reason);
         if !matches!(problem, Some(NotReady::NoLeader | NotReady::LeaderUnreachable(_))) {
             contact_at = Instant::now();
@@ -53,4 +61,13 @@ pub(super) async fn report(broker: Broker, clients: Clients, status: Arc<Status>
         }
         tokio::time::timeout(INTERVAL, changed).await.ok();
     }
+}
+
+/// The limit that makes this node refuse new clients, if any.
+fn exhausted_limit(connections: &Connections) -> Option<String> {
+    if connections.is_full() {
+        return Some("this node has reached limits.connections_max".to_owned());
+    }
+    let has_files = crate::descriptors::are_available(ANY.plain.name);
+    (!has_files).then(|| "this node has reached its open file limit".to_owned())
 }

@@ -1,6 +1,7 @@
 //! The running server: [`Server::start`] brings it up in steps, and [`Server::stop`] takes them
 //! back in the opposite order.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +54,7 @@ pub(crate) struct Server {
     /// The addresses of its listeners.
     pub(crate) listening: Listening,
     connections: Connections,
+    clients: Clients,
     /// Tasks that run as long as the server.
     background: JoinSet<()>,
     /// Tasks that run while this node leads.
@@ -146,6 +148,7 @@ impl Server {
             accepting: JoinSet::new(),
             listening,
             connections,
+            clients: Clients::alone(),
             background,
             leader_services,
             bridges,
@@ -156,7 +159,14 @@ impl Server {
         };
         let clients = server.prepare(users, definitions).await?;
         let (broker, status) = (server.broker.inner().clone(), Arc::clone(&server.status));
-        server.background.spawn(super::readiness::report(broker, clients.clone(), status));
+        let connections = server.connections.clone();
+        server.background.spawn(super::readiness::report(
+            broker,
+            clients.clone(),
+            connections,
+            status,
+        ));
+        server.clients = clients.clone();
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
         server.watch_keys();
@@ -296,7 +306,17 @@ impl Server {
         let drain = Duration::from_secs(self.config.shutdown.drain_s.into());
         let connections = self.connections.open();
         tracing::info!(connections, drain_s = drain.as_secs(), "closing connections");
-        let left = self.connections.drain(drain).await;
+        let close_forwarded = async {
+            self.peers.as_deref().inspect(|peers| peers.close_clients());
+            self.clients.close_forwarded().await;
+            std::future::pending::<Infallible>().await
+        };
+        let left = tokio::select! {
+            // First, so that no further client is accepted.
+            biased;
+            left = self.connections.drain(drain) => left,
+            never = close_forwarded => match never {},
+        };
         if left > 0 {
             tracing::warn!(
                 connections = left,

@@ -94,7 +94,7 @@ impl Dated {
     /// What `/metrics` says of it: the name of the file, but not where it is.
     pub(crate) fn stat(&self) -> Expiry {
         let file = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Expiry { kind: self.kind.label(), file, at_s: self.until }
+        Expiry { kind: self.kind.label().to_owned(), file, at_s: self.until }
     }
 }
 
@@ -146,6 +146,6 @@ mod tests {
             assert_eq!(dated(kind, days).is_due(0), is_due, "{kind:?} {days}");
         }
         let stat = dated(Kind::Certificate, 1).stat();
-        assert_eq!((stat.kind, &*stat.file, stat.at_s), ("certificate", "a.pem", 86_400));
+        assert_eq!((&*stat.kind, &*stat.file, stat.at_s), ("certificate", "a.pem", 86_400));
     }
 }

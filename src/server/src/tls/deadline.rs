@@ -1,10 +1,12 @@
 //! Time limits of handshakes. Cellular links need a long timeout, but stalled clients must not use
 //! it to occupy the connections of others. So only some handshakes may be slow at a time.
 
+use std::io;
+use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
 
 use super::failure;
 use super::handshake::Handshake;
@@ -30,9 +32,35 @@ impl Deadline {
         }
     }
 
+    /// Limits a step that waits for the client, which has already had `spent`.
+    pub(super) async fn limit<T>(
+        &self,
+        spent: Duration,
+        step: Pin<&mut impl Future<Output = io::Result<T>>>,
+    ) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            done = step => done,
+            () = self.reached(spent) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// Waits in order of arrival. That is not the client's fault, so it does not count as slow.
+    pub(super) async fn queue<'s>(&self, at: &'s Semaphore) -> io::Result<SemaphorePermit<'s>> {
+        if let Ok(permit) = timeout(self.timeout, at.acquire()).await {
+            return permit.map_err(io::Error::other);
+        }
+        let failure = failure::refused(
+            format!("the handshake waited for {:?} behind other handshakes", self.timeout),
+            "add CPU cores, use an ECDSA certificate, or raise tls.handshake_timeout",
+        );
+        Handshake::with(|handshake| handshake.failure = Some(failure));
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
     /// Completes when the current handshake must be abandoned.
-    pub(super) async fn reached(&self) {
-        sleep(self.timeout.min(SLOW_AFTER)).await;
+    async fn reached(&self, spent: Duration) {
+        sleep(self.timeout.min(SLOW_AFTER).saturating_sub(spent)).await;
         if self.timeout <= SLOW_AFTER {
             return;
         }
@@ -41,7 +69,7 @@ impl Deadline {
         if slow < allowed
             && let Ok(_permit) = self.slow.try_acquire()
         {
-            return sleep(self.timeout.saturating_sub(SLOW_AFTER)).await;
+            return sleep(self.timeout.saturating_sub(SLOW_AFTER.max(spent))).await;
         }
         let failure = failure::refused(
             format!("too many slow handshakes: {slow} others have taken over {SLOW_AFTER:?}"),

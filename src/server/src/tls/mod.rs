@@ -27,11 +27,14 @@ use std::num::NonZero;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt;
 use isthmus_broker::{Broker, CertificateIdentity, TlsPeer};
 use isthmus_front::records;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -68,6 +71,7 @@ pub(crate) struct Tls {
     signatures: Arc<Semaphore>,
     deadline: Arc<Deadline>,
     files: Arc<Files>,
+    reload_error: Arc<Mutex<Option<String>>>,
 }
 
 /// The configurations of handshakes.
@@ -160,6 +164,7 @@ impl Tls {
             signatures: Arc::new(Semaphore::new((cores / CORES_PER_SIGNATURE).max(1))),
             deadline: Arc::new(Deadline::new(config)),
             files,
+            reload_error: Arc::default(),
         })
     }
 
@@ -169,8 +174,21 @@ impl Tls {
     ///
     /// As [`Tls::load`]; then the current certificates stay in use.
     pub(crate) fn reload(&self, config: &Config) -> Result<(), TlsError> {
-        self.current.store(Arc::new(Current::load(config)?));
+        let loaded = Current::load(config);
+        *self.reload_error.lock() = loaded.as_ref().err().map(ToString::to_string);
+        self.current.store(Arc::new(loaded?));
         Ok(())
+    }
+
+    /// Why the last reload failed, if it did.
+    pub(crate) fn reload_error(&self) -> Option<String> {
+        self.reload_error.lock().clone()
+    }
+
+    /// Identifies the set of pinned client certificates; 0 if it is empty.
+    pub(crate) fn pins_digest(&self) -> u32 {
+        let start = |pin: &[u8; 32]| u32::from_le_bytes([pin[0], pin[1], pin[2], pin[3]]);
+        self.current.load().pins.iter().map(start).fold(0, u32::wrapping_add)
     }
 
     /// When the files in use expire.
@@ -208,23 +226,22 @@ impl Tls {
     ) -> Result<(TlsStream<TcpStream>, TlsPeer), Failure> {
         // Pinned here, so that the futures around it do not each reserve room for it.
         let exchange = pin!(async {
-            let hello = Hello::read(&mut stream).await?;
+            let started = Instant::now();
+            let hello = self.deadline.limit(Duration::ZERO, pin!(Hello::read(&mut stream))).await?;
+            let spent = started.elapsed();
             Handshake::with(|handshake| handshake.offered = hello.cipher_suites());
-            let permit = self.signatures.acquire().await.map_err(io::Error::other)?;
+            let permit = self.deadline.queue(&self.signatures).await?;
+            // No signature is made for a client that gave up while it waited.
+            if let Some(Ok(0) | Err(_)) = stream.peek(&mut [0]).now_or_never() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
             let current = self.current.load_full();
             let config = current.configs.get(listener).ok_or(io::ErrorKind::Unsupported)?;
-            let response = hello.respond(stream, Arc::clone(config), current.flight_bytes);
+            let response = pin!(hello.respond(stream, Arc::clone(config), current.flight_bytes));
             drop(permit);
-            Ok::<_, io::Error>((response.await?, current))
+            Ok::<_, io::Error>((self.deadline.limit(spent, response).await?, current))
         });
-        let limited = handshake::run(async {
-            tokio::select! {
-                biased;
-                done = exchange => done,
-                () = self.deadline.reached() => Err(io::ErrorKind::TimedOut.into()),
-            }
-        });
-        let (stream, used) = limited.await?;
+        let (stream, used) = handshake::run(exchange).await?;
         let connection = stream.get_ref().1;
         let server_name =
             connection.server_name().filter(|name| used.resolver.valid_for(name).is_some());

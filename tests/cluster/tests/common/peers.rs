@@ -90,14 +90,15 @@ impl Handler for TestHandler {
         })
     }
 
-    fn admit(&self, _peer: Identity, header: &ClientHeader) -> Result<(), String> {
+    fn admit(&self, _peer: Identity, header: &ClientHeader, _: bool) -> Result<(), String> {
         match header.listener.as_str() {
             "closed" => Err("this node does not lead".to_owned()),
             _ => Ok(()),
         }
     }
 
-    fn client(&self, header: ClientHeader, mut stream: ClientStream) -> BoxFuture<'_, ()> {
+    fn client(&self, _: Identity, header: ClientHeader, stream: ClientStream) -> BoxFuture<'_, ()> {
+        let mut stream = stream.io;
         Box::pin(async move {
             // Sends first, and then waits until the client has sent everything.
             stream.write_all(header.client.as_bytes()).await.expect("open");
@@ -201,7 +202,7 @@ impl Start<TcpDial> {
             message_bytes: 1 << 20,
             security: security.clone(),
             config: test_settings(),
-            dial: TcpDial,
+            dial: TcpDial::default(),
         }
     }
 }
@@ -291,7 +292,7 @@ impl Dial for LongWire {
             while ends.are_cut() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            let far = TcpDial.dial(address).await?;
+            let far = TcpDial::default().dial(address).await?;
             let (near, inner) = tokio::io::duplex(1 << 20);
             let (far_read, far_write) = tokio::io::split(far);
             let (near_read, near_write) = tokio::io::split(inner);

@@ -6,6 +6,7 @@
 
 mod amqp;
 mod amqp10;
+pub(crate) mod forwarding;
 pub(crate) mod mqtt;
 mod openwire;
 mod stomp;
@@ -15,7 +16,6 @@ use std::time::Duration;
 use isthmus_amqp10::{Amqp10Encoding, Amqp10Session};
 use isthmus_amqp091::{Amqp091Encoding, Amqp091Session};
 use isthmus_aws::{AwsEncoding, KinesisEncoding};
-use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::Session;
 use isthmus_model::{EncodingId, Encodings, SessionId, Time};
 use isthmus_mqtt::{MqttEncoding, MqttSession};
@@ -23,10 +23,11 @@ use isthmus_openwire::{OpenWireEncoding, OpenWireSession};
 use isthmus_stomp::{StompEncoding, StompSession};
 use isthmus_storage::fs::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::client::{Disconnected, TIMEOUT};
+use crate::node::Node;
+use crate::oracle::Oracle;
 
 /// The message encodings, as in the server.
 pub(crate) const ENCODINGS: Encodings = Encodings(&[
@@ -93,23 +94,14 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Connects to a broker. `serving` gets a handle to abort the broker's side.
-    fn connect(
-        broker: &Broker,
-        protocol: Protocol,
-        rng: &mut Rng,
-        serving: impl FnOnce(AbortHandle),
-    ) -> Line {
+    /// Connects to a node, which serves the client or forwards it.
+    fn connect(node: &Node, protocol: Protocol, rng: &mut Rng, oracle: &Oracle) -> Line {
         let (wire, far) = tokio::io::duplex(WIRE_BYTES);
         let name_secret = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
-        let broker = broker.clone();
-        let task = tokio::spawn(async move {
-            let peer = Peer::plain(([127, 0, 0, 1], 1).into());
-            let session = move |id, now| protocol.session(id, now, name_secret);
-            let closing = Closing::default().requested();
-            broker.serve(Stream::new(far), peer, session, closing).await
-        });
-        serving(task.abort_handle());
+        let (header, oracle) = (forwarding::header(protocol, name_secret), oracle.clone());
+        let own = (node.broker.clone(), node.dialer.clone());
+        let accept = forwarding::accept(own, header, Box::new(far), move || oracle.forwarded());
+        node.serves(tokio::spawn(accept).abort_handle());
         Line { wire, got: Vec::new() }
     }
 
@@ -173,12 +165,12 @@ pub(crate) enum ProtocolClient {
 impl ProtocolClient {
     /// Connects, and declares the queues if the protocol requires it.
     pub(crate) async fn connect(
-        broker: &Broker,
+        node: &Node,
         protocol: Protocol,
         rng: &mut Rng,
-        serving: impl FnOnce(AbortHandle),
+        oracle: &Oracle,
     ) -> Result<ProtocolClient, Disconnected> {
-        let line = Line::connect(broker, protocol, rng, serving);
+        let line = Line::connect(node, protocol, rng, oracle);
         match protocol {
             Protocol::Amqp10 => amqp10::Amqp10::connect(line).await.map(ProtocolClient::Amqp10),
             Protocol::Stomp => stomp::Stomp::connect(line).await.map(ProtocolClient::Stomp),

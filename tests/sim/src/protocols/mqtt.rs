@@ -7,17 +7,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use isthmus_broker::Broker;
 use isthmus_mqtt::codec::{
     Ack, AckKind, Connect, Packet, Properties, PropertiesBuf, Property, Publish, Qos,
     RetainHandling, Sender, Subscribe, Subscription, SubscriptionsBuf, Version, frame,
 };
 use isthmus_storage::fs::Rng;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
 
 use super::{Line, Protocol};
 use crate::client::{Disconnected, TIMEOUT, body, id_of};
+use crate::node::Node;
 use crate::oracle::Oracle;
 use crate::workload::{ClientContext, MQTT, WINDOW};
 
@@ -44,12 +43,12 @@ struct Connection(Line);
 impl Connection {
     /// Connects as `client_id`; also returns whether the session existed.
     async fn connect(
-        broker: &Broker,
+        node: &Node,
         client_id: &str,
         rng: &mut Rng,
-        serving: impl FnOnce(AbortHandle),
+        oracle: &Oracle,
     ) -> Result<(Connection, bool), Disconnected> {
-        let mut this = Connection(Line::connect(broker, Protocol::Mqtt, rng, serving));
+        let mut this = Connection(Line::connect(node, Protocol::Mqtt, rng, oracle));
         let mut properties = PropertiesBuf::new();
         properties.push(Property::SessionExpiryInterval(EXPIRY_S)).map_err(|_| Disconnected)?;
         let limit = 1 + rng.below(8) as u16;
@@ -137,11 +136,10 @@ impl Connection {
 /// Connects to random nodes until one accepts; also returns whether the session existed.
 async fn connect(context: &ClientContext, client_id: &str, rng: &mut Rng) -> (Connection, bool) {
     loop {
-        if let Some(node) = context.some_node(rng) {
-            let serving = |task| node.serves(task);
-            if let Ok(it) = Connection::connect(&node.broker, client_id, rng, serving).await {
-                return it;
-            }
+        if let Some(node) = context.some_node(rng)
+            && let Ok(it) = Connection::connect(&node, client_id, rng, &context.oracle).await
+        {
+            return it;
         }
         tokio::time::sleep(Duration::from_millis(20 + rng.below(60))).await;
     }

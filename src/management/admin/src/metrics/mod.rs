@@ -9,6 +9,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use isthmus_broker::cluster::peer::Expiry;
+use isthmus_broker::cluster::peer::{ForwardingStats, NodeReport};
 use tokio::sync::Mutex;
 
 pub(crate) use self::rabbitmq::{identity as write_identity, write as write_node};
@@ -24,6 +26,11 @@ const SHARED: Duration = Duration::from_secs(1);
 pub trait Metrics: fmt::Debug + Send + Sync + 'static {
     /// The current statistics. Called once a scrape, on a thread that may block.
     fn snapshot(&self) -> Snapshot;
+
+    /// This node's certificates, connections and settings. The caller adds the other fields.
+    fn node_report(&self) -> NodeReport {
+        NodeReport::default()
+    }
 }
 
 /// The statistics of one moment. Totals count from the start of the process.
@@ -199,18 +206,6 @@ pub struct Count {
     pub total: u64,
 }
 
-/// When a certificate or a revocation list expires.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expiry {
-    /// What it is for: `certificate`, `client_ca`, `revocation_list`, `cluster_certificate` or
-    /// `cluster_ca`.
-    pub kind: &'static str,
-    /// The file's name, without its directory.
-    pub file: String,
-    /// In seconds since 1970.
-    pub at_s: i64,
-}
-
 /// What a node and its cluster are called.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -243,6 +238,8 @@ pub struct Cluster {
     pub voters: u64,
     /// Voters in contact with the leader, itself included; 0 on other nodes.
     pub voters_heard: u64,
+    /// The tunnels that carry forwarded clients.
+    pub forwarding: ForwardingStats,
     /// On the leader: how many entries each member is behind, by member id.
     pub lags: Vec<(u64, u64)>,
     /// Whether this node has damaged data.

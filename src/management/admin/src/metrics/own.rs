@@ -207,6 +207,12 @@ fn write_cluster(page: &mut Page, now: &Cluster) {
     page.gauge("isthmus_cluster_voters", "Voting members", now.voters);
     let help = "Voters in contact with the leader, itself included; 0 on other nodes";
     page.gauge("isthmus_cluster_voters_heard", help, now.voters_heard);
+    let help = "Connections on which this node forwards clients to the leader";
+    page.gauge("isthmus_cluster_tunnels", help, now.forwarding.tunnels);
+    let help = "Clients that this node forwards through its tunnels";
+    page.gauge("isthmus_cluster_forwarded_clients", help, now.forwarding.clients);
+    let help = "Bytes of forwarded clients that are buffered in this node's end of the tunnels";
+    page.gauge("isthmus_cluster_tunnel_buffered_bytes", help, now.forwarding.buffered_bytes);
     let help = "Whether this node has damaged data that is not repaired yet";
     page.gauge("isthmus_cluster_damaged", help, u64::from(now.is_damaged));
     let help = "Repairs of this node's data from other nodes";
@@ -257,7 +263,7 @@ fn expiries(page: &mut Page, expiries: &[Expiry]) {
     // Files of the same name are told apart by nothing here: the first to expire counts.
     let mut first: BTreeMap<(&str, &str), i64> = BTreeMap::new();
     for expiry in expiries {
-        let at = first.entry((expiry.kind, &expiry.file)).or_insert(expiry.at_s);
+        let at = first.entry((&expiry.kind, &expiry.file)).or_insert(expiry.at_s);
         *at = expiry.at_s.min(*at);
     }
     let name = "isthmus_expiry_timestamp_seconds";

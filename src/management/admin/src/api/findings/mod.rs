@@ -120,6 +120,7 @@ impl Api {
     pub fn watch_health(self: Arc<Self>, mqtt_exchange: &str) -> BoxFuture<'static, ()> {
         self.findings.mqtt_exchange.set(mqtt_exchange.to_owned()).ok();
         Box::pin(async move {
+            self.refresh_node_report().await.ok();
             let mut pause = PERIOD;
             loop {
                 tokio::time::sleep(pause).await;
@@ -189,12 +190,14 @@ impl Api {
     }
 
     async fn check(&self, state: &mut State) -> Result<Report, ApiError> {
+        // First, because the rest fails on a standby.
+        let node_report = self.refresh_node_report().await?;
         let view = self.view().await?;
         let (metrics, topics) = (self.metrics.get().cloned(), self.topics.get().cloned());
-        let (snapshot, usage, deliveries) = spawn_blocking(move || {
+        let (snapshot, deliveries) = spawn_blocking(move || {
             let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
             let deliveries = topics.map(|sns| sns.health()).unwrap_or_default();
-            (snapshot, crate::process::ProcessUsage::read(), deliveries)
+            (snapshot, deliveries)
         })
         .await?;
         let all_bridges = bridges::summaries(self).await?;
@@ -203,7 +206,7 @@ impl Api {
         let members = nodes::members(self).await;
         let now = Instant::now();
 
-        let mut found = state.node.check(&snapshot, &usage, now);
+        let mut found = state.node.check(&snapshot, now);
         found.extend(cluster::findings::check(&members));
         if !snapshot.alarms.disk {
             found.extend(cluster::findings::blocked_by(&self.blocking_node_names()));
@@ -211,7 +214,8 @@ impl Api {
         found.extend(cluster::progress_findings::check(self.broker()?));
         found.extend(cluster::clock::check(self.broker()?));
         found.extend(cluster::damage_findings::check(self));
-        found.extend(cluster::security_findings::check(self, &snapshot));
+        found.extend(cluster::security_findings::check(self));
+        found.extend(cluster::report_findings::check(self, &node_report)?);
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(state.queries.check(&all_queries, now));

@@ -163,7 +163,7 @@ pub(super) async fn certificates(
     let node = api.node_name();
     let expiries = snapshot.into_iter().flat_map(|snapshot| snapshot.expiries);
     let expired = expiries.filter(|expiry| {
-        expiry.at_s < until_s && ["certificate", "client_ca"].contains(&expiry.kind)
+        expiry.at_s < until_s && ["certificate", "client_ca"].contains(&&*expiry.kind)
     });
     let show = |expiry: crate::Expiry| {
         let at_ms = u64::try_from(expiry.at_s).unwrap_or_default() * 1000;

@@ -12,6 +12,7 @@ mod name;
 pub(crate) mod node_findings;
 pub(crate) mod nodes;
 pub(crate) mod progress_findings;
+pub(crate) mod report_findings;
 pub(crate) mod security_findings;
 
 use crate::api::routes::{Route, table};

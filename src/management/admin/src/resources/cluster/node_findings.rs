@@ -6,7 +6,6 @@ use crate::Snapshot;
 use crate::api::findings::finding::{About, Finding, Kind, Severity};
 use crate::api::findings::trend::Growth;
 use crate::api::findings::words::{bytes, counted, duration, quoted};
-use crate::process::ProcessUsage;
 
 /// Long enough to even out the log, which grows and shrinks with each checkpoint.
 const DISK_WINDOW: Duration = Duration::from_secs(150);
@@ -21,17 +20,10 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn check(
-        &mut self,
-        snapshot: &Snapshot,
-        usage: &ProcessUsage,
-        now: Instant,
-    ) -> Vec<Finding> {
+    pub(crate) fn check(&mut self, snapshot: &Snapshot, now: Instant) -> Vec<Finding> {
         let found = [
             memory(snapshot),
             self.disk(snapshot, now),
-            connections(snapshot),
-            usage.open_fds.zip(usage.max_fds).and_then(|(open, max)| files(open, max)),
             restore(snapshot),
             old_cluster(snapshot),
             cloudwatch(snapshot),
@@ -76,31 +68,6 @@ fn memory(snapshot: &Snapshot) -> Option<Finding> {
             format!("The broker is using more than its limit of {limit}."),
             "Let consumers catch up, or give the broker more memory. Publishing resumes \
              automatically.",
-        )
-    })
-}
-
-fn connections(snapshot: &Snapshot) -> Option<Finding> {
-    let (open, max) = (snapshot.connections, snapshot.connections_max);
-    (max > 0 && open as f64 > 0.9 * max as f64).then(|| {
-        Finding::new(
-            Kind::ConnectionLimit,
-            About::Connections,
-            "The connection limit is almost reached",
-            format!("The node has {} and accepts at most {max}.", counted(open, "connection")),
-            "Check for clients that leak connections, or raise limits.connections_max.",
-        )
-    })
-}
-
-fn files(open: u64, max: u64) -> Option<Finding> {
-    (open as f64 > 0.8 * max as f64).then(|| {
-        Finding::new(
-            Kind::FileLimit,
-            About::Node(None),
-            "The open file limit is almost reached",
-            format!("The node is using {} of {max}.", counted(open, "file descriptor")),
-            "Raise the limit of the process: LimitNOFILE in systemd, or ulimit -n.",
         )
     })
 }

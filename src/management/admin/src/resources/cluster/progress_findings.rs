@@ -1,12 +1,19 @@
 //! Disks, networks and logs that make no progress.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use isthmus_broker::Broker;
 use isthmus_broker::cluster::peer::Progress;
 
 use super::nodes::name_of;
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Severity};
 
-pub(crate) const KINDS: [Kind; 3] = [Kind::CommitsStalled, Kind::NodeNetwork, Kind::DiskSlow];
+pub(crate) const KINDS: [Kind; 5] =
+    [Kind::NodeConnect, Kind::NodeDns, Kind::CommitsStalled, Kind::NodeNetwork, Kind::DiskSlow];
+
+/// Longer than it takes to notice that a node has stopped or returned.
+const PROBE_GRACE: Duration = Duration::from_secs(4);
 
 pub(crate) fn check(broker: &Broker) -> Vec<Finding> {
     let own = broker.progress();
@@ -21,6 +28,17 @@ pub(crate) fn check(broker: &Broker) -> Vec<Finding> {
         let name = name_of(&status, peer);
         let is_path_broken = member.health().loses_large_packets(peer.peer.id);
         found.extend(network(&name, &condition.progress, is_path_broken));
+        // A node that is down has its own finding.
+        let describe = |errors: &BTreeMap<u64, String>| {
+            let running =
+                status.peers.iter().filter(|it| member.condition_of(it.peer.id).is_some());
+            let failed = running.filter_map(|it| {
+                Some(format!("{} ({})", name_of(&status, it), errors.get(&it.peer.id.0)?))
+            });
+            Some(Vec::from_iter(failed).join(", ")).filter(|list| !list.is_empty())
+        };
+        found.extend(describe(&condition.connect_errors).map(|peers| connect(&name, &peers)));
+        found.extend(describe(&condition.lookup_errors).map(|peers| dns(&name, &peers)));
         found.extend(disk(Some(name), &condition.progress));
     }
     found
@@ -66,4 +84,27 @@ fn network(name: &str, progress: &Progress, is_path_broken: bool) -> Option<Find
     let reason = "It cannot connect to a majority of the nodes.";
     let advice = "Check firewalls, routes and DNS for its outgoing connections.";
     progress.is_isolated.then(|| finding(reason, advice).after(GRACE))
+}
+
+fn connect(name: &str, peers: &str) -> Finding {
+    let finding = Finding::new(
+        Kind::NodeConnect,
+        About::Node(Some(name.to_owned())),
+        format!("Node {name} cannot open new connections to other nodes"),
+        format!("The next election or restart may fail. It cannot connect to {peers}."),
+        "Check the cluster certificates, firewalls and open file limits of these nodes before you \
+         restart any node.",
+    );
+    finding.after(PROBE_GRACE)
+}
+
+fn dns(name: &str, peers: &str) -> Finding {
+    let finding = Finding::new(
+        Kind::NodeDns,
+        About::Node(Some(name.to_owned())),
+        format!("Node {name} cannot resolve the names of other nodes"),
+        format!("It keeps their last known addresses until it restarts. DNS fails for {peers}."),
+        "Fix DNS before you restart or move any node.",
+    );
+    finding.after(GRACE)
 }

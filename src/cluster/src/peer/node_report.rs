@@ -1,0 +1,37 @@
+//! What only a node itself knows about its ability to serve clients, restart and take over.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A node's files, limits and settings. The leader turns them into findings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    /// Its release.
+    pub version: String,
+    /// The certificates and revocation lists in use.
+    pub expiries: Vec<Expiry>,
+    /// Why changed certificate files could not be loaded.
+    pub reload_errors: Vec<String>,
+    /// Open client connections, and their limit.
+    pub connections: (u64, u64),
+    /// Open file descriptors, and their limit.
+    pub files: Option<(u64, u64)>,
+    /// It lacks the secret of the key ring.
+    pub is_key_ring_locked: bool,
+    /// Digests of the settings that must agree, by key. They are comparable within one release.
+    pub settings: BTreeMap<String, u32>,
+}
+
+/// When a certificate or a revocation list expires.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// What it is for: `certificate`, `client_ca`, `revocation_list`, `cluster_certificate` or
+    /// `cluster_ca`.
+    pub kind: String,
+    /// The file's name, without its directory.
+    pub file: String,
+    /// In seconds since 1970.
+    pub at_s: i64,
+}

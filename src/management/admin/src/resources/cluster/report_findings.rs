@@ -1,0 +1,168 @@
+//! The files, limits and settings that each node reports about itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use isthmus_auth::RingState;
+use isthmus_broker::cluster::peer::{Expiry, NodeReport};
+use isthmus_model::now_ms;
+
+use super::nodes::name_of;
+use crate::api::findings::finding::{About, Finding, GRACE, Kind, Severity};
+use crate::api::findings::words::{counted, duration};
+use crate::api::view::spawn_blocking;
+use crate::api::{Api, ApiError};
+use crate::process::ProcessUsage;
+
+const DAY_S: u64 = 24 * 3_600;
+
+/// Certificates should be renewed this early.
+const RENEW_WITHIN_S: u64 = 14 * DAY_S;
+
+impl Api {
+    /// Builds this node's report, and offers it to the other members.
+    pub(crate) async fn refresh_node_report(&self) -> Result<NodeReport, ApiError> {
+        let metrics = self.metrics.get().cloned();
+        let read = move || (metrics.map(|it| it.node_report()), ProcessUsage::read());
+        let (report, usage) = spawn_blocking(read).await?;
+        let report = NodeReport {
+            version: self.status.version().to_owned(),
+            files: usage.open_fds.zip(usage.max_fds),
+            is_key_ring_locked: self.key_ring().state() == RingState::Locked,
+            ..report.unwrap_or_default()
+        };
+        if let Some(membership) = self.broker()?.membership() {
+            membership.member().health().set_node_report(report.clone());
+        }
+        Ok(report)
+    }
+}
+
+pub(crate) fn check(api: &Api, own: &NodeReport) -> Result<Vec<Finding>, ApiError> {
+    let mut found = of_node(own);
+    let Some(membership) = api.broker()?.membership() else { return Ok(found) };
+    let status = membership.status();
+    for peer in &status.peers {
+        let name = name_of(&status, peer);
+        let Some(report) = membership.member().health().node_report(peer.peer.id) else { continue };
+        let mut findings = of_node(&report);
+        // A replica's site may differ on purpose.
+        if !peer.is_replica && report.version == own.version {
+            findings.extend(settings(&own.settings, &report.settings));
+        }
+        found.extend(findings.into_iter().map(|finding| Finding {
+            about: About::Node(Some(name.clone())),
+            title: format!("{} on node {name}", finding.title),
+            ..finding
+        }));
+    }
+    Ok(found)
+}
+
+fn of_node(report: &NodeReport) -> Vec<Finding> {
+    let now_s = now_ms() / 1000;
+    let mut found = Vec::from_iter(report.expiries.iter().filter_map(|one| expiry(one, now_s)));
+    found.extend(report.reload_errors.iter().map(|error| reload(error)));
+    found.extend(connections(report.connections));
+    found.extend(report.files.and_then(files));
+    found.extend(report.is_key_ring_locked.then(key_ring));
+    found
+}
+
+fn expiry(Expiry { kind, file, at_s }: &Expiry, now_s: u64) -> Option<Finding> {
+    let left_s = u64::try_from(*at_s).unwrap_or(0).saturating_sub(now_s);
+    let advice = "Replace the file. The broker reloads it automatically.";
+    if kind == "revocation_list" {
+        let title = format!("The revocation list {file} has expired");
+        let reason = "It is still enforced, but lacks certificates that were revoked since.";
+        let finding = Finding::new(Kind::RevocationList, About::Node(None), title, reason, advice);
+        return (left_s == 0).then_some(finding);
+    }
+    let (title, reason) = match left_s {
+        0 => (format!("The certificate {file} has expired"), "TLS handshakes that need it fail."),
+        1..RENEW_WITHIN_S => (
+            format!("The certificate {file} expires in {}", duration(Duration::from_secs(left_s))),
+            "TLS handshakes that need it will fail.",
+        ),
+        _ => return None,
+    };
+    let finding = Finding::new(Kind::Certificate, About::Node(None), title, reason, advice);
+    Some(finding.graded(Severity::Urgent, left_s < 2 * DAY_S))
+}
+
+fn connections((open, max): (u64, u64)) -> Option<Finding> {
+    (max > 0 && open as f64 > 0.9 * max as f64).then(|| {
+        Finding::new(
+            Kind::ConnectionLimit,
+            About::Connections,
+            "The connection limit is almost reached",
+            format!("The node has {} and accepts at most {max}.", counted(open, "connection")),
+            "Check for clients that leak connections, or raise limits.connections_max.",
+        )
+    })
+}
+
+fn files((open, max): (u64, u64)) -> Option<Finding> {
+    (open as f64 > 0.8 * max as f64).then(|| {
+        Finding::new(
+            Kind::FileLimit,
+            About::Node(None),
+            "The open file limit is almost reached",
+            format!("The node is using {} of {max}.", counted(open, "file descriptor")),
+            "Raise the limit of the process: LimitNOFILE in systemd, or ulimit -n.",
+        )
+    })
+}
+
+fn reload(error: &str) -> Finding {
+    Finding::new(
+        Kind::ReloadFailed,
+        About::Node(None),
+        "Certificates could not be reloaded",
+        format!("The node still uses the previous ones, and may not start again: {error}"),
+        "Fix the files. The broker reloads them when they change, and on SIGHUP.",
+    )
+}
+
+fn key_ring() -> Finding {
+    Finding::new(
+        Kind::KeyRingLocked,
+        About::KeyRing,
+        "Access keys do not work",
+        "The key ring is encrypted with a secret that this node does not have.",
+        "Set auth.secret_file to that secret. If it is lost, reset the key ring.",
+    )
+}
+
+fn settings(leader: &BTreeMap<String, u32>, other: &BTreeMap<String, u32>) -> Option<Finding> {
+    let differing = leader.iter().filter(|(key, own)| other.get(*key).is_some_and(|it| it != *own));
+    let keys = Vec::from_iter(differing.map(|(key, _)| key.as_str()));
+    let finding = Finding::new(
+        Kind::SettingsDiffer,
+        About::Node(None),
+        "Settings differ from the leader's",
+        format!("A failover would change {}.", keys.join(", ")),
+        "Use the same values on all nodes, and restart those that you change.",
+    );
+    (!keys.is_empty()).then(|| finding.after(GRACE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_are_reported_early_and_revocation_lists_once_expired() {
+        let found = |kind: &str, days: i64| {
+            let at_s = (100 + days) * DAY_S as i64;
+            let found =
+                expiry(&Expiry { kind: kind.into(), file: "a.pem".into(), at_s }, 100 * DAY_S);
+            found.map(|finding| finding.severity)
+        };
+        assert_eq!(found("certificate", 30), None);
+        assert_eq!(found("certificate", 3), Some(Severity::Warning));
+        assert_eq!(found("cluster_ca", -1), Some(Severity::Urgent));
+        assert_eq!(found("revocation_list", 3), None);
+        assert_eq!(found("revocation_list", -1), Some(Severity::Warning));
+    }
+}
