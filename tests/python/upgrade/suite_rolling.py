@@ -16,7 +16,7 @@ from versions import enabled_flags
 BACKLOG = backlog.bodies(60_000)
 
 
-@pytest.fixture(params=["dfe51ce2", "b81cc1e0"])
+@pytest.fixture(params=["dfe51ce2", "b81cc1e0", "9bf23afd"])
 def cluster(tmp_path, request):
     settings = (
         backlog.SETTINGS | STABLE_LEADER | {"cluster.token": "a token of sixteen bytes or more"}
