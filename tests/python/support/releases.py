@@ -30,6 +30,7 @@ RELEASES = {
     "6153206": Release(2, "ISTHMUS_OLD_BIN", is_optimised=False),
     "dfe51ce2": Release(3, "ISTHMUS_OLD_BIN_3", is_optimised=False),
     "b81cc1e0": Release(4, "ISTHMUS_OLD_BIN_4", is_optimised=True),
+    "9bf23afd": Release(5, "ISTHMUS_OLD_BIN_5", is_optimised=True),
 }
 
 
@@ -44,7 +45,8 @@ def release_worker(commit: str) -> Path:
     """The same for its SQL worker."""
     if named := os.environ.get("ISTHMUS_OLD_SQL_BIN"):
         return Path(named)
-    return _cached(commit, "isthmus-sql", "sql/Cargo.toml", is_optimised=False)
+    folder = "src/services/queries/worker" if RELEASES[commit].data_format >= 5 else "sql"
+    return _cached(commit, "isthmus-sql", f"{folder}/Cargo.toml", is_optimised=False)
 
 
 def _cached(commit: str, name: str, manifest: str, *, is_optimised: bool) -> Path:
