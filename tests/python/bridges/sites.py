@@ -14,7 +14,7 @@ import boto3
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
-from broker import Broker
+from broker import Broker, http_port
 from helpers import Consumer, message_count
 from ports import Ports
 
@@ -163,7 +163,8 @@ class Client:
         """Every user's password is their name."""
         headers = {"Authorization": "Basic " + b64encode(f"{user}:{user}".encode()).decode()}
         path = path if path.startswith("/") else f"/api/{path}"
-        with closing(http.client.HTTPConnection("127.0.0.1", self.ports["http"])) as connection:
+        port = http_port(self.ports, path)
+        with closing(http.client.HTTPConnection("127.0.0.1", port)) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             text = response.read().decode()

@@ -9,6 +9,8 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+import pytest
+
 import rawopenwire as wire
 from sites import Site, aws_client, until
 
@@ -52,6 +54,7 @@ def write_archive():
             archive.add(top, ".", filter=lambda entry: None if "spare" in entry.name else entry)
 
 
+@pytest.mark.single_node("opens an earlier release's standalone data")
 def test_format_3_opens_with_the_same_messages_and_ids(tmp_path):
     with tarfile.open(ARCHIVE) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)

@@ -87,6 +87,7 @@ def test_a_shard_that_is_deleted_unread_is_reported(near, name):
 
 
 @pytest.mark.parametrize("splits", [0, 1, 2], ids=["no split", "split undone", "split again"])
+@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_restored_source_is_read_from_the_restore_point(near, name, tmp_path, splits):
     bodies = numbers(60)
     with Site(tmp_path / "data") as site:
@@ -110,6 +111,7 @@ def test_a_restored_source_is_read_from_the_restore_point(near, name, tmp_path, 
         assert_in_order(near.bodies(name, 60), 60)
 
 
+@pytest.mark.single_node("starts a standalone broker from a copy of its data")
 def test_a_checkpoint_that_the_source_refuses_can_be_reset(near, name, tmp_path):
     with Site(tmp_path / "data") as site:
         stream = Stream(site.aws_url, name, 1)

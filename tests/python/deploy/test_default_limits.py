@@ -14,6 +14,8 @@ from test_full_disk import can_mount
 CONFIG = Path(__file__).resolve().parents[3] / "config"
 MIB = 1 << 20
 
+pytestmark = pytest.mark.single_node("mounts a small volume for one process")
+
 
 class Confined(Broker):
     """A broker on a volume of its own, whose cgroup files (v1 and v2) show a limit of 512 MiB."""

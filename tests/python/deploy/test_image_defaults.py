@@ -9,6 +9,8 @@ from encrypted import peek, publish, run
 
 WARNING = "lost with the container"
 
+pytestmark = pytest.mark.single_node("lets the broker choose its data directory")
+
 
 class Configured(Broker):
     """Takes its data directory from the configuration."""

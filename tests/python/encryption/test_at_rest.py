@@ -32,7 +32,10 @@ from test_upgrade import DURABLE, install, old_binary  # noqa: F401 (a fixture)
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 KILLED_CYCLES = 25 if SOAK else 1
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(3600 if SOAK else 240, func_only=True)]
+pytestmark = [
+    pytest.mark.heavy, pytest.mark.timeout(3600 if SOAK else 240, func_only=True),
+    pytest.mark.single_node("changes one node's keys and inspects its files"),
+]
 
 
 @pytest.fixture

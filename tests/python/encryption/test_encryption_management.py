@@ -103,6 +103,7 @@ def test_generate_key_writes_a_private_file_and_never_overwrites(tmp_path: Path)
     assert run("encryption", "generate-key", tmp_path / "missing" / "key").returncode == 1
 
 
+@pytest.mark.single_node("needs a broker without encryption at rest")
 def test_a_plain_broker_says_so_and_refuses_rotations(isthmus: Broker) -> None:
     (node,) = api(isthmus, "encryption")["nodes"]
     assert (node["state"], node["keys"], node["encrypted_bytes"]) == ("plain", [], 0)

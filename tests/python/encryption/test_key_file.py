@@ -26,6 +26,8 @@ BODY = b"a confidential body " * 500
 # The polynomial of CRC32C. XOR with it changes data, but not its checksum.
 KEEPS_CHECKSUM = bytes.fromhex("f176ec0501")
 
+pytestmark = pytest.mark.single_node("changes one node's keys and inspects its files")
+
 
 @pytest.fixture(scope="module")
 def original(tmp_path_factory):

@@ -3,11 +3,15 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from broker import Broker
 from encrypted import encrypted_broker, files_of, key_file, peek, publish, refused_start, run
 from key_service import url_of
 
 SETTING = "encryption.recovery_public_key"
+
+pytestmark = pytest.mark.single_node("changes one node's keys and inspects its files")
 
 
 def succeeds(*words: object) -> str:

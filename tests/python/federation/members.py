@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import pika
 
-from broker import LISTENERS, Broker
+from broker import LISTENERS, Broker, http_port
 from helpers import PATIENCE_S, Consumer, message_count
 from ports import Ports
 from relay import Relay
@@ -127,7 +127,8 @@ class Client:
         }
         path = path.replace("{vhost}", quote(self.vhost, safe=""))
         path = path if path.startswith("/") else f"/api/{path}"
-        with closing(http.client.HTTPConnection("127.0.0.1", self.ports["http"], 60)) as connection:
+        port = http_port(self.ports, path)
+        with closing(http.client.HTTPConnection("127.0.0.1", port, 60)) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             text = response.read().decode()

@@ -92,6 +92,7 @@ def publishing(member, exchange):
 
 
 @pytest.mark.parametrize("restored", ["east", "west"])
+@pytest.mark.single_node("starts a standalone broker from a copy of its data")
 def test_a_restore_of_either_end_leaves_no_gap_in_the_bindings(mesh, exchange, restored, tmp_path):
     (east, west), member, relay = mesh, mesh[restored], mesh.relays["west", "east"]
 

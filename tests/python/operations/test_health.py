@@ -102,7 +102,7 @@ class System:
 
     def metrics(self):
         with urllib.request.urlopen(
-            f"http://127.0.0.1:{self.broker.ports['http']}/metrics"
+            f"http://127.0.0.1:{self.broker.active.ports['http']}/metrics"
         ) as page:
             samples = re.findall(r"^(isthmus_\S+) (\S+)$", page.read().decode(), re.MULTILINE)
         return {name: float(value) for name, value in samples}
@@ -343,7 +343,7 @@ def test_only_faults_are_reported(tmp_path):
 
 
 def test_every_problem_has_an_alert_rule(isthmus):
-    with urllib.request.urlopen(f"http://127.0.0.1:{isthmus.ports['http']}/metrics") as page:
+    with urllib.request.urlopen(f"http://127.0.0.1:{isthmus.active.ports['http']}/metrics") as page:
         kinds = set(re.findall(r'isthmus_findings\{kind="(\w+)"', page.read().decode()))
     groups = yaml.safe_load(ALERTS.read_text())["groups"]
     expressions = " ".join(rule["expr"] for group in groups for rule in group["rules"])

@@ -91,6 +91,7 @@ def cluster_on(tmp_path: Path, disks: list[SmallDisk]) -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
+@pytest.mark.single_node("sizes a volume for one broker; other tests fill a cluster's")
 def test_a_broker_starts_delivers_and_purges_without_free_space(
     tmp_path: Path, small_disk: Disks, is_encrypted: bool
 ) -> None:

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pika
+import pytest
 
 import rawamqp
 from broker import Broker
@@ -28,6 +29,7 @@ def create_queues(broker: Broker) -> None:
             channel.queue_bind(name, "amq.fanout")
 
 
+@pytest.mark.single_node("counts bodies in unencrypted page files")
 def test_wide_fan_out_is_stored_once_and_survives_a_kill(tmp_path: Path) -> None:
     with Broker(tmp_path / "data", {"storage.body_cache_bytes": "8 MiB"}) as broker:
         create_queues(broker)

@@ -98,6 +98,7 @@ class Publisher:
 
 @pytest.mark.heavy
 @pytest.mark.timeout(180)
+@pytest.mark.single_node("mounts a small volume for one process")
 def test_a_full_disk_holds_publishers_until_consumers_have_made_room(tmp_path):
     if not can_mount(tmp_path):
         pytest.skip("this user may not mount a file system of his own")

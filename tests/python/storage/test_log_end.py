@@ -10,6 +10,8 @@ from encrypted import run
 from streamload import channel_of
 from test_salvage import label, publish
 
+pytestmark = pytest.mark.single_node("damages the only copy of the log")
+
 
 @pytest.mark.parametrize(
     ("count", "loss"),

@@ -22,6 +22,7 @@ def init(broker: Broker) -> None:
     assert code == 0, printed
 
 
+@pytest.mark.single_node("initialises one data directory")
 def test_init_allows_one_empty_start(tmp_path: Path) -> None:
     broker = Broker(tmp_path / "data", REQUIRED)
     assert_refused(broker)

@@ -26,6 +26,8 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2)
 CONSUMED = 3
 STORED = {"orders": range(CONSUMED, 60), "events": range(60), "recent": range(5), "last": range(2)}
 
+pytestmark = pytest.mark.single_node("damages and salvages the only copy of the data")
+
 
 def label(queue: str, number: int) -> bytes:
     return f"<{queue} {number} >".encode()

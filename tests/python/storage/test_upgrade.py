@@ -128,6 +128,7 @@ def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path, old_
         cluster.close()
 
 
+@pytest.mark.single_node("opens an earlier release's standalone data")
 def test_data_of_a_single_node_opens_and_the_way_back_is_refused(
     tmp_path: Path, old_binary: Path
 ) -> None:

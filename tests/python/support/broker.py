@@ -43,11 +43,20 @@ def binary():
     return target / "release" / "isthmus"
 
 
+def http_port(ports, path):
+    """Prometheus scrapes every node, and only the leader has the metrics of queues and clients."""
+    return ports.get("leader_http", ports["http"]) if path.startswith("/metrics") else ports["http"]
+
+
 class Broker:
     """One broker process on one data directory; it may be killed and started again.
 
     A setting that is None keeps the broker's default.
     """
+
+    # Creates the other nodes of a cluster in which this broker is a standby; see topology.py.
+    topology = None
+    others = None
 
     def __init__(self, data_dir, settings=None, amqp="127.0.0.1:0"):
         self.data_dir = Path(data_dir)
@@ -84,8 +93,12 @@ class Broker:
         self.ports = {}
         self._ready = threading.Event()
         self._started_at = time.monotonic()
+        command = self.command()
+        if self.topology and "cluster.nodes" not in self.settings:
+            self.others = self.others or self.topology()
+            command = command + self.others.begin_start(self)
         self.process = subprocess.Popen(
-            self.command(), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE, text=True, errors="replace", env=os.environ | self.extra_env,
         )
         self._reader = threading.Thread(target=self._read_log, args=(self.process,), daemon=True)
@@ -98,12 +111,22 @@ class Broker:
             raise DidNotStart(None, self.log())
         if not self.ports:
             self.process.wait(STOPPED_WITHIN_S)
+            self.kill()
             raise DidNotStart(self.process.returncode, self.log())
+        if self.others:
+            try:
+                self.others.end_start(self)
+            except BaseException:
+                self.kill()
+                raise
         return self
+
+    def record(self, line):
+        self.output.append(line)
 
     def _read_log(self, process):
         for line in process.stderr:
-            self.output.append(line)
+            self.record(line)
             # A terminal's colours would stand between key and value.
             plain = re.sub(r"\x1b\[[0-9;]*m", "", line)
             if not self.ports and re.search(r"\bready\b", plain):
@@ -118,6 +141,11 @@ class Broker:
         return "".join(self.output)
 
     @property
+    def active(self):
+        """The node that runs the queues: this broker, or its leader on the production topology."""
+        return self.others.leader if self.others else self
+
+    @property
     def pid(self):
         return self.process.pid
 
@@ -128,6 +156,9 @@ class Broker:
 
     def kill(self):
         """SIGKILL: the process gets no chance to write anything more."""
+        # The leader first, so that it cannot react to the loss of its clients.
+        if self.others:
+            self.others.kill()
         self.process.kill()
         self.end_stop()
 
@@ -152,7 +183,8 @@ class Broker:
         finally:
             self._reader.join(STOPPED_WITHIN_S)
             self.process.stderr.close()
-        return self.process.returncode
+            others_code = self.others.stop() if self.others else 0
+        return self.process.returncode or others_code
 
     def restart(self):
         """A clean stop and a start on the same data."""
@@ -161,7 +193,7 @@ class Broker:
 
     def get(self, path):
         """Status and body of an HTTP GET."""
-        url = f"http://127.0.0.1:{self.ports['http']}{path}"
+        url = f"http://127.0.0.1:{http_port(self.ports, path)}{path}"
         with urllib.request.urlopen(url, timeout=20) as response:
             return response.status, response.read().decode()
 
@@ -186,5 +218,9 @@ class Broker:
         return self.start()
 
     def __exit__(self, *_):
-        if self.process is not None and self.process.poll() is None:
-            self.kill()
+        try:
+            if self.others:
+                self.others.check_leader()
+        finally:
+            if self.process is not None and (self.others or self.process.poll() is None):
+                self.kill()

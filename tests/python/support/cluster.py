@@ -29,6 +29,8 @@ STABLE_LEADER = {"cluster.election_timeout": "2s"}
 class Node(Broker):
     """A node of a cluster, on ports that stay the same over its lives."""
 
+    topology = None
+
     def __init__(self, number, data_dir, peer_port, amqp_port, http_port, settings):
         super().__init__(data_dir, settings, amqp=f"127.0.0.1:{amqp_port}")
         self.settings["listeners.http"] = f"127.0.0.1:{http_port}"

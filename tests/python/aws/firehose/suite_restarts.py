@@ -112,6 +112,7 @@ def test_secrets_are_encrypted_and_survive_rotations(broker):
     assert not any(SECRET.encode() in path.read_bytes() for path in files)
 
 
+@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_restored_broker_delivers_only_once_it_is_resumed(broker, store, tmp_path):
     stream = DeliveryStream(client(broker), to_bucket("one", BufferingHints=LONG_BUFFERING))
     stream.put(b"a")
@@ -130,6 +131,7 @@ def test_a_restored_broker_delivers_only_once_it_is_resumed(broker, store, tmp_p
     assert [body for _, body in store.wait("one")] == [b"abc"]
 
 
+@pytest.mark.single_node("damages and salvages the only copy of the log")
 def test_delivery_continues_after_the_gap_of_a_salvage(broker, store, tmp_path):
     stream = DeliveryStream(client(broker), to_bucket("one", BufferingHints=LONG_BUFFERING))
     for record in b"a", b"the lost record", b"c":

@@ -6,6 +6,8 @@ import re
 import shutil
 import subprocess
 
+import pytest
+
 from anywhere import SHARED_SECRET, Anywhere, wait_for_sqs
 from broker import Broker, binary
 from cluster import Cluster
@@ -54,6 +56,7 @@ def everything(kinesis, name):
     return [answer | {"ResponseMetadata": None} for answer in answers]
 
 
+@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_an_export_a_restart_and_a_backup_keep_everything(tmp_path):
     def check(broker):
         kinesis = kinesis_of(broker)

@@ -66,6 +66,7 @@ def test_numbers_of_a_deleted_or_another_stream_are_refused(kinesis):
         assert refused(Subscription, kinesis, consumer, AT, SequenceNumber=number)[0] == INVALID
 
 
+@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_lost_positions_continue_at_the_restore_point(node):
     stream = Stream(client_of(node))
     consumer, shards, kept = stream.register(), stream.shards(), put(stream, b"a")
@@ -89,6 +90,7 @@ def test_lost_positions_continue_at_the_restore_point(node):
     assert_increasing(new + put(stream, b"f"))
 
 
+@pytest.mark.single_node("starts a standalone broker from a copy of its data")
 def test_positions_of_a_term_that_the_copy_lacks_are_refused(node, tmp_path):
     stream = Stream(client_of(node))
     [kept] = put(stream, b"a")

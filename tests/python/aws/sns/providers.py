@@ -209,7 +209,7 @@ def structure(**payloads: Any) -> dict[str, str]:
 
 def total(broker: Broker, series: str) -> int:
     """A counter of SNS, by its name without the common prefix."""
-    url = f"http://127.0.0.1:{broker.ports['http']}/metrics"
+    url = f"http://127.0.0.1:{broker.active.ports['http']}/metrics"
     with urllib.request.urlopen(url, timeout=20) as response:
         lines = response.read().decode().splitlines()
     [line] = [line for line in lines if line.startswith(f"isthmus_sns_{series} ")]

@@ -16,7 +16,7 @@ from .objects import Queue, Topic, attribute, sns_and_sqs
 
 
 def get(broker: Broker, path: str) -> str:
-    url = f"http://127.0.0.1:{broker.ports['http']}{path}"
+    url = f"http://127.0.0.1:{broker.active.ports['http']}{path}"
     request = urllib.request.Request(url, headers={"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q="})
     with urllib.request.urlopen(request) as response:
         return response.read().decode()

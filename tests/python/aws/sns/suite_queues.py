@@ -161,6 +161,7 @@ def test_fifo(sns: BaseClient, sqs: BaseClient, delay_s: int) -> None:
     assert standard.messages(10) == list("abcdefghii")
 
 
+@pytest.mark.single_node("counts bodies in an unencrypted log")
 def test_one_body_in_the_log_survives_a_kill(tmp_path: Path) -> None:
     with Broker(tmp_path / "data", {"aws.sns.sign_for_queues": "true"}) as broker:
         broker.settings["listeners.aws"] = address = f"127.0.0.1:{broker.ports['aws']}"

@@ -16,7 +16,7 @@ FIELDS = {"SignatureVersion", "Signature", "SigningCertURL"}
 
 def signatures(broker):
     time.sleep(1.05)  # Scrapes within a second share one page.
-    url = f"http://127.0.0.1:{broker.ports['http']}/metrics"
+    url = f"http://127.0.0.1:{broker.active.ports['http']}/metrics"
     with urllib.request.urlopen(url, timeout=20) as answer:
         return int(re.findall(r"\nisthmus_sns_signatures_total (\d+)", answer.read().decode())[0])
 

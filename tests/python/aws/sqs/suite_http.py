@@ -283,6 +283,6 @@ def test_the_counts_for_autoscaling_are_metrics(broker, sqs, queue, name):
     guest = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q="}
 
     def counts():
-        _, _, page = send(broker.ports["http"], "GET", "/metrics/per-object", headers=guest)
+        _, _, page = send(broker.active.ports["http"], "GET", "/metrics/per-object", headers=guest)
         return dict(re.findall(rf'messages_(ready|unacked|delayed){{.*"{name}".*}} (\d+)', page))
     eventually(lambda: counts() == {"ready": "2", "unacked": "1", "delayed": "3"})

@@ -216,6 +216,7 @@ def test_who_am_i(url):
     assert identity["Arn"] == "arn:aws:iam::000000000000:user/guest"
 
 
+@pytest.mark.single_node("needs a broker without encryption at rest")
 def test_encryption_is_not_claimed_by_default(broker, sqs, name, queue):
     def warnings():
         return [line for line in broker.log().splitlines() if name in line and "unencrypted" in line]
