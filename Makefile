@@ -1,5 +1,7 @@
 # make test         the first tier: most Rust tests, and real clients against the build of `cargo run`
 # make test-all     both tiers. The second, test-rest, needs the release build and the SQL worker
+# make test-production
+#                   the first tier's client tests at a standby of three encrypted nodes
 # make sql-release  isthmus-sql, the worker for SQL queries, beside the release broker
 # make check        read-only gate: format, clippy (fuzz targets too), licences, tsc for the console,
 #                   ruff, mypy and the links of the manual
@@ -62,7 +64,7 @@ test-rust test-quick check generate: build-debug
 endif
 export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
 
-TEST_REST := $(addprefix test-,rust-slow doc sql clients aws bridges senders)
+TEST_REST := $(addprefix test-,rust-slow doc sql production clients aws bridges senders)
 .PHONY: test test-all test-rest test-rust test-quick $(TEST_REST)
 .PHONY: build build-debug sql sql-release tools check generate docs fix audit pictures
 .PHONY: check-macos bench soak sim fuzz optimised dist deb
@@ -98,12 +100,14 @@ test-rust-slow: | $(RESULTS)
 test-doc: | $(RESULTS)
 	tools/build/test-rust doc $(RESULTS)
 
-# The tests in tests/python/quick.txt.
-test-quick: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+# The tests in tests/python/quick.txt, on one node and on the production topology.
+test-production: export ISTHMUS_TOPOLOGY := production
+test-production: build
+test-quick test-production: test-%: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST) -n 3 -m quick --junitxml $(RESULTS)/quick-clients.xml ) || status=$$?; \
-	( $(PYTEST_AWS) -n 3 -m quick --junitxml $(RESULTS)/quick-aws.xml ) || status=$$?; \
-	( $(PYTEST_BRIDGES) -m quick --junitxml $(RESULTS)/quick-bridges.xml ) || status=$$?; \
+	( $(PYTEST) -n 3 -m quick --junitxml $(RESULTS)/$*-clients.xml ) || status=$$?; \
+	( $(PYTEST_AWS) -n 3 -m quick --junitxml $(RESULTS)/$*-aws.xml ) || status=$$?; \
+	( $(PYTEST_BRIDGES) -m quick --junitxml $(RESULTS)/$*-bridges.xml ) || status=$$?; \
 	exit $$status
 
 # The numbers of workers suit two cores: tests spend most of their time waiting.
@@ -284,10 +288,10 @@ dist-arm64: arm64-toolchain
 check-workflows:
 	prefix=$$(tools/build/conda-install actionlint); $$prefix/bin/actionlint .github/workflows/*.yml
 
-# Prints the tables of docs/performance.md and docs/guides/sizing.md, in about 20 minutes. It fails if
+# Prints the tables of docs/performance.md and docs/guides/sizing.md, in about 30 minutes. It fails if
 # a load does, for example by losing a message. Each part is a target, and BENCH holds its options.
 BENCH_RABBITMQ := $(addprefix bench-,peers cluster streams neighbours)
-BENCH_ALONE := $(addprefix bench-,protocols memory backlog encryption startup leader)
+BENCH_ALONE := $(addprefix bench-,protocols memory backlog encryption startup leader standbys)
 .PHONY: $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql bench-timing soak-scale
 bench:
 	$(MAKE) --jobs=1 --keep-going $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql
@@ -326,7 +330,7 @@ bench-timing: build $(VENV)/requirements.txt $(NODE_MODULES)
 SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis \
   senders migrate upgrade whole)
 .PHONY: $(SOAK)
-soak: peers-rabbitmq-all peers-reference $(SOAK)
+soak: peers-rabbitmq-all peers-reference soak-production $(SOAK)
 soak $(SOAK): export ISTHMUS_SOAK := 1
 soak-clients soak-deploy: export ISTHMUS_TIMING := 1
 
@@ -334,6 +338,13 @@ soak-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES)
 	tools/build/apt-install chromium
 	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py
 	$(PYTEST) -m soak --timeout=3600 -rP
+
+# All client tests on the production topology, in their short forms.
+.PHONY: soak-production
+soak-production:
+	env -u ISTHMUS_SOAK ISTHMUS_TOPOLOGY=production $(MAKE) --jobs=1 --keep-going \
+	  RESULTS=$(RESULTS)/production $(addprefix test-,production clients aws bridges senders) \
+	  $(addprefix peers-,bridges browser go devices clients)
 
 # The image's tests switch users, so they need root or a range in /etc/subuid.
 AS_ROOT = $(if $(filter 0,$(shell id -u)),,buildah unshare)

@@ -1,0 +1,127 @@
+"""MQTT devices with client certificates that all connect at once, and retry until they are in."""
+
+import heapq
+import random
+import select
+import socket
+import ssl
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Self
+
+from devices_scale import Fleet
+from rawmqtt import CONNECT, packet, text
+
+# Paho's Java client waits as long.
+CONNECT_TIMEOUT_S = 30
+RETRY_AFTER_S = (1, 3)
+# Short rounds keep the deadlines accurate.
+EVENTS_MAX = 256
+
+
+@dataclass
+class Device:
+    name: str
+    context: ssl.SSLContext
+
+
+def devices_of(fleet: Fleet) -> list[Device]:
+    devices = []
+    for name, identity in fleet.identities.items():
+        # The devices share the brokers' cores, so they do not verify the server's certificate.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.load_cert_chain(identity.pem, identity.key_file)
+        devices.append(Device(name, context))
+    return devices
+
+
+class Attempt:
+    """One connection. `steps` yields the events that it waits for, and ends after the login."""
+
+    def __init__(self, index: int, device: Device, port: int) -> None:
+        self.index = index
+        self.deadline = time.monotonic() + CONNECT_TIMEOUT_S
+        self.socket = socket.socket()
+        self.socket.setblocking(False)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # One source address would run out of ports.
+        self.socket.bind((f"127.0.1.{1 + index % 250}", 0))
+        self.socket.connect_ex(("127.0.0.1", port))
+        self.steps = self._log_in(device)
+
+    def _log_in(self, device: Device) -> Iterator[int]:
+        self.socket.getpeername()  # Fails if the connection was refused.
+        self.socket = tls = device.context.wrap_socket(self.socket, do_handshake_on_connect=False)
+        while True:
+            try:
+                tls.do_handshake()
+                break
+            except ssl.SSLWantReadError:
+                yield select.EPOLLIN
+        # A persistent session without keep-alive: nothing services a connected device.
+        tls.sendall(packet(CONNECT, 0, text("MQTT") + bytes([4, 0, 0, 0]) + text(device.name)))
+        connack = b""
+        while len(connack) < 4:
+            try:
+                if not (data := tls.recv(4)):
+                    raise ConnectionResetError
+                connack += data
+            except ssl.SSLWantReadError:
+                yield select.EPOLLIN
+        if connack[3]:
+            raise ConnectionRefusedError
+
+
+class Storm:
+    """Spreads devices evenly over ports. They stay connected until the `with` block ends."""
+
+    def __init__(self, devices: list[Device], ports: list[int]) -> None:
+        self.devices, self.ports = devices, ports
+        self.failures = 0
+        self.online: dict[int, Attempt] = {}
+        # By file descriptor, in the order of their deadlines.
+        self._pending: dict[int, Attempt] = {}
+        self._due = [(0.0, index) for index in range(len(devices))]
+        self._poll = select.epoll()
+
+    def run(self, within_s: float, concurrent: float = float("inf")) -> None:
+        """Returns when all devices are online, or the time is up."""
+        deadline = time.monotonic() + within_s
+        while len(self.online) < len(self.devices) and (now := time.monotonic()) < deadline:
+            while self._due and self._due[0][0] <= now and len(self._pending) < concurrent:
+                _, index = heapq.heappop(self._due)
+                attempt = Attempt(index, self.devices[index], self.ports[index % len(self.ports)])
+                self._pending[attempt.socket.fileno()] = attempt
+                self._poll.register(attempt.socket, select.EPOLLOUT)
+            for descriptor, _ in self._poll.poll(0.05, EVENTS_MAX):
+                self._advance(descriptor)
+            while self._pending and next(iter(self._pending.values())).deadline < now:
+                self._retry(self._pending.pop(next(iter(self._pending))))
+
+    def _advance(self, descriptor: int) -> None:
+        if descriptor in self.online:
+            self._retry(self.online.pop(descriptor))
+            return
+        try:
+            self._poll.modify(descriptor, next(self._pending[descriptor].steps))
+        except StopIteration:
+            self.online[descriptor] = self._pending.pop(descriptor)
+            self._poll.modify(descriptor, select.EPOLLRDHUP)
+        except OSError:
+            self._retry(self._pending.pop(descriptor))
+
+    def _retry(self, attempt: Attempt) -> None:
+        attempt.socket.close()
+        self.failures += 1
+        due = time.monotonic() + random.uniform(*RETRY_AFTER_S)
+        heapq.heappush(self._due, (due, attempt.index))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._poll.close()
+        for attempt in (*self.online.values(), *self._pending.values()):
+            attempt.socket.close()
