@@ -29,6 +29,7 @@ mod health_cli;
 mod listeners;
 mod log_filter;
 mod logging;
+mod login_queue;
 mod man_pages;
 mod memory;
 mod mobile;

@@ -12,7 +12,7 @@ use isthmus_broker::cluster::peer::{
 };
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use tokio::io::AsyncReadExt;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
@@ -20,6 +20,7 @@ use super::client_tls::encode_tls;
 use super::control::{Answer, Question, ask};
 use super::replica::refusal;
 use crate::config::StandbyClients;
+use crate::login_queue::LoginQueue;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
 /// to, and with the address that the peer advertises to it. The client gets its own task; the
@@ -30,11 +31,10 @@ pub(crate) type Serve =
 /// The pause before the next attempt to connect to the leader.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// How many clients look for the leader at a time. The others wait in order of arrival, so a storm
-/// proceeds at the leader's pace. `limits.connections_max` bounds their number.
+/// How many clients connect to the leader at a time, so that a storm proceeds at its pace.
 const CONNECTING_MAX: usize = 128;
 
-/// How long a client may wait in that queue, in addition to `cluster.hold`.
+/// How long a client may wait for its turn, in addition to `cluster.hold`.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client that has closed its connection after waiting this long has given up. An earlier close
@@ -61,7 +61,7 @@ struct Way {
     standby: StandbyClients,
     is_replica: bool,
     leader_lost: Notify,
-    connecting: Semaphore,
+    connecting: LoginQueue,
 }
 
 /// Where a client is to be served.
@@ -110,7 +110,7 @@ impl Clients {
                 standby,
                 is_replica,
                 leader_lost: Notify::new(),
-                connecting: Semaphore::new(CONNECTING_MAX),
+                connecting: LoginQueue::new(CONNECTING_MAX),
             })
         }))
     }
@@ -248,11 +248,8 @@ impl Way {
     ) -> Taken {
         let arrived = Instant::now();
         let until = arrived + self.hold;
-        let Ok(_permit) = timeout(self.hold + QUEUE_TIMEOUT, self.connecting.acquire()).await
-        else {
-            return Taken::Here(stream, peer);
-        };
         let (mut serves, mut role_state) = (self.serves.clone(), self.role_state.clone());
+        let mut permit = None;
         loop {
             serves.borrow_and_update();
             role_state.borrow_and_update();
@@ -269,6 +266,16 @@ impl Way {
                 Place::There(member, _) if self.standby == StandbyClients::Refuse => {
                     return Taken::Refused(stream, peer, member);
                 }
+                Place::There(member, _) if permit.is_none() => tokio::select! {
+                    biased;
+                    // Kept through retries, so that few clients poll a leader that is taking over.
+                    admitted = self.connecting.acquire() => {
+                        permit = Some(admitted);
+                        continue;
+                    }
+                    () = self.lost(member) => {}
+                    () = tokio::time::sleep_until(until + QUEUE_TIMEOUT) => {}
+                },
                 Place::There(member, addr) => {
                     match self.dial(listener, advertised, member, &addr, &peer).await {
                         Ok(there) => {

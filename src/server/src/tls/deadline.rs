@@ -5,12 +5,14 @@ use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{sleep, timeout};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
 use super::failure;
 use super::handshake::Handshake;
 use crate::config::Config;
+use crate::login_queue::{LoginQueue, Permit};
 
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 
@@ -45,10 +47,28 @@ impl Deadline {
         }
     }
 
-    /// Waits in order of arrival. That is not the client's fault, so it does not count as slow.
-    pub(super) async fn queue<'s>(&self, at: &'s Semaphore) -> io::Result<SemaphorePermit<'s>> {
-        if let Ok(permit) = timeout(self.timeout, at.acquire()).await {
-            return permit.map_err(io::Error::other);
+    /// Waits for a permit, unless the client gives up. The wait is not the client's fault, so it
+    /// does not count as slow.
+    pub(super) async fn wait_in<'q>(
+        &self,
+        queue: &'q LoginQueue,
+        client: &TcpStream,
+    ) -> io::Result<Permit<'q>> {
+        let admitted = async {
+            let permit = queue.acquire().await;
+            // Logins that are further along run first. Otherwise a storm's handshakes would all
+            // begin before any ends.
+            tokio::task::yield_now().await;
+            permit
+        };
+        let mut next_byte = [0];
+        tokio::select! {
+            biased;
+            Ok(0) | Err(_) = client.peek(&mut next_byte) => {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            permit = admitted => return Ok(permit),
+            () = sleep(self.timeout) => {}
         }
         let failure = failure::refused(
             format!("the handshake waited for {:?} behind other handshakes", self.timeout),

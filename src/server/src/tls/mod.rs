@@ -31,13 +31,11 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use arc_swap::ArcSwap;
-use futures_util::FutureExt;
 use isthmus_broker::{Broker, CertificateIdentity, TlsPeer};
 use isthmus_front::records;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 
 pub(crate) use dates::{Dated, Kind, keep_warning, warn_of};
@@ -56,6 +54,7 @@ use self::sessions::SessionCache;
 use self::templates::Templates;
 use crate::aws::AWS;
 use crate::config::{ANY, ByteSize, Config, HTTP, Listeners};
+use crate::login_queue::LoginQueue;
 use crate::protocols::MQTT;
 
 /// One signature may be made at a time for so many cores. With RSA one takes about a millisecond of
@@ -68,7 +67,7 @@ pub(crate) struct Tls {
     current: Arc<ArcSwap<Current>>,
     /// Held while the server signs, and never while it waits for a client: slow clients would keep
     /// others out.
-    signatures: Arc<Semaphore>,
+    signatures: Arc<LoginQueue>,
     deadline: Arc<Deadline>,
     files: Arc<Files>,
     reload_error: Arc<Mutex<Option<String>>>,
@@ -161,7 +160,7 @@ impl Tls {
         ));
         Ok(Self {
             current: Arc::new(ArcSwap::from_pointee(Current::load(config)?)),
-            signatures: Arc::new(Semaphore::new((cores / CORES_PER_SIGNATURE).max(1))),
+            signatures: Arc::new(LoginQueue::new((cores / CORES_PER_SIGNATURE).max(1))),
             deadline: Arc::new(Deadline::new(config)),
             files,
             reload_error: Arc::default(),
@@ -230,11 +229,7 @@ impl Tls {
             let hello = self.deadline.limit(Duration::ZERO, pin!(Hello::read(&mut stream))).await?;
             let spent = started.elapsed();
             Handshake::with(|handshake| handshake.offered = hello.cipher_suites());
-            let permit = self.deadline.queue(&self.signatures).await?;
-            // No signature is made for a client that gave up while it waited.
-            if let Some(Ok(0) | Err(_)) = stream.peek(&mut [0]).now_or_never() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+            let permit = self.deadline.wait_in(&self.signatures, &stream).await?;
             let current = self.current.load_full();
             let config = current.configs.get(listener).ok_or(io::ErrorKind::Unsupported)?;
             let response = pin!(hello.respond(stream, Arc::clone(config), current.flight_bytes));
