@@ -4,12 +4,15 @@ import heapq
 import random
 import select
 import socket
-import ssl
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Self
 
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from device_tls import TlsClient
 from devices_scale import Fleet
 from rawmqtt import CONNECT, packet, text
 
@@ -23,18 +26,13 @@ EVENTS_MAX = 256
 @dataclass
 class Device:
     name: str
-    context: ssl.SSLContext
+    certificate: bytes
+    key: EllipticCurvePrivateKey
 
 
 def devices_of(fleet: Fleet) -> list[Device]:
-    devices = []
-    for name, identity in fleet.identities.items():
-        # The devices share the brokers' cores, so they do not verify the server's certificate.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        context.load_cert_chain(identity.pem, identity.key_file)
-        devices.append(Device(name, context))
-    return devices
+    return [Device(name, identity.certificate.public_bytes(Encoding.DER), identity.key)
+            for name, identity in fleet.identities.items()]
 
 
 class Attempt:
@@ -52,24 +50,17 @@ class Attempt:
         self.steps = self._log_in(device)
 
     def _log_in(self, device: Device) -> Iterator[int]:
-        self.socket.getpeername()  # Fails if the connection was refused.
-        self.socket = tls = device.context.wrap_socket(self.socket, do_handshake_on_connect=False)
-        while True:
-            try:
-                tls.do_handshake()
-                break
-            except ssl.SSLWantReadError:
-                yield select.EPOLLIN
         # A persistent session without keep-alive: nothing services a connected device.
-        tls.sendall(packet(CONNECT, 0, text("MQTT") + bytes([4, 0, 0, 0]) + text(device.name)))
-        connack = b""
-        while len(connack) < 4:
-            try:
-                if not (data := tls.recv(4)):
-                    raise ConnectionResetError
-                connack += data
-            except ssl.SSLWantReadError:
-                yield select.EPOLLIN
+        connect = packet(CONNECT, 0, text("MQTT") + bytes([4, 0, 0, 0]) + text(device.name))
+        tls = TlsClient(device.certificate, device.key, connect)
+        output = tls.hello()
+        while len(connack := tls.response) < 4:
+            if output:
+                self.socket.sendall(output)
+            yield select.EPOLLIN
+            if not (data := self.socket.recv(16384)):
+                raise ConnectionResetError
+            output = tls.receive(data)
         if connack[3]:
             raise ConnectionRefusedError
 
