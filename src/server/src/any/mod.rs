@@ -1,6 +1,7 @@
 //! Detecting a client's protocol: by the listener, by its first bytes at `any` and `anys`, or by
 //! the subprotocol of its WebSocket.
 
+mod replay;
 mod route;
 
 use std::io;
@@ -54,8 +55,8 @@ impl Detection {
     }
 }
 
-/// The name of a client that has announced HTTP in its TLS handshake, so that only a WebSocket can
-/// follow. No listener has this name.
+/// The name of a client that can only be a WebSocket, because it has announced HTTP in its TLS
+/// handshake or came through the HTTP server. No listener has this name.
 pub(crate) const WEBSOCKET: &str = "websocket";
 
 /// Whether the broker serves clients of `name`, which is a listener, a protocol or a WebSocket

@@ -1,6 +1,5 @@
 //! WebSockets at the listeners `http` and `https`.
 
-use std::io;
 use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
@@ -8,14 +7,12 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router, routing};
-use bytes::BytesMut;
 use hyper_util::rt::TokioIo;
 use isthmus_broker::{Peer, Refusal, RefusalKind, Stream};
-use isthmus_front::frames::Frames;
 use isthmus_front::upgrade;
 use tokio::time::Instant;
 
-use super::{Detected, Detection, Undetected, WEBSOCKET, in_websocket};
+use super::{Detection, WEBSOCKET, replay};
 use crate::broker::Broker;
 use crate::cluster::Clients;
 use crate::connections::{Connections, Next};
@@ -78,26 +75,14 @@ async fn upgrade(
     let (refusals, address) = (Arc::clone(broker.inner().refusals()), peer.address);
     let spawned = gate.connections.spawn(|closing| async move {
         let started = Instant::now();
-        let detecting = async {
-            let stream = Stream::new(TokioIo::new(upgraded.await.map_err(io::Error::other)?));
-            let frames = Frames::new(stream, BytesMut::new(), agreed.payload());
-            in_websocket(frames, agreed, broker.protocols()).await
-        };
-        let detected = tokio::select! {
-            detected = tokio::time::timeout(timeout, detecting) => detected,
+        let upgraded = tokio::select! {
+            upgraded = tokio::time::timeout(timeout, upgraded) => upgraded,
             () = closing.clone().requested() => return Next::END,
         };
-        let Detected { name, stream, .. } = match detected {
-            Ok(Ok(detected)) => detected,
-            Ok(Err(Undetected::Refused(kind, reason))) => {
-                let refusal = Refusal::new(kind, peer.address, &reason);
-                let refusals = broker.inner().refusals();
-                refusals.log(&Refusal { protocol: Some(WEBSOCKET), ..refusal });
-                return Next::END;
-            }
-            Ok(Err(Undetected::Disconnected(_))) | Err(_) => return Next::END,
-        };
-        take(broker, clients, name, (stream, peer, String::new(), started.elapsed()), closing).await
+        let Ok(Ok(upgraded)) = upgraded else { return Next::END };
+        let stream = replay::with_handshake(Stream::new(TokioIo::new(upgraded)), agreed);
+        let client = (stream, peer, String::new(), started.elapsed());
+        take(broker, clients, WEBSOCKET, client, closing).await
     });
     if let Err(why) = spawned {
         log_not_accepted(&refusals, address, why);
