@@ -78,6 +78,7 @@ def broker(kms, tmp_path):
             yield broker
 
 
+@pytest.mark.single_node("controls the key service during one node's start")
 def test_a_wrong_or_disabled_key_changes_nothing(kms, broker, tmp_path):
     right = dict(broker.settings)
     arn = right["encryption.kms_key_id"]
@@ -97,6 +98,7 @@ def test_a_wrong_or_disabled_key_changes_nothing(kms, broker, tmp_path):
     assert code == 0 and "NOT checked" not in printed, printed
 
 
+@pytest.mark.single_node("controls the key service during one node's start")
 def test_aliases_and_sources_change(kms, broker, tmp_path):
     first, second, third = broker.settings["encryption.kms_key_id"], kms.new_key(), kms.new_key()
     kms.client.create_alias(AliasName="alias/isthmus", TargetKeyId=second)
@@ -115,6 +117,7 @@ def test_aliases_and_sources_change(kms, broker, tmp_path):
     assert peek(broker, "q") == [BODY]
 
 
+@pytest.mark.single_node("controls the key service during one node's start")
 def test_a_start_waits_for_the_service(kms, broker, tmp_path, monkeypatch):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "n"))
@@ -137,6 +140,7 @@ def test_a_start_waits_for_the_service(kms, broker, tmp_path, monkeypatch):
     assert health(broker, "ready")[0] == 200
 
 
+@pytest.mark.single_node("controls the key service during one node's start")
 def test_a_call_that_hangs_does_not_delay_a_stop(kms, broker, tmp_path):
     """The call's timeout is longer than the time that `stop` allows."""
     before = files_of(broker.data_dir)

@@ -136,6 +136,7 @@ def test_a_retention_update_affects_only_its_stream(cli: Cli) -> None:
     cli("behaviours enable stream-policy-retention")
 
 
+@pytest.mark.single_node("expects the error for a broker without a cluster")
 def test_errors_name_the_fix(cli: Cli) -> None:
     for line in ("queues list", "queues create jobs"):
         error = cli(f"{line} --vhost nope", 1)

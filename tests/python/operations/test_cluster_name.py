@@ -32,5 +32,5 @@ def test_the_name_is_set_stored_exported_and_reset(own_isthmus):
 def test_feature_flags_and_the_state_of_virtual_hosts(isthmus):
     assert ask(isthmus, "PUT", "feature-flags/quorum_queue/enable", {}).status == 204
     assert ask(isthmus, "PUT", "feature-flags/unknown/enable", {}).status == 400
-    node = ask(isthmus, "GET", "overview").json["node"]
-    assert ask(isthmus, "GET", "vhosts/%2F").json["cluster_state"] == {node: "running"}
+    running = {node["name"]: "running" for node in ask(isthmus, "GET", "nodes").json}
+    assert running and ask(isthmus, "GET", "vhosts/%2F").json["cluster_state"] == running

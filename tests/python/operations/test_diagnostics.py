@@ -56,9 +56,9 @@ def test_the_log_level_changes_and_expires(own_isthmus: Broker) -> None:
         assert ask(broker, method, path, user="watcher:x").status == 403
 
     api(broker, "PUT", "log-level", {"level": "isthmus_storage=debug"})
-    assert levels(broker) == ["info,isthmus_storage=debug"]
+    assert set(levels(broker)) == {"info,isthmus_storage=debug"}
     assert "warn" in cli(broker, "log-level", "update", "warn", "--for", "1s")[1]
-    eventually(lambda: levels(broker) == ["info"], WITHIN_S)
+    eventually(lambda: set(levels(broker)) == {"info"}, WITHIN_S)
     assert names(broker)[-1].endswith(": warn for 1s")
 
 

@@ -30,7 +30,7 @@ def test_a_connection_tells_its_application_channels_and_consumers(isthmus, name
         shown = found[0]
         assert shown["client_properties"]["product"].startswith("Pika")
         assert (shown["channels"], shown["auth_mechanism"]) == (2, "PLAIN")
-        assert shown["port"] == isthmus.ports["amqp"]
+        assert shown["port"] == isthmus.active.ports["amqp"]
 
         path = f"connections/{quoted(shown['name'])}/channels"
         channels = ask(isthmus, "GET", path).json

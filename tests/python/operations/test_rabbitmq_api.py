@@ -42,7 +42,7 @@ def missing(expected: list[str], found: set[str]) -> list[str]:
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ports]:
     with Broker(tmp_path_factory.mktemp("data"), {"listeners.stream": "127.0.0.1:0"}) as broker:
-        yield broker.ports | {"metrics": broker.ports["http"]}
+        yield broker.ports | {"metrics": broker.active.ports["http"]}
 
 
 def test_every_route_has_the_recorded_fields(ports: Ports) -> None:
@@ -112,12 +112,12 @@ def test_message_bytes_include_unacknowledged_and_leased_messages(ports: Ports) 
             assert {field: queue.get(field) for field in expected} == expected
         assert single["consumer_details"][0]["consumer_timeout"] == 600_000
         sample = f'rabbitmq_queue_messages_bytes{{vhost="/",queue="sizes"}} {sum(range(1501))}\n'
-        assert sample in request(ports["http"], "GET", "/metrics/per-object")[1]
+        assert sample in request(ports["metrics"], "GET", "/metrics/per-object")[1]
 
 
 @pytest.mark.parametrize(("path", "label"), [("", "aggregated"), ("/per-object", "per-object")])
 def test_metrics_are_unique_and_name_their_source(ports: Ports, path: str, label: str) -> None:
-    page = request(ports["http"], "GET", f"/metrics{path}")[1]
+    page = request(ports["metrics"], "GET", f"/metrics{path}")[1]
     names = re.findall(r"# TYPE (\S+)", page)
     assert len(names) == len(set(names))
     cluster = api(ports, "GET", "global-parameters/internal_cluster_id")["value"]

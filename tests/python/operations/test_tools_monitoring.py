@@ -14,6 +14,7 @@ from helpers import eventually
 from pika.exceptions import UnroutableError
 from test_management import ask
 from test_monitoring import connect
+BY_HOST_NAME = pytest.mark.single_node("asks for rabbit@HOST, which needs one node per host")
 
 
 def test_keda(isthmus, name):
@@ -83,6 +84,7 @@ CHECKED = ["alarms", "local-alarms", "certificate-expiration/1/months", "virtual
            "node-is-mirror-sync-critical", "node-is-quorum-critical"]
 
 
+@BY_HOST_NAME
 def test_zabbix(isthmus, name):
     assert ask(isthmus, "PUT", f"queues/%2F/{name}", {"durable": True}).status == 201
     # As in RabbitMQ, a queue has no `message_stats` before its first message.
@@ -128,7 +130,7 @@ queue_messages_published_total
 
 def metrics(broker):
     """Each metric of RabbitMQ's names, with its value."""
-    connection = http.client.HTTPConnection("127.0.0.1", broker.ports["http"], timeout=20)
+    connection = http.client.HTTPConnection("127.0.0.1", broker.active.ports["http"], timeout=20)
     connection.request("GET", "/metrics")
     text = connection.getresponse().read().decode()
     connection.close()
@@ -190,7 +192,8 @@ CHECKS = {
 @pytest.mark.tools
 @pytest.mark.skipif(not shutil.which("check_rabbitmq_server"),
                     reason="nagios-plugins-rabbitmq is not installed: make test-peers installs it")
-@pytest.mark.parametrize("check", CHECKS)
+@pytest.mark.parametrize("check", [pytest.param(check, marks=BY_HOST_NAME) if words == NODE else check
+                                   for check, words in CHECKS.items()])
 def test_nagios(isthmus, name, check):
     assert ask(isthmus, "PUT", f"queues/%2F/{name}", {"durable": True}).status == 201
     words = [word.format(name=name) for word in CHECKS[check]]

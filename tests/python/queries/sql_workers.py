@@ -32,7 +32,7 @@ def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
 
 def local_jobs(client: Client) -> list[int]:
     """The processes of the jobs that the broker's own worker runs."""
-    return [job for worker in children(client.broker.pid) for job in children(worker)]
+    return [job for worker in children(client.broker.active.pid) for job in children(worker)]
 
 
 class Worker:

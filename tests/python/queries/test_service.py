@@ -165,7 +165,8 @@ def test_metrics_and_findings_show_rejected_records(sql):
     sql.create("watched", streams(sql, "watched", 1))
     sql.publish("watched.in", ["not JSON"])
     sql.wait_caught_up("watched")
-    request = Request(f"{sql.url}/metrics/detailed?family=query_metrics",
+    url = f"http://127.0.0.1:{sql.broker.active.ports['http']}"
+    request = Request(f"{url}/metrics/detailed?family=query_metrics",
                       headers={"authorization": "Basic " + b64encode(b"guest:guest").decode()})
     with urlopen(request) as response:
         page = response.read().decode()
@@ -193,17 +194,17 @@ def test_the_local_worker_is_restarted_and_ends_with_the_broker(tmp_path, monkey
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "only for the broker")
     with Broker(tmp_path / "data", sql_settings()) as broker:
         client = Client(broker)
-        assert children(broker.pid) == []
+        assert children(broker.active.pid) == []
         client.create("q", streams(client, "local", 1))
         client.wait_caught_up("q")
-        first, = children(broker.pid)
+        first, = children(broker.active.pid)
         variable, = Path(f"/proc/{first}/environ").read_text().rstrip("\0").split("\0")
         assert variable.partition("=")[2] not in broker.log()
         os.kill(first, signal.SIGKILL)
         client.publish("local.in", [{"n": 2}])
         client.wait("q", lambda query: query["restarts"] == 1 and query["lag"] == 0)
         assert client.read("local.out") == [{"n": 1}, {"n": 2}]
-        second, = children(broker.pid)
+        second, = children(broker.active.pid)
         broker.kill()
         eventually(lambda: not is_alive(second))
 

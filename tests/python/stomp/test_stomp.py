@@ -530,11 +530,12 @@ def test_what_is_held_back_survives_a_kill(tmp_path, name):
             client.subscribe(f"/queue/{name}")
             client.subscribe(f"/topic/{name}", id="d", durable="true", auto_delete="false",
                              ack="client")
-            came = [client.read("MESSAGE", timeout=12) for _ in range(4)]
-            assert sorted(each.body for each in came) == [b"0", b"0", b"1", b"1"], came
-            assert time.monotonic() - begun > 2.9
-            assert sorted(client.read("MESSAGE", timeout=12).body for _ in range(2)) == [b"2", b"2"]
-            assert time.monotonic() - begun > 5.9
+            came = {"s": [], "d": []}
+            for _ in range(6):
+                message = client.read("MESSAGE", timeout=12)
+                came[message.headers["subscription"]].append(message.body)
+                assert time.monotonic() - begun > [2.9, 0, 5.9][int(message.body)]
+            assert came["s"] == came["d"] == [b"1", b"0", b"2"]
             assert client.reads_nothing()
         assert broker.stop() == 0, broker.log()
 

@@ -62,6 +62,7 @@ def test_a_stream_is_a_queue_of_its_type(stream_peer):
     message["payload_encoding"] = "string"
     assert ask(peer, "POST", "exchanges/%2F/amq.default/publish", message).json["routed"]
     node = get(peer, "overview")["node"]
+    nodes = [each["name"] for each in get(peer, "nodes")]
     expected = {
         "type": "stream",
         "arguments": arguments,
@@ -69,8 +70,8 @@ def test_a_stream_is_a_queue_of_its_type(stream_peer):
         "policy": "api-typed",
         "effective_policy_definition": policy["definition"],
         "leader": node,
-        "members": [node],
-        "online": [node],
+        "members": nodes,
+        "online": nodes,
         "readers": {node: 1},
     }
     with peer.connect() as connection:

@@ -31,7 +31,7 @@ def isthmus(peer, *words, code=0):
 
 
 def metrics(peer, path):
-    url = f"http://127.0.0.1:{peer.ports['http']}/{path}"
+    url = f"http://127.0.0.1:{peer.isthmus.active.ports['http']}/{path}"
     login = {"authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
     with urllib.request.urlopen(urllib.request.Request(url, headers=login), timeout=20) as page:
         lines = page.read().decode().splitlines()

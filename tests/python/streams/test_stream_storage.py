@@ -73,6 +73,7 @@ def test_a_backup_has_messages_offsets_and_publishers(broker, tmp_path):
         assert replay(restored, "s") == {n: (0, n) for n in range(end + 20)}
 
 
+@pytest.mark.single_node("waits for the deletion of a log segment, which a cluster keeps")
 def test_verify_finds_a_flipped_bit_in_a_segment(broker):
     first_log = min(broker.data_dir.glob("log-*.seg"))
     fill(broker, "s", 4)

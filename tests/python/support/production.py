@@ -19,6 +19,7 @@ from ports import Ports
 PATIENT_TIMING = {"cluster.election_timeout": "3s", "cluster.heartbeat": "250ms"}
 # The lowest number forms the cluster and leads first.
 STANDBY = 3
+NO_PROXIES = {"listeners.proxy_protocol_from": "[]", "listeners.proxy_certificates": "{}"}
 PLAIN_LISTENERS = ("amqp", "mqtt", "stomp", "stream", "any", "aws")
 TLS_LISTENERS = ("amqps", "mqtts", "stomps", "streams", "anys", "awss", "https")
 
@@ -54,7 +55,7 @@ class OtherNode(Node):
 
     def __init__(self, broker: Broker, number: int, ports: list[int], shared: dict[str, Any]) -> None:
         super().__init__(number, f"{broker.data_dir}-node-{number}", *ports, None)
-        self.settings = shared | {"cluster.node": number, "listeners.proxy_protocol_from": "[]"}
+        self.settings = shared | {"cluster.node": number} | NO_PROXIES
         for name in PLAIN_LISTENERS + TLS_LISTENERS:
             key = f"listeners.{name}"
             is_off = broker.settings.get(key, "off" if name in TLS_LISTENERS else None) == "off"
@@ -95,9 +96,18 @@ class OtherNodes:
         if any(key.startswith("encryption.") for key in broker.settings):
             del shared["encryption.key_file"]
         self.nodes = [OtherNode(broker, number, self._ports[number], shared) for number in (1, 2)]
+        is_restart = all(any(node.data_dir.glob("log-*")) for node in self.nodes)
         for node in self.nodes:
             node.begin_start()
+        # Otherwise `broker` could win the election, and run bridges and deliveries for a moment.
+        deadline = time.monotonic() + READY_WITHIN_S
+        while is_restart and self._is_electing() and time.monotonic() < deadline:
+            time.sleep(0.1)
         return options(shared | {"cluster.node": STANDBY})
+
+    def _is_electing(self) -> bool:
+        are_running = all(node.is_running for node in self.nodes)
+        return are_running and not any(map(Cluster.leads, self.nodes))
 
     def end_start(self, broker: Broker) -> None:
         """Waits until one of them leads, and `broker` is a standby that serves clients."""

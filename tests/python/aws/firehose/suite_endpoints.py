@@ -65,9 +65,9 @@ def test_only_the_operators_networks_are_reached(broker, firehose, bucket):
     with pytest.raises(ClientError, match=r"InvalidArgumentException.*aws\.firehose\.targets"):
         to_endpoint(firehose, bucket, "https://127.0.0.2/")
     with pytest.raises(ClientError, match="belongs to the broker itself"):
-        to_endpoint(firehose, bucket, f"http://127.0.0.1:{broker.ports['http']}/")
+        to_endpoint(firehose, bucket, f"http://127.0.0.1:{broker.active.ports['http']}/")
     # This form of 127.0.0.1 is recognised only when it is resolved.
-    to_endpoint(firehose, bucket, f"http://127.1:{broker.ports['http']}/", RetryOptions=NO_RETRIES).put(b"a")
+    to_endpoint(firehose, bucket, f"http://127.1:{broker.active.ports['http']}/", RetryOptions=NO_RETRIES).put(b"a")
     assert "belongs to the broker itself" in errors(bucket, 1, "")[b"a"]["errorMessage"]
 
 

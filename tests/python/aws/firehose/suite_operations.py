@@ -94,6 +94,7 @@ def test_tags(firehose):
     assert stream.describe()["VersionId"] == "1"
 
 
+@pytest.mark.single_node("needs a broker without encryption at rest")
 def test_encryption_is_shown_but_not_claimed_for_records(broker, firehose):
     stream = DeliveryStream(firehose, QUIET)
     key = {"KeyType": "CUSTOMER_MANAGED_CMK", "KeyARN": KEY}

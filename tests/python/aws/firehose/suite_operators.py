@@ -22,6 +22,7 @@ COLUMNS = [{"Name": "id", "Type": "bigint"}, {"Name": "città", "Type": "string"
 
 class Operator:
     def __init__(self, broker):
+        self.broker = broker
         self.url = f"http://127.0.0.1:{broker.ports['http']}"
 
     def request(self, method, path, body=None, user=GUEST):
@@ -50,7 +51,7 @@ class Operator:
         return ran.stdout + ran.stderr
 
     def metrics(self, family):
-        return self.request("GET", f"metrics/detailed?family={family}")[1]
+        return Operator(self.broker.active).request("GET", f"metrics/detailed?family={family}")[1]
 
     def findings(self, kind, name):
         return {one["kind"]: one for one in self.get(f"findings?kind={kind}&name={name}")["findings"]}

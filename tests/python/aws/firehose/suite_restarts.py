@@ -82,7 +82,7 @@ def test_only_what_the_operator_allows_can_be_reached(broker, store):
         (to_bucket("three"), {}, "aws.firehose.buckets"),
         (to_bucket("one", ProcessingConfiguration=processing), {}, "aws.firehose.functions"),
         (None, to_endpoint(f"https://127.0.0.2:{store.port}"), "aws.firehose.targets"),
-        (None, to_endpoint(f"http://127.0.0.1:{broker.ports['http']}"), "the broker itself"),
+        (None, to_endpoint(f"http://127.0.0.1:{broker.active.ports['http']}"), "the broker itself"),
     ]:
         assert words in refused(DeliveryStream, firehose, s3, **more)[1]
     stream = DeliveryStream(firehose, to_bucket("two"))

@@ -159,6 +159,7 @@ def test_modes_and_what_only_on_demand_streams_have(kinesis, stream):
     assert "WarmThroughput" not in stream.summary()
 
 
+@pytest.mark.single_node("needs a broker without encryption at rest")
 def test_encryption_and_monitoring_are_stored(broker, stream):
     key = {"EncryptionType": "KMS", "KeyId": "alias/aws/kinesis"}
     assert refused(stream.start_stream_encryption, **key | {"EncryptionType": "NONE"})[0] == INVALID

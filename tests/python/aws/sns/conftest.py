@@ -9,6 +9,8 @@ import pytest
 from botocore.client import BaseClient
 
 from broker import Broker, binary
+from ports import Ports
+from topology import IS_PRODUCTION
 from wire import connect
 
 from .objects import Topic
@@ -39,6 +41,14 @@ def relay(tls: ssl.SSLContext) -> Iterator[Relay]:
 def functions() -> Iterator[Hook]:
     with Hook().running() as server:
         yield server
+
+
+@pytest.fixture
+def cluster_url() -> Iterator[dict[str, str]]:
+    """Settings for stable URLs in envelopes. The manual requires `aws.url` in a cluster."""
+    with Ports() as ports:
+        address = f"127.0.0.1:{ports.take(1)[0]}"
+        yield {"listeners.aws": address, "aws.url": f"http://{address}"} if IS_PRODUCTION else {}
 
 
 @pytest.fixture

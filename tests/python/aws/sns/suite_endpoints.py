@@ -120,7 +120,7 @@ def test_internal_addresses_are_refused(broker: Broker, topic: Topic) -> None:
             (inside.url, "aws.sns.targets"),
             (f"http://[::ffff:127.0.0.2]:{inside.port}", "loopback"),
             (f"http://127.0.0.1@127.0.0.2:{inside.port}", "need https"),
-            *((f"http://127.0.0.1:{port}", "broker itself") for port in broker.ports.values()),
+            *((f"http://127.0.0.1:{port}", "broker itself") for port in broker.active.ports.values()),
         ]:
             assert why in refused(topic.subscribe, url, "http")[1]
         # Only the resolver knows that this number is an address.

@@ -90,12 +90,12 @@ def test_amqp_gets_the_message_itself_on_every_local_route(broker, sqs, topic, c
         assert {(one.type, one.headers["k"]) for _, one, _ in got} == {("s", "v")}
 
 
-def test_a_waiting_envelope_never_changes(tmp_path):
+def test_a_waiting_envelope_never_changes(tmp_path, cluster_url):
     def look(queue):
         answer = sqs.receive_message(QueueUrl=queue.url, VisibilityTimeout=0, WaitTimeSeconds=20)
         return answer["Messages"][0]["MessageId"], answer["Messages"][0]["Body"]
 
-    with Broker(tmp_path / "data", {"aws.sns.sign_for_queues": "true"}) as broker:
+    with Broker(tmp_path / "data", {"aws.sns.sign_for_queues": "true"} | cluster_url) as broker:
         sns, sqs = sns_and_sqs(broker)
         topic = Topic(sns, SignatureVersion=2)
         ends = routes(broker, sqs, topic)

@@ -21,8 +21,8 @@ def signatures(broker):
         return int(re.findall(r"\nisthmus_sns_signatures_total (\d+)", answer.read().decode())[0])
 
 
-def test_a_publish_is_signed_once_for_all_queues(tmp_path):
-    with Broker(tmp_path / "data") as broker:
+def test_a_publish_is_signed_once_for_all_queues(tmp_path, cluster_url):
+    with Broker(tmp_path / "data", cluster_url) as broker:
         sns, sqs = sns_and_sqs(broker)
         topic = Topic(sns)
         raw = [topic.queue(sqs, RawMessageDelivery=True) for _ in range(2)]
@@ -70,9 +70,9 @@ def test_the_setting_overrides_the_flag(tmp_path):
             assert FIELDS & set(envelope) == (FIELDS if is_signed else set()), (setting, flag)
 
 
-def test_the_certificate_url_can_name_another_host(tmp_path):
+def test_the_certificate_url_can_name_another_host(tmp_path, cluster_url):
     host = "https://sns.eu-west-1.example"
-    with Broker(tmp_path / "data", {"aws.sns.certificate_url": host}) as broker:
+    with Broker(tmp_path / "data", {"aws.sns.certificate_url": host} | cluster_url) as broker:
         sns, sqs = sns_and_sqs(broker)
         topic = Topic(sns)
         queue = topic.queue(sqs)

@@ -192,6 +192,7 @@ def test_required_encryption_needs_https_and_a_signature(encrypted: Broker, name
     assert unsigned.value.code == 403 and b"<Code>InvalidSecurity<" in unsigned.value.read()
 
 
+@pytest.mark.single_node("needs a broker without encryption at rest")
 def test_a_plain_broker_warns_and_then_refuses(tmp_path: Path, name: str) -> None:
     with Broker(tmp_path / "data", FIREHOSE) as broker:
         clients, new = Clients(broker), "new"

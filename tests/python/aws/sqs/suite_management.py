@@ -59,7 +59,9 @@ def test_a_queue_is_created_with_attributes_tags_and_arguments(broker, sqs, name
     assert put(broker, f"{name}?if-absent=true", **body).status == 412
 
     queue = shown(broker, name)
-    assert queue["sqs"]["url"] == sqs.get_queue_url(QueueName=name)["QueueUrl"]
+    # Without `aws.url`, the management API names the leader's listener.
+    at_leader = connect(f"http://127.0.0.1:{broker.active.ports['aws']}")
+    assert queue["sqs"]["url"] == at_leader.get_queue_url(QueueName=name)["QueueUrl"]
     told = attributes_of(sqs, queue["sqs"]["url"])
     assert (told["VisibilityTimeout"], told["MessageRetentionPeriod"]) == ("99", "3600")
     assert json.loads(told["RedrivePolicy"])["maxReceiveCount"] == 3
