@@ -246,10 +246,15 @@ pub(crate) async fn take(
     (stream, peer, advertised, spent): (Stream, Peer, String, Duration),
     closing: Closing,
 ) -> Next {
-    let taken = tokio::select! {
-        biased;
-        taken = clients.take(listener, &advertised, stream, peer) => taken,
-        () = closing.clone().requested() => return Next::END,
+    // The leader would give a silent client the whole timeout again.
+    let taken = if spent >= broker.handshake_timeout() {
+        Taken::Here(stream, peer)
+    } else {
+        tokio::select! {
+            biased;
+            taken = clients.take(listener, &advertised, stream, peer) => taken,
+            () = closing.clone().requested() => return Next::END,
+        }
     };
     let (stream, peer, elsewhere) = match taken {
         Taken::Here(stream, peer) => (stream, peer, None),
