@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf, split};
 use tokio::time::timeout;
 
 use super::PeerStream;
+use super::tunnel::FRAME_BYTES_MAX;
 
 /// How long a client may take to close its connection once the leader has closed it.
 const GOODBYE: Duration = Duration::from_secs(3);
@@ -18,8 +19,9 @@ const GOODBYE: Duration = Duration::from_secs(3);
 /// How long a client may read nothing before checking that the leader still serves it.
 const STALL_CHECK: Duration = Duration::from_secs(30);
 
-/// The size of a TLS record.
-const PIECE: usize = 16 << 10;
+/// Reads grow while the writer accepts them, so a client with a small window keeps a small buffer.
+const PIECE: usize = 4 << 10;
+const PIECE_MAX: usize = FRAME_BYTES_MAX as usize;
 
 type Reader<'a> = dyn AsyncRead + Send + Unpin + 'a;
 type Writer<'a> = dyn AsyncWrite + Send + Unpin + 'a;
@@ -54,8 +56,9 @@ async fn copy<F: Future<Output = bool>>(
     to: &mut Writer<'_>,
     keeps_waiting: impl Fn() -> F,
 ) -> io::Result<()> {
+    let mut size = PIECE;
     loop {
-        let stop = poll_fn(|cx| poll_copy(cx, from, to)).await?;
+        let stop = poll_fn(|cx| poll_copy(cx, from, to, &mut size)).await?;
         let mut finishing = pin!(async {
             let Stop::Blocked(unwritten) = &stop else { return to.shutdown().await };
             to.write_all(unwritten).await?;
@@ -87,10 +90,11 @@ fn poll_copy(
     cx: &mut Context<'_>,
     from: &mut Reader<'_>,
     to: &mut Writer<'_>,
+    size: &mut usize,
 ) -> Poll<io::Result<Stop>> {
-    let mut space = [const { MaybeUninit::uninit() }; PIECE];
+    let mut space = [const { MaybeUninit::uninit() }; PIECE_MAX];
     loop {
-        let mut piece = ReadBuf::uninit(&mut space);
+        let mut piece = ReadBuf::uninit(&mut space[..*size]);
         let read = std::task::ready!(Pin::new(&mut *from).poll_read(cx, &mut piece));
         let bytes = piece.filled();
         if read.is_err() || bytes.is_empty() {
@@ -103,6 +107,7 @@ fn poll_copy(
         if written < bytes.len() || Pin::new(&mut *to).poll_flush(cx)?.is_pending() {
             return Poll::Ready(Ok(Stop::Blocked(bytes[written..].to_vec())));
         }
+        *size = (written * 2).clamp(*size, PIECE_MAX);
     }
 }
 

@@ -2,14 +2,16 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::{Buf, BytesMut};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{self, Handle};
 use tokio::time::sleep;
+use tokio_util::io::poll_read_buf;
 
 use super::dial::{BoxedStream, Dial, Listen};
 use super::resolver::Resolver;
@@ -17,6 +19,9 @@ use super::resolver::Resolver;
 /// Detects a vanished peer while data is in flight. Linux also applies it to a live peer that does
 /// not read, so it must not be set on a connection that may carry a client.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How much a busy socket reads at a time. rustls alone would make a system call for every 4 KiB.
+const READ_BYTES: usize = 64 << 10;
 
 /// Connects over TCP.
 #[derive(Debug, Default)]
@@ -35,12 +40,12 @@ impl Dial for TcpDial {
         Box::pin(async move {
             let stream = self.connect(address).await?;
             isthmus_platform::set_retransmission_timeout(&stream, RETRANSMISSION_TIMEOUT)?;
-            Ok(Box::new(stream) as BoxedStream)
+            Ok(Socket::boxed(stream))
         })
     }
 
     fn dial_for_clients<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        Box::pin(async move { Ok(Box::new(self.connect(address).await?) as BoxedStream) })
+        Box::pin(async move { Ok(Socket::boxed(self.connect(address).await?)) })
     }
 
     fn lookup_error(&self, address: &str) -> Option<String> {
@@ -67,7 +72,7 @@ impl Listen for TcpListen {
             };
             // If the connection is closed already, its first use returns the error.
             drop(tune(&stream));
-            Ok((Box::new(Movable::new(stream)) as BoxedStream, address.to_string()))
+            Ok((Socket::boxed(stream), address.to_string()))
         })
     }
 }
@@ -82,35 +87,60 @@ fn tune(stream: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_keepalive(&probes)
 }
 
-/// A socket that registers with whichever runtime polls it. Only the handshake shows where a
-/// connection belongs, and its events must not pass through another runtime's thread.
-struct Movable(Option<(TcpStream, runtime::Id)>);
+/// A socket between nodes.
+struct Socket {
+    /// With the runtime that it is registered with.
+    stream: Option<(TcpStream, runtime::Id)>,
+    /// Whether the last read filled its buffer.
+    is_busy: bool,
+    unread: BytesMut,
+}
 
-impl Movable {
-    fn new(stream: TcpStream) -> Movable {
-        Movable(Some((stream, Handle::current().id())))
+impl Socket {
+    fn boxed(stream: TcpStream) -> BoxedStream {
+        let stream = Some((stream, Handle::current().id()));
+        Box::new(Socket { stream, is_busy: false, unread: BytesMut::new() })
     }
 
+    /// Registers with the runtime that polls it. Only the handshake shows where a connection
+    /// belongs, and its events must not pass through another runtime's thread.
     fn socket(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        if let Some((stream, _)) = self.0.take_if(|(_, id)| *id != Handle::current().id()) {
-            *self = Movable::new(TcpStream::from_std(stream.into_std()?)?);
+        let current = Handle::current().id();
+        if let Some((stream, _)) = self.stream.take_if(|(_, id)| *id != current) {
+            self.stream = Some((TcpStream::from_std(stream.into_std()?)?, current));
         }
-        let (stream, _) = self.0.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+        let (stream, _) = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         Ok(Pin::new(stream))
     }
 }
 
-impl AsyncRead for Movable {
+impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.socket()?.poll_read(cx, buf)
+        if self.unread.is_empty() {
+            // Taken, so that a socket that waits has no buffer.
+            let mut unread = std::mem::take(&mut self.unread);
+            if !self.is_busy || buf.remaining() >= READ_BYTES / 2 {
+                ready!(self.socket()?.poll_read(cx, buf))?;
+                self.is_busy = buf.remaining() == 0;
+                return Poll::Ready(Ok(()));
+            }
+            unread.reserve(READ_BYTES);
+            self.is_busy =
+                ready!(poll_read_buf(self.socket()?, cx, &mut unread))? >= buf.remaining();
+            self.unread = unread;
+        }
+        let len = self.unread.len().min(buf.remaining());
+        buf.put_slice(&self.unread[..len]);
+        self.unread.advance(len);
+        Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Movable {
+impl AsyncWrite for Socket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

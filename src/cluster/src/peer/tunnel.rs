@@ -32,7 +32,8 @@ const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 /// Stalled streams hold connection credit too, so together they may use only half of it.
 pub(super) const STREAMS_MAX: usize = CONNECTION_WINDOW as usize / 2 / WINDOW_MAX;
 
-const FRAME_BYTES_MAX: u32 = 64 << 10;
+/// With its header, a frame fits into the send buffer of rustls, and so into one system call.
+pub(super) const FRAME_BYTES_MAX: u32 = 63 << 10;
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 
