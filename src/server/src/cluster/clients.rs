@@ -38,7 +38,7 @@ const CONNECTING_MAX: usize = 128;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client that has closed its connection after waiting this long has given up. An earlier close
-/// may be a half-close after a complete request.
+/// may be a half-close.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// A client that has sent more than this has not just sent a login.
@@ -379,7 +379,20 @@ impl Way {
 fn unless_closed(mut stream: Stream) -> Option<Stream> {
     let (mut login, mut limited) = (Vec::new(), (&mut stream).take(LOGIN_BYTES_MAX));
     let has_ended = unconstrained(limited.read_to_end(&mut login)).now_or_never().is_some();
-    (!has_ended || limited.limit() == 0).then(|| stream.preceded_by(login.into()))
+    let has_given_up = has_ended && limited.limit() > 0 && is_only_login(&login);
+    (!has_given_up).then(|| stream.preceded_by(login.into()))
+}
+
+/// Whether `sent` is at most a protocol header or an MQTT CONNECT. Anything else may include
+/// messages from a client that does not wait for responses.
+fn is_only_login(sent: &[u8]) -> bool {
+    match sent {
+        [0x10, len @ ..0x80, rest @ ..] => rest.len() <= usize::from(*len),
+        [0x10, low, high @ ..0x80, rest @ ..] => {
+            rest.len() <= usize::from(*high) << 7 | usize::from(low & 0x7f)
+        }
+        _ => sent.len() <= 8,
+    }
 }
 
 #[cfg(test)]
@@ -390,9 +403,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_client_is_dropped_only_if_it_closed_after_a_login() {
-        for (bytes, closes, is_kept) in [(50, false, true), (50, true, false), (5000, true, true)] {
+        // A CONNECT of 203 bytes, and further packets.
+        let sent = [&[0x10, 0xc8, 1][..], &[7; 5000]].concat();
+        for (bytes, closes, is_kept) in
+            [(203, false, true), (203, true, false), (210, true, true), (5000, true, true)]
+        {
             let (mut client, near) = duplex(8 << 10);
-            client.write_all(&vec![7; bytes]).await.expect("there is room");
+            client.write_all(&sent[..bytes]).await.expect("there is room");
             let client = (!closes).then_some(client);
             let kept = unless_closed(Stream::new(near)).and_then(unless_closed);
             assert_eq!(kept.is_some(), is_kept);
