@@ -107,6 +107,11 @@ pub enum HandOverError {
     /// The other node should not lead.
     #[error("node {0} is unhealthy ({1}): fix it, or choose another node")]
     Unfit(u16, Problem),
+    /// New connections between this node and that one fail.
+    #[error(
+        "new connections between the leader and node {0} fail: check certificates and firewalls"
+    )]
+    CannotConnect(u16),
     /// The other one was too slow to take over.
     #[error("member {0} is now the leader: the other node was too slow to take over")]
     Another(MemberId),
@@ -268,12 +273,21 @@ impl Membership {
             let heir = heir.ok_or(HandOverError::Nobody)?;
             let id = heir.peer.id;
             let problem = objection(&self.member, id, self.is_leaving.load(Ordering::Relaxed));
-            if problem.is_none() && is_near(heir, status.last) && is_heard(heir) {
+            let is_cut_off = to.is_some()
+                && self.member.health().is_reachable(id)
+                && (self.member.cannot_connect(id, status.id)
+                    || self.member.cannot_connect(status.id, id));
+            if problem.is_none() && !is_cut_off && is_near(heir, status.last) && is_heard(heir) {
                 return Ok(id);
             }
             if Instant::now() >= deadline {
                 let unfit = |problem| HandOverError::Unfit(id.node(), problem);
-                return Err(problem.map_or(HandOverError::Refused, unfit));
+                let otherwise = if is_cut_off {
+                    HandOverError::CannotConnect(id.node())
+                } else {
+                    HandOverError::Refused
+                };
+                return Err(problem.map_or(otherwise, unfit));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

@@ -69,6 +69,9 @@ def test_expired_certificates_are_noticed_while_old_connections_work(tmp_path):
         wait_unready(failing, "")
         assert is_critical(leader)
         assert is_critical(healthy)
+        code, printed = leader.cli("transfer", failing.number)
+        assert code == 1, printed
+        assert cluster.leader() is leader
         eventually(lambda: not is_critical(failing), PATIENCE_S)
         cluster.shims[failing.number].heal()
         eventually(lambda: not is_critical(leader), PATIENCE_S)

@@ -25,6 +25,17 @@ impl Dialer {
             // A single failure may be a lost packet or a restart.
             let is_repeated = std::mem::replace(&mut failed_before, error.is_some());
             let error = error.filter(|_| is_repeated).map(|error| error.to_string());
+            if let Some(error) = &error
+                && directory.health().is_reachable(member)
+                && !directory.health().own().connect_errors.contains_key(&member.0)
+            {
+                tracing::warn!(
+                    node = member.node(),
+                    error,
+                    "cannot open new connections to a running node, so the next election may fail; \
+                     check certificates and firewalls"
+                );
+            }
             let reached = directory.addresses().reached(member);
             let lookup_error = self.lookup_error(reached.as_ref().unwrap_or(&address));
             directory.health().update(|condition| {

@@ -23,11 +23,12 @@ impl Dialer {
         loop {
             sleep(INTERVAL).await;
             let was_reachable = health.is_reachable(member);
-            let probe = timeout(TIMEOUT, self.send_probe(conn.take(), member, &address));
-            let result = probe.await;
-            // Lost packets cause a timeout; a refusal or a lack of file descriptors does not.
-            let failed = result.is_err() && was_reachable && health.is_reachable(member);
-            conn = result.ok().and_then(Result::ok);
+            let result = timeout(TIMEOUT, self.send_probe(&mut conn, member, &address)).await;
+            // Lost packets cause a timeout, not an error. A firewall makes connecting time out too,
+            // so the first timeout must be on an open connection.
+            let is_lost = result.is_err() && (conn.is_some() || failed_before);
+            let failed = is_lost && was_reachable && health.is_reachable(member);
+            conn.take_if(|_| !matches!(result, Ok(Ok(()))));
             // A single failure may be that of a connection that a short outage has broken.
             health.set_loses_large_packets(member, failed && failed_before);
             failed_before = failed;
@@ -36,15 +37,15 @@ impl Dialer {
 
     async fn send_probe(
         &self,
-        conn: Option<Conn>,
+        conn: &mut Option<Conn>,
         member: MemberId,
         address: &str,
-    ) -> io::Result<Conn> {
-        let mut conn = match conn {
+    ) -> io::Result<()> {
+        let conn = match conn {
             Some(conn) => conn,
-            None => self.connect(address, Purpose::Control, member).await?.0,
+            None => conn.insert(self.connect(address, Purpose::Control, member).await?.0),
         };
         conn.ask(Kind::ControlRequest, Bytes::from_static(&REQUEST), Kind::ControlAnswer).await?;
-        Ok(conn)
+        Ok(())
     }
 }

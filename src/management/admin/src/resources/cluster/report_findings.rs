@@ -130,7 +130,7 @@ fn key_ring() -> Finding {
         About::KeyRing,
         "Access keys do not work",
         "The key ring is encrypted with a secret that this node does not have.",
-        "Set auth.secret_file to that secret. If it is lost, reset the key ring.",
+        "Set auth.secret_file to that secret. If no node has it and it is lost, reset the key ring.",
     )
 }
 
