@@ -4,11 +4,13 @@ import json
 import os
 import socket
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from broker import Broker, binary
+from fleet import api
 from helpers import PATIENCE_S, eventually
 from rabbitmqctl_recording import Case, Tools, application, cases
 
@@ -27,14 +29,19 @@ def comparable(case: Case) -> tuple[int, list[str], list[str]]:
     return case["status"], [] if " -s " in case["command"] else lines[:1], sorted(lines)
 
 
-def replay(tools: Tools, state: str | None = None) -> None:
+def replay(tools: Tools, state: str | None = None, leader: Tools | None = None) -> None:
     differences = []
     assert cases(state)
     for case in cases(state):
         # Statistics are sampled, so they can lag behind a change.
         may_lag = any(word in case["command"] for word in ("list_q", "list_c", "status"))
         deadline = time.monotonic() + PATIENCE_S * may_lag
-        while comparable(seen := tools.observe(case)) != comparable(case):
+        asked = tools
+        if leader and case["command"].endswith("{node} status"):
+            # At any node of a cluster, `status` describes the leader.
+            case["command"] = case["command"].replace("{node}", tools.node)
+            asked = leader
+        while comparable(seen := asked.observe(case)) != comparable(case):
             if time.monotonic() >= deadline:
                 differences.append(f"RabbitMQ: {case}\nIsthmus:  {seen}")
                 break
@@ -44,7 +51,8 @@ def replay(tools: Tools, state: str | None = None) -> None:
 
 def test_output_and_exit_codes_are_rabbitmqs(tmp_path: Path) -> None:
     with Broker(tmp_path / "data") as broker, application(broker.ports["amqp"]):
-        replay(tools_of(broker, tmp_path))
+        tools, node = tools_of(broker, tmp_path), api(broker, "overview")["node"]
+        replay(tools, leader=replace(tools, node=node, port=broker.active.ports["amqp"]))
 
 
 def test_checks_fail_as_rabbitmqs_do(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from helpers import eventually
 from pika.exceptions import UnroutableError
 from test_management import ask
 from test_monitoring import connect
+
 BY_HOST_NAME = pytest.mark.single_node("asks for rabbit@HOST, which needs one node per host")
 
 

@@ -84,8 +84,11 @@ def test_a_stream_is_no_backlog_and_lost_messages_are_reported(tmp_path):
             assert each[f"isthmus_stream_{name}{short}}}"] > 0
         assert not [name for name in each if name.startswith("isthmus_queue_backlog")]
         eventually(lambda: metrics(peer, "metrics")["isthmus_streams_missed_messages_total"] > 0)
+        node = broker.active
         assert broker.stop() == 0
-    inspect = [binary(), "storage", "inspect", tmp_path / "data"]
+    inspect = [binary(), "storage", "inspect", node.data_dir]
+    if key_file := node.settings.get("encryption.key_file"):
+        inspect += ["--set", f"encryption.key_file={key_file}"]
     listing = subprocess.run(inspect, capture_output=True, text=True, check=True).stdout
     [line] = [line for line in listing.splitlines() if "kept in /" in line]
     assert "stream, 5 messages" in line

@@ -19,7 +19,7 @@ from ports import Ports
 PATIENT_TIMING = {"cluster.election_timeout": "3s", "cluster.heartbeat": "250ms"}
 # The lowest number forms the cluster and leads first.
 STANDBY = 3
-NO_PROXIES = {"listeners.proxy_protocol_from": "[]", "listeners.proxy_certificates": "{}"}
+PROXIES = "listeners.proxy_protocol_from"
 PLAIN_LISTENERS = ("amqp", "mqtt", "stomp", "stream", "any", "aws")
 TLS_LISTENERS = ("amqps", "mqtts", "stomps", "streams", "anys", "awss", "https")
 
@@ -55,7 +55,10 @@ class OtherNode(Node):
 
     def __init__(self, broker: Broker, number: int, ports: list[int], shared: dict[str, Any]) -> None:
         super().__init__(number, f"{broker.data_dir}-node-{number}", *ports, None)
-        self.settings = shared | {"cluster.node": number} | NO_PROXIES
+        self.settings = shared | {"cluster.node": number}
+        if PROXIES in broker.settings:
+            # The fixture's own requests have no PROXY header.
+            self.settings[PROXIES] = "127.0.0.254"
         for name in PLAIN_LISTENERS + TLS_LISTENERS:
             key = f"listeners.{name}"
             is_off = broker.settings.get(key, "off" if name in TLS_LISTENERS else None) == "off"
@@ -133,7 +136,7 @@ class OtherNodes:
             return False
         if status["format"] != status["newest_format"] or not all(map(Node.is_ready, self.nodes)):
             return False
-        has_http = "http" in broker.ports and "listeners.proxy_protocol_from" not in broker.settings
+        has_http = "http" in broker.ports and PROXIES not in broker.settings
         if has_http and broker.get_json("/health/ready")["role"] != "standby":
             return False
         self.leader, self._term = leader, status["term"]
