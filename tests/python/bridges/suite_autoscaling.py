@@ -165,6 +165,8 @@ def test_the_scrape_has_the_series_of_the_prometheus_triggers(keda: Keda) -> Non
     [config], [triggers] = map(keda.yaml, examples(PAGE, "With Prometheus", "yaml"))
     [job] = config["scrape_configs"]
     [target] = job["static_configs"][0]["targets"]
+    # The page says to scrape every node, because only the leader has these metrics.
+    target = target.replace(str(keda.site.ports["http"]), str(keda.site.active.ports["http"]))
     url = f"http://{target}{job['metrics_path']}?{urlencode(job['params'], doseq=True)}"
     series = [re.fullmatch(r"max\((.*)\)", one["metadata"]["query"])[1] for one in triggers]
 

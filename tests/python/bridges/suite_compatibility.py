@@ -79,8 +79,8 @@ def test_brokers_that_race_for_an_unconfigured_port_all_start(tmp_path, free_aws
 def test_a_configured_port_must_be_free(tmp_path, free_aws_port):
     with Site(tmp_path / "data") as site, socket.create_server(("127.0.0.1", 4566)):
         configured = {"listeners.aws": "127.0.0.1:4566"}
-        with pytest.raises(DidNotStart, match="cannot listen on"):
-            Broker(tmp_path / "new", configured).start()
+        with pytest.raises(DidNotStart, match="cannot listen on"), Broker(tmp_path / "new", configured):
+            pass
         cli(site, "behaviours", "disable", "strict-listeners")
         site.settings |= configured
         assert "aws" not in site.restart().ports
