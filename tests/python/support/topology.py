@@ -26,6 +26,14 @@ def pytest_report_header() -> str:
     return f"topology: {TOPOLOGY}"
 
 
+def extend_timeout(item: pytest.Item) -> None:
+    """Three nodes need more CPU time, and each restart waits for an election."""
+    marker = item.get_closest_marker("timeout")
+    default = item.config.getoption("timeout")
+    seconds, options = (marker.args[0], marker.kwargs) if marker else (default, {})
+    item.add_marker(pytest.mark.timeout(3 * seconds, **options), append=False)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     kept, deselected = [], []
     for item in items:
@@ -34,6 +42,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             raise pytest.UsageError(f"{item.nodeid}: single_node needs a reason")
         is_excluded = marker or item.path.is_relative_to(CLUSTER_TESTS)
         (deselected if IS_PRODUCTION and is_excluded else kept).append(item)
+        if IS_PRODUCTION:
+            extend_timeout(item)
     if deselected:
         config.hook.pytest_deselected(items=deselected)
         items[:] = kept
