@@ -37,7 +37,7 @@ class Client:
         self.socket = self.raw.socket
 
     def send_last(self, body):
-        """Sends a message, and asks for a response if the protocol has one after a half-close."""
+        """Precedes a half-close. Only HTTP is certain to respond after that."""
         self.send(body)
 
     def close(self):
@@ -96,8 +96,6 @@ class Mqtt(Client):
 
 
 class Stomp(Client):
-    last_response = b"receipt-id:last"
-
     def connect(self, ports):
         return rawstomp.Stomp(ports["stomp"])
 
@@ -107,11 +105,8 @@ class Stomp(Client):
     def receive(self):
         return [self.raw.read("MESSAGE").body]
 
-    def send(self, body, receipt=None):
-        self.raw.send("SEND", body, destination=f"/amq/queue/{self.queue}", receipt=receipt)
-
-    def send_last(self, body):
-        self.send(body, receipt="last")
+    def send(self, body):
+        self.raw.send("SEND", body, destination=f"/amq/queue/{self.queue}")
 
 
 class Frames:
