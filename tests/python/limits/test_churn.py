@@ -193,9 +193,9 @@ def test_coming_and_going_leaves_nothing_behind(own_isthmus):
     print(f"{churn}; descriptors {before} and {descriptors(own_isthmus)}; "
           f"{own_isthmus.anonymous_kib() - before_kib} KiB grown")
     assert min(churn.counts.values()) > 20, "too little came and went to show anything"
-    # A standby keeps the connections over which it forwards clients.
-    tunnels = 4 if own_isthmus.others else 0
-    eventually(lambda: descriptors(own_isthmus)[0] <= before[0] + tunnels)
+    # A standby keeps four tunnels, and one later connection to and from each other node.
+    between_nodes = 8 if own_isthmus.others else 0
+    eventually(lambda: descriptors(own_isthmus)[0] <= before[0] + between_nodes)
     # The log may be making a spare segment or a checkpoint.
     eventually(lambda: descriptors(own_isthmus)[1] <= before[1] + 2)
     # The runtime's threads for what blocks come and go, within their bounds.
