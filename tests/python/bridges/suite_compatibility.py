@@ -76,6 +76,7 @@ def test_brokers_that_race_for_an_unconfigured_port_all_start(tmp_path, free_aws
         ]
 
 
+@pytest.mark.single_node("a new member opens its listeners before it learns the behaviour flags")
 def test_a_configured_port_must_be_free(tmp_path, free_aws_port):
     with Site(tmp_path / "data") as site, socket.create_server(("127.0.0.1", 4566)):
         configured = {"listeners.aws": "127.0.0.1:4566"}
