@@ -258,6 +258,28 @@ async fn ended(clients: Vec<JoinHandle<()>>) -> Result<(), Violation> {
     Ok(())
 }
 
+/// A forwarded consumer holds its messages until its close reaches the leader, or its tunnel times
+/// out. Until then, they would look lost.
+async fn consumers_closed(cluster: &Cluster<'_>) -> Result<(), Violation> {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let is_forwardable =
+        |protocol: &str| ["AMQP", "STOMP", "OpenWire"].iter().any(|it| protocol.starts_with(it));
+    loop {
+        let nodes = cluster.running.all();
+        if !nodes
+            .iter()
+            .flat_map(|(_, node)| node.broker.connections())
+            .any(|it| is_forwardable(it.protocol))
+        {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            return Err("a node still serves a client that has ended".to_owned());
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// Heals everything and checks the result.
 async fn check(
     cluster: &mut Cluster<'_>,
@@ -273,6 +295,7 @@ async fn check(
     let (backlog, presence) = (clients.backlog.take(), clients.presence.take());
     let broadcasts = clients.broadcasts.take();
     clients.end().await?;
+    consumers_closed(cluster).await?;
     let context = ClientContext {
         running: cluster.running.clone(),
         oracle: oracle.clone(),
