@@ -120,6 +120,12 @@ groups:
         annotations:
           summary: "Nodes whose settings differ from the leader's: {{ $value }}"
           description: *details
+      - alert: IsthmusTaskFailed
+        expr: isthmus_findings{kind="task_failed", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Nodes on which a task has failed with an internal error: {{ $value }}"
+          description: *details
       - alert: IsthmusDiskSlow
         expr: isthmus_findings{kind="disk_slow", severity!="note"} > 0
         for: 1m

@@ -11,6 +11,8 @@
 //!    Firehose reads from Kinesis.
 //! 3. `common` has HTTP, signatures, encodings, access checks, and the stored messages and queues.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))] // tests need no supervision
+
 mod common;
 mod encryption_requests;
 mod endpoint;

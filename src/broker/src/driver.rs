@@ -69,7 +69,7 @@ impl Combining {
             engine: Mutex::new(Work { engine, inputs: Vec::new() }),
             helper: Arc::clone(&helper),
         });
-        tokio::spawn(help(Arc::downgrade(&driver), helper));
+        isthmus_tasks::critical("engine", help(Arc::downgrade(&driver), helper)).spawn();
         driver
     }
 

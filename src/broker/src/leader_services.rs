@@ -2,20 +2,26 @@
 //!
 //! A service keeps its state in queues and settings, so that the next leader continues its work.
 
+use std::convert::Infallible;
 use std::future::{pending, poll_fn, ready};
 use std::sync::Arc;
 use std::task::Poll;
 
 use atomic_waker::AtomicWaker;
 use futures_util::future::BoxFuture;
+use isthmus_tasks::{Backoff, contain};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::environment::Environment;
 
-/// Background work that runs only on the leader. The runner calls one method at a time.
+/// Background work that runs only on the leader. The runner calls one method at a time. After a
+/// panic, the service steps down and begins again with backoff.
 pub trait LeaderService: Send + 'static {
+    /// Its name in logs, findings and metrics.
+    fn name(&self) -> &'static str;
+
     /// Does the work of one term. The future is dropped when the term ends. If it completes
     /// earlier, the service is idle until the next term.
     fn lead<'a>(&'a mut self, env: &'a Environment) -> BoxFuture<'a, ()>;
@@ -46,7 +52,11 @@ impl ServiceRunner {
     /// A runner without services. `leads` is from [`Broker::leads`](crate::Broker::leads).
     pub fn new(leads: watch::Receiver<bool>, env: Environment) -> ServiceRunner {
         let (wakers, mut tasks) = (Wakers::default(), JoinSet::new());
-        tasks.spawn(wake_in_order(leads.clone(), Arc::clone(&wakers)));
+        isthmus_tasks::critical(
+            "leader-services",
+            wake_in_order(leads.clone(), Arc::clone(&wakers)),
+        )
+        .spawn_in(&mut tasks);
         ServiceRunner { leads, env, wakers, tasks }
     }
 
@@ -64,7 +74,11 @@ impl ServiceRunner {
     fn spawn(&mut self, is_ready: watch::Receiver<bool>, service: Box<dyn LeaderService>) {
         let waker = Arc::default();
         self.wakers.lock().push(Arc::clone(&waker));
-        self.tasks.spawn(supervise(service, self.leads.clone(), waker, is_ready, self.env.clone()));
+        isthmus_tasks::critical(
+            "leader-services",
+            supervise(service, self.leads.clone(), waker, is_ready, self.env.clone()),
+        )
+        .spawn_in(&mut self.tasks);
     }
 
     /// Aborts all services, without [`LeaderService::step_down`], and waits until they are dropped.
@@ -91,12 +105,20 @@ async fn supervise(
     mut is_ready: watch::Receiver<bool>,
     env: Environment,
 ) {
+    let (name, mut backoff, mut pause) = (service.name(), Backoff::default(), None);
     loop {
         let is_leader = *leads.borrow_and_update();
         let is_active = *is_ready.borrow_and_update() && is_leader;
         let work = async {
-            if is_active { service.lead(&env) } else { service.stand_by() }.await;
-            pending().await
+            if let Some(pause) = pause.take() {
+                tokio::time::sleep(pause).await;
+            }
+            let run = async {
+                if is_active { service.lead(&env) } else { service.stand_by() }.await;
+                pending::<Infallible>().await
+            };
+            let Err(_) = contain(name, run).await;
+            pause = Some(backoff.next_pause());
         };
         // Any change ends the term, even if the node leads again: the term's sessions are closed.
         let leadership_changed = poll_fn(|cx| {
@@ -111,10 +133,10 @@ async fn supervise(
             biased;
             changed = leadership_changed => changed.is_err(),
             Ok(()) = is_ready.changed() => false,
-            never = work => never,
+            () = work => false,
         };
         if is_active {
-            service.step_down().await;
+            contain(name, async { service.step_down().await }).await.ok();
         }
         if has_stopped {
             return;

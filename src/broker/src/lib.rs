@@ -12,6 +12,8 @@
 //! - A [`Driver`] decides on which thread a turn runs. [`Combining`] is the one in use; see
 //!   `docs/internals/adr/0002-threading.md`.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))] // tests need no supervision
+
 mod access;
 mod activemq;
 mod backup;
@@ -66,6 +68,7 @@ mod stream;
 mod stream_reads;
 mod trace;
 mod transfer;
+mod watchdog;
 
 pub use isthmus_cluster as cluster;
 pub use isthmus_core::policy::{Effective, Policies};

@@ -390,8 +390,9 @@ impl Broker {
         let (on_failure, stop) = (Arc::clone(&assembly.on_failure), assembly.stopping());
         let is_leaving = Arc::new(AtomicBool::new(false));
         let election_timeout = member.election_timeout;
+        let watchdog = assembly.watchdog();
         let started = run_on(runtime, &threads, {
-            let log = log.clone();
+            let (log, watchdog) = (log.clone(), watchdog.clone());
             let (applier, reader, position) = (Arc::clone(&applier), log.reader(), position.into());
             let is_leaving = Arc::clone(&is_leaving);
             let driver = Arc::downgrade(&driver);
@@ -401,32 +402,58 @@ impl Broker {
                 (threads.clone(), REPORT_INTERVAL_MAX.min(election_timeout / 2));
             async move {
                 let member = Member::start(member, network, log, state_machine).await?;
-                tokio::spawn(member.clone().exchange_health(threads, interval));
-                tokio::spawn(end_with(member.role_state(), on_failure, stop));
-                tokio::spawn(member.clone().maintain_membership());
-                tokio::spawn(formats::agree(member.clone(), Weak::clone(&driver), formats));
+                watchdog
+                    .critical("health-reports", member.clone().exchange_health(threads, interval))
+                    .spawn();
+                isthmus_tasks::critical(
+                    "consensus-watch",
+                    end_with(member.role_state(), on_failure, stop),
+                )
+                .spawn();
+                watchdog.critical("membership", member.clone().maintain_membership()).spawn();
+                watchdog
+                    .critical(
+                        "format-agreement",
+                        formats::agree(member.clone(), Weak::clone(&driver), formats),
+                    )
+                    .spawn();
                 let clocks = ClockComparer { member: member.clone(), clocks, interval };
-                tokio::spawn(clocks.clone().run());
-                tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving, clocks));
+                watchdog.critical("clock-comparison", clocks.clone().run()).spawn();
+                watchdog
+                    .critical(
+                        "leadership",
+                        lead(member.clone(), Weak::clone(&driver), hold, is_leaving, clocks),
+                    )
+                    .spawn();
                 let repair =
                     Repair { member: member.clone(), applier, log: reader, position, interval };
                 let repair = Arc::new(repair);
-                tokio::spawn(Arc::clone(&repair).run());
-                tokio::spawn(purging::report(repair, driver, reported, replica_log_bytes));
+                watchdog.critical("repair", Arc::clone(&repair).run()).spawn();
+                watchdog
+                    .critical(
+                        "log-purging",
+                        purging::report(repair, driver, reported, replica_log_bytes),
+                    )
+                    .spawn();
                 Ok::<Member, io::Error>(member)
             }
         });
         let member = started.map_err(|error| RecoveryError::Member(error.to_string()))?;
         let (monitors, leads) = (assembly.monitors.clone(), prepared.services.leads.clone());
         let readiness = Arc::new(Readiness::new(member.clone(), monitors, leads, election_timeout));
-        runtime.spawn(supervise(
-            member.clone(),
-            Arc::clone(&readiness),
-            election_timeout,
-            Arc::clone(&is_leaving),
-            Arc::clone(&assembly.clocks),
-        ));
-        runtime.spawn(Arc::clone(&clock_guard).run());
+        watchdog
+            .critical(
+                "leader-fitness",
+                supervise(
+                    member.clone(),
+                    Arc::clone(&readiness),
+                    election_timeout,
+                    Arc::clone(&is_leaving),
+                    Arc::clone(&assembly.clocks),
+                ),
+            )
+            .spawn_on(runtime);
+        watchdog.critical("clock-guard", Arc::clone(&clock_guard).run()).spawn_on(runtime);
         let log = Mutex::new(Some(log));
         let runtime = runtime.clone();
         let membership = Membership {
@@ -450,7 +477,8 @@ fn run_on<T: Send + 'static>(
     future: impl Future<Output = io::Result<T>> + Send + 'static,
 ) -> io::Result<T> {
     let (tell, told) = threads.channel();
-    runtime.spawn(async move { drop(tell.send(future.await)) });
+    isthmus_tasks::reported("consensus-call", async move { drop(tell.send(future.await)) })
+        .spawn_on(runtime);
     told.recv().map_err(|_| io::Error::other("the runtime of consensus has ended"))?
 }
 

@@ -151,7 +151,7 @@ impl Pager {
                 driver.submit(Input::Inspect(answer));
             }
         };
-        threads.spawn("pages", serve).map(drop)
+        threads.spawn("pages", || crate::abort_on_panic(serve)).map(drop)
     }
 }
 

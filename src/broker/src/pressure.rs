@@ -25,6 +25,8 @@ pub(crate) struct Pressure {
     window: AtomicU64,
     /// The cluster's disk space for log entries; `u64::MAX` if there is plenty.
     log_space: AtomicU64,
+    /// The part of it that dead letters, due messages and transfers may use, also on a single node.
+    move_space: AtomicU64,
     registry: Arc<Registry>,
     /// Wakes the checkpointer.
     pub(crate) paging_is_due: Notify,
@@ -37,6 +39,7 @@ impl Pressure {
             shortage: AtomicU8::new(0),
             window: AtomicU64::new(0),
             log_space: AtomicU64::new(u64::MAX),
+            move_space: AtomicU64::new(u64::MAX),
             registry,
             paging_is_due: Notify::new(),
         }
@@ -87,6 +90,14 @@ impl Pressure {
 
     pub(crate) fn set_log_space(&self, bytes: Option<u64>) {
         self.log_space.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn move_space(&self) -> Option<u64> {
+        Some(self.move_space.load(Ordering::Relaxed)).filter(|bytes| *bytes < u64::MAX)
+    }
+
+    pub(crate) fn set_move_space(&self, bytes: Option<u64>) {
+        self.move_space.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Sets whether this node's disk is full, and whether other nodes' disks block publishers.

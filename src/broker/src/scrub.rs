@@ -72,9 +72,6 @@ pub(crate) struct Scrub {
 impl Scrub {
     /// Works until the broker stops, or damage is found that cannot be repaired.
     pub(crate) async fn run(mut self) {
-        if self.options.bytes_per_second == 0 {
-            return;
-        }
         let mut due = Due::new(self.pager.sizes().into_keys(), &self.verified, Instant::now());
         loop {
             let numbers = self.pager.sizes();

@@ -17,6 +17,7 @@ use crate::blocking::blocking;
 use crate::checkpointer::{ENTRY_BYTES, write_entries};
 use crate::pager::Pager;
 use crate::pressure::Pressure;
+use crate::watchdog::Watchdog;
 
 /// How often the disk is measured and the members' reports are evaluated.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -106,26 +107,29 @@ impl Space {
         self: Arc<Self>,
         member: Option<Member>,
         threads: Threads,
-        mut stop: watch::Receiver<bool>,
+        watchdog: &Watchdog,
     ) {
         if self.reserve.is_none() && member.is_none() {
             return;
         }
         self.update(member.as_ref(), self.reserve.as_deref().map(Reserve::available_bytes));
-        tokio::spawn(async move {
-            loop {
-                let mut available = None;
-                if let Some(reserve) = self.reserve.clone() {
-                    available = blocking(&threads, "reserve", move || refill(&reserve)).await;
+        let mut stop = watchdog.stop.clone();
+        watchdog
+            .critical("disk-space", async move {
+                loop {
+                    let mut available = None;
+                    if let Some(reserve) = self.reserve.clone() {
+                        available = blocking(&threads, "reserve", move || refill(&reserve)).await;
+                    }
+                    self.update(member.as_ref(), available);
+                    tokio::select! {
+                        biased;
+                        _ = stop.wait_for(|stop| *stop) => return,
+                        () = tokio::time::sleep(INTERVAL) => {}
+                    }
                 }
-                self.update(member.as_ref(), available);
-                tokio::select! {
-                    biased;
-                    _ = stop.wait_for(|stop| *stop) => return,
-                    () = tokio::time::sleep(INTERVAL) => {}
-                }
-            }
-        });
+            })
+            .spawn();
     }
 
     /// Puts this node's disk alarm into its health report.
@@ -165,8 +169,12 @@ impl Space {
                 own.log_space_bytes = log_space_bytes;
                 own.needs_full_voters = cluster.needs_full_voters;
             });
-            self.pressure.set_log_space(member.log_space_bytes());
+            log_space_bytes = member.log_space_bytes();
+            self.pressure.set_log_space(log_space_bytes);
         }
+        // A quarter of the reserve is left for publishes in flight, acknowledgements and purges.
+        let kept = 2 * window_bytes.max(cluster.window_bytes).unwrap_or(0);
+        self.pressure.set_move_space(log_space_bytes.map(|bytes| bytes.saturating_sub(kept)));
         let mut state = self.state.lock();
         log_changes(&state.status, &status);
         state.is_purge_due |= cluster.refused_index != state.refused_index;

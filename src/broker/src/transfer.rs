@@ -72,7 +72,7 @@ impl Source {
         on_damage: impl FnOnce(u64, StorageError) + Send + 'static,
     ) -> Chunks {
         let (mut out, chunks) = ChunkWriter::start(&threads);
-        tokio::spawn(async move {
+        isthmus_tasks::reported("snapshot", async move {
             let write = move || {
                 if let Err(error) = self.write_to(&inventory, &mut out, &stop, on_damage) {
                     // If nobody listens any more, that is why.
@@ -80,7 +80,8 @@ impl Source {
                 }
             };
             blocking(&threads, "snapshot", write).await
-        });
+        })
+        .spawn();
         chunks
     }
 

@@ -1,5 +1,6 @@
 //! The integration tests of this crate, in one program: it is compiled and linked once. Only
 //! `waiting.rs` needs another allocator.
+#![allow(clippy::disallowed_methods)] // tests need no supervision
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
 mod backpressure;

@@ -5,6 +5,8 @@
 //! the same steps: propose, commit, apply. Its log has the same entries as that of a cluster
 //! ([`raft`]), so other nodes can join it later.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))] // tests need no supervision
+
 pub mod draws;
 pub mod member;
 pub mod peer;

@@ -1,5 +1,7 @@
 //! The contents of the log: facts (state changes), grouped into entries.
 
+mod format;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -16,6 +18,8 @@ use crate::fan_out::{FanOut, FanOutId};
 use crate::leases::Lease;
 use crate::paging::{CopiedRun, IndexRef, Over, Page, PageKey};
 use crate::stream::StreamChange;
+
+pub(crate) use self::format::exchange_format;
 
 /// One log entry's contents: atomic, the facts in order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -56,7 +60,7 @@ pub struct Members {
 pub enum Fact {
     /// A leader's term begins: every unsettled message may have been delivered before.
     Term(u64),
-    /// The relation of log time to Unix time has changed. From format 5 on.
+    /// The relation of log time to Unix time has changed.
     Calendar(Arc<Calendar>),
     /// Messages that enter a queue from now on have this salt.
     Salt(IdSalt),
@@ -71,7 +75,7 @@ pub enum Fact {
     },
     /// A virtual host was declared.
     DeclareVhost(Arc<str>),
-    /// An exchange was declared. A non-durable one needs format 5.
+    /// An exchange was declared.
     DeclareExchange {
         /// Its virtual host.
         vhost: Arc<str>,
@@ -124,9 +128,9 @@ pub enum Fact {
         annotations: Option<Arc<Annotations>>,
     },
     /// Messages were published to many queues. If the leader fails, the next one places the
-    /// remaining copies. From format 5 on.
+    /// remaining copies.
     FanOut(Arc<FanOut>),
-    /// Some targets of a fan-out are done. From format 5 on.
+    /// Some targets of a fan-out are done.
     Place {
         /// The fan-out.
         id: FanOutId,
@@ -136,7 +140,6 @@ pub enum Fact {
         placements: Vec<Placement>,
     },
     /// Messages whose bodies an earlier [`Fact::Restore`] of the same checkpoint or page file has.
-    /// From format 5 on.
     Copy(Box<CopiedRun>),
     /// Messages left a queue for good: accepted, expired, dropped, purged.
     Settle {
@@ -194,7 +197,7 @@ pub enum Fact {
     /// A virtual host was deleted, with everything in it.
     DeleteVhost(Arc<str>),
     /// A deletion that takes several entries has begun. If the leader fails, the next one finishes
-    /// it. From format 4 on.
+    /// it.
     Deleting {
         /// The virtual host.
         vhost: Arc<str>,
@@ -365,7 +368,7 @@ pub enum Fact {
         /// The branch; `None` if it was removed.
         branch: Option<Arc<Branch>>,
     },
-    /// A stream has changed. From format 4 on.
+    /// A stream has changed.
     Stream {
         /// The stream.
         queue: QueueId,

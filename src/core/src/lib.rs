@@ -45,13 +45,13 @@ pub use dispatcher::{
     AuditStamp, Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters,
     Definition, DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link,
     LinkCount, Links, Named, Output, ProtocolCounters, QueueChanges, QueueContents, QueueCounters,
-    QueueStats, QueueStatus, QueueTotals, ReaderStatus, RoutingChanges, SilentSubscription, Stop,
-    StreamStatus, TopicCounters, Warning, Watch,
+    QueueStats, QueueStatus, QueueTotals, ReaderStatus, RoutingChanges, SPACE_REPORT_DELAY,
+    SilentSubscription, Stop, StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};
 pub use ledger::{
-    FORMAT_4, FORMAT_5, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted,
-    PagingScope, QueueLedger, Settings, StoredEnds,
+    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard,
+    Ledger, Omitted, PagingScope, QueueLedger, Settings, StoredEnds,
 };
 pub use runs::{MessageRun, Part, RunMap};

@@ -1,5 +1,6 @@
-//! Small messages for tests of this crate.
+//! Helpers for the tests of this crate.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -30,4 +31,30 @@ pub(crate) fn batch(count: usize, size: usize) -> Arc<Batch> {
 pub(crate) fn cases(count: u32) -> u32 {
     let factor = std::env::var("ISTHMUS_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(1);
     count.saturating_mul(factor)
+}
+
+/// A fault of an earlier release, which a test restores to show that it would be found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// The consumers that wait for a shared limit are woken in no fair order.
+    UnorderedWaiters,
+    /// An operator's deletions count as acknowledgements.
+    UncountedDeletions,
+    /// After a failover, a new TTL policy expires the existing backlog.
+    UnloggedPolicyTtl,
+}
+
+thread_local! {
+    static PLANTED: Cell<Option<Fault>> = const { Cell::new(None) };
+}
+
+impl Fault {
+    /// Restores it for the dispatchers of this thread.
+    pub(crate) fn plant(self) {
+        PLANTED.set(Some(self));
+    }
+
+    pub(crate) fn is_planted(self) -> bool {
+        PLANTED.get() == Some(self)
+    }
 }

@@ -1,260 +1,137 @@
 //! Behaviour flags: new defaults that could hurt a working deployment.
 //!
 //! A new data directory starts with every flag enabled. An upgraded one keeps the old behaviour until
-//! an operator enables the flag. `docs/guides/upgrading.md` lists them.
+//! an operator enables the flag. `make generate` copies the table to `docs/guides/upgrading.md`.
 
 use crate::{SettingKey, SettingKind};
 
-/// A behaviour flag.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Behaviour {
-    /// SQS consumers behind a bridge get the envelope of an SNS notification.
-    BridgeEnvelopes,
-    /// Bridges to AWS keep the deduplication id of an SQS or SNS client, and all its attributes.
-    BridgePassthrough,
-    /// A subscriber of `/exchange/NAME` needs permissions on its temporary queue, as in RabbitMQ.
-    ExchangeSubscriptions,
-    /// An empty `aws.firehose.s3_endpoint` does not turn Firehose off.
-    FirehoseWithoutS3,
-    /// Topic permissions also apply to dead-letter exchanges, alternates and exchange bindings.
-    ForwardingPermissions,
-    /// JMS queues dead-letter what ActiveMQ dead-letters.
-    JmsDeadLetters,
-    /// Catch-all policies skip the queues of federation links and bridges.
-    LinkBufferPolicies,
-    /// An exchange link dead-letters the copies for a full queue that stalls other subscribers.
-    LinkDiversion,
-    /// Offline MQTT sessions collect no QoS 0 messages.
-    MqttOfflineQos0,
-    /// Non-durable exchanges survive restarts and failovers, as in RabbitMQ 4.2.
-    NonDurableExchanges,
-    /// An OAuth 2.0 scope without a routing key grants no key at topic exchanges, as in RabbitMQ.
-    OauthRoutingKeys,
-    /// The author of a policy that redirects messages needs permissions on both ends.
-    PolicyPermissions,
-    /// A policy skips the queues whose type does not support one of its keys, as in RabbitMQ.
-    PolicyQueueTypes,
-    /// A policy that shortens a queue's TTL applies it only to new messages, as in RabbitMQ.
-    PolicyTtlBacklog,
-    /// Only its owner may use the queue of a JMS subscription with a client id.
-    PrivateSubscriptions,
-    /// Requests to AWS follow the environment's proxy and endpoint variables.
-    ProxyVariables,
-    /// Quorum queues treat the priorities 0 to 4 alike, as in RabbitMQ.
-    QuorumPriorities,
-    /// A deleted user's name cannot be reused while it owns something that holds messages.
-    ReservedUserNames,
-    /// A consumer that has read all of a closed shard is cancelled.
-    ShardEnd,
-    /// SNS signs the envelopes that queues get.
-    SignedEnvelopes,
-    /// New SQL queries compute as Flink does, and their watermarks never pass the arrival time.
-    SqlSemantics,
-    /// A queue's `DelaySeconds` and `MaximumMessageSize` apply to the publishers of every protocol.
-    SqsQueueSettings,
-    /// Ordinary queues refuse the consumer arguments of streams, and names can carry them.
-    StreamArguments,
-    /// Filters of the stream protocol select chunks, as in RabbitMQ.
-    StreamChunkFilters,
-    /// A policy's retention overrides a stream's arguments, as in RabbitMQ.
-    StreamPolicyRetention,
-    /// A listener that is configured at its default address must get its port.
-    StrictListeners,
-    /// Selectors compare values by their types, as ActiveMQ does.
-    TypedSelectors,
-    /// The queue of a virtual topic is bound when it is created, not by its first consumer.
-    VirtualTopicQueues,
-    /// A wildcard consumer collects the virtual topics that policies configure.
-    VirtualTopicWildcards,
+macro_rules! behaviours {
+    ($($flag:ident($name:literal, $format:literal): $effect:literal $(, first $step:literal)?;)+) => {
+        /// A behaviour flag.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Behaviour {
+            $(#[doc = $effect] $flag,)+
+        }
+
+        impl Behaviour {
+            /// Every flag.
+            pub const ALL: &[Behaviour] = &[$(Behaviour::$flag),+];
+
+            /// The name in the API, the CLI and the log. It never changes.
+            pub fn name(self) -> &'static str {
+                [$($name),+][self as usize]
+            }
+
+            /// The data format from which on every member of a cluster knows the flag.
+            pub fn format(self) -> u32 {
+                [$($format),+][self as usize]
+            }
+
+            /// What the flag does when enabled.
+            pub fn description(self) -> &'static str {
+                [$($effect),+][self as usize]
+            }
+
+            /// What an operator must do before enabling it, as the words that follow "First".
+            pub fn preparation(self) -> Option<&'static str> {
+                Some([$(concat!($($step)?)),+][self as usize]).filter(|step| !step.is_empty())
+            }
+        }
+    };
+}
+
+behaviours! {
+    BridgeBufferMarks("bridge-buffer-marks", 6):
+        "Catch-all policies apply to an application's queue that only resembles a bridge's \
+         buffer.",
+        first "exclude from catch-all policies the `bridge.` buffers that a release before 0.5 \
+         created with their own `x-max-length-bytes` or `x-overflow`.";
+    BridgeEnvelopes("bridge-envelopes", 4):
+        "SQS consumers behind a bridge receive the SNS envelope instead of the raw message.";
+    BridgePassthrough("bridge-passthrough", 4):
+        "Bridges to AWS keep the sender's deduplication ID, and all SNS attributes instead of \
+         ten.";
+    ExchangeSubscriptions("exchange-subscriptions", 5):
+        "STOMP, AMQP 1.0 and JMS subscribers of exchanges other than `amq.topic` need configure, \
+         write and read permissions on their queue.";
+    FirehoseWithoutS3("firehose-without-s3", 5):
+        "Users can create Firehose destinations that need no bucket, even without \
+         `aws.firehose.s3_endpoint`.";
+    ForwardingPermissions("forwarding-permissions", 5):
+        "Topic permissions also apply to dead-letter exchanges, alternate exchanges and \
+         exchange-to-exchange bindings.";
+    JmsDeadLetters("jms-dead-letters", 4):
+        "JMS queues move expired and rejected persistent messages to `ActiveMQ.DLQ`, not only \
+         poison messages.";
+    LinkBufferPolicies("link-buffer-policies", 5):
+        "Catch-all policies skip the buffers of links and bridges, where they could discard \
+         messages.",
+        first "limit federation buffers with a policy for `^federation: `.";
+    LinkDiversion("link-diversion", 5):
+        "A link dead-letters messages for a queue that stays full, instead of stalling other \
+         subscribers.";
+    MqttOfflineQos0("mqtt-offline-qos0", 5):
+        "Offline MQTT sessions do not collect QoS 0 messages.";
+    NonDurableExchanges("non-durable-exchanges", 5):
+        "New non-durable exchanges survive restarts and failovers. Existing ones are still \
+         deleted by the next one.";
+    OauthRoutingKeys("oauth-routing-keys", 5):
+        "On new connections, a scope without a routing key grants no topics instead of all.",
+        first "change `read:*/*` to `read:*/*/*`, and `write` likewise, also in \
+         `auth.oidc.groups`.";
+    PolicyPermissions("policy-permissions", 5):
+        "Policymakers need permissions to dead-letter, limit, redirect or federate messages.";
+    PolicyQueueTypes("policy-queue-types", 5):
+        "A policy skips queue types that do not support one of its keys.",
+        first "check policies with `delivery-limit` or `ha-mode`, because skipped queues also \
+         lose their dead-letter exchange.";
+    PolicyTtlBacklog("policy-ttl-backlog", 5):
+        "A policy's shorter `message-ttl` applies only to new messages, instead of expiring the \
+         backlog.";
+    PrivateSubscriptions("private-subscriptions", 4):
+        "Only its owner and the management API can consume from, purge or delete a JMS \
+         subscription with a client ID.";
+    ProxyVariables("proxy-variables", 4):
+        "Outgoing connections follow the proxy environment variables. Bridges also follow \
+         `AWS_ENDPOINT_URL` and the FIPS and dual-stack settings.";
+    QuorumPriorities("quorum-priorities", 5):
+        "Quorum queues treat priorities 0 to 4 alike. Existing queues change at the next restart \
+         or failover.";
+    ReservedUserNames("reserved-user-names", 5):
+        "A deleted user's name is reserved while it has persistent sessions, JMS subscriptions or \
+         XA transactions.";
+    ShardEnd("shard-end", 5):
+        "A consumer is cancelled at the end of a closed shard.";
+    SignedEnvelopes("signed-envelopes", 4):
+        "`aws.sns.sign_for_queues` defaults to `true`, which costs about 1 ms of CPU per publish.";
+    SqlSemantics("sql-semantics", 5):
+        "New queries use Flink's semantics. Imports need confirmation before they discard a \
+         query's state or backlog.";
+    SqsQueueSettings("sqs-queue-settings", 4):
+        "`DelaySeconds` and `MaximumMessageSize` also apply to other protocols.";
+    StreamArguments("stream-arguments", 4):
+        "On new connections, JMS names such as `events;offset=first` and MQTT `$replay/` filters \
+         read streams. Ordinary queues reject consumers with stream arguments.";
+    StreamChunkFilters("stream-chunk-filters", 5):
+        "Stream protocol consumers with a filter also receive some non-matching messages, and \
+         must drop them.";
+    StreamPolicyRetention("stream-policy-retention", 5):
+        "A policy overrides a stream's retention arguments. Otherwise, the smaller value applies.";
+    StrictListeners("strict-listeners", 4):
+        "The broker fails to start if a configured `aws` or `awss` port is in use, even the \
+         default one.";
+    TypedSelectors("typed-selectors", 4):
+        "The string `\"5\"` from an OpenWire or AMQP sender no longer matches the selector `code \
+         = 5`.";
+    VirtualTopicQueues("virtual-topic-queues", 4):
+        "A virtual topic's queue collects messages from its creation, instead of from its first \
+         consumer.";
+    VirtualTopicWildcards("virtual-topic-wildcards", 5):
+        "Wildcard consumers collect the topics of `virtual-topic-prefix` policies. They need \
+         permission to create a queue with the wildcard name.";
 }
 
 impl Behaviour {
-    /// Every flag.
-    pub const ALL: &[Behaviour] = &[
-        Behaviour::BridgeEnvelopes,
-        Behaviour::BridgePassthrough,
-        Behaviour::ExchangeSubscriptions,
-        Behaviour::FirehoseWithoutS3,
-        Behaviour::ForwardingPermissions,
-        Behaviour::JmsDeadLetters,
-        Behaviour::LinkBufferPolicies,
-        Behaviour::LinkDiversion,
-        Behaviour::MqttOfflineQos0,
-        Behaviour::NonDurableExchanges,
-        Behaviour::OauthRoutingKeys,
-        Behaviour::PolicyPermissions,
-        Behaviour::PolicyQueueTypes,
-        Behaviour::PolicyTtlBacklog,
-        Behaviour::PrivateSubscriptions,
-        Behaviour::ProxyVariables,
-        Behaviour::QuorumPriorities,
-        Behaviour::ReservedUserNames,
-        Behaviour::ShardEnd,
-        Behaviour::SignedEnvelopes,
-        Behaviour::SqlSemantics,
-        Behaviour::SqsQueueSettings,
-        Behaviour::StreamArguments,
-        Behaviour::StreamChunkFilters,
-        Behaviour::StreamPolicyRetention,
-        Behaviour::StrictListeners,
-        Behaviour::TypedSelectors,
-        Behaviour::VirtualTopicQueues,
-        Behaviour::VirtualTopicWildcards,
-    ];
-
-    /// The name in the API, the CLI and the log. It never changes.
-    pub fn name(self) -> &'static str {
-        match self {
-            Behaviour::BridgeEnvelopes => "bridge-envelopes",
-            Behaviour::BridgePassthrough => "bridge-passthrough",
-            Behaviour::ExchangeSubscriptions => "exchange-subscriptions",
-            Behaviour::FirehoseWithoutS3 => "firehose-without-s3",
-            Behaviour::ForwardingPermissions => "forwarding-permissions",
-            Behaviour::JmsDeadLetters => "jms-dead-letters",
-            Behaviour::LinkBufferPolicies => "link-buffer-policies",
-            Behaviour::LinkDiversion => "link-diversion",
-            Behaviour::MqttOfflineQos0 => "mqtt-offline-qos0",
-            Behaviour::NonDurableExchanges => "non-durable-exchanges",
-            Behaviour::OauthRoutingKeys => "oauth-routing-keys",
-            Behaviour::PolicyPermissions => "policy-permissions",
-            Behaviour::PolicyQueueTypes => "policy-queue-types",
-            Behaviour::PolicyTtlBacklog => "policy-ttl-backlog",
-            Behaviour::PrivateSubscriptions => "private-subscriptions",
-            Behaviour::ProxyVariables => "proxy-variables",
-            Behaviour::QuorumPriorities => "quorum-priorities",
-            Behaviour::ReservedUserNames => "reserved-user-names",
-            Behaviour::ShardEnd => "shard-end",
-            Behaviour::SignedEnvelopes => "signed-envelopes",
-            Behaviour::SqlSemantics => "sql-semantics",
-            Behaviour::SqsQueueSettings => "sqs-queue-settings",
-            Behaviour::StreamArguments => "stream-arguments",
-            Behaviour::StreamChunkFilters => "stream-chunk-filters",
-            Behaviour::StreamPolicyRetention => "stream-policy-retention",
-            Behaviour::StrictListeners => "strict-listeners",
-            Behaviour::TypedSelectors => "typed-selectors",
-            Behaviour::VirtualTopicQueues => "virtual-topic-queues",
-            Behaviour::VirtualTopicWildcards => "virtual-topic-wildcards",
-        }
-    }
-
-    /// What the flag does when enabled, for operators.
-    pub fn description(self) -> &'static str {
-        match self {
-            Behaviour::BridgeEnvelopes => {
-                "SQS consumers behind a bridge get the envelope of an SNS notification"
-            }
-            Behaviour::BridgePassthrough => {
-                "Bridges to AWS keep the sender's deduplication id, and more than ten attributes of an SNS client"
-            }
-            Behaviour::ExchangeSubscriptions => {
-                "A subscriber of /exchange/NAME needs permissions on its temporary queue, as in RabbitMQ"
-            }
-            Behaviour::FirehoseWithoutS3 => {
-                "Users can create Firehose destinations that need no bucket while aws.firehose.s3_endpoint is empty"
-            }
-            Behaviour::ForwardingPermissions => {
-                "Topic permissions also apply to dead-letter exchanges, alternate exchanges and exchange-to-exchange bindings"
-            }
-            Behaviour::JmsDeadLetters => {
-                "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
-            }
-            Behaviour::LinkBufferPolicies => {
-                "Catch-all policies skip the buffers and dead-letter queues of federation links and bridges"
-            }
-            Behaviour::LinkDiversion => {
-                "Federation and mesh links dead-letter the copies for a full queue that stalls other subscribers"
-            }
-            Behaviour::MqttOfflineQos0 => {
-                "Offline MQTT sessions collect no QoS 0 messages, unless mqtt.queue_qos0_messages is true"
-            }
-            Behaviour::NonDurableExchanges => {
-                "New non-durable exchanges and their bindings survive restarts and failovers, as in RabbitMQ 4.2"
-            }
-            Behaviour::OauthRoutingKeys => {
-                "An OAuth 2.0 scope without a routing key grants no key at topic exchanges, as in RabbitMQ"
-            }
-            Behaviour::PolicyPermissions => {
-                "Policymakers need read and write permissions for dead-letter, alternate-exchange and federation policies"
-            }
-            Behaviour::PolicyQueueTypes => {
-                "A policy skips the queues whose type does not support one of its keys, as in RabbitMQ"
-            }
-            Behaviour::PolicyTtlBacklog => {
-                "A policy that shortens a queue's TTL applies it only to new messages, as in RabbitMQ"
-            }
-            Behaviour::PrivateSubscriptions => {
-                "Other users cannot consume from, purge or delete a JMS subscription with a client id"
-            }
-            Behaviour::ProxyVariables => {
-                "Requests to AWS follow HTTPS_PROXY, HTTP_PROXY and NO_PROXY, and bridges follow AWS's endpoint variables"
-            }
-            Behaviour::QuorumPriorities => {
-                "Quorum queues treat the priorities 0 to 4 alike, as in RabbitMQ"
-            }
-            Behaviour::ReservedUserNames => {
-                "A deleted user's name is reserved while it has persistent sessions, JMS subscriptions or XA transactions"
-            }
-            Behaviour::ShardEnd => {
-                "A consumer that has read all of a closed Kinesis shard is notified and cancelled"
-            }
-            Behaviour::SignedEnvelopes => {
-                "SNS signs the envelopes that queues get, unless aws.sns.sign_for_queues is false"
-            }
-            Behaviour::SqlSemantics => {
-                "New SQL queries compute as Flink does, and their watermarks never pass the arrival time"
-            }
-            Behaviour::SqsQueueSettings => {
-                "A queue's DelaySeconds and MaximumMessageSize also apply to AMQP, MQTT, STOMP and JMS publishers"
-            }
-            Behaviour::StreamArguments => {
-                "JMS queue names with ;offset= and MQTT filters with $replay/ read streams, and other queues refuse x-stream-offset"
-            }
-            Behaviour::StreamChunkFilters => {
-                "Filters of the stream protocol select chunks, and clients drop the other messages, as in RabbitMQ"
-            }
-            Behaviour::StreamPolicyRetention => {
-                "A policy's max-age and max-length-bytes override a stream's arguments, as in RabbitMQ"
-            }
-            Behaviour::StrictListeners => {
-                "The broker does not start if the port of a configured aws or awss listener is in use"
-            }
-            Behaviour::TypedSelectors => {
-                "Selectors compare as in ActiveMQ: a string property of a JMS or AMQP sender is not a number"
-            }
-            Behaviour::VirtualTopicQueues => {
-                "A queue Consumer.X.VirtualTopic.T collects its topic from its creation"
-            }
-            Behaviour::VirtualTopicWildcards => {
-                "A consumer of a wildcard queue such as Consumer.X.shop.> gets the matching topics of virtual-topic-prefix policies"
-            }
-        }
-    }
-
-    /// The data format from which on every member of a cluster knows the flag.
-    pub fn format(self) -> u32 {
-        match self {
-            Behaviour::ExchangeSubscriptions
-            | Behaviour::FirehoseWithoutS3
-            | Behaviour::ForwardingPermissions
-            | Behaviour::LinkBufferPolicies
-            | Behaviour::LinkDiversion
-            | Behaviour::MqttOfflineQos0
-            | Behaviour::NonDurableExchanges
-            | Behaviour::OauthRoutingKeys
-            | Behaviour::PolicyPermissions
-            | Behaviour::PolicyQueueTypes
-            | Behaviour::PolicyTtlBacklog
-            | Behaviour::QuorumPriorities
-            | Behaviour::ReservedUserNames
-            | Behaviour::ShardEnd
-            | Behaviour::SqlSemantics
-            | Behaviour::StreamChunkFilters
-            | Behaviour::StreamPolicyRetention
-            | Behaviour::VirtualTopicWildcards => 5,
-            _ => 4,
-        }
-    }
-
     /// The flag with this name.
     pub fn named(name: &str) -> Option<Behaviour> {
         Behaviour::ALL.iter().copied().find(|flag| flag.name() == name)
@@ -263,5 +140,24 @@ impl Behaviour {
     /// The setting that exists while the flag is enabled.
     pub fn key(self) -> SettingKey {
         SettingKey::global(SettingKind::Behaviour, self.name())
+    }
+}
+
+/// A set of flags.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Behaviours(u64);
+
+const _: () = assert!(Behaviour::ALL.len() <= u64::BITS as usize);
+
+impl Behaviours {
+    /// Whether it has the flag.
+    #[inline]
+    pub fn contains(self, flag: Behaviour) -> bool {
+        self.0 & (1 << flag as u32) != 0
+    }
+
+    /// Adds or removes the flag.
+    pub fn set(&mut self, flag: Behaviour, is_enabled: bool) {
+        self.0 = self.0 & !(1 << flag as u32) | u64::from(is_enabled) << flag as u32;
     }
 }

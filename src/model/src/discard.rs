@@ -29,6 +29,8 @@ pub enum DiscardReason {
     Retention,
     /// Its queue was purged.
     Purged,
+    /// An operator has deleted it.
+    Deleted,
     /// Its queue was deleted.
     QueueDeleted,
     /// Its queue was unused for its expiry time.
@@ -50,7 +52,7 @@ pub enum DiscardReason {
 }
 
 /// The value of each reason in metrics.
-const LABELS: [(DiscardReason, &str); 21] = [
+const LABELS: [(DiscardReason, &str); 22] = [
     (DiscardReason::Expired, "expired"),
     (DiscardReason::Rejected, "rejected"),
     (DiscardReason::MaxLength, "maxlen"),
@@ -63,6 +65,7 @@ const LABELS: [(DiscardReason, &str); 21] = [
     (DiscardReason::Replaced, "replaced"),
     (DiscardReason::Retention, "retention"),
     (DiscardReason::Purged, "purged"),
+    (DiscardReason::Deleted, "deleted"),
     (DiscardReason::QueueDeleted, "queue_deleted"),
     (DiscardReason::QueueExpired, "queue_expired"),
     (DiscardReason::SessionEnded, "session_ended"),

@@ -44,6 +44,12 @@ pub const FEDERATION_PREFIX: &str = "federation: ";
 /// The queue for messages that would otherwise be lost because they have crossed a link.
 pub const LINK_DEAD_LETTERS: &str = "federation.dead-letters";
 
+/// The argument with which a bridge marks its buffer.
+pub const BRIDGE_BUFFER: &str = "x-isthmus-bridge-buffer";
+
+/// The default size of such a buffer.
+pub const BRIDGE_BUFFER_BYTES: i64 = 1 << 30;
+
 /// What an internal queue is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Internal {
@@ -114,9 +120,7 @@ impl Internal {
         if name == LINK_DEAD_LETTERS || is_of_bridge && name.ends_with(".dead-letters") {
             return Some(Internal::DeadLetters);
         }
-        // Applications may use the same prefix.
-        let has = |argument: &str| def.arguments.get(argument).is_some();
-        if is_of_bridge && has("x-max-length-bytes") && has("x-overflow") {
+        if is_of_bridge && is_declared_by_bridge(def) {
             return Some(Internal::Bridge);
         }
         match purpose(&def.arguments)? {
@@ -125,6 +129,21 @@ impl Internal {
             _ => None,
         }
     }
+
+    /// As [`Internal::of`], but a queue that could be an unmarked buffer of a bridge counts as one.
+    pub fn guess(def: &QueueDef) -> Option<Internal> {
+        let has = |argument: &str| def.arguments.get(argument).is_some();
+        let is_similar =
+            def.name.starts_with("bridge.") && has("x-max-length-bytes") && has("x-overflow");
+        Internal::of(def).or(is_similar.then_some(Internal::Bridge))
+    }
+}
+
+/// Releases before 0.5 did not mark buffers, so their default limits count as a mark.
+fn is_declared_by_bridge(QueueDef { arguments, .. }: &QueueDef) -> bool {
+    arguments.get(BRIDGE_BUFFER) == Some(&Value::Bool(true))
+        || arguments.get("x-max-length-bytes").and_then(Value::as_i64) == Some(BRIDGE_BUFFER_BYTES)
+            && arguments.get("x-overflow").and_then(Value::as_str) == Some("reject-publish")
 }
 
 /// The stream that buffers direct puts to the Firehose delivery stream `name`.

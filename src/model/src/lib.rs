@@ -52,7 +52,7 @@ mod value;
 
 pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};
 pub use batch_builder::{BatchBuilder, RecordAddress, RecordOptions};
-pub use behaviour::Behaviour;
+pub use behaviour::{Behaviour, Behaviours};
 pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
 pub use calendar::{Calendar, ClockCorrection};
 pub use client::{

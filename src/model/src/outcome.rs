@@ -7,6 +7,8 @@ use crate::{LeaseEpoch, QueueId, Sequence, jms};
 pub enum Outcome {
     /// Done with: the message leaves the queue (basic.ack, PUBACK, DeleteMessage, accepted).
     Accept,
+    /// An operator discards it: it leaves the queue, and is not dead-lettered.
+    Delete,
     /// Not done: back to its place in the queue, delivery count raised (basic.nack with requeue,
     /// released, visibility 0).
     Requeue,

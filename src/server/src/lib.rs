@@ -3,6 +3,8 @@
 //! All of the program, as a library: it is compiled while the crates that it uses still are, which a
 //! program would have to wait for.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))] // tests need no supervision
+
 mod alarms;
 mod any;
 mod aws;

@@ -51,7 +51,7 @@ impl State {
         self.status.level = text;
         self.status.expires_at = duration.map(|duration| unix_ms(SystemTime::now() + duration));
         if let Some(duration) = duration {
-            tokio::spawn(reset_after(duration, self.generation));
+            isthmus_tasks::reported("log-level", reset_after(duration, self.generation)).spawn();
         }
         Ok(())
     }

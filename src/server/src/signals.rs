@@ -43,11 +43,12 @@ impl StopSignals {
 
     /// Exits the process at the next signal, whatever else it is doing.
     pub(crate) fn exit_at_next(mut self) {
-        tokio::spawn(async move {
+        isthmus_tasks::reported("signals", async move {
             let StopSignal { name, exit_code } = self.next().await;
             tracing::warn!("{name} again: exiting immediately");
             std::process::exit(exit_code);
-        });
+        })
+        .spawn();
     }
 }
 

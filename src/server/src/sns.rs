@@ -149,6 +149,10 @@ impl OwnAddresses {
 }
 
 impl LeaderService for OwnAddresses {
+    fn name(&self) -> &'static str {
+        "own-addresses"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(self.keep_updating())
     }

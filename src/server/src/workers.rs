@@ -53,7 +53,7 @@ fn on_each_until(end: Instant, runtime: &Handle, act: fn()) {
     let visited = Arc::new(Mutex::new(Vec::<ThreadId>::new()));
     for _ in 0..workers {
         let visited = Arc::clone(&visited);
-        runtime.spawn(async move {
+        isthmus_tasks::reported("memory", async move {
             loop {
                 let id = std::thread::current().id();
                 if !visited.lock().contains(&id) {
@@ -65,7 +65,8 @@ fn on_each_until(end: Instant, runtime: &Handle, act: fn()) {
                 }
                 tokio::task::yield_now().await;
             }
-        });
+        })
+        .spawn_on(runtime);
     }
 }
 

@@ -12,6 +12,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-console", &[]),
     ("isthmus-model", &[]),
     ("isthmus-platform", &[]),
+    ("isthmus-tasks", &[]),
     ("isthmus-contract", &["isthmus-model"]),
     ("isthmus-selector", &["isthmus-model", "isthmus-pattern"]),
     ("isthmus-filter-policy", &[]),
@@ -26,10 +27,14 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-auth-http", &["isthmus-outbound"]),
     ("isthmus-oauth2", &["isthmus-outbound"]),
     ("isthmus-ldap", &["isthmus-ciphers", "isthmus-pattern"]),
-    ("isthmus-cluster", &["isthmus-ciphers", "isthmus-platform", "isthmus-storage"]),
+    (
+        "isthmus-cluster",
+        &["isthmus-tasks", "isthmus-ciphers", "isthmus-platform", "isthmus-storage"],
+    ),
     (
         "isthmus-broker",
         &[
+            "isthmus-tasks",
             "isthmus-model",
             "isthmus-contract",
             "isthmus-core",
@@ -59,6 +64,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-queries",
         &[
+            "isthmus-tasks",
             "isthmus-api",
             "isthmus-model",
             "isthmus-broker",
@@ -70,6 +76,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-admin",
         &[
+            "isthmus-tasks",
             "isthmus-api",
             "isthmus-queries",
             "isthmus-definitions",
@@ -89,6 +96,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-aws",
         &[
+            "isthmus-tasks",
             "isthmus-api",
             "isthmus-aws-mapping",
             "isthmus-filter-policy",
@@ -106,6 +114,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-bridge",
         &[
+            "isthmus-tasks",
             "isthmus-api",
             "isthmus-model",
             "isthmus-contract",
@@ -124,6 +133,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-federation",
         &[
+            "isthmus-tasks",
             "isthmus-api",
             "isthmus-model",
             "isthmus-contract",

@@ -141,6 +141,7 @@ impl<H: Handler> Requests<H> {
             return respond.send_reset(Reason::REFUSED_STREAM);
         };
         let handler = self.idle.pop().map_or_else(|| self.template.sibling(), |(idle, _)| idle);
+        #[expect(clippy::disallowed_methods, reason = "a panic fails just this request")]
         self.tasks.spawn(async move {
             let must_close = exchange::serve(&handler, request, respond, permit).await;
             (handler, must_close)

@@ -33,7 +33,10 @@ const RETENTION_MS: u64 = 24 * 3_600_000;
 async fn detached(
     change: impl Future<Output = Result<(), Error>> + Send + 'static,
 ) -> Result<(), Error> {
-    tokio::spawn(change).await.unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
+    isthmus_tasks::reported("aws-request", change)
+        .spawn()
+        .await
+        .unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
 }
 
 /// The exclusive right to change delivery streams and table schemas.

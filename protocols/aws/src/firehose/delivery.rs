@@ -39,6 +39,10 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 pub(crate) struct Deliveries(pub(crate) Arc<Shared>);
 
 impl LeaderService for Deliveries {
+    fn name(&self) -> &'static str {
+        "firehose"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         let (running, activities) = Default::default();
         Box::pin(Workers { shared: &self.0, running, activities, tasks: JoinSet::new() }.run())
@@ -64,7 +68,11 @@ impl Workers<'_> {
         let mut settings = source.borrow_and_update().clone();
         self.follow_all(&settings);
         let leftovers = Progress::all(&settings).filter(|key| settings.get(key).is_none());
-        self.tasks.spawn(clean_up(Arc::clone(self.shared), leftovers.collect()));
+        isthmus_tasks::reported(
+            "firehose-cleanup",
+            clean_up(Arc::clone(self.shared), leftovers.collect()),
+        )
+        .spawn_in(&mut self.tasks);
         let mut ticks = tokio::time::interval(POLL_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -122,8 +130,12 @@ impl Workers<'_> {
         }
         self.activities = None;
         if let Some(stream) = current {
-            let worker = Worker::new(Arc::clone(self.shared), Arc::clone(&stream));
-            self.running.insert(key.clone(), (stream, self.tasks.spawn(worker.run())));
+            let task = isthmus_tasks::reported(
+                "firehose-slot",
+                Worker::supervise(Arc::clone(self.shared), Arc::clone(&stream)),
+            )
+            .spawn_in(&mut self.tasks);
+            self.running.insert(key.clone(), (stream, task));
         }
     }
 

@@ -42,10 +42,11 @@ impl Lock {
         self,
         change: impl Future<Output = Result<(), CommandError>> + Send + 'static,
     ) -> Result<(), CommandError> {
-        let task = tokio::spawn(async move {
+        let task = isthmus_tasks::reported("aws-request", async move {
             let _lock = self;
             change.await
-        });
+        })
+        .spawn();
         task.await.unwrap_or(Err(CommandError::NotLeader))
     }
 }

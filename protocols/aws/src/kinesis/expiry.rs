@@ -20,6 +20,10 @@ const INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct ShardExpiry(pub(crate) Arc<Shared>);
 
 impl LeaderService for ShardExpiry {
+    fn name(&self) -> &'static str {
+        "shard-expiry"
+    }
+
     fn lead<'a>(&'a mut self, env: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut source = self.0.broker.settings();

@@ -73,10 +73,11 @@ impl<'c> Change<'c> {
         }
         let guard = self.guard;
         // In its own task: if the client disconnects, the lock must still be held until the commit.
-        let writing = tokio::spawn(async move {
+        let writing = isthmus_tasks::reported("aws-request", async move {
             let _guard = guard;
             set_all(&operator, settings).await
-        });
+        })
+        .spawn();
         Ok(writing.await.unwrap_or(Err(CommandError::NotLeader))?)
     }
 
@@ -345,7 +346,10 @@ impl Actor<'_> {
         let topic = self.topic(Need::Configure, name).await?;
         // In its own task, so that a client that disconnects does not leave half a topic.
         let deletion = delete_in_slices(Arc::clone(self.shared), self.author.clone(), topic);
-        tokio::spawn(deletion).await.unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
+        isthmus_tasks::reported("aws-request", deletion)
+            .spawn()
+            .await
+            .unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
     }
 
     /// Subscribes an endpoint, or returns the subscription that it has.

@@ -174,10 +174,12 @@ async fn empty_outbox(
         let count = entries.len() as u64;
         if !courier.topic.is_fifo() {
             for entry in entries {
-                attempts.spawn(Arc::clone(&courier).handle(entry));
+                isthmus_tasks::reported("sns-delivery", Arc::clone(&courier).handle(entry))
+                    .spawn_in(&mut attempts);
             }
         } else if count > 0 {
-            attempts.spawn(courier.handle_in_order(entries));
+            isthmus_tasks::reported("sns-delivery", courier.handle_in_order(entries))
+                .spawn_in(&mut attempts);
         }
         if let Some(rate) = rate {
             sleep(Duration::from_secs(count) / rate.get()).await;

@@ -107,11 +107,14 @@ pub(super) async fn start(
     topic.intake.stored.store(backlog.await.flatten().unwrap_or(0), Ordering::Relaxed);
     *topic.intake.open.lock() = Some((of_publishers, watched));
     let shared = Arc::clone(shared);
-    Ok(tokio::spawn(async move {
-        let Err(error) = pass_on(&shared, &topic, &client, consumer, &passed).await;
-        tracing::debug!(topic = topic.arn, %error, "SNS FIFO task ended");
+    Ok(isthmus_tasks::reported("sns-fifo-slot", async move {
+        let work = pass_on(&shared, &topic, &client, consumer, &passed);
+        if let Ok(Err(error)) = isthmus_tasks::contain("sns-fifo", work).await {
+            tracing::debug!(topic = topic.arn, %error, "SNS FIFO task ended");
+        }
         shared.sns().reconciler.restart(topic.key.clone());
-    }))
+    })
+    .spawn())
 }
 
 async fn pass_on(

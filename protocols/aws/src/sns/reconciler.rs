@@ -89,6 +89,10 @@ impl Handle {
 pub(crate) struct Reconciler(pub(crate) Arc<Shared>);
 
 impl LeaderService for Reconciler {
+    fn name(&self) -> &'static str {
+        "sns-routing"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         let shared = &self.0;
         let reconcile = async move {
@@ -101,7 +105,13 @@ impl LeaderService for Reconciler {
         };
         Box::pin(async move {
             // A task of its own, so that deliveries do not wait for a round.
-            let _deliveries = Task(tokio::spawn(outboxes::run(Arc::clone(shared))));
+            let owned = Arc::clone(shared);
+            let _deliveries = Task(
+                isthmus_tasks::restarting("sns-outboxes", move || {
+                    outboxes::run(Arc::clone(&owned))
+                })
+                .spawn(),
+            );
             let ((), ()) = join(reconcile, expiry::run(shared)).await;
         })
     }

@@ -172,6 +172,10 @@ impl MoveTasks {
 }
 
 impl LeaderService for MoveTasks {
+    fn name(&self) -> &'static str {
+        "sqs-moves"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         let MoveTasks { shared, running } = self;
         Box::pin(async move {
@@ -182,7 +186,10 @@ impl LeaderService for MoveTasks {
                     biased;
                     Some(_) = running.join_next() => {}
                     job = inbox.recv() => match job {
-                        Some(job) => drop(running.spawn(execute(Arc::clone(shared), job))),
+                        Some(job) => {
+                            let work = execute(Arc::clone(shared), job);
+                            isthmus_tasks::reported("sqs-move-slot", work).spawn_in(running);
+                        }
                         None => return,
                     },
                 }
@@ -218,7 +225,9 @@ async fn resume(shared: &Shared) {
 async fn execute(shared: Arc<Shared>, mut job: Job) {
     let result = match shared.broker.client(Arc::clone(&job.vhost), Box::new(Unrestricted)).await {
         Ok(client) => {
-            let result = work(&shared.broker, &client, &mut job).await;
+            let result =
+                isthmus_tasks::contain("sqs-move", work(&shared.broker, &client, &mut job)).await;
+            let result = result.unwrap_or_else(|it| Err(CommandError::Unavailable(it.to_string())));
             if !matches!(result, Err(CommandError::NotLeader)) {
                 let (status, failure) = match &result {
                     Ok(status) => (*status, None),
@@ -453,10 +462,11 @@ async fn begin(
     let (vhost, name, id) = (Arc::clone(vhost), queue.name.clone(), queue.id);
     let tasks = tasks.to_vec();
     // Apart from the request: if its client goes away, what is written down must still begin.
-    let beginning = tokio::spawn(async move {
+    let beginning = isthmus_tasks::reported("aws-request", async move {
         keep(&shared, &vhost, &name, &tasks).await?;
         Ok::<bool, CommandError>(shared.sqs().moves.begin(&vhost, &name, id, tasks))
-    });
+    })
+    .spawn();
     // It is cut off only when the process ends.
     Ok(beginning.await.unwrap_or(Err(CommandError::NotLeader))?)
 }

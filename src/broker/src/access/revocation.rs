@@ -11,34 +11,39 @@ use tokio::sync::watch;
 
 use super::Authenticate;
 use crate::registry::Registry;
+use crate::watchdog::Watchdog;
 
 const KINDS: [SettingKind; 3] =
     [SettingKind::Permission, SettingKind::TopicPermission, SettingKind::User];
 
 /// Runs until the broker stops. It is a task, so that no turn iterates over the connections.
 pub(crate) fn watch_permissions(
+    watchdog: &Watchdog,
     mut settings: watch::Receiver<Settings>,
     registry: Arc<Registry>,
     authenticate: Arc<dyn Authenticate>,
 ) {
     let mut before = settings.borrow_and_update().clone();
-    tokio::spawn(async move {
-        while settings.changed().await.is_ok() {
-            let now = settings.borrow_and_update().clone();
-            if blocks_devices(&before, &now) {
-                for connection in registry.statuses().filter(|it| authenticate.is_blocked(&it.peer))
-                {
-                    registry.close(connection.id, CloseReason::Revoked);
+    watchdog
+        .critical("revocation", async move {
+            while settings.changed().await.is_ok() {
+                let now = settings.borrow_and_update().clone();
+                if blocks_devices(&before, &now) {
+                    for connection in
+                        registry.statuses().filter(|it| authenticate.is_blocked(&it.peer))
+                    {
+                        registry.close(connection.id, CloseReason::Revoked);
+                    }
                 }
+                if may_bind_wildcards(&before, &now) {
+                    registry.request_recheck_where(|_| true);
+                } else {
+                    registry.request_recheck(&changed_users(&before, &now));
+                }
+                before = now;
             }
-            if may_bind_wildcards(&before, &now) {
-                registry.request_recheck_where(|_| true);
-            } else {
-                registry.request_recheck(&changed_users(&before, &now));
-            }
-            before = now;
-        }
-    });
+        })
+        .spawn();
 }
 
 fn blocks_devices(before: &Settings, now: &Settings) -> bool {

@@ -44,6 +44,7 @@ use crate::scrub::Scrub;
 use crate::space::Space;
 use crate::stream_reads::{self, StreamReaders};
 use crate::trace::Feed;
+use crate::watchdog::Watchdog;
 
 /// A broker that is being put together.
 pub(crate) struct Assembly {
@@ -131,6 +132,10 @@ impl Assembly {
     /// True once the broker stops.
     pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
         self.stop.subscribe()
+    }
+
+    pub(crate) fn watchdog(&self) -> Watchdog {
+        Watchdog { on_failure: Arc::downgrade(&self.on_failure), stop: self.stopping() }
     }
 
     pub(crate) fn options(&self) -> &BrokerOptions {
@@ -222,14 +227,15 @@ impl Assembly {
         services: Services,
         membership: Option<Membership>,
     ) -> Result<Broker, RecoveryError> {
+        let watchdog = self.watchdog();
         let Assembly { options, start, on_failure, log_syncs, registry, pressure, stop, .. } = self;
         let Services { pager, verified, asked, timer_set, leads, formats, .. } = services;
         let report_bytes = (options.slow_outbox_bytes_max() / 4).max(1);
         let threads = options.threads;
         pager.serve(&threads, asked, Arc::downgrade(&driver), Arc::clone(&on_failure))?;
         services.stream_readers.start(&threads, &pager, &Arc::downgrade(&driver), &on_failure)?;
-        tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
-        tokio::spawn(keep_time(Arc::downgrade(&driver)));
+        watchdog.critical("timers", tick(Arc::downgrade(&driver), timer_set, start)).spawn();
+        watchdog.critical("timekeeping", keep_time(Arc::downgrade(&driver))).spawn();
         let (running, checkpoints_end) = threads.channel();
         let storage = || SharedStorage::clone(&options.storage);
         let encryption = Arc::new(Encryption::new(
@@ -247,7 +253,7 @@ impl Assembly {
                 stop: stop.subscribe(),
                 running: running.clone(),
             };
-            tokio::spawn(conversion.run());
+            isthmus_tasks::critical("encryption-conversion", conversion.run()).spawn();
         }
         let backups =
             Backups::new(storage(), Arc::clone(&pager), stop.subscribe(), threads.clone());
@@ -259,9 +265,11 @@ impl Assembly {
             stop: stop.subscribe(),
             on_failure: Arc::clone(&on_failure),
         };
-        tokio::spawn(scrub.run());
+        if scrub.options.bytes_per_second > 0 {
+            watchdog.critical("scrub", scrub.run()).spawn();
+        }
         let member = membership.as_ref().map(|membership| membership.member().clone());
-        Arc::clone(&self.space).start(member, threads.clone(), stop.subscribe());
+        Arc::clone(&self.space).start(member, threads.clone(), &watchdog);
         let checkpointer = Checkpointer {
             space: Arc::clone(&self.space),
             driver: Arc::downgrade(&driver),
@@ -283,8 +291,9 @@ impl Assembly {
             checkpoint: self.checkpoint,
             threads: threads.clone(),
         };
-        tokio::spawn(checkpointer.run());
+        watchdog.critical("checkpointer", checkpointer.run()).spawn();
         watch_permissions(
+            &watchdog,
             self.settings.subscribe(),
             Arc::clone(&registry),
             Arc::clone(&options.authenticate),

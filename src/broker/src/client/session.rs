@@ -66,7 +66,7 @@ impl Principal {
                     mailbox.send(Event::Closed(CloseReason::Expired));
                 }
             };
-            tokio::spawn(expire).abort_handle()
+            isthmus_tasks::reported("token-expiry", expire).spawn().abort_handle()
         });
         Ok((access, Limited { principal: self, registered, share, expiry }))
     }

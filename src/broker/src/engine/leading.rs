@@ -192,6 +192,9 @@ impl Leading {
             space.saturating_sub(proposed + self.large_entries.unreported_bytes())
         });
         self.dispatcher.set_log_space(left);
+        let unreported = self.large_entries.unreported_bytes();
+        self.dispatcher
+            .set_move_space(pressure.move_space().map(|it| it.saturating_sub(unreported)));
     }
 
     /// Handles input of a session, or holds it while frozen. Commands go to the dispatcher one by one

@@ -1,12 +1,9 @@
 //! The disk space that is left for new entries, given that the members' reports lag behind.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
+use isthmus_core::SPACE_REPORT_DELAY;
 use isthmus_model::Time;
-
-/// By then, the reports include a committed entry.
-const REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// Recently committed entries that are too large for the disk reserve to absorb. Counting smaller
 /// ones would refuse fast publishers, which an alarm should block instead.
@@ -22,7 +19,7 @@ pub(super) struct LargeEntries {
 impl LargeEntries {
     pub(super) fn begin_turn(&mut self, threshold: Option<u64>, now: Time) {
         (self.threshold, self.now) = (threshold, now);
-        while self.recent.pop_front_if(|(_, at)| *at + REPORT_DELAY <= now).is_some() {}
+        while self.recent.pop_front_if(|(_, at)| *at + SPACE_REPORT_DELAY <= now).is_some() {}
     }
 
     pub(super) fn committed(&mut self, bytes: u64) {
@@ -47,9 +44,9 @@ mod tests {
         entries.begin_turn(Some(100), Time(0));
         entries.committed(100);
         entries.committed(300);
-        entries.begin_turn(Some(100), Time(0) + REPORT_DELAY / 2);
+        entries.begin_turn(Some(100), Time(0) + SPACE_REPORT_DELAY / 2);
         assert_eq!(entries.unreported_bytes(), 600);
-        entries.begin_turn(Some(100), Time(0) + REPORT_DELAY);
+        entries.begin_turn(Some(100), Time(0) + SPACE_REPORT_DELAY);
         assert_eq!(entries.unreported_bytes(), 0);
     }
 }

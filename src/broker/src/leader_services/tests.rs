@@ -38,6 +38,10 @@ struct Probe {
 }
 
 impl LeaderService for Probe {
+    fn name(&self) -> &'static str {
+        "probe"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             self.events.push("lead");
@@ -117,6 +121,10 @@ async fn a_gated_service_needs_both_leadership_and_readiness() {
 async fn services_begin_a_term_in_the_order_of_their_start() {
     struct Named(Events, &'static str);
     impl LeaderService for Named {
+        fn name(&self) -> &'static str {
+            "named"
+        }
+
         fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
             Box::pin(async { self.0.push(self.1) })
         }

@@ -157,7 +157,12 @@ impl Supervisor {
         // The lease ends at once. If consensus is stuck, it sends no heartbeats either, and the
         // others elect a leader without being asked.
         let member = self.member.clone();
-        let transfer = tokio::spawn(async move { member.transfer(successor).await });
+        let transfer =
+            isthmus_tasks::reported(
+                "leader-transfer",
+                async move { member.transfer(successor).await },
+            )
+            .spawn();
         drop(timeout(INTERVAL, transfer).await);
     }
 }

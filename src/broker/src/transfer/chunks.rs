@@ -28,7 +28,7 @@ impl ChunkWriter {
         let (sender, mut from) = mpsc::unbounded_channel();
         let (give, room) = threads.channel();
         (0..CHUNKS_MAX).for_each(|_| give.send(()).unwrap_or_default());
-        tokio::spawn(async move {
+        isthmus_tasks::reported("snapshot", async move {
             while let Some(chunk) = from.recv().await {
                 if to.send(chunk).await.is_err() {
                     return;
@@ -36,7 +36,8 @@ impl ChunkWriter {
                 // Nobody waits for room behind the last: what is still here goes on all the same.
                 give.send(()).ok();
             }
-        });
+        })
+        .spawn();
         (ChunkWriter { sender, room, buffer: BytesMut::new() }, chunks)
     }
 
@@ -96,12 +97,13 @@ impl ChunkReader {
         let (sender, handed) = threads.channel();
         let (wanted, mut asked) = mpsc::unbounded_channel();
         (0..CHUNKS_MAX).for_each(|_| wanted.send(()).unwrap_or_default());
-        tokio::spawn(async move {
+        isthmus_tasks::reported("snapshot", async move {
             while asked.recv().await.is_some()
                 && let Some(chunk) = chunks.recv().await
                 && sender.send(chunk).is_ok()
             {}
-        });
+        })
+        .spawn();
         ChunkReader { chunks: handed, wanted, rest: Bytes::new(), ended: false }
     }
 }

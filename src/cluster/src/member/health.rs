@@ -55,7 +55,13 @@ impl Member {
                     });
                     let probe = OptionFuture::from((!is_remote).then_some(probe));
                     let connect = self.dialer.clone().probe_connections(peer.id, peer.addr.clone());
-                    polled.push((peer, tasks.spawn(join3(poll, probe, connect))));
+                    polled.push((
+                        peer,
+                        isthmus_tasks::critical("peer-probes", async {
+                            join3(poll, probe, connect).await;
+                        })
+                        .spawn_in(&mut tasks),
+                    ));
                 }
             }
             tokio::time::sleep(interval).await;

@@ -41,7 +41,7 @@ impl<E: Encode> Proposer<E> {
     pub(super) fn start(raft: Raft, on_refused: impl FnOnce() + Send + 'static) -> Proposer<E> {
         // Unbounded: the caller limits how much is not committed yet.
         let (proposals, received) = mpsc::unbounded_channel();
-        tokio::spawn(run(raft, received, on_refused));
+        isthmus_tasks::critical("proposer", run(raft, received, on_refused)).spawn();
         Proposer { proposals }
     }
 

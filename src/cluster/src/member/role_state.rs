@@ -51,7 +51,7 @@ pub(super) fn watch(
     let (tell, told) = watch::channel(RoleState::default());
     let mut metrics = raft.metrics();
     let lease = Arc::clone(lease);
-    tokio::spawn(async move {
+    isthmus_tasks::critical("role-state", async move {
         loop {
             let role_state = {
                 let metrics = metrics.borrow_watched();
@@ -117,6 +117,7 @@ pub(super) fn watch(
             let ended = role_state.ended.take().or_else(|| Some("consensus panicked".to_owned()));
             *role_state = RoleState { term: role_state.term, ended, ..RoleState::default() };
         });
-    });
+    })
+    .spawn();
     told
 }

@@ -349,7 +349,7 @@ mod tests {
         let (send, mut appends) = mpsc::unbounded_channel();
         let input = futures_util::stream::poll_fn(move |cx| appends.poll_recv(cx));
         let run = Run::new(Conn::new(Box::new(near)), peer(), LastContact::default(), input);
-        tokio::spawn(run.count());
+        isthmus_tasks::reported("replication", run.count()).spawn();
         let start = Instant::now();
         let mut received = async || {
             let (append, _) = rpc::append(far.frame().await.expect("sent").body).expect("valid");

@@ -111,7 +111,11 @@ pub(super) async fn serve(conn: Conn, agreed: Agreed, shared: Arc<Shared>) -> io
         while clients.try_join_next().is_some() {}
         let status = Some(stream.status());
         let conn = Conn::new(Box::new(stream));
-        clients.spawn(accept(conn, status, agreed.peer, Arc::clone(&shared)));
+        isthmus_tasks::reported(
+            "forwarded-client",
+            accept(conn, status, agreed.peer, Arc::clone(&shared)),
+        )
+        .spawn_in(&mut clients);
         Ok(())
     })
     .await

@@ -110,11 +110,12 @@ impl Pool {
             && let Ok(permit) = Arc::clone(&self.dials).try_acquire_owned()
         {
             let (pool, dialer, address) = (Arc::clone(self), dialer.clone(), address.to_owned());
-            tokio::spawn(async move {
+            isthmus_tasks::reported("tunnel-dial", async move {
                 // The existing tunnels still work, and the probes report the cause.
                 pool.dial(&dialer, &address).await.ok();
                 drop(permit);
-            });
+            })
+            .spawn();
         }
     }
 

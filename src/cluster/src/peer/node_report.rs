@@ -20,6 +20,8 @@ pub struct NodeReport {
     pub files: Option<(u64, u64)>,
     /// It lacks the secret of the key ring.
     pub is_key_ring_locked: bool,
+    /// The tasks that have panicked recently, with their totals since the start.
+    pub failed_tasks: BTreeMap<String, u64>,
     /// Digests of the settings that must agree, by key. They are comparable within one release.
     pub settings: BTreeMap<String, u32>,
 }

@@ -110,7 +110,8 @@ impl Peer {
             state.waiting.push_back(sender);
             if state.dials < DIALS_MAX && state.dials < state.waiting.len() {
                 state.dials += 1;
-                tokio::spawn(Arc::clone(self).dial(state.not_before));
+                isthmus_tasks::critical("peer-dial", Arc::clone(self).dial(state.not_before))
+                    .spawn();
             }
             receiver
         };

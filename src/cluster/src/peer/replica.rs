@@ -68,7 +68,14 @@ impl Heartbeats {
     ) -> Answer {
         let position = request.prev_log_id;
         let (sent_at, task) = self.0.get_or_insert_with(|| {
-            (position, tokio::spawn(exchange(Arc::clone(peer), heard.clone(), request)))
+            (
+                position,
+                isthmus_tasks::reported(
+                    "replica-request",
+                    exchange(Arc::clone(peer), heard.clone(), request),
+                )
+                .spawn(),
+            )
         });
         let is_current = *sent_at == position;
         let answer = task.await;

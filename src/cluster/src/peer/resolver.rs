@@ -70,7 +70,7 @@ impl Resolver {
         });
         if is_first {
             // In its own task, so that a lookup that outlasts its caller serves the next one.
-            tokio::spawn(look_up(name.to_owned(), record.clone()));
+            isthmus_tasks::reported("dns-lookup", look_up(name.to_owned(), record.clone())).spawn();
         }
         let mut changes = record.subscribe();
         let finished =

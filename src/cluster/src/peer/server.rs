@@ -87,7 +87,10 @@ async fn run_on<T: Send + 'static>(
 ) -> io::Result<T> {
     let Some(runtime) = runtime else { return Ok(work.await) };
     let mut task = JoinSet::new();
-    task.spawn_on(work, runtime);
+    {
+        let _entered = runtime.enter();
+        isthmus_tasks::reported("peer-connection", work).spawn_in(&mut task);
+    }
     Ok(task.join_next().await.expect("the set has a task")?)
 }
 
@@ -144,7 +147,8 @@ impl PeerServer {
         SM: RaftStateMachine<RaftTypes, SnapshotData = SnapshotData>,
     {
         let prior_acks = Arc::clone(self.shared.local.directory.prior_acks());
-        tokio::spawn(await_reports(prior_acks, raft.clone()));
+        isthmus_tasks::critical("prior-acknowledgements", await_reports(prior_acks, raft.clone()))
+            .spawn();
         let divergence = self.shared.divergence.clone();
         *self.shared.consensus.write() = Some(Arc::new(Guarded { raft, divergence }));
     }
@@ -180,7 +184,7 @@ impl PeerServer {
                 accepted = listener.accept() => {
                     let (stream, remote) = accepted?;
                     self.shared.pending_handshakes.ready().await;
-                    connections.spawn(self.serve(stream, &remote));
+                    isthmus_tasks::reported("peer-connection", self.serve(stream, &remote)).spawn_in(&mut connections);
                 }
                 Some(_) = connections.join_next() => {}
             }

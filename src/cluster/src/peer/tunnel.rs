@@ -69,7 +69,7 @@ impl Tunnel {
         let handshake = builder!(client, window).handshake(ReadAhead::new(io));
         let (requests, mut connection) = handshake.await.map_err(broken)?;
         let mut upkeep = Upkeep::new(connection.ping_pong(), Arc::clone(&buffers), window);
-        let driver = tokio::spawn(async move {
+        let driver = isthmus_tasks::reported("tunnel", async move {
             let ended = poll_fn(|cx| {
                 upkeep.poll(cx, |window| connection.set_initial_window_size(window))?;
                 Pin::new(&mut connection).poll(cx).map_err(broken)
@@ -77,7 +77,8 @@ impl Tunnel {
             if let Err(error) = ended.await {
                 tracing::info!(%error, "lost a connection that forwards clients to the leader");
             }
-        });
+        })
+        .spawn();
         let state = TunnelState::new(Side::Standby, buffers);
         Ok(Tunnel { requests, state, driver: driver.abort_handle() })
     }

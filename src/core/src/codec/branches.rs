@@ -37,7 +37,7 @@ pub(super) fn put(out: &mut Vec<u8>, key: &BranchKey, branch: Option<&Branch>) {
             put_uint(out, number);
         }
         out.push(match run.outcome {
-            Outcome::Accept => 0,
+            Outcome::Accept | Outcome::Delete => 0,
             Outcome::Requeue => 1,
             Outcome::Reject | Outcome::DeadLetter(_) => 2,
             Outcome::Modify { delivery_failed, undeliverable_here } => {

@@ -4,14 +4,13 @@ use isthmus_model::{QueueId, Sequence, Time};
 
 use super::Dispatcher;
 use super::delivery::Served;
-use super::turn::has_attributes;
 use crate::Ledger;
 
 impl Dispatcher {
     /// Delivers what can be delivered, expires and drops what is due. To be called once, at the end
     /// of every turn.
     pub fn dispatch(&mut self, ledger: &Ledger) {
-        self.turn.logs_attributes = has_attributes(ledger);
+        self.turn.follow(ledger);
         self.turn.begin_slice();
         self.fire_timers(ledger);
         self.lease_manager().end_takes();
@@ -28,22 +27,15 @@ impl Dispatcher {
         if self.has_fan_outs() {
             self.ingress().continue_fan_outs();
         }
-        self.turn.begin_slice();
-        self.turn.budget.begin_serving();
-        while !self.turn.is_budget_spent()
-            && !self.turn.budget.has_served_enough()
+        if self.consumers.has_reopened_limits() {
+            self.serve_waiters(ledger);
+        }
+        self.turn.begin_serving();
+        while self.turn.may_serve()
             && let Some(id) = self.queues.next_to_serve()
         {
-            self.turn.budget.add_served();
-            if let Some(queue) = self.queues.get_mut(id) {
-                queue.dirty = false;
-                let is_federated = queue.federation().is_some();
-                self.serve(ledger, id);
-                if is_federated {
-                    self.serve_links(ledger, id);
-                }
-                self.stats.update_queue(&self.turn, &mut self.queues, id);
-            }
+            self.queues.get_mut(id).into_iter().for_each(|queue| queue.dirty = false);
+            self.serve_and_count(ledger, id);
         }
         self.queues.end_serving();
         // A dead letter may have replaced a dying queue.
@@ -57,6 +49,34 @@ impl Dispatcher {
         self.report_advisories();
         self.queues.trim_pages();
         self.consumers.reads.trim(self.turn.options.page_bytes_max);
+    }
+
+    /// Serves the consumers that have waited for a shared limit, before others can use it up.
+    fn serve_waiters(&mut self, ledger: &Ledger) {
+        self.turn.begin_serving();
+        while self.turn.may_serve()
+            && let Some(waiters) = self.consumer_manager().next_waiters()
+        {
+            for of_queue in waiters.chunk_by(|a, b| a.queue == b.queue) {
+                self.consumer_manager().resume_waiters(of_queue);
+                if self.turn.may_serve() {
+                    self.serve_and_count(ledger, of_queue[0].queue);
+                } else {
+                    self.queues.mark_dirty(of_queue[0].queue);
+                }
+            }
+        }
+    }
+
+    fn serve_and_count(&mut self, ledger: &Ledger, id: QueueId) {
+        self.turn.budget.add_served();
+        let Some(queue) = self.queues.get(id) else { return };
+        let is_federated = queue.federation().is_some();
+        self.serve(ledger, id);
+        if is_federated {
+            self.serve_links(ledger, id);
+        }
+        self.stats.update_queue(&self.turn, &mut self.queues, id);
     }
 
     /// Delivers from one queue until it is empty or nobody has credit.
@@ -128,6 +148,7 @@ impl Dispatcher {
     pub fn next_timeout(&self) -> Time {
         let is_reading_pages = self.queues.pages_awaited() > 0;
         if self.queues.is_due()
+            || self.consumers.has_reopened_limits()
             || self.sessions.suspended.is_due(is_reading_pages)
             || self.routing.fan_outs.due(&self.turn).is_some()
             || self.catalog.has_work()

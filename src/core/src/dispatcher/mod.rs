@@ -78,9 +78,9 @@ use self::sessions::Sessions;
 use self::stats::Stats;
 use self::topology::Catalog;
 use self::transactions::Transactions;
-use self::turn::{Effect, Turn, has_attributes, has_jms_dead_letters};
+use self::turn::{Effect, Turn};
 use crate::paging::{PageContent, PageKey};
-use crate::{FORMAT_5, Fact, FormatsHeard, Ledger, LogEntry};
+use crate::{Fact, FormatsHeard, Ledger, LogEntry};
 
 pub use self::advisories::{ConsumerStatistics, SilentSubscription};
 pub use self::clients::ClientStatus;
@@ -95,7 +95,7 @@ pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::streams::{ReaderStatus, StreamStatus};
 use self::topology::SETTING_BYTES;
 pub use self::topology::{AuditStamp, Definition, DefinitionChange};
-pub use self::turn::{Clock, DispatcherOptions};
+pub use self::turn::{Clock, DispatcherOptions, SPACE_REPORT_DELAY};
 
 /// The leader's state for one term. It executes commands, proposes facts and delivers messages.
 pub struct Dispatcher {
@@ -167,6 +167,7 @@ impl Dispatcher {
             }
         }
         let entry = self.turn.proposals.take(self.turn.clock.log)?;
+        self.turn.assert_readable(&entry);
         self.turn.budget.entry_taken();
         Some(entry)
     }
@@ -174,6 +175,12 @@ impl Dispatcher {
     /// Limits large publishes and transactions to the disk space for entries that are not taken yet.
     pub fn set_log_space(&mut self, bytes: Option<u64>) {
         self.turn.proposals.set_space(bytes);
+    }
+
+    /// Limits dead letters, due messages and transfers to the disk space that the nodes last reported
+    /// for them. To be called in every turn.
+    pub fn set_move_space(&mut self, bytes: Option<u64>) {
+        self.turn.set_move_space(bytes);
     }
 
     /// About how many bytes the next entry has so far.
@@ -194,7 +201,7 @@ impl Dispatcher {
 
     /// Whether [`Behaviour::TypedSelectors`] is enabled.
     pub fn has_typed_selectors(&self) -> bool {
-        self.turn.typed_selectors
+        self.turn.is_enabled(Behaviour::TypedSelectors)
     }
 
     /// The oldest entry taken is committed, and the ledger has applied it.
@@ -202,18 +209,7 @@ impl Dispatcher {
     /// # Panics
     /// If none was taken.
     pub fn committed(&mut self, ledger: &Ledger) {
-        self.turn.logs_attributes = has_attributes(ledger);
-        self.turn.logs_fan_outs = ledger.format() >= FORMAT_5;
-        self.turn.jms_dead_letters = has_jms_dead_letters(ledger);
-        self.turn.sqs_queue_settings = ledger.settings().is_enabled(Behaviour::SqsQueueSettings);
-        self.turn.non_durable_exchanges =
-            ledger.settings().is_enabled(Behaviour::NonDurableExchanges);
-        self.turn.quorum_priorities = ledger.settings().is_enabled(Behaviour::QuorumPriorities);
-        self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);
-        self.turn.virtual_topic_queues =
-            ledger.settings().is_enabled(Behaviour::VirtualTopicQueues);
-        self.turn.link_diversion = ledger.settings().is_enabled(Behaviour::LinkDiversion);
-        self.turn.drops_offline_qos0 = self.turn.options.drops_offline_qos0(ledger);
+        self.turn.follow(ledger);
         self.catalog.follow_flags(ledger);
         self.routing.begin_stamps(&self.turn, ledger);
         for effect in self.turn.proposals.commit() {

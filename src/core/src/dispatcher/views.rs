@@ -47,7 +47,7 @@ lend! {
 
 lend! {
     router: Router {
-        turn, queues, stats, catalog, routing
+        turn, queues, stats, catalog, routing; read clients
     }
     to DeadLetters<'_>, Ingress<'_>, Deliverer<'_>, Dispatcher
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Behaviour, SettingKey, SettingKind};
+use isthmus_model::{Behaviour, Behaviours, SettingKey, SettingKind};
 
 use super::Settings;
 use crate::Fact;
@@ -29,7 +29,11 @@ pub(super) fn enable_all(format: u32) -> impl Iterator<Item = Fact> {
 impl Settings {
     /// Whether a behaviour flag is enabled. If so, the log has at least [`Behaviour::format`].
     pub fn is_enabled(&self, flag: Behaviour) -> bool {
-        self.behaviours & (1 << flag as u32) != 0
+        self.behaviours.contains(flag)
+    }
+
+    pub(crate) fn behaviours(&self) -> Behaviours {
+        self.behaviours
     }
 
     /// Whether this is a new cluster that has not reached the newest format yet.
@@ -42,8 +46,7 @@ impl Settings {
         if key.kind == SettingKind::Behaviour
             && let Some(flag) = Behaviour::named(&key.name)
         {
-            let bit = 1 << flag as u32;
-            self.behaviours = if is_set { self.behaviours | bit } else { self.behaviours & !bit };
+            self.behaviours.set(flag, is_set);
         }
     }
 }

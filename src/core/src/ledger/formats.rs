@@ -19,14 +19,20 @@ use crate::Fact;
 /// The format that the log has before it says otherwise.
 pub const FORMAT_FIRST: u32 = 2;
 
-/// The format that introduced id salts and behaviour flags.
+/// The format of release 0.2.0.
+pub const FORMAT_3: u32 = 3;
+
+/// The format of release 0.3.0.
 pub const FORMAT_4: u32 = 4;
 
 /// The format of release 0.4.0.
 pub const FORMAT_5: u32 = 5;
 
+/// The format of release 0.5.0.
+pub const FORMAT_6: u32 = 6;
+
 /// The newest format that this release reads and writes.
-pub const FORMAT_NEWEST: u32 = FORMAT_5;
+pub const FORMAT_NEWEST: u32 = FORMAT_6;
 
 /// The format of the log, and what is known of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,14 +6,11 @@ use std::sync::Arc;
 use isthmus_model::QueueId;
 
 use super::{Ledger, QueueLedger};
-use crate::Fact;
 use crate::answers::Answers;
 use crate::dedup::DedupScope;
 use crate::groups::Groups;
 use crate::leases::LeasedRun;
-
-/// The format that brought these facts.
-const FORMAT: u32 = 3;
+use crate::{FORMAT_3, Fact};
 
 /// Answers in one fact of a checkpoint.
 const ANSWERS_MAX: usize = 1024;
@@ -34,7 +31,7 @@ impl Ledger {
     /// # Panics
     /// If the log is not in the format that has such facts: other members could not read them.
     pub(super) fn apply_invisible(&mut self, fact: &Fact) {
-        assert!(self.format() >= FORMAT, "{fact:?} in a log of format {}", self.format());
+        assert!(self.format() >= FORMAT_3, "{fact:?} in a log of format {}", self.format());
         match fact {
             Fact::Lease { queue, first, len, lease } => {
                 self.change(*queue, |queue| queue.leases.set(*first, *len, *lease));
@@ -68,7 +65,7 @@ impl Ledger {
                     }
                 }
             }
-            _ => unreachable!("not a fact of format {FORMAT}: {fact:?}"),
+            _ => unreachable!("not a fact of format {FORMAT_3}: {fact:?}"),
         }
     }
 

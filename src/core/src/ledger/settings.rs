@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{Behaviours, SettingKey, SettingKind, Table};
 use rpds::{ListSync, RedBlackTreeMapSync};
 
 /// Changes in one block of the history. Old changes are forgotten a block at a time.
@@ -22,7 +22,7 @@ pub struct Settings {
     /// Full blocks of earlier changes, newest first.
     earlier: Arc<[ListSync<SettingKey>]>,
     /// A bit for each enabled behaviour flag, so that a check per message is cheap.
-    pub(super) behaviours: u64,
+    pub(super) behaviours: Behaviours,
 }
 
 impl Settings {

@@ -274,6 +274,7 @@ struct Flags {
     overrides_streams: bool,
     binds_wildcards: bool,
     limits_buffers: bool,
+    guesses_buffers: bool,
     checks_types: bool,
     spares_backlog: bool,
 }
@@ -320,6 +321,7 @@ impl Policies {
             binds_wildcards: settings.is_enabled(Behaviour::VirtualTopicWildcards),
             checks_types: settings.is_enabled(Behaviour::PolicyQueueTypes),
             spares_backlog: settings.is_enabled(Behaviour::PolicyTtlBacklog),
+            guesses_buffers: !settings.is_enabled(Behaviour::BridgeBufferMarks),
             limits_buffers: !settings.is_enabled(Behaviour::LinkBufferPolicies),
         };
         if std::mem::replace(&mut self.flags, flags) == flags {
@@ -459,17 +461,23 @@ impl Policies {
 
     /// What applies to a queue.
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
+        let class =
+            if self.flags.guesses_buffers { Internal::guess(def) } else { Internal::of(def) };
         let mut effective = self.first(vhost, |policy| {
             policy.matches_queue(def)
-                && !(self.flags.checks_types && policy.skipped_types.include(def))
+                && !(self.flags.checks_types && policy.skipped_types.include(def, class))
                 && !policy.skips_queue(
                     def,
+                    class,
                     self.mesh.has_buffer(vhost, &def.name),
                     self.flags.limits_buffers,
                 )
         });
         effective.operator_keeps_messages = !self.flags.limits_buffers
-            && effective.operator.as_ref().is_some_and(|named| named.policy.catches_buffer(def));
+            && effective
+                .operator
+                .as_ref()
+                .is_some_and(|named| named.policy.catches_buffer(def, class));
         effective
     }
 

@@ -22,17 +22,18 @@ impl Policy {
     pub(super) fn skips_queue(
         &self,
         def: &QueueDef,
+        class: Option<Internal>,
         is_mesh_buffer: bool,
         limits_buffers: bool,
     ) -> bool {
         let always_applies = self.is_of_operator || limits_buffers;
         is_service_queue(&def.name)
-            || (is_mesh_buffer || !always_applies) && self.catches_buffer(def)
+            || (is_mesh_buffer || !always_applies) && self.catches_buffer(def, class)
     }
 
     /// Whether a queue that it matches holds messages in transit, and its pattern does not name it.
-    pub(super) fn catches_buffer(&self, def: &QueueDef) -> bool {
-        let is_buffer = match Internal::of(def) {
+    pub(super) fn catches_buffer(&self, def: &QueueDef, class: Option<Internal>) -> bool {
+        let is_buffer = match class {
             Some(Internal::Bridge | Internal::DeadLetters) => true,
             // A reply proxy has the name and the policies of the queue that it stands for.
             Some(Internal::Federation | Internal::Mesh) => is_link_name(&def.name),
@@ -135,7 +136,7 @@ mod tests {
                 ("amq.stream.firehose.logs", &[], [false, false]),
                 ("mesh: x -> nobody", mesh, [false, true]),
                 ("federation: x -> edge", federation, [false, true]),
-                ("bridge.up", bridge, [false, true]),
+                ("bridge.tolls", bridge, [true, true]),
                 ("bridge.up.dead-letters", &[], [false, true]),
                 ("federation.dead-letters", &[], [false, true]),
                 ("bridge.tolls", &[], [true, true]),

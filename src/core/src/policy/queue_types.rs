@@ -42,13 +42,10 @@ impl SkippedTypes {
     }
 
     /// Streams and the buffers of links have their own rules.
-    pub(super) fn include(self, def: &QueueDef) -> bool {
+    pub(super) fn include(self, def: &QueueDef, class: Option<Internal>) -> bool {
         let is_skipped = if is_quorum(def) { self.quorum } else { self.classic };
         is_skipped
             && !def.is_stream()
-            && !matches!(
-                Internal::of(def),
-                Some(Internal::Bridge | Internal::Federation | Internal::Mesh)
-            )
+            && !matches!(class, Some(Internal::Bridge | Internal::Federation | Internal::Mesh))
     }
 }

@@ -4,6 +4,8 @@
 //! only totals, and the management API ([`Api`]), which needs one. [`serve_connection`] runs it on
 //! an accepted socket, with limits on time and size.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))] // tests need no supervision
+
 mod api;
 mod console;
 pub mod decoding;

@@ -229,6 +229,10 @@ impl Exporter {
 }
 
 impl LeaderService for Exporter {
+    fn name(&self) -> &'static str {
+        "cloudwatch"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             self.queues.lock().await.clear();

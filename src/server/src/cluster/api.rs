@@ -330,12 +330,13 @@ async fn resume(
         let (member, operations) = (membership.member().clone(), Arc::clone(&operations));
         let address = peer.address;
         // In its own task, so that the audit log is complete even if the client disconnects.
-        let ending = tokio::spawn(async move {
+        let ending = isthmus_tasks::reported("api-request", async move {
             operations.audit_end_of_fence(address, successor.node(), false);
             member.unfence().await?;
             operations.audit_end_of_fence(address, successor.node(), true);
             Ok(())
-        });
+        })
+        .spawn();
         ending.await.unwrap_or(Err(ChangeError::Ended))?;
         tracing::warn!(address = %peer.address, node = successor.node(), "an operator has ended the fence: this cluster serves clients beside its successor");
     } else if status.drain != Drain::Off {

@@ -99,7 +99,7 @@ async fn forward(leader: impl PeerStream + 'static, mut request: Request) -> io:
     request.headers_mut().remove(header::CONNECTION);
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(leader)).await.map_err(io::Error::other)?;
-    let connection = tokio::spawn(connection);
+    let connection = isthmus_tasks::reported("forwarded-request", connection).spawn();
     let answer = sender.send_request(request).await.map_err(io::Error::other);
     if answer.is_err() {
         connection.abort();

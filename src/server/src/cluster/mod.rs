@@ -232,17 +232,22 @@ impl Peers {
         let entered = listener_runtime.handle().enter();
         for listener in reserved.listen()? {
             let server = server.clone();
-            listening.spawn(async move {
+            isthmus_tasks::endless("peer-listener", async move {
                 if let Err(error) = server.listen(PeerListener(TcpListen(listener))).await {
                     tracing::error!(%error, "stopped accepting connections from other nodes");
                 }
-            });
+            })
+            .spawn_in(&mut listening);
         }
         drop(entered);
         let followed = Arc::clone(&certificates);
         // From now on: a node may wait for the others for a long time, because they refuse its
         // certificate.
-        listening.spawn(async move { match followed.reload_at_change().await {} });
+        isthmus_tasks::restarting("certificate-reload", move || {
+            let followed = Arc::clone(&followed);
+            async move { match followed.reload_at_change().await {} }
+        })
+        .spawn_in(&mut listening);
         let (config, leadership) = (Arc::clone(config), Arc::default());
         Ok(Peers {
             config,
@@ -324,7 +329,7 @@ impl Peers {
         options.authenticate = self.logins(LoginsOf::Clients, options.authenticate);
         let network = Network::new(self.dialer.clone());
         let (network, watch) = network.guard_pre_votes(cluster.election_timeout.0);
-        self.runtime.handle().spawn(watch);
+        isthmus_tasks::critical("pre-votes", watch).spawn_on(self.runtime.handle());
         let drive = isthmus_broker::Combining::start;
         let broker = isthmus_broker::Broker::start_member(
             options,

@@ -68,10 +68,11 @@ impl Others {
         if !std::mem::replace(&mut cached.is_refreshing, true) {
             let (dialer, addr) = (self.dialer.clone(), replica.addr.clone());
             let replicas = Arc::clone(&self.replicas);
-            tokio::spawn(async move {
+            isthmus_tasks::reported("peer-request", async move {
                 let stats = request_stats(&dialer, &addr, REPLICA_TIMEOUT).await;
                 replicas.lock().insert(node, Cached { stats, is_refreshing: false });
-            });
+            })
+            .spawn();
         }
         cached.stats.clone()
     }

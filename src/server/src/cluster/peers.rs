@@ -332,7 +332,7 @@ impl Handling {
         }
         let (member, joining) = (membership.member().clone(), Arc::clone(&self.joining));
         let duplicates = Arc::clone(&self.duplicates);
-        tokio::spawn(async move {
+        isthmus_tasks::reported("join", async move {
             let joined =
                 if is_replica { member.add_replica(&peer).await } else { member.join(&peer).await };
             joining.lock().remove(&peer.id);
@@ -349,7 +349,7 @@ impl Handling {
                     }
                 }
             }
-        });
+        }).spawn();
         Answer::Joined { cluster, member: id.0 }
     }
 }

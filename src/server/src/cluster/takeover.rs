@@ -53,11 +53,12 @@ pub(super) fn audit(storage: &SharedStorage, own: Identity, api: &Api) -> Result
     };
     let stored = api.audit_cluster(saved.operator, action, kind, node);
     let storage = SharedStorage::clone(storage);
-    tokio::spawn(async move {
+    isthmus_tasks::reported("takeover-audit", async move {
         if stored.await {
             // If that fails, the next start repeats the entry.
             tokio::task::spawn_blocking(move || small::remove(&*storage, NAME).ok());
         }
-    });
+    })
+    .spawn();
     Ok(())
 }

@@ -60,7 +60,8 @@ pub(crate) async fn follow(peers: Arc<Peers>, broker: Broker) {
         } else if Instant::now() >= say_at {
             say_at = Instant::now() + SAY_EVERY;
             // In the background: changes of leadership must be reported at once.
-            tokio::spawn(say_why(peers.dialer.clone(), missed, is_led));
+            isthmus_tasks::reported("peer-request", say_why(peers.dialer.clone(), missed, is_led))
+                .spawn();
         }
         for peer in &status.peers {
             peers.dialer.local().directory.learn(peer.peer.id);
@@ -75,7 +76,11 @@ pub(crate) async fn follow(peers: Arc<Peers>, broker: Broker) {
             let leader = now.leader.map(|(_, addr)| addr).filter(|_| !is_replica);
             // In the background as well. A node that was removed has a log: see `removed`.
             if leader.is_some() || status.last == 0 || is_replica {
-                tokio::spawn(ask_again(Arc::clone(peers.forming()), member.id(), leader));
+                isthmus_tasks::reported(
+                    "peer-request",
+                    ask_again(Arc::clone(peers.forming()), member.id(), leader),
+                )
+                .spawn();
             }
         }
         tokio::select! {

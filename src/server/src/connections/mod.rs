@@ -142,6 +142,7 @@ impl Connections {
         drop(open);
         let registration = Box::new(Registration { shared: Arc::clone(shared), number });
         let stage = Box::pin(serve(shared.closing.clone()).map(Into::into));
+        #[expect(clippy::disallowed_methods, reason = "a panic closes just this connection")]
         let task = tokio::spawn(Task { stage, _registration: registration }).abort_handle();
         // The task may have ended already, and another connection may have its place in the table.
         // It is not spawned under the lock because a runtime that shuts down drops it at once, and

@@ -389,25 +389,29 @@ fn accept_into<S, F>(
 {
     let (connections, proxies) = (connections.clone(), proxies.clone());
     let (refusals, serve) = (Arc::clone(refusals), Arc::new(serve));
-    tasks.spawn(accept_loop(name, listener, move |stream, address| {
-        if !crate::descriptors::admits(name, &stream) {
-            let reason = "the remaining file descriptors are reserved";
-            let remedy = Some("raise the open file limit (ulimit -n, LimitNOFILE)");
-            let refusal = Refusal::new(RefusalKind::Limit, address, reason);
-            refusals.log(&Refusal { remedy, ..refusal });
-            return;
-        }
-        let (proxies, serve) = (proxies.clone(), Arc::clone(&serve));
-        let log = Arc::clone(&refusals);
-        let spawned = connections.spawn(|closing| async move {
-            let mut stream = stream;
-            match proxies.client(name, &mut stream, address, &log).await {
-                Some(client) => serve(stream, client, closing).await.into(),
-                None => Next::END,
+    isthmus_tasks::endless(
+        "listener",
+        accept_loop(name, listener, move |stream, address| {
+            if !crate::descriptors::admits(name, &stream) {
+                let reason = "the remaining file descriptors are reserved";
+                let remedy = Some("raise the open file limit (ulimit -n, LimitNOFILE)");
+                let refusal = Refusal::new(RefusalKind::Limit, address, reason);
+                refusals.log(&Refusal { remedy, ..refusal });
+                return;
             }
-        });
-        if let Err(why) = spawned {
-            log_not_accepted(&refusals, address, why);
-        }
-    }));
+            let (proxies, serve) = (proxies.clone(), Arc::clone(&serve));
+            let log = Arc::clone(&refusals);
+            let spawned = connections.spawn(|closing| async move {
+                let mut stream = stream;
+                match proxies.client(name, &mut stream, address, &log).await {
+                    Some(client) => serve(stream, client, closing).await.into(),
+                    None => Next::END,
+                }
+            });
+            if let Err(why) = spawned {
+                log_not_accepted(&refusals, address, why);
+            }
+        }),
+    )
+    .spawn_in(tasks);
 }

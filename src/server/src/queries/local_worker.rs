@@ -47,6 +47,10 @@ pub(super) struct LocalWorker {
 }
 
 impl LeaderService for LocalWorker {
+    fn name(&self) -> &'static str {
+        "sql-worker"
+    }
+
     fn lead<'a>(&'a mut self, env: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(self.supervise(env))
     }
@@ -154,7 +158,7 @@ impl LocalWorker {
                     };
                     stream.set_nodelay(true).ok();
                     let (peer, router, never) = (Peer::plain(address), router.clone(), std::future::pending());
-                    connections.spawn(serve_connection(stream, peer, router, |_| {}, never));
+                    isthmus_tasks::reported("sql-worker-connection", serve_connection(stream, peer, router, |_| {}, never)).spawn_in(&mut connections);
                 }
             }
         }

@@ -56,6 +56,10 @@ impl Preparation {
 }
 
 impl LeaderService for Preparation {
+    fn name(&self) -> &'static str {
+        "leader-setup"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let mut retry_after = RETRY_AFTER;

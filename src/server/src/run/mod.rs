@@ -98,9 +98,6 @@ pub(crate) enum RunError {
         /// What the system says.
         source: io::Error,
     },
-    /// A task that accepts clients ended.
-    #[error("a task that accepts clients ended: {0}")]
-    AcceptLoop(String),
 }
 
 /// What follows when the server has stopped.
@@ -197,19 +194,13 @@ async fn wait(
     reloads: &mut Signal,
     manager: &ServiceManager,
 ) -> Result<Then, RunError> {
-    let Server { config, tls, peers, broker, accepting, .. } = server;
+    let Server { config, tls, peers, broker, .. } = server;
     let (tls, peers) = (tls.as_ref(), peers.as_deref());
     let files = Reloaded { config, tls, peers, broker: broker.inner() };
     tokio::select! {
         signal = stop_signals.next() => {
             tracing::info!("{}: stopping", signal.name);
             Ok(Then::Exit)
-        }
-        Some(ended) = accepting.join_next() => {
-            // A bug: these tasks loop for ever. A server that accepts no clients must not look
-            // alive.
-            let reason = ended.err().map_or_else(String::new, |error| error.to_string());
-            Err(RunError::AcceptLoop(reason))
         }
         () = cluster::removed(peers, broker.inner()) => Ok(Then::Exit),
         error = cluster::diverged(peers) => Err(error.into()),

@@ -16,6 +16,10 @@ pub(super) struct PauseMonitor {
 }
 
 impl LeaderService for PauseMonitor {
+    fn name(&self) -> &'static str {
+        "restore-pause"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(monitor(&self.broker, self.resumes))
     }

@@ -50,7 +50,7 @@ pub(crate) struct Server {
     pub(super) peers: Option<Arc<Peers>>,
     pub(super) broker: Broker,
     /// The accept loops, which never end.
-    pub(super) accepting: JoinSet<()>,
+    accepting: JoinSet<()>,
     /// The addresses of its listeners.
     pub(crate) listening: Listening,
     connections: Connections,
@@ -127,7 +127,7 @@ impl Server {
         }
         let traces = resources.collector.map(|collector| {
             let node = node_name(&config);
-            Traces::start(collector, config.traces.share.0, broker.inner().clone(), node)
+            Traces::start(collector, config.traces.share.0, broker.inner(), node)
         });
         if let Some(traces) = &traces {
             management.set_traces(traces);
@@ -135,9 +135,19 @@ impl Server {
 
         let mut background = JoinSet::new();
         let api = Arc::clone(&management.api);
-        background.spawn(async move { match api.keep_key_ring().await {} });
-        background.spawn(Arc::clone(&management.api).watch_health(&config.mqtt.exchange));
-        background.spawn(users.clone().store_rehashed(Arc::clone(&management.api)));
+        isthmus_tasks::restarting("key-ring", move || {
+            let api = Arc::clone(&api);
+            async move { match api.keep_key_ring().await {} }
+        })
+        .spawn_in(&mut background);
+        let (api, exchange) = (Arc::clone(&management.api), config.mqtt.exchange.clone());
+        isthmus_tasks::restarting("findings", move || Arc::clone(&api).watch_health(&exchange))
+            .spawn_in(&mut background);
+        let (api, logins) = (Arc::clone(&management.api), users.clone());
+        isthmus_tasks::restarting("password-rehash", move || {
+            logins.clone().store_rehashed(Arc::clone(&api))
+        })
+        .spawn_in(&mut background);
         let mut server = Server {
             cloudwatch: resources.cloudwatch.map(|to| Exporter::new(to, broker.inner().clone())),
             config,
@@ -160,12 +170,11 @@ impl Server {
         let clients = server.prepare(users, definitions).await?;
         let (broker, status) = (server.broker.inner().clone(), Arc::clone(&server.status));
         let connections = server.connections.clone();
-        server.background.spawn(super::readiness::report(
-            broker,
-            clients.clone(),
-            connections,
-            status,
-        ));
+        isthmus_tasks::endless(
+            "readiness",
+            super::readiness::report(broker, clients.clone(), connections, status),
+        )
+        .spawn_in(&mut server.background);
         server.clients = clients.clone();
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
@@ -236,7 +245,8 @@ impl Server {
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);
         let standby = cluster.standby_clients;
         let clients = Clients::of_member(broker, served, dialer, hold, standby, peers.is_replica());
-        self.background.spawn(cluster::follow(Arc::clone(peers), broker.clone()));
+        isthmus_tasks::endless("cluster-watch", cluster::follow(Arc::clone(peers), broker.clone()))
+            .spawn_in(&mut self.background);
         self.leader_services.start(Preparation {
             broker: self.broker.clone(),
             config: Arc::clone(&self.config),
@@ -269,7 +279,8 @@ impl Server {
     /// services.
     fn watch(&mut self, alarms: Alarms) {
         let (broker, status) = (self.broker.clone(), Arc::clone(&self.status));
-        self.background.spawn(async move { match alarms.watch(broker, status).await {} });
+        isthmus_tasks::endless("alarms", alarms.watch(broker, status))
+            .spawn_in(&mut self.background);
         let runner = &mut self.leader_services;
         crate::sns::start_deliveries(&self.config, &self.broker, &self.listening, runner);
         self.broker.aws().start_move_tasks(runner);
@@ -283,8 +294,13 @@ impl Server {
         if let Some(interval) = self.config.mqtt.sys_interval.0 {
             let (broker, connections) = (self.broker.clone(), self.connections.clone());
             let exchange = self.config.mqtt.exchange.clone();
-            let publish = sys_topics::publish(broker, connections, exchange, interval, VERSION);
-            self.background.spawn(async move { match publish.await {} });
+            let start = move || {
+                let (broker, connections) = (broker.clone(), connections.clone());
+                let publish =
+                    sys_topics::publish(broker, connections, exchange.clone(), interval, VERSION);
+                async move { match publish.await {} }
+            };
+            isthmus_tasks::restarting("sys-topics", start).spawn_in(&mut self.background);
         }
     }
 
@@ -299,7 +315,7 @@ impl Server {
             test_every: self.config.encryption.key_check_interval.0.map(|pause| pause.0),
             rotate_after: self.config.encryption.rotate_data_key_after.0.map(|age| age.0),
         };
-        self.background.spawn(async move { match monitor.run().await {} });
+        isthmus_tasks::endless("key-monitor", monitor.run()).spawn_in(&mut self.background);
     }
 
     async fn close_connections(&self) {

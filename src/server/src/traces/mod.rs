@@ -11,15 +11,14 @@ mod random;
 mod recent;
 mod spans;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_broker::Broker;
+use isthmus_broker::{Broker, Trace};
 use parking_lot::Mutex;
-use tokio::sync::RwLock;
+use tokio::sync::{Mutex as AsyncMutex, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -90,17 +89,23 @@ pub(crate) struct Traces {
     outbox: Arc<Outbox>,
     sender: Arc<Sender>,
     watching: JoinHandle<()>,
-    sending: JoinHandle<Infallible>,
+    sending: JoinHandle<()>,
 }
 
 impl Traces {
     /// Begins to trace messages: those whose publishers ask for it, and of the others so many as
     /// `share` says.
-    pub(crate) fn start(collector: Collector, share: f64, broker: Broker, node: String) -> Self {
-        let spans = Spans::new(broker.encodings(), share, Random::new());
+    pub(crate) fn start(collector: Collector, share: f64, broker: &Broker, node: String) -> Self {
         tracing::info!(endpoint = collector.url(), "tracing messages for OpenTelemetry");
         let outbox = Arc::<Outbox>::default();
-        let watching = tokio::spawn(watch(broker, spans, Arc::clone(&outbox)));
+        let spans_to = Arc::clone(&outbox);
+        // The task must not own the broker, which stops only after its last handle is dropped.
+        let (encodings, trace) = (broker.encodings(), Arc::new(AsyncMutex::new(broker.trace())));
+        let watching = isthmus_tasks::restarting("traces", move || {
+            let spans = Spans::new(encodings, share, Random::new());
+            watch(Arc::clone(&trace), spans, Arc::clone(&spans_to))
+        })
+        .spawn();
         let sender = Arc::new(Sender {
             collector,
             in_flight: RwLock::new(()),
@@ -108,7 +113,9 @@ impl Traces {
             outbox: Arc::clone(&outbox),
             logged: Mutex::new(None),
         });
-        let sending = tokio::spawn(Arc::clone(&sender).run());
+        let exporter = Arc::clone(&sender);
+        let sending =
+            isthmus_tasks::restarting("trace-export", move || Arc::clone(&exporter).run()).spawn();
         Self { outbox, sender, watching, sending }
     }
 
@@ -134,10 +141,8 @@ impl Traces {
 }
 
 /// Turns what happens to messages into spans, until the broker stops.
-async fn watch(broker: Broker, mut spans: Spans, outbox: Arc<Outbox>) {
-    let mut trace = broker.trace();
-    // The broker stops when nobody has it any more.
-    drop(broker);
+async fn watch(trace: Arc<AsyncMutex<Trace>>, mut spans: Spans, outbox: Arc<Outbox>) {
+    let mut trace = trace.lock().await;
     while let Some(events) = trace.next().await {
         let begun = Instant::now();
         let mut made = Vec::new();
@@ -160,7 +165,7 @@ struct Sender {
 }
 
 impl Sender {
-    async fn run(self: Arc<Self>) -> Infallible {
+    async fn run(self: Arc<Self>) {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -221,6 +221,7 @@ impl Spans {
             Outcome::Accept => "ack",
             Outcome::Requeue | Outcome::Modify { .. } => "requeue",
             Outcome::Reject | Outcome::DeadLetter(_) => "reject",
+            Outcome::Delete => "delete",
         };
         let range = (id, first, LeaseEpoch(0))..(id, first + u64::from(len), LeaseEpoch(0));
         for held in self.held.take_range(range, |(_, _, of)| *of == epoch) {

@@ -39,6 +39,12 @@ pub struct Failure {
     pub(crate) cause: Cause,
 }
 
+impl From<isthmus_tasks::Panic> for Failure {
+    fn from(panic: isthmus_tasks::Panic) -> Failure {
+        Failure::temporary(panic.to_string())
+    }
+}
+
 impl Failure {
     /// A failure during which the bridge shows `state`. `text` must not contain a secret.
     pub fn new(state: State, text: impl AsRef<str>) -> Failure {

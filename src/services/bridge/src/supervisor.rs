@@ -73,6 +73,10 @@ struct Slot {
 }
 
 impl Slot {
+    fn has_panicked(&mut self) -> bool {
+        self.task.try_join_next().is_some_and(|ended| ended.is_err())
+    }
+
     /// Lets the worker settle what is under way, and waits for it.
     async fn stop(&mut self) {
         self.stop.send_replace(true);
@@ -84,6 +88,10 @@ impl Slot {
 struct Supervisor(Arc<Bridges>);
 
 impl LeaderService for Supervisor {
+    fn name(&self) -> &'static str {
+        "bridges"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let mut settings = self.0.shared.broker.settings();
@@ -193,8 +201,10 @@ impl Bridges {
                 slot.plan.as_ref().is_some_and(|old| old.is_same(&plan) && old.mode == plan.mode)
                     && slot.trust == self.shared.trust(&plan.owner)
             };
-            let slot = match before.remove(&key) {
-                Some(slot) if is_current(&slot) && restarted != Some(&key) => slot,
+            let mut old = before.remove(&key);
+            let restarts = restarted == Some(&key) || old.as_mut().is_some_and(Slot::has_panicked);
+            let slot = match old {
+                Some(slot) if is_current(&slot) && !restarts => slot,
                 old => self.replace(&key, old, Some(plan)),
             };
             slots.insert(key, slot);
@@ -254,9 +264,9 @@ impl Bridges {
             }
         };
         let mut task = JoinSet::new();
-        task.spawn(work.instrument(
+        isthmus_tasks::reported("bridge-slot", work.instrument(
             tracing::warn_span!(parent: None, "bridge", vhost = &*key.vhost, bridge = &*key.name),
-        ));
+        )).spawn_in(&mut task);
         let trust = plan.as_ref().and_then(|plan| self.shared.trust(&plan.owner));
         Slot { plan, trust, meter, stop, task }
     }

@@ -53,7 +53,10 @@ impl Worker {
                 (Some(why), _) => Err(Failure::refused(why.clone()).caused_by(Cause::Message)),
                 (None, Ok(cx)) => {
                     first_pause = cx.definition.reconnect_delay;
-                    self.attempt(&cx, plan, &mut drain, &mut stop).await
+                    let attempt = self.attempt(&cx, plan, &mut drain, &mut stop);
+                    isthmus_tasks::contain("bridge", attempt)
+                        .await
+                        .unwrap_or_else(|it| Err(it.into()))
                 }
                 (None, Err(error)) => Err(error.into()),
             };

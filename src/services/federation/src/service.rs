@@ -105,6 +105,10 @@ pub struct Federation {
 struct Service(Arc<Federation>);
 
 impl LeaderService for Service {
+    fn name(&self) -> &'static str {
+        "federation"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             supervise(&self.0).await;

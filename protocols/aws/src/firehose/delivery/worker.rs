@@ -122,7 +122,17 @@ impl Worker {
         }
     }
 
-    pub(super) async fn run(mut self) {
+    /// Runs a worker, and a new one after each panic.
+    pub(super) async fn supervise(shared: Arc<Shared>, stream: Arc<DeliveryStream>) {
+        let mut backoff = isthmus_tasks::Backoff::default();
+        let start = || Worker::new(Arc::clone(&shared), Arc::clone(&stream)).run();
+        while let Err(panic) = isthmus_tasks::contain("firehose-stream", start()).await {
+            report_failure(&shared, &stream, DeliveryState::Failed, &panic.to_string());
+            tokio::time::sleep(backoff.next_pause()).await;
+        }
+    }
+
+    async fn run(mut self) {
         // Until then, the guard does not know the broker's own addresses.
         self.shared.wait_until_serving().await;
         while self.refresh() {

@@ -74,7 +74,9 @@ pub(super) async fn open(shared: &Arc<Shared>, place: &Place) -> Result<Client, 
     let mut all = outboxes.0.lock();
     // Another publisher may have been faster. Its attempts must not be cut off.
     if all.get(place).is_none_or(|open| open.task.is_finished() || open.client.is_closed()) {
-        let task = tokio::spawn(run(Arc::clone(shared), place.clone()));
+        let task =
+            isthmus_tasks::reported("sns-mobile-outbox", run(Arc::clone(shared), place.clone()))
+                .spawn();
         all.insert(place.clone(), Open { client: client.clone(), task });
     }
     Ok(client)
@@ -84,6 +86,10 @@ pub(super) async fn open(shared: &Arc<Shared>, place: &Place) -> Result<Client, 
 pub(crate) struct DirectDeliveries(pub(crate) Arc<Shared>);
 
 impl LeaderService for DirectDeliveries {
+    fn name(&self) -> &'static str {
+        "sns-mobile"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let (shared, mut places) = (&self.0, None);
@@ -193,7 +199,8 @@ async fn empty(
         let max = (WINDOW - attempts.len()) as u32;
         let taken = delivery::take(&courier.client, &courier.place.1, max, 60_000).await?;
         for entry in taken.into_iter().flatten() {
-            attempts.spawn(Arc::clone(&courier).handle(entry));
+            isthmus_tasks::reported("sns-delivery", Arc::clone(&courier).handle(entry))
+                .spawn_in(&mut attempts);
         }
     }
 }

@@ -66,11 +66,15 @@ impl Outboxes {
         let kind = (owner.protocol, mobile::push_provider(&owner));
         let slots = Arc::clone(self.slots.entry(kind).or_insert_with(new));
         let (shared, key) = (Arc::clone(&self.shared), owner.key.clone());
-        let task = self.tasks.spawn(async move {
-            let _slot = slots.acquire().await;
-            // Boxed, so that a task is small while it waits for its turn.
-            Box::pin(delivery::run(shared, key, &slots)).await;
-        });
+        let task = isthmus_tasks::restarting("sns-outbox", move || {
+            let (shared, key, slots) = (Arc::clone(&shared), key.clone(), Arc::clone(&slots));
+            async move {
+                let _slot = slots.acquire().await;
+                // Boxed, so that a task is small while it waits for its turn.
+                Box::pin(delivery::run(shared, key, &slots)).await;
+            }
+        })
+        .spawn_in(&mut self.tasks);
         self.names.insert(task.id(), outbox.clone());
         self.running.insert(outbox, false);
     }

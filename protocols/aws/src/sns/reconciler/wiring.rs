@@ -170,9 +170,12 @@ impl Wirer<'_> {
         if of.replay_id.is_empty() {
             replay::forget(self.shared, &of.key).await?;
         } else if wiring.replay.is_none() && replay::is_running(self.shared, of) {
-            let (shared, id) = (Arc::clone(self.shared), of.replay_id.clone());
-            let task = tokio::spawn(delivery::replay::run(shared, of.key.clone(), id.clone()));
-            wiring.replay = Some((id, Task(task)));
+            let (shared, key, id) = (Arc::clone(self.shared), of.key.clone(), of.replay_id.clone());
+            let task = isthmus_tasks::restarting("sns-replay", move || {
+                delivery::replay::run(Arc::clone(&shared), key.clone(), id.clone())
+            })
+            .spawn();
+            wiring.replay = Some((of.replay_id.clone(), Task(task)));
         }
         Ok(())
     }

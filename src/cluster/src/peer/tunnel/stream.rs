@@ -170,7 +170,8 @@ impl TunnelStream {
         let shared = Arc::new(Shared { tunnel, state: Mutex::default() });
         let credit = receive.flow_control().clone();
         let (on_drop, dropped) = oneshot::channel();
-        tokio::spawn(run(Arc::clone(&shared), receive, dropped));
+        isthmus_tasks::reported("tunnel-stream", run(Arc::clone(&shared), receive, dropped))
+            .spawn();
         TunnelStream { shared, credit, send: Some((send, on_drop)) }
     }
 

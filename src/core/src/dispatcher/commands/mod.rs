@@ -21,6 +21,7 @@ use isthmus_model::{
 use super::Dispatcher;
 use super::clients::CloseOptions;
 use super::ingress::{PublishProgress, RecallProgress};
+use super::routing::Arrival;
 use super::sessions::{Request, ResumeOn, Session};
 use super::turn::{Effect, check_encoding, storable};
 use crate::Ledger;
@@ -332,7 +333,7 @@ impl Dispatcher {
             let result = self.add_to_transaction(session, transaction, token, batch);
             return self.sessions.answer(&mut self.turn, session, token, result);
         }
-        if let Err(error) = self.turn.proposals.check_batch_space(&batch) {
+        if let Err(error) = self.router().check_space(Arrival::of(&batch), &batch) {
             // A link's later messages must not overtake these.
             if let Some(halt) = batch.marks.halt() {
                 halt.set();

@@ -9,6 +9,7 @@ use isthmus_model::{Batch, CommandError, Reply, SessionId};
 
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
+use crate::dispatcher::routing::Arrival;
 
 impl Dispatcher {
     /// Executes an operation whose [target is a super stream](StreamOp::is_of_super_stream).
@@ -111,7 +112,8 @@ impl Dispatcher {
         for run in &placed {
             self.catalog.ensure_policies(&self.turn, &mut self.queues, run.id);
         }
-        self.stream_manager().append_to_shards(session, batch, &mut placed);
+        self.router().check_space(Arrival::Append, batch)?;
+        self.ingress().append_to_shards(session, batch, &mut placed);
         Ok(placed)
     }
 }

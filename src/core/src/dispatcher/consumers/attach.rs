@@ -94,6 +94,7 @@ impl ConsumerManager<'_> {
             tag: Arc::clone(&attach.tag),
             reader: None,
             has_seen_all: false,
+            served_at: self.consumers.deliveries,
             waits_for_window: false,
             waits_for_outbox: false,
         });

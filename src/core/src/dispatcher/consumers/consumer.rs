@@ -42,6 +42,8 @@ pub(crate) struct Consumer {
     pub(crate) unsettled: u32,
     /// Deliveries since it was attached.
     pub(crate) delivered: u64,
+    /// The number of its latest delivery among those of all consumers.
+    pub(super) served_at: u64,
     /// Messages that it has given back as undeliverable here, if any.
     pub(crate) declined: Option<Box<Ranges>>,
     /// Whether it is among the queue's turns.

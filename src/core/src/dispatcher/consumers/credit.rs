@@ -3,8 +3,7 @@
 use isthmus_model::{AttachMode, ConsumerId, Credit, Event, QueueId, SessionId, WindowId};
 
 use super::ConsumerManager;
-use super::consumer::Consumer;
-use crate::dispatcher::queues::{Checkout, Keys, Queue};
+use crate::dispatcher::queues::{Checkout, Queue};
 use crate::dispatcher::sessions::CheckedOut;
 
 /// Queues with deliveries to one session at which those that were deleted are first forgotten.
@@ -17,12 +16,14 @@ impl ConsumerManager<'_> {
         self.queues.mark_dirty(self.consumers[key].queue);
     }
 
-    /// Lets a consumer wait for its turn, unless it does already or its queue does not serve it.
+    /// Lets a consumer wait for its turn, unless it does already, it waits for a shared limit, or its
+    /// queue does not serve it.
     pub(crate) fn queue_for_turn(&mut self, key: usize) {
         let consumer = &mut self.consumers[key];
         let (id, priority) = (consumer.queue, consumer.priority);
         if let Some(queue) = self.queues.get_mut(id)
             && (consumer.look || queue.serves(key))
+            && !(consumer.waits_for_window || consumer.waits_for_outbox)
             && !std::mem::replace(&mut consumer.has_turn, true)
         {
             queue.turns.push(priority, key);
@@ -66,20 +67,8 @@ impl ConsumerManager<'_> {
     /// Sets the size of a shared window.
     pub(crate) fn set_window(&mut self, session: SessionId, window: WindowId, limit: Option<u32>) {
         let Some(s) = self.sessions.get_mut(session) else { return };
-        let window = s.windows.get_or_default(window);
-        window.limit = limit;
-        let waiting = std::mem::take(&mut window.waiting);
-        self.wake_waiting(&waiting, |consumer| consumer.waits_for_window = false);
-    }
-
-    /// Serves consumers again that have waited for something; `note` that they do no longer.
-    fn wake_waiting(&mut self, waiting: &Keys, note: impl Fn(&mut Consumer)) {
-        for key in waiting.iter() {
-            if let Some(consumer) = self.consumers.get_mut(key) {
-                note(consumer);
-                self.wake_consumer(key);
-            }
-        }
+        s.windows.get_or_default(window).limit = limit;
+        self.refund_window(session, window, 0);
     }
 
     /// How many messages a consumer may get now by its own credit and its shared window, and how many
@@ -113,7 +102,9 @@ impl ConsumerManager<'_> {
 
     /// Counts `len` deliveries of `bytes` bytes in all against the credit of a consumer.
     pub(crate) fn spend_credit(&mut self, key: usize, len: u32, bytes: u64) {
-        let consumer = &mut self.consumers[key];
+        self.consumers.deliveries += 1;
+        let consumer = &mut self.consumers.table[key];
+        consumer.served_at = self.consumers.deliveries;
         let window = consumer.window();
         if consumer.mode == AttachMode::Consume {
             consumer.unsettled += len;
@@ -212,8 +203,9 @@ impl ConsumerManager<'_> {
 
     /// See [`crate::Dispatcher::written`].
     pub(crate) fn written(&mut self, id: SessionId, bytes: u64) {
-        let paused = self.sessions.written(id, bytes, self.turn.clock.monotonic);
-        self.wake_waiting(&paused, |consumer| consumer.waits_for_outbox = false);
+        if self.sessions.written(id, bytes, self.turn.clock.monotonic) {
+            self.consumers.reopen((id, None));
+        }
     }
 
     /// Remembers that a session has deliveries of a queue. Deleted queues are forgotten as the set
@@ -253,12 +245,12 @@ impl ConsumerManager<'_> {
     }
 
     /// Gives `len` of credit back to a shared window.
-    pub(crate) fn refund_window(&mut self, session: SessionId, window: WindowId, len: u32) {
-        let Some(session) = self.sessions.get_mut(session) else { return };
-        if let Some(window) = session.windows.get_mut(window) {
-            window.used = window.used.saturating_sub(len);
-            let waiting = std::mem::take(&mut window.waiting);
-            self.wake_waiting(&waiting, |consumer| consumer.waits_for_window = false);
+    pub(crate) fn refund_window(&mut self, session: SessionId, id: WindowId, len: u32) {
+        let window = self.sessions.get_mut(session).and_then(|s| s.windows.get_mut(id));
+        let Some(window) = window else { return };
+        window.used = window.used.saturating_sub(len);
+        if !window.waiting.is_empty() {
+            self.consumers.reopen((session, Some(id)));
         }
     }
 }

@@ -7,12 +7,15 @@ mod attach;
 mod consumer;
 mod credit;
 mod policy;
+mod shared_limits;
 mod sticky_groups;
 
+use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 
 use slab::Slab;
 
+use self::shared_limits::SharedLimit;
 use super::queues::Queues;
 use super::sessions::Sessions;
 use super::stats::Stats;
@@ -28,6 +31,9 @@ pub(crate) struct Consumers {
     table: Slab<Consumer>,
     /// The [`Consumer::number`] of the latest.
     last_number: u64,
+    /// How many runs were delivered.
+    deliveries: u64,
+    reopened: VecDeque<SharedLimit>,
     /// What is read for the consumers of streams.
     pub(crate) reads: Reads,
 }

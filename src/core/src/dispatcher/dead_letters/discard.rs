@@ -4,6 +4,7 @@ use isthmus_model::{DeathReason, Overflow, QueueId, Sequence};
 
 use super::{Cause, DeadLetters};
 use crate::dispatcher::advisories::Fate;
+use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::Origin;
 use crate::{Ledger, MessageRun, Part};
 
@@ -48,8 +49,8 @@ impl DeadLetters<'_> {
 
     /// Drops messages that are neither ready nor checked out.
     fn drop_range(&mut self, id: QueueId, first: Sequence, len: u64, why: DeathReason) {
-        self.stats.count_dropped(self.queues, id, why.into(), len);
-        self.queues.remove_messages(self.turn, id, first, len);
+        let removal = Exit::Dropped(why, why.into()).of(id, first, len);
+        self.queues.remove_messages(self.turn, self.stats, removal);
     }
 
     /// Whether any message of `run` is dead-lettered when it leaves its queue for this cause.
@@ -64,6 +65,11 @@ impl DeadLetters<'_> {
         if cause.reason() == DeathReason::Expired {
             self.stats.note_messages(self.queues, id, run, Fate::Expired);
         }
+        self.drop_or_move(id, run, cause);
+    }
+
+    /// As [`DeadLetters::discard`], without repeating the advisory.
+    pub(super) fn drop_or_move(&mut self, id: QueueId, run: &MessageRun, cause: Cause) {
         if !self.dead_letters_any(id, run, cause) {
             return self.drop_range(id, run.first, u64::from(run.len), cause.reason());
         }

@@ -58,10 +58,6 @@ impl DeadLetters<'_> {
                 let dropped = MessageRun { len: taken as u32, ..expired };
                 self.stats.note_messages(self.queues, id, &dropped, Fate::Expired);
             }
-            self.stats.counters.expired += taken;
-            if let Some(queue) = self.queues.get_mut(id) {
-                queue.counters_mut().expired += taken;
-            }
         }
     }
 

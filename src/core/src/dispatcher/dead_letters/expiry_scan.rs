@@ -152,8 +152,6 @@ impl DeadLetters<'_> {
         };
         queue.ready.remove(range);
         queue.ready_bytes -= run.body_bytes();
-        queue.counters_mut().expired += 1;
-        self.stats.counters.expired += 1;
         scan.expired += 1;
         self.discard(id, &run, reason);
         Some(1)

@@ -10,7 +10,8 @@ use super::deaths::is_cycle;
 use super::{Cause, DeadLetters};
 use crate::MessageRun;
 use crate::dispatcher::advisories::Fate;
-use crate::dispatcher::routing::{Origin, Targets};
+use crate::dispatcher::queues::Exit;
+use crate::dispatcher::routing::{Arrival, Move, Origin, Targets};
 use crate::dispatcher::stats::Stop;
 use crate::topology::SERVICE_QUEUE_PREFIX;
 
@@ -34,10 +35,12 @@ impl DeadLetters<'_> {
             && self.turn.proposals.bytes() + run.payload_bytes() > COPIED_BYTES_MAX
             && self.turn.proposals.has_facts()
         {
-            return match from {
-                Origin::Memory => self.hold_dead_letter(id, run, cause),
-                _ => self.stats.count_dropped(self.queues, id, reason.into(), 1),
-            };
+            if from == Origin::Memory {
+                self.hold_dead_letter(id, run, cause);
+            } else if let Some(queue) = self.queues.get_mut(id) {
+                self.stats.count_exit(queue, Exit::Dropped(reason, reason.into()), 1);
+            }
+            return;
         }
         let Some(queue) = self.queues.get(id) else { return };
         let may_hold = from != Origin::Publisher && queue.holds_unroutable(cause);
@@ -83,20 +86,27 @@ impl DeadLetters<'_> {
         {
             routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
         }
-        if let Err(why) = routed {
-            self.stats.count_dropped(self.queues, id, why, 1);
-        } else if let Some(queue) = self.queues.get_mut(id) {
-            queue.counters_mut().dead_lettered += 1;
-            self.stats.counters.dead_lettered += 1;
+        let (exit, targets) = match routed {
+            Ok(targets) => (Exit::DeadLettered(reason), targets),
+            Err(why) => (Exit::Dropped(reason, why), Targets::default()),
+        };
+        let (arrival, bytes) =
+            (Arrival::DeadLetter, self.router().move_bytes(run, from, &targets.queues));
+        // A refused message takes the space that it would have had in its queue.
+        if from != Origin::Publisher && !self.router().has_space(arrival, bytes) {
+            return self.hold_dead_letter(id, run, cause);
+        }
+        if !targets.queues.is_empty() {
             self.stats.note_messages(self.queues, id, run, Fate::DeadLettered);
         }
-        let targets = routed.unwrap_or_default();
         for target in &targets.queues {
             self.stats.traffic.count_passed(Stop::Queue(id), *target, 1);
         }
         let annotations = Arc::new(annotations);
         let is_delayed = self.queues.is_holding_queue(&targets.queues);
-        self.router().move_message(id, run, from, targets, &annotations, keeps);
+        let moved = Move { queue: id, run, from, exit, arrival, annotations: &annotations, keeps };
+        let full = self.router().move_message(moved, targets);
+        debug_assert!(full.is_empty(), "length limits do not apply to dead letters");
         if let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key)
             && !is_delayed
         {
@@ -125,7 +135,7 @@ impl DeadLetters<'_> {
     /// round in a circle without any consumer, unless it `may_return`.
     fn dead_letter_targets(
         &mut self,
-        vhost: &str,
+        vhost: &Arc<str>,
         run: &MessageRun,
         annotations: &Annotations,
         keeps_keys: bool,
@@ -145,7 +155,7 @@ impl DeadLetters<'_> {
         };
         let mut why = DiscardReason::DeadLetterUnroutable;
         routed.map_err(|_| why)?;
-        self.router().skip_mqtt_wildcards(vhost, exchange, key, &mut targets);
+        self.router().narrow(Arrival::DeadLetter, vhost, (exchange, key), &mut head, &mut targets);
         targets.retain(|id| {
             let Some(name) = self.queues.get(*id).filter(|q| !q.is_closed()).map(|q| &q.def.name)
             else {
@@ -157,7 +167,7 @@ impl DeadLetters<'_> {
                 why = DiscardReason::DeadLetterCycle;
                 return false;
             }
-            !is_forbidden && !self.catalog.is_dying(*id)
+            !is_forbidden
         });
         let marks = self.router().end_routing(head, &targets);
         if targets.is_empty() { Err(why) } else { Ok(Targets { marks, queues: targets }) }

@@ -1,5 +1,5 @@
-//! Dead letters that wait in their source queue until they can be moved, mostly because of
-//! `dead-letter-strategy: at-least-once`.
+//! Dead letters that wait in their source queue until they can be moved, because of
+//! `dead-letter-strategy: at-least-once` or full disks.
 //!
 //! Nothing is logged for them. After a restart or failover they are ordinary messages again.
 
@@ -97,7 +97,7 @@ impl DeadLetters<'_> {
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.pop_held_dead_letter(Sequence::MAX);
             }
-            self.discard(id, &run, cause);
+            self.drop_or_move(id, &run, cause);
         }
     }
 }

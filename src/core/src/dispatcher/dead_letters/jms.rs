@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, FAILURE_CAUSE, ORIGINAL_EXPIRATION};
 use isthmus_model::{
-    Annotations, DeathReason, EncodingId, QueueId, RecordFlags, Table, Time, Value,
+    Annotations, Behaviour, DeathReason, EncodingId, QueueId, RecordFlags, Table, Time, Value,
 };
 
 use super::{Cause, DeadLetters};
@@ -26,7 +26,9 @@ impl DeadLetters<'_> {
             }
             Cause::Plain(DeathReason::DeliveryLimit) => queue.retries_poison(),
             Cause::Plain(DeathReason::Expired) if queue.discards_expired() => false,
-            Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => self.turn.jms_dead_letters,
+            Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => {
+                self.turn.is_enabled(Behaviour::JmsDeadLetters)
+            }
             Cause::SlowSubscriber => true,
             Cause::Plain(_) | Cause::FullForLink => false,
         };
@@ -87,7 +89,7 @@ impl DeadLetters<'_> {
             && annotations.headers.get(FAILURE_CAUSE).is_some()
             && annotations.headers.get(ORIGINAL_EXPIRATION).is_none();
         let ms = (expires_at != Time::NEVER).then(|| expires_at.as_millis());
-        if let Some(ms) = ms.or(needs_zero.then_some(0)).filter(|_| self.turn.logs_attributes) {
+        if let Some(ms) = ms.or(needs_zero.then_some(0)).filter(|_| self.turn.logs_attributes()) {
             let ms = Value::Int(ms.cast_signed());
             annotations.headers.merge(&Table(vec![(ORIGINAL_EXPIRATION.to_owned(), ms)]));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
-use isthmus_model::{Annotations, DeathReason, Lifetime, QueueId, RecordFlags};
+use isthmus_model::{Annotations, Behaviour, DeathReason, Lifetime, QueueId, RecordFlags};
 
 use super::deaths::is_cycle;
 use super::{Cause, DeadLetters};
@@ -37,7 +37,7 @@ impl Queue {
 
     /// Whether the core handles its poison messages. A policy asks for that on upgraded brokers too.
     pub(crate) fn has_jms_dead_letters(&self, turn: &Turn) -> bool {
-        turn.jms_dead_letters
+        turn.is_enabled(Behaviour::JmsDeadLetters)
             || self.retries_poison()
             || self.dead_letter_policy().is_some_and(|policy| {
                 policy.dead_letter_queue.is_some() || policy.expiry_queue.is_some()

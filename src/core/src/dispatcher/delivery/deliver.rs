@@ -6,7 +6,7 @@ use isthmus_model::{AttachMode, Delivery, QueueId, Record, Time};
 
 use super::Deliverer;
 use super::choose::Served;
-use crate::dispatcher::queues::{Checkout, Holder};
+use crate::dispatcher::queues::{Checkout, Exit, Holder};
 use crate::dispatcher::stats::count_delivery;
 use crate::{Ledger, MessageRun, Part};
 
@@ -213,8 +213,8 @@ impl Deliverer<'_> {
                     .check_out(id, Checkout { first, len, epoch, deadline, holder });
             }
             AttachMode::ConsumeSettled => {
-                self.stats.counters.acknowledged += u64::from(run.len);
-                self.queues.remove_messages(self.turn, id, run.first, u64::from(run.len));
+                let removal = Exit::AutoAcknowledged.of(id, run.first, run.len.into());
+                self.queues.remove_messages(self.turn, self.stats, removal);
             }
             AttachMode::Browse => {}
         }

@@ -7,6 +7,7 @@ use isthmus_model::{DiscardReason, QueueId, Sequence, Value};
 use super::Deliverer;
 use crate::Ledger;
 use crate::dedup::DedupKey;
+use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::headers_of;
 use crate::topology::write_value;
 
@@ -84,7 +85,7 @@ impl Deliverer<'_> {
         let Some(range) = queue.ready.find(sequence) else { return };
         queue.ready.remove(range);
         queue.ready_bytes -= queue.find(ledger, sequence, 1).map_or(0, |part| part.body_bytes());
-        self.stats.count_discards(DiscardReason::Replaced, 1);
-        self.queues.remove_messages(self.turn, id, sequence, 1);
+        let removal = Exit::Discarded(DiscardReason::Replaced).of(id, sequence, 1);
+        self.queues.remove_messages(self.turn, self.stats, removal);
     }
 }

@@ -4,7 +4,10 @@ use isthmus_model::{DiscardReason, QueueId, Reply, Sequence, SessionId, Token};
 
 use super::Deliverer;
 use crate::Ledger;
+use crate::dispatcher::queues::Exit;
 use crate::dispatcher::sessions::{Request, ResumeOn};
+
+const PURGED: Exit = Exit::Discarded(DiscardReason::Purged);
 
 /// A purge in progress.
 #[derive(Debug)]
@@ -83,8 +86,7 @@ impl Deliverer<'_> {
             };
             self.turn.budget.add_steps(1);
             purge.count += len;
-            self.stats.count_discards(DiscardReason::Purged, len);
-            self.queues.remove_messages(self.turn, id, first, len);
+            self.queues.remove_messages(self.turn, self.stats, PURGED.of(id, first, len));
         }
         self.sessions.follow_facts_since(self.turn, mark, session);
         self.stats.update_queue(self.turn, self.queues, id);
@@ -102,9 +104,8 @@ impl Deliverer<'_> {
     ) {
         let (id, mark) = (purge.queue, self.turn.proposals.mark());
         let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
-        let (count, is_all) = self.drop_some_below(ledger, id, purge.end, all_at_once);
+        let (count, is_all) = self.drop_some_below(ledger, id, purge.end, PURGED, all_at_once);
         purge.count += count;
-        self.stats.count_discards(DiscardReason::Purged, count);
         self.sessions.follow_facts_since(self.turn, mark, session);
         self.stats.update_queue(self.turn, self.queues, id);
         let queue = self.queues.get(id);

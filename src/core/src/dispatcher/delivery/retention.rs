@@ -6,7 +6,7 @@ use std::time::Duration;
 use isthmus_model::{DiscardReason, QueueId, Sequence, Time};
 
 use super::Deliverer;
-use crate::dispatcher::queues::{IN_DOUBT, Queue};
+use crate::dispatcher::queues::{Exit, IN_DOUBT, Queue};
 use crate::{Ledger, Part};
 
 /// Runs of messages that are looked at for their age in one go.
@@ -69,12 +69,8 @@ impl Deliverer<'_> {
         let until = Time(now.0.saturating_sub(Time::from_millis(ms).0));
         // The queue is served again once the page is read that comes next.
         let Some(old) = self.find_old(ledger, id, looked_upto, until) else { return };
-        let (count, is_all) = self.drop_some_below(ledger, id, old.end, false);
-        self.stats.counters.expired += count;
-        self.stats.count_discards(DiscardReason::Retention, count);
-        if let Some(queue) = self.queues.get_mut(id).filter(|_| count > 0) {
-            queue.counters_mut().expired += count;
-        }
+        let exit = Exit::Discarded(DiscardReason::Retention);
+        let (_, is_all) = self.drop_some_below(ledger, id, old.end, exit, false);
         let retention = if !is_all || old.are_more {
             self.queues.postpone_queue(id);
             Retention { ms, next_at, looked_upto: if is_all { old.end } else { looked_upto } }
@@ -153,6 +149,7 @@ impl Deliverer<'_> {
         ledger: &Ledger,
         id: QueueId,
         end: Sequence,
+        exit: Exit,
         all_at_once: bool,
     ) -> (u64, bool) {
         let (mut count, mut hidden_from) = (0, 0);
@@ -169,12 +166,16 @@ impl Deliverer<'_> {
                 queue.ready.take(range.priority, part.len());
                 queue.ready_bytes -= part.body_bytes();
                 count += part.len();
-                self.queues.remove_messages(self.turn, id, range.first, part.len());
+                self.queues.remove_messages(
+                    self.turn,
+                    self.stats,
+                    exit.of(id, range.first, part.len()),
+                );
                 continue;
             }
             if let Some(sequence) = queue.pop_held_dead_letter(end) {
                 count += 1;
-                self.queues.remove_messages(self.turn, id, sequence, 1);
+                self.queues.remove_messages(self.turn, self.stats, exit.of(id, sequence, 1));
                 continue;
             }
             let leased = queue.leased_if_any();
@@ -191,7 +192,7 @@ impl Deliverer<'_> {
             });
             if let Some(run) = hidden {
                 count += run.len;
-                self.queues.remove_messages(self.turn, id, run.first, run.len);
+                self.queues.remove_messages(self.turn, self.stats, exit.of(id, run.first, run.len));
                 continue;
             }
             let checkouts = queue.checkouts.as_mut();
@@ -202,7 +203,11 @@ impl Deliverer<'_> {
             let Some(held) = held else { return (count, true) };
             count += u64::from(held.len);
             self.consumer_manager().refund_credit(id, &held);
-            self.queues.remove_messages(self.turn, id, held.first, u64::from(held.len));
+            self.queues.remove_messages(
+                self.turn,
+                self.stats,
+                exit.of(id, held.first, u64::from(held.len)),
+            );
         }
     }
 }

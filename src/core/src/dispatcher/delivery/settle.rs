@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use isthmus_model::jms::Failure;
 use isthmus_model::{
-    Command, DeathReason, DetachReason, Outcome, QueueId, Reply, Sequence, SessionId, Settlement,
-    Time, Token, Value, attributes,
+    Command, DeathReason, DetachReason, DiscardReason, Outcome, QueueId, Reply, Sequence,
+    SessionId, Settlement, Time, Token, Value, attributes,
 };
 
 use super::Deliverer;
 use crate::Ledger;
-use crate::dispatcher::queues::{Checkout, Holder, Need, QueueEffect};
+use crate::dispatcher::queues::{Checkout, Exit, Holder, Need, QueueEffect};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::stats::Warning;
 use crate::dispatcher::turn::check_leases;
@@ -114,10 +114,6 @@ impl Deliverer<'_> {
                 continue;
             }
             let taken = queue.checkouts_mut().take(s.first, s.len, s.epoch);
-            if s.outcome == Outcome::Accept && !taken.is_empty() {
-                let len: u64 = taken.iter().map(|checkout| u64::from(checkout.len)).sum();
-                queue.counters_mut().acknowledged += len;
-            }
             for checkout in taken {
                 self.consumer_manager().refund_credit(s.queue, &checkout);
                 self.settle_checkout(ledger, s.queue, &checkout, s.outcome);
@@ -199,9 +195,17 @@ impl Deliverer<'_> {
             self.turn.budget.add_steps(1);
         }
         match outcome {
+            #[cfg(test)]
+            Outcome::Delete if crate::testing::Fault::UncountedDeletions.is_planted() => {
+                self.settle_range(ledger, id, first, len, Outcome::Accept);
+            }
             Outcome::Accept => {
-                self.stats.counters.acknowledged += len;
-                self.queues.remove_messages(self.turn, id, first, len);
+                let removal = Exit::Acknowledged.of(id, first, len);
+                self.queues.remove_messages(self.turn, self.stats, removal);
+            }
+            Outcome::Delete => {
+                let removal = Exit::Discarded(DiscardReason::Deleted).of(id, first, len);
+                self.queues.remove_messages(self.turn, self.stats, removal);
             }
             Outcome::Requeue => self.requeue_failed(ledger, id, first, len),
             Outcome::Modify { delivery_failed: true, .. } => {
@@ -222,10 +226,6 @@ impl Deliverer<'_> {
                 self.dead_letters().discard_range(ledger, id, first, len, DeathReason::Rejected);
             }
             Outcome::DeadLetter(Failure::Expired) => {
-                self.stats.counters.expired += len;
-                if let Some(queue) = self.queues.get_mut(id) {
-                    queue.counters_mut().expired += len;
-                }
                 self.dead_letters().discard_range(ledger, id, first, len, DeathReason::Expired);
             }
             Outcome::DeadLetter(failure) => self.settle_poison(ledger, id, first, len, failure),

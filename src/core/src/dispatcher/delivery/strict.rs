@@ -241,10 +241,6 @@ impl Deliverer<'_> {
             }
         }
         if expired {
-            self.stats.counters.expired += 1;
-            if let Some(queue) = self.queues.get_mut(id) {
-                queue.counters_mut().expired += 1;
-            }
             self.dead_letters().discard(id, &run, DeathReason::Expired);
             return Taking::Expired;
         }

@@ -11,8 +11,8 @@ use isthmus_model::{
 };
 
 use super::Deliverer;
-use crate::dispatcher::queues::Need;
-use crate::dispatcher::routing::{Origin, Targets};
+use crate::dispatcher::queues::{Exit, Need};
+use crate::dispatcher::routing::{Arrival, Move, Origin, Targets};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::{Ledger, MessageRun, Part};
 
@@ -92,6 +92,14 @@ impl Deliverer<'_> {
         {
             return Err(too_much());
         }
+        let (exit, arrival, router) = (Exit::Transferred, Arrival::Transfer, self.router());
+        let bytes = runs.iter().map(|(origin, run)| router.move_bytes(run, *origin, &[to])).sum();
+        if !router.has_space(arrival, bytes) {
+            return Err(CommandError::Limit(format!(
+                "there is no disk space to store these messages in queue '{to_name}'; consume or \
+                 purge messages, or add disk space"
+            )));
+        }
         if !transfer.copies {
             self.check_in(from, transfer);
         }
@@ -99,12 +107,22 @@ impl Deliverer<'_> {
         for (origin, run) in runs {
             let mut annotations = annotations_in(&to_name, &run);
             self.routing.keep_marked_for(self.queues, &mut annotations, from);
-            let annotations = Arc::new(annotations);
+            let annotations = &Arc::new(annotations);
             for at in 0..run.len {
                 let (first, record) = (run.first + u64::from(at), run.record + at);
-                let one = MessageRun { first, record, len: 1, ..run.clone() };
+                let run = &MessageRun { first, record, len: 1, ..run.clone() };
                 let targets = Targets { queues: vec![to], ..Targets::default() };
-                self.router().move_message(from, &one, origin, targets, &annotations, None);
+                let moved = Move {
+                    queue: from,
+                    run,
+                    from: origin,
+                    exit,
+                    arrival,
+                    annotations,
+                    keeps: None,
+                };
+                let full = self.router().move_message(moved, targets);
+                assert!(full.is_empty(), "the room for all messages was checked");
                 count += 1;
             }
         }

@@ -16,11 +16,12 @@ use isthmus_model::{Annotations, DiscardReason, QueueId, RecordFlags};
 
 use super::{Delays, Ingress};
 use crate::dispatcher::dead_letters::Cause;
-use crate::dispatcher::routing::{Admission, Checks, Origin, Targets, headers_of};
+use crate::dispatcher::queues::Exit;
+use crate::dispatcher::routing::{Arrival, Move, Origin, Targets, copied_bytes, headers_of};
 use crate::topology::delay_ms;
 use crate::{Ledger, MessageRun};
 
-/// How often paused jobs check whether the alarm has ended.
+/// How often waiting messages check whether the alarm has ended, or the disks have space.
 const ALARM_CHECK: Duration = Duration::from_secs(1);
 
 impl Ingress<'_> {
@@ -80,6 +81,9 @@ impl Ingress<'_> {
                 panic!("queue {id}: message {sequence} is due and nowhere");
             };
             let Some(run) = self.queues.fetch(id, part) else { return };
+            if !self.router().has_space(Arrival::Due, copied_bytes(&run)) {
+                return self.queues.serve_by(id, now + ALARM_CHECK);
+            }
             self.delays(id).into_iter().for_each(Delays::pop);
             if exchange.is_empty() {
                 self.fire(ledger, id, &run, due);
@@ -119,53 +123,26 @@ impl Ingress<'_> {
         let mut routes = Vec::new();
         // If it fails, the exchange is being deleted.
         let _ = self.catalog.topology().route_now(&vhost, exchange, &keys, &mut head, &mut routes);
-        self.router().skip_mqtt_wildcards(&vhost, exchange, key, &mut routes);
-        self.router().skip_unselected(exchange, &mut head, &mut routes);
-        let copies = self.router().forward(&vhost, (exchange, key), &mut head, &mut routes);
+        let arrival = Arrival::Due;
+        let copies = self.router().narrow(arrival, &vhost, (exchange, key), &mut head, &mut routes);
         let mut marks = self.router().end_routing(head, &routes);
         marks.readdress(copies.as_ref().map_or(&[], |copies| &copies.addresses));
         if routes.is_empty() {
             self.stats.counters.unroutable += 1;
             self.stats.count_discards(DiscardReason::Unroutable, 1);
         }
-        let late = MessageRun {
-            annotations: Some(Arc::clone(&annotations)),
-            enqueued_at: self.turn.clock.log,
-            ..run.clone()
-        };
-        routes.retain(|target| self.admits(*target, &late));
-        self.router().move_message(
-            id,
-            run,
-            from,
-            Targets { queues: routes, marks },
-            &annotations,
-            None,
-        );
-        self.router().retain_moved(&vhost, exchange, key, run, &annotations);
-    }
-
-    /// Whether a queue takes a due message: a full one does not, nor one that has seen it before. Its
-    /// publisher cannot be told any more, so a full queue dead-letters it.
-    fn admits(&mut self, id: QueueId, run: &MessageRun) -> bool {
-        let Some(queue) = self.queues.get(id) else { return false };
-        // An at-least-once queue exceeds its limit, because it can hold only its own dead letters.
-        let may_exceed = queue.holds_unroutable(Cause::FullWhenDue);
-        let checks = if may_exceed { Checks::DuplicatesOnly } else { Checks::All };
-        match self.router().admit(id, &run.batch, run.record, 1, checks) {
-            Admission::Admitted { key, .. } => {
-                if let Some(key) = key {
-                    self.routing.remember(self.turn, &key);
-                }
-                return true;
-            }
-            Admission::Duplicate => self.stats.count_duplicate(),
-            Admission::Full => {
-                self.dead_letters().dead_letter(id, run, Origin::Publisher, Cause::FullWhenDue);
-                self.stats.update_queue(self.turn, self.queues, id);
-            }
-            Admission::NoQueue => {}
+        let (exit, annotations) = (Exit::Released, &annotations);
+        let moved = Move { queue: id, run, from, exit, arrival, annotations, keeps: None };
+        // Its publisher cannot be told any more, so a full queue dead-letters it.
+        for full in self.router().move_message(moved, Targets { queues: routes, marks }) {
+            let late = MessageRun {
+                annotations: Some(Arc::clone(annotations)),
+                enqueued_at: self.turn.clock.log,
+                ..run.clone()
+            };
+            self.dead_letters().dead_letter(full, &late, Origin::Publisher, Cause::FullWhenDue);
+            self.stats.update_queue(self.turn, self.queues, full);
         }
-        false
+        self.router().retain_moved(&vhost, exchange, key, run, annotations);
     }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{
-    Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
-    Reply, Sequence, SessionId,
+    Annotations, Batch, CommandError, DiscardReason, Enqueue, EnqueueOptions, Enqueued,
+    PublishRefusal, QueueId, Reply, Sequence, SessionId,
 };
 
 use super::Ingress;
 use crate::answers::Answer;
 use crate::dedup::{DedupKey, DedupScope};
 use crate::dispatcher::queues::{QueueEffect, delay_lease};
-use crate::dispatcher::routing::{Admission, Checks, Targets, add_placement};
+use crate::dispatcher::routing::{Admission, Admitted, Arrival, Targets, add_placement};
 use crate::dispatcher::stats::Stop;
 use crate::dispatcher::turn::{check_leases, storable};
 use crate::leases::{Lease, LeasedRun};
@@ -64,9 +64,8 @@ impl Ingress<'_> {
             each.iter_mut().for_each(|options| options.delay_ms = delay_ms);
         }
         let batch = storable(ledger, batch);
-        if !self.routing.fan_outs.jobs.is_empty() {
-            self.catch_up(id);
-        }
+        self.router().check_space(Arrival::DirectSend, &batch)?;
+        self.follow_fan_outs(Arrival::DirectSend, id);
         self.stats.counters.published += each.len() as u64;
         self.stats.counters.published_bytes += batch.body_bytes(0, each.len() as u32);
         let protocol = self.sessions.get(session).map_or(0, |session| session.protocol);
@@ -77,6 +76,8 @@ impl Ingress<'_> {
         for (record, options) in each.iter().enumerate() {
             enqueued.push(self.enqueue_one(ledger, id, &batch, record as u32, options, &mut draft));
         }
+        let refused = enqueued.iter().filter(|result| result.is_err()).count();
+        self.stats.count_discards(DiscardReason::Refused, refused as u64);
         self.log_enqueued(id, &batch, draft);
         self.queues.mark_used(self.turn, id);
         self.queues.mark_dirty(id);
@@ -98,17 +99,17 @@ impl Ingress<'_> {
         if let Some(known) =
             key.and_then(|key| self.queues.known_answer(self.turn, ledger, id, &key))
         {
-            self.stats.count_duplicate();
+            self.stats.count_discards(DiscardReason::Duplicate, 1);
             let duplicate_of = Some(known.message_id);
             return Ok(Enqueued { sequence: known.sequence, duplicate_of });
         }
         let copies = self.forward_enqueued(id, batch, record)?;
         let is_kept = copies.as_ref().is_none_or(|copies| copies.queues.contains(&id));
-        let checks = if is_kept { Checks::All } else { Checks::DuplicatesOnly };
-        let by_header = match self.router().admit(id, batch, record, 1, checks) {
-            Admission::Admitted { key, .. } => key,
-            Admission::Duplicate => {
-                self.stats.count_duplicate();
+        let arrival = if is_kept { Arrival::DirectSend } else { Arrival::Promised };
+        let admitted = match self.router().admit(arrival, id, batch, record, 1) {
+            Admission::Admitted(admitted) => admitted,
+            Admission::Discarded(reason, _) => {
+                self.stats.count_discards(reason, 1);
                 // Nothing is known of the first message with the same header.
                 return Ok(Enqueued { sequence: 0, duplicate_of: None });
             }
@@ -128,10 +129,12 @@ impl Ingress<'_> {
         if let Some(copies) = &copies {
             self.place_copies(id, &run, copies, lease, draft);
         }
-        let sequence = if is_kept { self.place_one(id, run, lease, draft) } else { 0 };
-        if let Some(by_header) = by_header {
-            self.routing.remember(self.turn, &by_header);
-        }
+        let sequence = if is_kept {
+            self.place_one(admitted, run, lease, draft)
+        } else {
+            self.router().remember(&admitted);
+            0
+        };
         if let (Some(key), Some(identity)) = (key, &options.identity) {
             let until = now + Duration::from_millis(identity.remembered_ms.into());
             let answer = Answer { until, message_id: identity.message_id, sequence };
@@ -163,10 +166,11 @@ impl Ingress<'_> {
         });
         let Some(vhost) = queue.map(|queue| Arc::clone(&queue.vhost)) else { return Ok(None) };
         let (mut message, mut queues) = (self.turn.routed(batch, record), vec![id]);
-        let copies = self.router().forward(&vhost, ("", ""), &mut message, &mut queues);
+        let copies =
+            self.router().narrow(Arrival::DirectSend, &vhost, ("", ""), &mut message, &mut queues);
         let mut marks = self.router().end_routing(message, &queues);
         marks.readdress(copies.as_ref().map_or(&[], |copies| &copies.addresses));
-        if self.router().is_any_full(&queues, batch, record, Checks::All) {
+        if self.router().is_any_full(Arrival::DirectSend, &queues, batch, record) {
             return Err(PublishRefusal::Full);
         }
         Ok(Some(Targets { queues, marks }))
@@ -182,19 +186,19 @@ impl Ingress<'_> {
         draft: &mut Draft,
     ) {
         for id in copies.queues.iter().copied().filter(|id| *id != source) {
-            if !self.routing.fan_outs.jobs.is_empty() {
-                self.catch_up(id);
-            }
-            match self.router().admit(id, &run.batch, run.record, 1, Checks::DuplicatesOnly) {
-                Admission::Admitted { key, .. } => {
+            self.follow_fan_outs(Arrival::DirectSend, id);
+            match self.router().admit(Arrival::Promised, id, &run.batch, run.record, 1) {
+                Admission::Admitted(admitted) => {
                     let annotations = copies.marks.of(id).cloned();
-                    self.place_one(id, MessageRun { annotations, ..run.clone() }, lease, draft);
+                    self.place_one(
+                        admitted,
+                        MessageRun { annotations, ..run.clone() },
+                        lease,
+                        draft,
+                    );
                     self.queues.mark_dirty(id);
-                    if let Some(key) = key {
-                        self.routing.remember(self.turn, &key);
-                    }
                 }
-                Admission::Duplicate => self.stats.count_duplicate(),
+                Admission::Discarded(reason, _) => self.stats.count_discards(reason, 1),
                 Admission::Full | Admission::NoQueue => {}
             }
         }
@@ -204,15 +208,17 @@ impl Ingress<'_> {
     /// queue at once.
     fn place_one(
         &mut self,
-        id: QueueId,
+        admitted: Admitted,
         run: MessageRun,
         lease: Option<Lease>,
         draft: &mut Draft,
     ) -> Sequence {
+        let id = admitted.queue;
+        let placement = self.router().accept(&run.batch, admitted);
         let Some(queue) = self.queues.get_mut(id) else { return 0 };
         // A stream gets its copy of a delayed message at once.
         let lease = lease.filter(|_| queue.stream().is_none());
-        let Some(placement) = queue.accept(&run.batch, run.record, 1) else {
+        let Some(placement) = placement else {
             let first = queue.next;
             match lease {
                 Some(lease) => queue.enqueue_volatile_hidden(run, lease),

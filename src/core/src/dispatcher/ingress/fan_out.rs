@@ -10,7 +10,7 @@ use isthmus_model::{Annotations, Batch, QueueId};
 
 use super::{Ingress, RoutedBatch};
 use crate::Fact;
-use crate::dispatcher::routing::FanOutJob;
+use crate::dispatcher::routing::{Arrival, FanOutJob};
 use crate::fan_out::{FanOut, FanOutId, Progress};
 
 /// The approximate size of a placement in the log.
@@ -84,8 +84,15 @@ impl Ingress<'_> {
 
     /// Places the copies that fan-outs owe a queue, ahead of a newer message. Returns whether that
     /// must wait for the newest entry: even a copy that is placed may not be ready.
+    #[inline]
+    pub(super) fn follow_fan_outs(&mut self, arrival: Arrival, id: QueueId) -> bool {
+        !self.routing.fan_outs.jobs.is_empty()
+            && arrival.rules().follows_fan_outs
+            && self.catch_up(id)
+    }
+
     #[cold]
-    pub(super) fn catch_up(&mut self, id: QueueId) -> bool {
+    fn catch_up(&mut self, id: QueueId) -> bool {
         let mut is_target = false;
         for at in 0..self.routing.fan_outs.jobs.len() {
             let progress = &self.routing.fan_outs.jobs[at].progress;

@@ -12,6 +12,7 @@ use isthmus_model::{
 };
 
 use super::Ingress;
+use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::{Origin, headers_of};
 use crate::{FORMAT_4, Ledger, MessageRun};
 
@@ -103,7 +104,7 @@ impl Ingress<'_> {
         let next = schedule.next_due(fired, unix_due, unix_now, self.turn.options.cron_zone);
         let next = next.map(|next| now + next.since(unix_now));
         let Some(next) = next.filter(|_| has_destination) else {
-            return self.remove_job(id, job.first, job.body_bytes());
+            return self.remove_job(id, job.first, job.body_bytes(), Exit::Released);
         };
         let state = [(DUE, next.0), (FIRED, fired)];
         let state = state.map(|(name, n)| (name.to_owned(), Value::Int(n.cast_signed())));
@@ -172,10 +173,16 @@ impl Ingress<'_> {
         self.turn.new_run(&Arc::new(builder.finish()), 0, 1)
     }
 
-    pub(super) fn remove_job(&mut self, id: QueueId, sequence: Sequence, body_bytes: u64) {
+    pub(super) fn remove_job(
+        &mut self,
+        id: QueueId,
+        sequence: Sequence,
+        body_bytes: u64,
+        exit: Exit,
+    ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
         queue.ready_bytes -= body_bytes;
         queue.delays.iter_mut().for_each(|delays| delays.remove(sequence));
-        self.queues.remove_messages(self.turn, id, sequence, 1);
+        self.queues.remove_messages(self.turn, self.stats, exit.of(id, sequence, 1));
     }
 }

@@ -10,6 +10,7 @@ use isthmus_model::{
 
 use super::Ingress;
 use super::firing::{fired, job_id};
+use crate::dispatcher::queues::Exit;
 use crate::dispatcher::routing::Origin;
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::topology::holding_queue;
@@ -105,12 +106,12 @@ impl Ingress<'_> {
         let mut removed = 0;
         for job in jobs {
             if let Some(part) = self.find_job(ledger, id, *job) {
-                self.remove_job(id, job.sequence, part.body_bytes());
+                let exit = Exit::Discarded(DiscardReason::Purged);
+                self.remove_job(id, job.sequence, part.body_bytes(), exit);
                 removed += 1;
             }
         }
         self.turn.budget.add_steps(removed);
-        self.stats.count_discards(DiscardReason::Purged, removed);
         Reply::Messages(removed)
     }
 

@@ -10,14 +10,14 @@ use isthmus_model::federation::Relay;
 use isthmus_model::internal::QUERY_STREAM_PREFIX;
 use isthmus_model::publisher::PublishedBy;
 use isthmus_model::{
-    Annotations, Batch, DeathReason, DiscardReason, EncodingId, Overflow, PublishException,
-    PublishRefusal, QueueId, Record, RecordFlags, Reply, Sequence, SessionId, Token,
+    Annotations, Batch, DeathReason, DiscardReason, Overflow, PublishException, PublishRefusal,
+    QueueId, Record, RecordFlags, Reply, Sequence, SessionId, Token,
 };
 
 use super::Ingress;
 use super::sender::Sender;
-use crate::dispatcher::queues::{QueueEffect, delay_lease};
-use crate::dispatcher::routing::{Admission, Checks, Origin, Route, add_placement};
+use crate::dispatcher::queues::QueueEffect;
+use crate::dispatcher::routing::{Admission, Admitted, Arrival, Origin, Route, add_placement};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::turn::{Mark, Runs};
 use crate::leases::LeasedRun;
@@ -47,8 +47,7 @@ pub(crate) struct RoutedBatch {
     marked: Vec<(Arc<Annotations>, Runs)>,
     /// The messages for the log that their queues delay.
     pub(super) delayed: Vec<(QueueId, LeasedRun)>,
-    /// Which checks of the queues apply.
-    checks: Checks,
+    arrival: Arrival,
     /// See [`Route::diverts`].
     diverts: bool,
     /// The next record to route.
@@ -67,15 +66,12 @@ pub(crate) struct PublishProgress {
 }
 
 impl RoutedBatch {
-    /// A batch of a two-phase transaction or a fan-out. The limits of queues were checked earlier, and
-    /// it must not fail.
     pub(crate) fn promised() -> RoutedBatch {
-        RoutedBatch { checks: Checks::DuplicatesOnly, ..RoutedBatch::default() }
+        RoutedBatch { arrival: Arrival::Promised, ..RoutedBatch::default() }
     }
 
-    /// Recalled messages or announcements. They repeat earlier messages, so they are not deduplicated.
     pub(super) fn repeated(annotations: Option<Arc<Annotations>>) -> RoutedBatch {
-        RoutedBatch { annotations, checks: Checks::LimitsOnly, ..RoutedBatch::default() }
+        RoutedBatch { annotations, arrival: Arrival::Repeat, ..RoutedBatch::default() }
     }
 
     fn make_ready(&mut self, id: QueueId, first: Sequence, len: u64) {
@@ -160,7 +156,8 @@ impl Ingress<'_> {
     ) -> Vec<PublishException> {
         // A link is not the publisher of what it relays.
         let sender = batch.marks.relay().map_or(Sender::Session(session), |_| Sender::Unknown);
-        let mut routed = RoutedBatch { next: *next, sender, ..RoutedBatch::default() };
+        let arrival = Arrival::of(batch);
+        let mut routed = RoutedBatch { next: *next, sender, arrival, ..RoutedBatch::default() };
         let Ok(vhost) = self.sessions.vhost_of(session) else {
             // The client must not believe that anything was published.
             let (first, len) = (*next as u32, (batch.records.len() - *next) as u32);
@@ -321,13 +318,13 @@ impl Ingress<'_> {
             }
             let mut queues = self.routing.take_buffer();
             let mut route = match relay {
-                None => self.router().route(vhost, batch, first, &mut queues),
+                None => self.router().route(routed.arrival, vhost, batch, first, &mut queues),
                 Some(relay) => self.router().route_relayed(relay, vhost, batch, first, &mut queues),
             };
             if route.refusal == Some(PublishRefusal::Unroutable)
                 && let Some((ledger, session)) = sender
                 && (self.recreate_for(ledger, session, vhost, batch, record)
-                    || routed.checks == Checks::DuplicatesOnly
+                    || routed.arrival == Arrival::Promised
                         && self.recreate_promised(
                             vhost,
                             batch.exchange(record),
@@ -337,10 +334,7 @@ impl Ingress<'_> {
                 self.routing.return_buffer(queues);
                 continue;
             }
-            // A link has nobody to give a message back to.
-            if routed.checks == Checks::All && relay.is_none() {
-                self.limit_size(&mut route, &records[first..], &queues);
-            }
+            self.router().limit_size(routed.arrival, &mut route, &records[first..], &queues);
             if let Some(skipped) = skipped {
                 queues.retain(|queue| !skipped.contains(queue));
             }
@@ -409,12 +403,12 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         if route.is_duplicate {
-            return self.drop_duplicate(routed);
+            return self.discard_arrivals(DiscardReason::Duplicate, 1, routed);
         }
         routed.diverts = route.diverts;
         if (route.is_all_or_none || route.copies.is_some())
             && !route.diverts
-            && self.router().is_any_full(queues, batch, record, routed.checks)
+            && self.router().is_any_full(routed.arrival, queues, batch, record)
         {
             return routed.refuse(batch, record, len, PublishRefusal::Full);
         }
@@ -422,7 +416,7 @@ impl Ingress<'_> {
         let target = route.retain_at.as_ref();
         let target =
             target.filter(|_| matches!(route.refusal, None | Some(PublishRefusal::Unroutable)));
-        if routed.checks != Checks::DuplicatesOnly
+        if routed.arrival != Arrival::Promised
             && target.is_some_and(|target| {
                 !self.routing.has_room_to_retain(self.turn, target, batch, record)
             })
@@ -451,8 +445,8 @@ impl Ingress<'_> {
                 let targets =
                     route.marks.of_each(queues).map(|(id, mark)| (id, mark.or(forwarded).cloned()));
                 if queues.len() > self.turn.options.fan_out_slice as usize
-                    && self.turn.logs_fan_outs
-                    && routed.checks == Checks::All
+                    && self.turn.logs_fan_outs()
+                    && routed.arrival != Arrival::Promised
                 {
                     self.begin_fan_out((batch, record, len), targets.collect(), routed);
                 } else {
@@ -481,9 +475,9 @@ impl Ingress<'_> {
         }
     }
 
-    fn drop_duplicate(&mut self, routed: &mut RoutedBatch) {
-        self.stats.count_duplicate();
-        routed.has_duplicates = true;
+    fn discard_arrivals(&mut self, reason: DiscardReason, len: u32, routed: &mut RoutedBatch) {
+        self.stats.count_discards(reason, len.into());
+        routed.has_duplicates |= reason == DiscardReason::Duplicate;
     }
 
     /// Enqueues `len` records from `record` on. Drops duplicates, and refuses what exceeds the limits.
@@ -495,9 +489,7 @@ impl Ingress<'_> {
         len: u32,
         routed: &mut RoutedBatch,
     ) {
-        if !self.routing.fan_outs.jobs.is_empty() {
-            routed.follows_others |= self.catch_up(id);
-        }
+        routed.follows_others |= self.follow_fan_outs(routed.arrival, id);
         self.admit_and_place(id, batch, record, len, routed);
     }
 
@@ -512,17 +504,15 @@ impl Ingress<'_> {
     ) {
         let (mut at, end) = (record, record + len);
         while at < end {
-            at += match self.router().admit(id, batch, at, end - at, routed.checks) {
-                Admission::Admitted { len, key } => {
-                    self.place(id, batch, at, len, routed);
-                    if let Some(key) = key {
-                        self.routing.remember(self.turn, &key);
-                    }
+            at += match self.router().admit(routed.arrival, id, batch, at, end - at) {
+                Admission::Admitted(admitted) => {
+                    let len = admitted.len;
+                    self.place(batch, admitted, routed);
                     len
                 }
-                Admission::Duplicate => {
-                    self.drop_duplicate(routed);
-                    1
+                Admission::Discarded(reason, len) => {
+                    self.discard_arrivals(reason, len, routed);
+                    len
                 }
                 Admission::Full => {
                     let run = MessageRun {
@@ -542,23 +532,6 @@ impl Ingress<'_> {
         }
     }
 
-    /// Refuses a message for all of `queues` if it is too large for one: a client that sends it again
-    /// would otherwise duplicate it in the others. Shortens `route` to the messages that fare alike.
-    #[inline]
-    pub(super) fn limit_size(&self, route: &mut Route, records: &[Record], queues: &[QueueId]) {
-        if !self.turn.sqs_queue_settings || route.refusal.is_some() {
-            return;
-        }
-        // SNS has its own limit for the copies of subscriptions.
-        let unmarked = route.marks.of_each(queues).filter(|(_, mark)| mark.is_none());
-        let max = unmarked.filter_map(|(id, _)| self.queues.get(id)?.body_bytes_max()).min();
-        let Some(max) = max else { return };
-        let is_too_large = records[0].body.len > max;
-        let alike = records[..route.len].iter().take_while(|r| (r.body.len > max) == is_too_large);
-        route.len = alike.count();
-        route.refusal = is_too_large.then_some(PublishRefusal::TooLarge);
-    }
-
     /// Dead-letters a message that a full queue refuses, if the queue is to do so.
     pub(super) fn dead_letter_refused(&mut self, id: QueueId, run: &MessageRun) {
         if self.queues.get(id).is_some_and(|queue| {
@@ -574,27 +547,9 @@ impl Ingress<'_> {
     }
 
     /// Accepts admitted records into a queue, and notes how they become ready.
-    fn place(
-        &mut self,
-        id: QueueId,
-        batch: &Arc<Batch>,
-        record: u32,
-        len: u32,
-        routed: &mut RoutedBatch,
-    ) {
-        let Some(queue) = self.queues.get_mut(id) else { return };
-        // Publishers of other protocols are confirmed, even for transient messages.
-        if self.turn.drops_offline_qos0
-            && batch.encoding == EncodingId::MQTT
-            && self.clients.is_offline_mqtt(queue)
-            && !batch.records[record as usize].flags.has(RecordFlags::DURABLE)
-        {
-            return self.stats.count_discards(DiscardReason::Offline, len.into());
-        }
-        let has_waited = || matches!(batch.marks.relay(), Some(Relay::MeshQueue(_)));
-        let delay_ms = queue.delay_ms().filter(|_| self.turn.sqs_queue_settings && !has_waited());
-        let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));
-        let Some(placement) = queue.accept(batch, record, len) else {
+    fn place(&mut self, batch: &Arc<Batch>, admitted: Admitted, routed: &mut RoutedBatch) {
+        let Admitted { queue: id, record, len, delay, .. } = admitted;
+        let Some(placement) = self.router().accept(batch, admitted) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
             let run = MessageRun { annotations, ..self.turn.new_run(batch, record, len) };
             return routed.effects.push(match delay {
@@ -602,7 +557,8 @@ impl Ingress<'_> {
                 Some(_) => QueueEffect::EnqueueDelayed { queue: id, run },
             });
         };
-        if queue.stream().is_some() && queue.def.name.starts_with(QUERY_STREAM_PREFIX) {
+        let stream = self.queues.get(id).filter(|queue| queue.stream().is_some());
+        if stream.is_some_and(|stream| stream.def.name.starts_with(QUERY_STREAM_PREFIX)) {
             routed.sender.mark(self.sessions, &mut routed.mark);
         }
         let first = placement.first;

@@ -10,7 +10,7 @@ use isthmus_model::{
 
 use super::Ingress;
 use crate::Ledger;
-use crate::dispatcher::routing::{Admission, Checks};
+use crate::dispatcher::routing::{Admission, Arrival};
 
 /// Room that the prediction takes up in a queue: how many messages, and their bytes.
 type Taken = (QueueId, u64, u64);
@@ -114,14 +114,19 @@ impl Ingress<'_> {
                 Some(relay @ Relay::MeshQueue(_)) => {
                     self.router().route_relayed(relay, vhost, batch, first, &mut routes)
                 }
-                _ => self.router().route(vhost, batch, first, &mut routes),
+                _ => self.router().route(Arrival::of(batch), vhost, batch, first, &mut routes),
             };
             if route.refusal == Some(PublishRefusal::Unroutable)
                 && self.recreate_for(ledger, session, vhost, batch, &batch.records[first])
             {
                 continue;
             }
-            self.limit_size(&mut route, &batch.records[first..], &routes);
+            self.router().limit_size(
+                Arrival::of(batch),
+                &mut route,
+                &batch.records[first..],
+                &routes,
+            );
             let len = route.len;
             let refuse = |record: usize, refusal| PublishException {
                 batch: Arc::clone(batch),
@@ -172,9 +177,9 @@ impl Ingress<'_> {
         record: u32,
         taken: &mut Vec<Taken>,
     ) -> bool {
-        match self.router().admit(id, batch, record, 1, Checks::All) {
-            Admission::Admitted { .. } => {}
-            Admission::Duplicate | Admission::NoQueue => return true,
+        match self.router().admit(Arrival::of(batch), id, batch, record, 1) {
+            Admission::Admitted(_) => {}
+            Admission::Discarded(..) | Admission::NoQueue => return true,
             Admission::Full => return false,
         }
         if let Some(queue) = self.queues.get_mut(id) {

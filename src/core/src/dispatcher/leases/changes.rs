@@ -10,7 +10,7 @@ use isthmus_model::{
 use super::LeaseManager;
 use super::takes::is_lost;
 use crate::Ledger;
-use crate::dispatcher::queues::{IN_DOUBT, TIMED_OUT};
+use crate::dispatcher::queues::{Exit, IN_DOUBT, TIMED_OUT};
 use crate::dispatcher::turn::check_leases;
 use crate::leases::{Lease, LeasedRun};
 
@@ -204,11 +204,7 @@ impl LeaseManager<'_> {
     }
 
     fn delete_taken(&mut self, id: QueueId, first: Sequence, len: u64) {
-        self.stats.counters.acknowledged += len;
-        if let Some(queue) = self.queues.get_mut(id) {
-            queue.counters_mut().acknowledged += len;
-        }
-        self.queues.remove_messages(self.turn, id, first, len);
+        self.queues.remove_messages(self.turn, self.stats, Exit::Acknowledged.of(id, first, len));
         // Others of its group may be available now.
         self.queues.mark_dirty(id);
     }

@@ -136,7 +136,7 @@ impl Queues {
 
     /// Gives a new queue sticky groups, if the log can hold that.
     pub(crate) fn make_sticky(&mut self, turn: &mut Turn, id: QueueId) {
-        if turn.logs_attributes && !self.is_stream(id) {
+        if turn.logs_attributes() && !self.is_stream(id) {
             let sticky = (attributes::GROUPS.to_owned(), Value::String("sticky".to_owned()));
             self.change_attributes(turn, id, Table(vec![sticky]));
         }

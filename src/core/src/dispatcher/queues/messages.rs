@@ -1,4 +1,4 @@
-//! Removing and hiding messages, and logging that for the durable ones.
+//! Hiding messages, and logging that for the durable ones.
 
 use isthmus_model::{QueueId, Sequence};
 
@@ -8,34 +8,6 @@ use crate::dispatcher::turn::Turn;
 use crate::leases::LeasedRun;
 
 impl Queues {
-    /// Removes messages from a queue for good. They are neither ready nor delivered any more.
-    pub(crate) fn remove_messages(
-        &mut self,
-        turn: &mut Turn,
-        id: QueueId,
-        first: Sequence,
-        len: u64,
-    ) {
-        let Some(queue) = self.table.get_mut(&id) else { return };
-        if let Some(groups) = queue.ready.groups_mut() {
-            groups.gone(first, len);
-        }
-        // Most queues have messages of one kind only, which need not be told apart.
-        if !queue.is_durable() {
-            return queue.volatile_mut().remove(first, len, drop);
-        }
-        if queue.volatile().is_empty() {
-            return turn.log_removal(id, first, len);
-        }
-        for (first, len, durable) in queue.by_durability(first, len) {
-            if durable {
-                turn.log_removal(id, first, len);
-            } else if let Some(queue) = self.table.get_mut(&id) {
-                queue.volatile_mut().remove(first, len, drop);
-            }
-        }
-    }
-
     /// Hides messages that are neither ready nor delivered any more.
     pub(crate) fn hide(&mut self, turn: &mut Turn, id: QueueId, run: LeasedRun) {
         let Some(queue) = self.table.get_mut(&id) else { return };

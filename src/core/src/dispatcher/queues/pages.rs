@@ -268,7 +268,7 @@ impl Queues {
                     (has_target || queue.retries_poison())
                         && queue.options().delivery_limit.is_some()
                 }
-                Outcome::Accept | Outcome::Modify { .. } => false,
+                Outcome::Accept | Outcome::Delete | Outcome::Modify { .. } => false,
             };
             if !may_move {
                 continue;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use isthmus_model::internal::Internal;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence, SessionId,
-    SharedFilter, Table, Time,
+    Behaviour, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence,
+    SessionId, SharedFilter, Table, Time,
 };
 
 use super::checkouts::Checkouts;
@@ -194,7 +194,7 @@ impl Queue {
         // The broker's own queues hold messages that may be bound for a quorum or SQS queue.
         let is_on_the_way = delays.is_some()
             || matches!(
-                Internal::of(&def),
+                Internal::guess(&def),
                 Some(Internal::Sns | Internal::Bridge | Internal::Federation | Internal::Mesh)
             );
         Queue {
@@ -202,7 +202,7 @@ impl Queue {
             vhost: Arc::clone(vhost),
             can_expire: def.options.message_ttl_ms.is_some(),
             policy_effects: None,
-            priorities: Priorities::of(&def, turn.quorum_priorities),
+            priorities: Priorities::of(&def, turn.is_enabled(Behaviour::QuorumPriorities)),
             stores_transient: def.is_stream() || is_quorum(&def) || is_on_the_way,
             delays,
             // Arguments that make no sense are refused before; an older log may hold some.

@@ -45,6 +45,10 @@ impl Queue {
     }
 
     fn logs_ttl(&self) -> bool {
+        #[cfg(test)]
+        if crate::testing::Fault::UnloggedPolicyTtl.is_planted() {
+            return false;
+        }
         self.policies().spares_backlog && self.is_durable() && self.stream().is_none()
     }
 

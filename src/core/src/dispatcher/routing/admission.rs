@@ -1,97 +1,212 @@
-//! Admission control: the single path by which messages enter a queue.
+//! Admission control: the one way into a queue.
 //!
-//! [`Router::admit`] decides by the queue's header deduplication and length limits, and
-//! [`Queue::accept`] takes the messages in and assigns their sequences. Publishes, direct enqueues,
-//! delayed messages, recalls and the checks of transactions use both steps. Dead letters are accepted
-//! without a check, and a transfer is checked as a whole ([`Queue::has_room_for_all`]).
+//! [`Router::narrow`] applies the [rules](super::rules) of an arrival to its route, and
+//! [`Router::admit`] to each queue. Only its result lets [`Router::accept`] take messages in.
 
-use isthmus_model::{Batch, Overflow, QueueId};
+use std::sync::Arc;
 
-use super::Router;
+use isthmus_model::{
+    Batch, Behaviour, CommandError, DiscardReason, EncodingId, Overflow, PublishRefusal, QueueId,
+    Record, RecordFlags,
+};
+
 use super::dedup::{DedupEntry, dedup_entry};
+use super::forwarding::Copies;
+use super::rules::{DiskSpace, LengthLimit};
+use super::{Arrival, Route, Router};
 use crate::Placement;
 use crate::dedup::DedupScope;
-use crate::dispatcher::queues::Queue;
-
-/// Which checks of a queue apply.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Checks {
-    #[default]
-    All,
-    /// The queue takes the messages even if it is full.
-    DuplicatesOnly,
-    /// The queue takes the messages even if it has seen them before.
-    LimitsOnly,
-}
+use crate::dispatcher::queues::{Queue, delay_lease};
+use crate::filtering::Routed;
+use crate::leases::Lease;
 
 /// What a queue does with the first messages of a run.
 pub(crate) enum Admission {
-    /// It takes `len` of them. If it deduplicates, that is one, whose `key` the caller remembers once
-    /// the message is accepted.
-    Admitted { len: u32, key: Option<DedupEntry> },
-    /// It has seen the first one before.
-    Duplicate,
+    Admitted(Admitted),
+    /// It discards so many, and their publisher is still confirmed.
+    Discarded(DiscardReason, u32),
     /// It has no room for the first one.
     Full,
-    /// There is no such queue.
     NoQueue,
 }
 
+/// Messages that may enter a queue.
+pub(crate) struct Admitted {
+    pub(crate) queue: QueueId,
+    pub(crate) record: u32,
+    /// One, if the queue deduplicates.
+    pub(crate) len: u32,
+    /// The lease that hides them, if the queue delays them.
+    pub(crate) delay: Option<Lease>,
+    key: Option<DedupEntry>,
+}
+
 impl Router<'_> {
+    /// Removes the queues that bindings lead to but that must not get a message, and adds those that
+    /// policies forward it to.
+    #[inline]
+    pub(crate) fn narrow(
+        &mut self,
+        arrival: Arrival,
+        vhost: &Arc<str>,
+        address: (&str, &str),
+        message: &mut Routed<'_>,
+        queues: &mut Vec<QueueId>,
+    ) -> Option<Box<Copies>> {
+        self.skip_unreachable(vhost, address, queues);
+        if arrival.rules().selectors {
+            self.skip_unselected(address.0, message, queues);
+        }
+        arrival.rules().forwarding.then(|| self.forward(vhost, address, message, queues))?
+    }
+
+    /// The part of [`Router::narrow`] that applies to every arrival.
+    #[inline]
+    pub(super) fn skip_unreachable(
+        &self,
+        vhost: &str,
+        (exchange, key): (&str, &str),
+        queues: &mut Vec<QueueId>,
+    ) {
+        self.skip_mqtt_wildcards(vhost, exchange, key, queues);
+        // What a dying queue took now would be lost.
+        if self.catalog.has_dying() {
+            queues.retain(|queue| !self.catalog.is_dying(*queue));
+        }
+    }
+
+    /// Refuses a message for all of `queues` if it is too large for one: a client that sends it again
+    /// would otherwise duplicate it in the others. Shortens `route` to the messages that fare alike.
+    #[inline]
+    pub(crate) fn limit_size(
+        &self,
+        arrival: Arrival,
+        route: &mut Route,
+        records: &[Record],
+        queues: &[QueueId],
+    ) {
+        if !arrival.rules().size_limit
+            || !self.turn.is_enabled(Behaviour::SqsQueueSettings)
+            || route.refusal.is_some()
+        {
+            return;
+        }
+        // SNS has its own limit for the copies of subscriptions.
+        let unmarked = route.marks.of_each(queues).filter(|(_, mark)| mark.is_none());
+        let max = unmarked.filter_map(|(id, _)| self.queues.get(id)?.body_bytes_max()).min();
+        let Some(max) = max else { return };
+        let is_too_large = records[0].body.len > max;
+        let alike = records[..route.len].iter().take_while(|r| (r.body.len > max) == is_too_large);
+        route.len = alike.count();
+        route.refusal = is_too_large.then_some(PublishRefusal::TooLarge);
+    }
+
+    /// Refuses a client's batch that the disks could not store.
+    #[inline]
+    pub(crate) fn check_space(
+        &self,
+        arrival: Arrival,
+        batch: &Arc<Batch>,
+    ) -> Result<(), CommandError> {
+        match arrival.rules().disk_space {
+            DiskSpace::Alarm => self.turn.proposals.check_batch_space(batch),
+            DiskSpace::Budget | DiskSpace::Unchecked => Ok(()),
+        }
+    }
+
+    /// Whether the disks can store a move that logs so many bytes.
+    pub(crate) fn has_space(&self, arrival: Arrival, bytes: u64) -> bool {
+        arrival.rules().disk_space != DiskSpace::Budget || self.turn.has_move_space(bytes)
+    }
+
     /// Checks up to `len` records from `record` on against a queue. Changes nothing.
     #[inline]
     pub(crate) fn admit(
         &self,
-
+        arrival: Arrival,
         id: QueueId,
         batch: &Batch,
         record: u32,
         mut len: u32,
-        checks: Checks,
     ) -> Admission {
         let Some(queue) = self.queues.get(id) else { return Admission::NoQueue };
+        let (rules, message) = (arrival.rules(), &batch.records[record as usize]);
         let mut key = None;
-        if let Some(options) = queue.dedup.as_ref().filter(|_| checks != Checks::LimitsOnly) {
-            let (window, message) = (DedupScope::Queue(id), &batch.records[record as usize]);
-            key = dedup_entry(
-                self.turn,
-                window,
-                options,
-                queue.stores(message.flags),
-                batch,
-                message,
-            );
+        if let Some(options) = queue.dedup.as_ref().filter(|_| rules.deduplication) {
+            let (window, is_logged) = (DedupScope::Queue(id), queue.stores(message.flags));
+            key = dedup_entry(self.turn, window, options, is_logged, batch, message);
             if key.as_ref().is_some_and(|key| self.routing.has_seen(self.turn, key)) {
-                return Admission::Duplicate;
+                return Admission::Discarded(DiscardReason::Duplicate, 1);
             }
             len = 1;
         }
-        if checks != Checks::DuplicatesOnly {
+        let is_limited = match rules.length_limit {
+            LengthLimit::Applies => true,
+            LengthLimit::Exempt => false,
+            LengthLimit::UnlessAtLeastOnce => !queue.rare().is_some_and(|rare| rare.at_least_once),
+        };
+        if is_limited && queue.may_refuse() {
             len = queue.room_for(batch, record, len);
         }
-        if len == 0 { Admission::Full } else { Admission::Admitted { len, key } }
+        if len == 0 {
+            return Admission::Full;
+        }
+        // Publishers of other protocols are confirmed, even for transient messages.
+        if rules.offline
+            && self.turn.drops_offline_qos0()
+            && batch.encoding == EncodingId::MQTT
+            && !message.flags.has(RecordFlags::DURABLE)
+            && self.clients.is_offline_mqtt(queue)
+        {
+            return Admission::Discarded(DiscardReason::Offline, len);
+        }
+        let delay_ms = queue
+            .delay_ms()
+            .filter(|_| rules.delay && self.turn.is_enabled(Behaviour::SqsQueueSettings));
+        let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));
+        Admission::Admitted(Admitted { queue: id, record, len, delay, key })
     }
-}
 
-impl Queue {
-    /// Takes in `len` records from `record` on; they are pending until they become ready.
+    /// Whether any of `queues` would refuse a message.
+    pub(crate) fn is_any_full(
+        &self,
+        arrival: Arrival,
+        queues: &[QueueId],
+        batch: &Batch,
+        record: u32,
+    ) -> bool {
+        queues
+            .iter()
+            .any(|id| matches!(self.admit(arrival, *id, batch, record, 1), Admission::Full))
+    }
+
+    /// Takes messages in; they are pending until they become ready.
     ///
     /// Messages for the log get their sequences here, and their placement is returned. The others get
     /// theirs in [`Queue::enqueue_volatile`], which the caller must bring about.
     #[inline]
-    pub(crate) fn accept(&mut self, batch: &Batch, record: u32, len: u32) -> Option<Placement> {
+    pub(crate) fn accept(&mut self, batch: &Batch, admitted: Admitted) -> Option<Placement> {
+        self.remember(&admitted);
+        let Admitted { queue: id, record, len, .. } = admitted;
+        let queue = self.queues.get_mut(id)?;
         // A stream has no limit that pending messages count against.
-        if self.stream().is_none() {
-            self.reserve(len.into(), batch.body_bytes(record, len));
+        if queue.stream().is_none() {
+            queue.reserve(len.into(), batch.body_bytes(record, len));
         }
-        self.stores(batch.records[record as usize].flags).then(|| Placement {
-            queue: self.id,
-            first: self.assign_sequences(len),
-            record,
-            len,
-        })
+        let is_stored = queue.stores(batch.records[record as usize].flags);
+        is_stored.then(|| Placement { queue: id, first: queue.assign_sequences(len), record, len })
     }
 
+    /// Makes later messages with the same deduplication header duplicates.
+    #[inline]
+    pub(crate) fn remember(&mut self, admitted: &Admitted) {
+        if let Some(key) = &admitted.key {
+            self.routing.remember(self.turn, key);
+        }
+    }
+}
+
+impl Queue {
     /// Counts messages against the limits before they are ready.
     pub(crate) fn reserve(&mut self, len: u64, bytes: u64) {
         self.pending += len;
@@ -111,35 +226,23 @@ impl Queue {
         self.is_closed() || is_limited && options.overflow != Overflow::DropHead
     }
 
-    /// How many of `len` messages fit within the limits of a queue that refuses when it is full.
+    /// How many of `len` messages fit.
     fn room_for(&self, batch: &Batch, record: u32, len: u32) -> u32 {
-        let options = self.options();
-        if options.overflow == Overflow::DropHead {
-            return if self.is_closed() { 0 } else { len };
-        }
-        let (dead_letters, dead_letter_bytes) = self.held_dead_letters();
-        let held = self.ready.len() + self.pending + dead_letters;
-        let by_length = options.length_max.map_or(u64::from(len), |max| max.saturating_sub(held));
-        let mut fitting = len.min(u32::try_from(by_length).unwrap_or(u32::MAX));
-        if let Some(max) = options.bytes_max {
-            let mut bytes = self.ready_bytes + self.pending_bytes + dead_letter_bytes;
-            let records = &batch.records[record as usize..(record + fitting) as usize];
-            fitting = records
-                .iter()
-                .take_while(|r| {
-                    bytes += u64::from(r.body.len);
-                    bytes <= max
-                })
-                .count() as u32;
-        }
-        fitting
+        let (mut count, mut bytes) = (0, 0);
+        let records = batch.records[record as usize..][..len as usize].iter();
+        let fitting = records.take_while(|record| {
+            (count, bytes) = (count + 1, bytes + u64::from(record.body.len));
+            self.has_room_for_all(count, bytes)
+        });
+        fitting.count() as u32
     }
 
-    /// Whether all of `len` messages with `bytes` of bodies fit. Held dead letters do not count here.
+    /// Whether all of `len` messages with `bytes` of bodies fit.
+    #[inline]
     pub(crate) fn has_room_for_all(&self, len: u64, bytes: u64) -> bool {
-        let (options, (waiting, waiting_bytes)) = (self.options(), self.waiting());
-        let is_over = options.length_max.is_some_and(|max| waiting + len > max)
-            || options.bytes_max.is_some_and(|max| waiting_bytes + bytes > max);
+        let (options, waiting, held) = (self.options(), self.waiting(), self.held_dead_letters());
+        let is_over = options.length_max.is_some_and(|max| waiting.0 + held.0 + len > max)
+            || options.bytes_max.is_some_and(|max| waiting.1 + held.1 + bytes > max);
         !self.is_closed() && (options.overflow == Overflow::DropHead || !is_over)
     }
 }

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use isthmus_model::jms::TOPIC_EXCHANGE;
-use isthmus_model::{Annotations, Batch, Overflow, QueueId};
+use isthmus_model::{Annotations, Overflow, QueueId};
 
-use super::{Admission, Checks, Router};
+use super::Router;
 use crate::filtering::Routed;
 use crate::policy::{Destinations, ForwardTarget, NamedPolicy, forward};
 
@@ -21,7 +21,7 @@ pub(crate) struct Copies {
 impl Router<'_> {
     /// Changes the `queues` of a message as policies say. `None` if none forwards it.
     #[inline]
-    pub(crate) fn forward(
+    pub(super) fn forward(
         &mut self,
         vhost: &Arc<str>,
         (exchange, key): (&str, &str),
@@ -33,17 +33,6 @@ impl Router<'_> {
         }
         let topic = (exchange == TOPIC_EXCHANGE).then_some(key);
         Forwarder { router: self, vhost, message }.apply(topic, queues)
-    }
-
-    /// Whether any of `queues` would refuse a message.
-    pub(crate) fn is_any_full(
-        &self,
-        queues: &[QueueId],
-        batch: &Batch,
-        record: u32,
-        checks: Checks,
-    ) -> bool {
-        queues.iter().any(|id| matches!(self.admit(*id, batch, record, 1, checks), Admission::Full))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Where a message goes, and whether a queue takes it.
 //!
 //! [`Routing`] owns what exchanges and queues remember of earlier messages: deduplication windows and
-//! retained messages. [`Router`] borrows the catalog and the queues as well, and knows no session and no
+//! retained messages. [`Router`] borrows the catalog and the queues as well, and knows no connection and no
 //! consumer. Every message enters its queue through [`admission`].
 
 mod admission;
@@ -14,6 +14,7 @@ mod recalls;
 mod relayed;
 mod retained;
 mod route;
+mod rules;
 mod selector_aware;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use self::dedup::DedupWindows;
 use self::fan_outs::FanOuts;
 use self::recalls::Recalls;
 use self::retained::RetainedView;
+use super::clients::ClientSessions;
 use super::queues::Queues;
 use super::stats::Stats;
 use super::topology::Catalog;
@@ -32,11 +34,12 @@ use crate::Ledger;
 use crate::dedup::DedupScope;
 use crate::retained::Retained;
 
-pub(crate) use self::admission::{Admission, Checks, add_placement};
+pub(crate) use self::admission::{Admission, Admitted, add_placement};
 pub(crate) use self::fan_outs::FanOutJob;
-pub(crate) use self::moves::{Origin, Targets};
+pub(crate) use self::moves::{Move, Origin, Targets, copied_bytes};
 pub(crate) use self::recalls::RecallTicket;
 pub(crate) use self::route::{Route, headers_of};
+pub(crate) use self::rules::Arrival;
 
 /// Deduplication windows and retained messages.
 pub(crate) struct Routing {
@@ -59,6 +62,7 @@ pub(crate) struct Router<'a> {
     pub(crate) stats: &'a mut Stats,
     pub(crate) catalog: &'a mut Catalog,
     pub(crate) routing: &'a mut Routing,
+    pub(crate) clients: &'a ClientSessions,
 }
 
 impl Routing {

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Annotations, QueueId, Time};
+use isthmus_model::{Annotations, QueueId, RecordFlags, Time};
 
-use super::Router;
-use crate::dispatcher::queues::QueueEffect;
+use super::{Admission, Arrival, Router};
+use crate::dispatcher::queues::{Exit, QueueEffect, Removal};
 use crate::filtering::QueueAnnotations;
 use crate::{Fact, MessageRun, Placement};
 
 /// Bytes of an entry for each queue that a message is moved to, about.
 const TARGET_BYTES: u64 = 16;
+
+/// The approximate size of a move in the log, with its annotations.
+const MOVE_BYTES: u64 = 256;
 
 /// Where a message is when it is dead-lettered.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,28 +35,62 @@ pub(crate) struct Targets {
     pub(crate) marks: QueueAnnotations,
 }
 
+/// One message that goes from a queue to others.
+pub(crate) struct Move<'a> {
+    pub(crate) queue: QueueId,
+    pub(crate) run: &'a MessageRun,
+    pub(crate) from: Origin,
+    pub(crate) exit: Exit,
+    pub(crate) arrival: Arrival,
+    pub(crate) annotations: &'a Arc<Annotations>,
+    /// Its arrival time and delivery count, unless it is new in its targets.
+    pub(crate) keeps: Option<(Time, u32)>,
+}
+
+/// About how many bytes a move logs if it has to copy the messages.
+pub(crate) fn copied_bytes(run: &MessageRun) -> u64 {
+    MOVE_BYTES * u64::from(run.len) + run.payload_bytes()
+}
+
 impl Router<'_> {
-    /// Moves one message from a queue to `targets`, where it is new unless it `keeps` its time and its
-    /// count. Without any target, it is dropped.
+    /// The log would only refer to a body that may be in a page. A stream needs it in its tail.
+    fn must_copy(&self, from: Origin, targets: &[QueueId]) -> bool {
+        from != Origin::Log || targets.iter().any(|id| self.queues.is_stream(*id))
+    }
+
+    /// About how many bytes it logs to move `run` to `targets`.
+    pub(crate) fn move_bytes(&self, run: &MessageRun, from: Origin, targets: &[QueueId]) -> u64 {
+        let records = &run.batch.records[run.record as usize..][..run.len as usize];
+        let flags = records.iter().fold(RecordFlags::default(), |all, one| all.with(one.flags));
+        let stores = |id: &&QueueId| self.queues.get(**id).is_some_and(|queue| queue.stores(flags));
+        let stored = targets.iter().filter(stores).count() as u64;
+        let has_body = flags.has(RecordFlags::RETAIN) || self.must_copy(from, targets);
+        let bytes = if has_body { copied_bytes(run) } else { MOVE_BYTES * u64::from(run.len) };
+        if stored == 0 { 0 } else { bytes + TARGET_BYTES * stored }
+    }
+
+    /// Removes a message from its queue, and puts it into the targets that admit it. Returns the full
+    /// ones.
     pub(crate) fn move_message(
         &mut self,
-        id: QueueId,
-        run: &MessageRun,
-        from: Origin,
+        Move { queue: id, run, from, exit, arrival, annotations, keeps }: Move<'_>,
         Targets { queues: targets, marks }: Targets,
-        annotations: &Arc<Annotations>,
-        keeps: Option<(Time, u32)>,
-    ) {
+    ) -> Vec<QueueId> {
         // With its annotations, and applying it in a later turn, a move takes some 5 µs.
         self.turn.budget.add_steps(2 + targets.len().max(1) as u64);
-        // The log would only refer to a body that may be in a page. A stream needs it in its tail.
-        let is_copied = from != Origin::Log || targets.iter().any(|id| self.queues.is_stream(*id));
-        let (mut to, mut volatile) = (Vec::new(), Vec::new());
-        for target in targets {
-            let queue = self.queues.get_mut(target);
-            match queue.and_then(|queue| queue.accept(&run.batch, run.record, 1)) {
-                Some(placement) => to.push((target, placement.first)),
-                None => volatile.push(target),
+        let rules = arrival.rules();
+        debug_assert!(!(rules.delay || rules.size_limit || rules.follows_fan_outs), "unsupported");
+        let is_copied = self.must_copy(from, &targets);
+        let (mut to, mut volatile, mut full) = (Vec::new(), Vec::new(), Vec::new());
+        for &target in &targets {
+            match self.admit(arrival, target, &run.batch, run.record, 1) {
+                Admission::Admitted(admitted) => match self.accept(&run.batch, admitted) {
+                    Some(placement) => to.push((target, placement.first)),
+                    None => volatile.push(target),
+                },
+                Admission::Discarded(reason, _) => self.stats.count_discards(reason, 1),
+                Admission::Full => full.push(target),
+                Admission::NoQueue => {}
             }
         }
         if !to.is_empty() {
@@ -79,10 +116,9 @@ impl Router<'_> {
                     },
                 }
             };
-            self.turn
-                .proposals
-                .add(fact, 128 + TARGET_BYTES * to.len() as u64 + run.payload_bytes());
+            self.turn.proposals.add(fact, copied_bytes(run) + TARGET_BYTES * to.len() as u64);
             self.turn.proposals.add_move();
+            self.turn.charge_move(self.move_bytes(run, from, &targets));
             for (queue, first) in &to {
                 if let Some(marked) =
                     self.routing.remarked(self.queues, &marks, annotations, *queue)
@@ -101,17 +137,12 @@ impl Router<'_> {
                 }
             }
         }
-        let queue = self.queues.get_mut(id).filter(|_| from == Origin::Log);
-        if let Some(groups) = queue.and_then(|queue| queue.ready.groups_mut()) {
-            groups.gone(run.first, 1);
-        }
-        let leaves = match from {
-            Origin::Log => to.is_empty() || is_copied, // else the move says so
-            Origin::Memory => true,
-            Origin::Publisher | Origin::Job => false,
-        };
-        if leaves {
-            self.queues.remove_messages(self.turn, id, run.first, 1);
+        if matches!(from, Origin::Log | Origin::Memory) {
+            let is_logged = !to.is_empty() && !is_copied;
+            let removal = Removal { is_logged, ..exit.of(id, run.first, 1) };
+            self.queues.remove_messages(self.turn, self.stats, removal);
+        } else if let Some(queue) = self.queues.get_mut(id) {
+            self.stats.count_exit(queue, exit, 1);
         }
         for queue in volatile {
             let run = MessageRun {
@@ -131,5 +162,6 @@ impl Router<'_> {
                 self.queues.enqueue_volatile(queue, run);
             }
         }
+        full
     }
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, Relay, purpose};
 use isthmus_model::internal::MESH_PREFIX;
-use isthmus_model::{Batch, Destination, Overflow, PublishRefusal, QueueId};
+use isthmus_model::{Batch, Behaviour, Destination, Overflow, PublishRefusal, QueueId};
 
-use super::{Admission, Checks, Route, Router};
+use super::{Arrival, Route, Router};
 use crate::dispatcher::queues::Queue;
 
 fn may_refuse(queue: &Queue) -> bool {
@@ -25,8 +25,10 @@ impl Router<'_> {
         queues: &mut Vec<QueueId>,
     ) -> Route {
         let mut route = match relay {
-            Relay::Upstream => self.route(vhost, batch, record, queues),
-            Relay::MovedTopic => return self.route(vhost, batch, record, queues),
+            Relay::Upstream => self.route(Arrival::Federated, vhost, batch, record, queues),
+            Relay::MovedTopic => {
+                return self.route(Arrival::Rerouted, vhost, batch, record, queues);
+            }
             Relay::MeshExchange => self.route_again(vhost, batch, record, queues),
             Relay::MeshQueue(name) => return self.route_to(vhost, name, batch, record, queues),
         };
@@ -40,8 +42,8 @@ impl Router<'_> {
         // The link sends a refused message again, which must not duplicate it in the other queues.
         if may_be_full && batch.marks.halt().is_some() {
             (route.len, route.is_all_or_none) = (1, true);
-            route.diverts =
-                self.turn.link_diversion && self.stops_waiting(vhost, batch, record, queues);
+            route.diverts = self.turn.is_enabled(Behaviour::LinkDiversion)
+                && self.stops_waiting(vhost, batch, record, queues);
         }
         route
     }
@@ -57,8 +59,7 @@ impl Router<'_> {
         let (now, exchange) = (self.turn.clock.monotonic, batch.exchange(&batch.records[record]));
         let (mut is_any_full, mut must_wait) = (false, false);
         for &id in queues {
-            let is_full =
-                matches!(self.admit(id, batch, record as u32, 1, Checks::All), Admission::Full);
+            let is_full = self.is_any_full(Arrival::of(batch), &[id], batch, record as u32);
             let Some(queue) = self.queues.get_mut(id) else { continue };
             if !is_full && queue.federation().is_none() {
                 continue;
@@ -99,8 +100,6 @@ impl Router<'_> {
         let keys: Vec<&str> = first.chain(more.iter().map(String::as_str)).collect();
         let topology = self.catalog.topology();
         let found = topology.route_now(vhost, batch.exchange(own), &keys, &mut message, queues);
-        self.skip_mqtt_wildcards(vhost, batch.exchange(own), batch.routing_key(own), queues);
-        queues.retain(|queue| !self.catalog.is_dying(*queue));
         let is_in_mesh = |id: &QueueId| self.queues.get(*id).is_some_and(Queue::is_in_mesh);
         let mut served = Vec::new();
         if queues.iter().any(is_in_mesh) {
@@ -109,7 +108,8 @@ impl Router<'_> {
             topology.route_directly(vhost, batch.exchange(own), &keys, &mut again, &mut served);
             served.retain(is_in_mesh);
         }
-        self.skip_unselected(batch.exchange(own), &mut message, queues);
+        let address = (batch.exchange(own), batch.routing_key(own));
+        self.narrow(Arrival::Rerouted, vhost, address, &mut message, queues);
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.route_individually();
         }

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use isthmus_model::federation::Relay;
 use isthmus_model::internal::Internal;
 use isthmus_model::{
     Batch, Destination, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table,
 };
 
-use super::Router;
 use super::dedup::{DedupEntry, dedup_entry};
 use super::forwarding::Copies;
 use super::retained::RetainTarget;
+use super::{Arrival, Router};
 use crate::dedup::DedupScope;
 use crate::filtering::{Chance, QueueAnnotations, Routed};
 use crate::topology::{Properties, Topology, delay_ms, holding_queue, needs_scheduler};
@@ -85,7 +84,7 @@ impl Router<'_> {
         queues
             .iter()
             .for_each(|queue| self.catalog.ensure_policies(self.turn, self.queues, *queue));
-        if self.turn.logs_attributes {
+        if self.turn.logs_attributes() {
             self.routing.marks_of(self.turn, message)
         } else {
             QueueAnnotations::default()
@@ -95,6 +94,7 @@ impl Router<'_> {
     /// Adds the queues that a message goes to to `queues`, none if it is refused or a duplicate.
     pub(crate) fn route(
         &mut self,
+        arrival: Arrival,
         vhost: &Arc<str>,
         batch: &Batch,
         record: usize,
@@ -102,7 +102,8 @@ impl Router<'_> {
     ) -> Route {
         let mut message = self.turn.routed(batch, record as u32);
         message.chance = Chance::Published(self.turn.routings);
-        let route = self.find_route(vhost, batch, &batch.records[record], &mut message, queues);
+        let route =
+            self.find_route(arrival, vhost, batch, &batch.records[record], &mut message, queues);
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.route_individually();
         }
@@ -117,7 +118,7 @@ impl Router<'_> {
     /// Removes the MQTT queues that a `$` topic has reached only through a leading wildcard. They
     /// would not deliver the message [MQTT-4.7.2-1], but it could evict others.
     #[inline]
-    pub(crate) fn skip_mqtt_wildcards(
+    pub(super) fn skip_mqtt_wildcards(
         &self,
         vhost: &str,
         exchange: &str,
@@ -140,6 +141,7 @@ impl Router<'_> {
 
     fn find_route(
         &mut self,
+        arrival: Arrival,
         vhost: &Arc<str>,
         batch: &Batch,
         record: &Record,
@@ -193,18 +195,14 @@ impl Router<'_> {
         if result.is_err() {
             return route.refused(PublishRefusal::NoExchange);
         }
-        self.skip_mqtt_wildcards(vhost, exchange, key, queues);
-        if !is_delayed {
-            self.skip_unselected(exchange, message, queues);
-        }
-        // A dying queue is gone for publishers, too: what it took now would be lost.
-        if self.catalog.has_dying() {
-            queues.retain(|queue| !self.catalog.is_dying(*queue));
-        }
-        if !is_delayed
-            && !matches!(batch.marks.relay(), Some(Relay::MovedTopic))
-            && let Some(copies) = self.forward(vhost, (exchange, key), message, queues)
-        {
+        let copies = if is_delayed {
+            // The other rules apply when it is due.
+            self.skip_unreachable(vhost, (exchange, key), queues);
+            None
+        } else {
+            self.narrow(arrival, vhost, (exchange, key), message, queues)
+        };
+        if let Some(copies) = copies {
             // An empty message still removes what was retained before the policy applied.
             route.retain_at.take_if(|_| !copies.reaches_own_topic && record.body.len > 0);
             route.copies = Some(copies);

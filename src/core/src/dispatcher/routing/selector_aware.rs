@@ -20,7 +20,7 @@ impl Queue {
 impl Router<'_> {
     /// Removes the selector-aware queues in which no consumer wants a topic's message.
     #[inline]
-    pub(crate) fn skip_unselected(
+    pub(super) fn skip_unselected(
         &mut self,
         exchange: &str,
         message: &mut Routed<'_>,

@@ -81,11 +81,11 @@ impl Sessions {
         Some(session)
     }
 
-    /// `bytes` have left the outbox of a session. Returns the consumers that waited for room in it.
-    pub(crate) fn written(&mut self, id: SessionId, bytes: u64, now: Time) -> Keys {
-        let Some(session) = self.table.get_mut(&id) else { return Keys::None };
+    /// `bytes` have left the outbox of a session. Returns whether consumers wait for room in it.
+    pub(crate) fn written(&mut self, id: SessionId, bytes: u64, now: Time) -> bool {
+        let Some(session) = self.table.get_mut(&id) else { return false };
         session.unread.written(bytes, now);
-        std::mem::take(&mut session.paused)
+        !session.paused.is_empty()
     }
 
     /// See [`crate::Dispatcher::take_outputs`].

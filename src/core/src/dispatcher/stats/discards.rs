@@ -1,33 +1,50 @@
-//! Counting messages that are neither delivered nor dead-lettered.
+//! Counts the messages that leave queues, and those that are discarded.
 
 use std::sync::Arc;
 
-use isthmus_model::{DiscardReason, QueueId};
+use isthmus_model::{DeathReason, DiscardReason};
 
 use super::{Stats, Warning};
-use crate::dispatcher::queues::{Queue, Queues};
+use crate::dispatcher::queues::{Exit, Queue};
 
 impl Stats {
     pub(crate) fn count_discards(&mut self, reason: DiscardReason, count: u64) {
         self.counters.discarded.add(reason, count);
+        if reason == DiscardReason::Duplicate {
+            self.counters.deduplicated += count;
+        }
     }
 
-    pub(crate) fn count_duplicate(&mut self) {
-        self.counters.deduplicated += 1;
-        self.count_discards(DiscardReason::Duplicate, 1);
+    /// Counts messages that leave a queue, or that it has refused and dead-letters.
+    #[inline]
+    pub(crate) fn count_exit(&mut self, queue: &mut Queue, exit: Exit, count: u64) {
+        match exit {
+            Exit::Acknowledged => {
+                self.counters.acknowledged += count;
+                queue.counters_mut().acknowledged += count;
+            }
+            // The queue has counted them as deliveries without acknowledgement.
+            Exit::AutoAcknowledged => self.counters.acknowledged += count,
+            Exit::Transferred | Exit::Released => {}
+            Exit::DeadLettered(_) => {
+                self.counters.dead_lettered += count;
+                queue.counters_mut().dead_lettered += count;
+            }
+            Exit::Dropped(_, reason) => self.count_dropped(queue, reason, count),
+            Exit::Discarded(reason) => self.count_discards(reason, count),
+        }
+        if let Exit::DeadLettered(DeathReason::Expired)
+        | Exit::Dropped(DeathReason::Expired, _)
+        | Exit::Discarded(DiscardReason::Retention) = exit
+        {
+            self.counters.expired += count;
+            queue.counters_mut().expired += count;
+        }
     }
 
-    /// Counts messages that a dead-letter target would have saved.
-    pub(crate) fn count_dropped(
-        &mut self,
-        queues: &mut Queues,
-        id: QueueId,
-        reason: DiscardReason,
-        count: u64,
-    ) {
+    fn count_dropped(&mut self, queue: &mut Queue, reason: DiscardReason, count: u64) {
         self.count_discards(reason, count);
         self.counters.dropped += count;
-        let Some(queue) = queues.get_mut(id) else { return };
         queue.counters_mut().dropped += count;
         if matches!(reason, DiscardReason::DeadLetterUnroutable | DiscardReason::DeadLetterCycle) {
             let rare = queue.rare_mut();

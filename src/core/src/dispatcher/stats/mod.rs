@@ -53,6 +53,9 @@ pub(crate) struct Stats {
     unattended: Vec<(Arc<str>, Arc<str>)>,
     /// See [`crate::Dispatcher::take_demands`].
     pub(crate) demand_changes: BTreeSet<QueueId>,
+    /// For the accounting test, which checks the reason of each.
+    #[cfg(test)]
+    pub(crate) removals: Vec<super::queues::Removal>,
 }
 
 impl Stats {

@@ -113,7 +113,7 @@ impl StreamManager<'_> {
                 && ledger.settings().is_enabled(Behaviour::StreamChunkFilters),
             matches_unfiltered: attach.asks_for(stream::MATCH_UNFILTERED),
             filter: attach.filter.clone(),
-            typed_selectors: self.turn.typed_selectors,
+            typed_selectors: self.turn.is_enabled(Behaviour::TypedSelectors),
             calendar: Arc::clone(&self.turn.calendar),
             encodings: self.turn.options.encodings,
         });

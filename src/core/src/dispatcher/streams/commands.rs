@@ -5,17 +5,18 @@ use std::sync::Arc;
 use isthmus_model::shards::Placed;
 use isthmus_model::stream::{Publisher, StreamCommand, StreamOp, offset_of, sequence_of};
 use isthmus_model::{
-    Attach, AttachMode, Batch, Command, CommandError, ConsumerId, Credit, ManageOp, QueueId, Reply,
-    Sequence, SessionId, Table, Token, TopologyChange,
+    Attach, AttachMode, Batch, Command, CommandError, ConsumerId, Credit, DiscardReason, ManageOp,
+    QueueId, Reply, Sequence, SessionId, Table, Token, TopologyChange,
 };
 
 use super::{StreamManager, check_name};
-use crate::Ledger;
 use crate::dispatcher::Dispatcher;
+use crate::dispatcher::ingress::Ingress;
 use crate::dispatcher::queues::QueueEffect;
-use crate::dispatcher::routing::add_placement;
+use crate::dispatcher::routing::{Admission, Arrival, add_placement};
 use crate::dispatcher::stats::Stop;
 use crate::stream::{Control, StreamRead, StreamReadResult};
+use crate::{Ledger, Placement};
 
 fn not_found(name: &str, vhost: &str) -> CommandError {
     CommandError::NotFound(format!("no stream '{name}' in vhost '{vhost}'"))
@@ -58,10 +59,6 @@ impl Dispatcher {
         let id = self.catalog.usable_queue(&self.sessions, session, name).map(|(id, _)| id);
         let id = id.map_err(|_| not_found(name, &vhost))?;
         self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
-        // After a named publisher's later append, the retry of a refused one would be dropped.
-        if let StreamOp::Append { batch, publisher: None } | StreamOp::Put { batch, .. } = &op {
-            self.turn.proposals.check_batch_space(batch)?;
-        }
         let assigned = self.queues.get(id).map_or(1, |queue| queue.next);
         let recipient = self.catalog.recipient(&self.queues, id);
         let stream = self.queues.stream_mut(id).ok_or_else(|| not_found(name, &vhost))?;
@@ -74,13 +71,7 @@ impl Dispatcher {
                 )));
             }
             StreamOp::Append { batch, publisher } => {
-                return self.stream_manager().append(
-                    session,
-                    id,
-                    recipient,
-                    &batch,
-                    publisher.as_ref(),
-                );
+                return self.ingress().append(session, id, recipient, &batch, publisher.as_ref());
             }
             StreamOp::OpenPublisher(consumer) => {
                 self.stream_manager().open_publisher(session, id, name, consumer)?;
@@ -190,7 +181,7 @@ impl Dispatcher {
     }
 }
 
-impl StreamManager<'_> {
+impl Ingress<'_> {
     /// Appends the runs of a batch to their shards, and fills in their offsets.
     pub(crate) fn append_to_shards(
         &mut self,
@@ -200,9 +191,11 @@ impl StreamManager<'_> {
     ) {
         let (mut record, mut placements) = (0, Vec::with_capacity(runs.len()));
         for run in &mut *runs {
-            if let Some(queue) = self.queues.get_mut(run.id) {
-                run.first = offset_of(queue.next);
-                placements.extend(queue.accept(batch, record, run.len));
+            if let Some(placement) =
+                self.append_run(Arrival::Append, run.id, batch, record, run.len)
+            {
+                run.first = offset_of(placement.first);
+                placements.push(placement);
             }
             record += run.len;
         }
@@ -212,7 +205,22 @@ impl StreamManager<'_> {
             self.turn.log_routed(batch, placements, None, Vec::new());
         }
         for run in runs {
-            self.announce(session, run.id, sequence_of(run.first), run.len.into());
+            self.show_to_readers(session, run.id, sequence_of(run.first), run.len.into());
+        }
+    }
+
+    fn append_run(
+        &mut self,
+        arrival: Arrival,
+        id: QueueId,
+        batch: &Batch,
+        record: u32,
+        len: u32,
+    ) -> Option<Placement> {
+        match self.router().admit(arrival, id, batch, record, len) {
+            Admission::Admitted(all) if all.len == len => self.router().accept(batch, all),
+            Admission::NoQueue => None,
+            _ => unreachable!("no rule refuses a part of an append"),
         }
     }
 
@@ -225,7 +233,7 @@ impl StreamManager<'_> {
     }
 
     /// Lets the readers of a stream have messages once they are committed.
-    fn announce(&mut self, session: SessionId, id: QueueId, first: Sequence, len: u64) {
+    fn show_to_readers(&mut self, session: SessionId, id: QueueId, first: Sequence, len: u64) {
         self.stats.traffic.count_sent(self.sessions, session, Stop::Queue(id), len);
         self.turn.proposals.after_next(QueueEffect::Ready { queue: id, first, len });
     }
@@ -241,6 +249,8 @@ impl StreamManager<'_> {
         publisher: Option<&Publisher>,
     ) -> Result<Reply, CommandError> {
         let records = batch.records.len() as u32;
+        let arrival = publisher.map_or(Arrival::Append, |_| Arrival::NamedAppend);
+        self.router().check_space(arrival, batch)?;
         let Some(stream) = self.queues.stream_mut(id) else { return Ok(Reply::Number(None)) };
         let mut fresh = vec![(0, records)];
         if let Some(Publisher { name, ids }) = publisher {
@@ -256,28 +266,30 @@ impl StreamManager<'_> {
                     highest = Some(*publishing_id);
                     fresh.push((record, *len));
                 } else {
-                    (0..*len).for_each(|_| self.stats.count_duplicate());
+                    self.stats.count_discards(DiscardReason::Duplicate, (*len).into());
                 }
                 record += len;
             }
             stream.set_publisher(self.turn, id, name, highest);
         }
-        let Some(queue) = self.queues.get_mut(recipient) else { return Ok(Reply::Number(None)) };
+        let Some(queue) = self.queues.get(recipient) else { return Ok(Reply::Number(None)) };
         let (first, mut placements) = (queue.next, Vec::new());
         for (record, len) in fresh.into_iter().filter(|(_, len)| *len > 0) {
-            queue.accept(batch, record, len).into_iter().for_each(|placement| {
+            if let Some(placement) = self.append_run(arrival, recipient, batch, record, len) {
                 add_placement(&mut placements, placement);
-            });
+            }
         }
-        let len = queue.next - first;
+        let len: u64 = placements.iter().map(|placement| u64::from(placement.len)).sum();
         self.count_published(session, batch);
         if len > 0 {
             self.turn.log_routed(batch, placements, None, Vec::new());
-            self.announce(session, recipient, first, len);
+            self.show_to_readers(session, recipient, first, len);
         }
         Ok(Reply::Number((len > 0).then(|| offset_of(first))))
     }
+}
 
+impl StreamManager<'_> {
     /// Registers a publisher as a consumer without credit, so that it is told of a deletion.
     fn open_publisher(
         &mut self,

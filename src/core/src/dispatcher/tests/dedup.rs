@@ -14,6 +14,7 @@ fn arguments(size: i64, more: &[(&str, Value)]) -> isthmus_model::Table {
 /// An exchange `e` that deduplicates, and a queue `q` bound to it.
 fn with_exchange(def: ExchangeDef) -> Rig {
     let mut rig = Rig::new();
+    rig.disable(isthmus_model::Behaviour::NonDurableExchanges);
     rig.open("anna");
     rig.declare_exchange("anna", def);
     rig.declare("anna", queue("q"));

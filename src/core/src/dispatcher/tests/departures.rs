@@ -2,8 +2,7 @@
 
 use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{
-    Attach, Behaviour, ExchangeDef, ExchangeKind, Lifetime, ManageOp, Outcome, QueueDef, Table,
-    TopologyChange,
+    Attach, ExchangeDef, ExchangeKind, Lifetime, Outcome, QueueDef, TopologyChange,
 };
 
 use super::clients::{passing, persistent, with_will};
@@ -401,8 +400,6 @@ fn the_next_leader_finishes_a_deletion_that_has_removed_some_bindings() {
 fn a_dead_letter_replaces_a_dying_fallback_queue_and_ends_its_consumers() {
     let mut rig = with_bert();
     rig.open("cleo");
-    let (key, value) = (Behaviour::JmsDeadLetters.key(), Some(Table::default().into()));
-    rig.manage("anna", ManageOp::Set { key, value });
     rig.declare("anna", queue(DEAD_LETTER_QUEUE));
     for n in 0..MANY {
         rig.bind("anna", "amq.direct", &n.to_string(), DEAD_LETTER_QUEUE);

@@ -2,8 +2,7 @@
 
 use isthmus_model::jms::{DEAD_LETTER_QUEUE as DLQ, Failure};
 use isthmus_model::{
-    Behaviour, ExchangeKind, ManageOp, Outcome, Overflow, QueueDef, Table, TopologyChange, Value,
-    attributes,
+    ExchangeKind, ManageOp, Outcome, Overflow, QueueDef, TopologyChange, Value, attributes,
 };
 
 use super::rig::*;
@@ -13,8 +12,6 @@ const POISON: Outcome = Outcome::DeadLetter(Failure::Poison);
 fn rig_with(def: QueueDef) -> Rig {
     let mut rig = Rig::new();
     rig.open("anna");
-    let (key, value) = (Behaviour::JmsDeadLetters.key(), Some(Table::default().into()));
-    rig.manage("anna", ManageOp::Set { key, value });
     rig.declare("anna", def);
     rig.run();
     rig
@@ -164,4 +161,22 @@ fn held_dead_letters_survive_a_crash_but_not_a_purge() {
         rig.crash();
         assert_eq!(rig.counts("q"), (0, 0));
     }
+}
+
+#[test]
+fn moves_wait_for_disk_space_without_blocking_their_queue() {
+    let mut rig = rig_with(queue_with("q", |o| dead_letters_to(o, "dead")));
+    rig.declare("anna", quorum_queue("dead"));
+    let large = || transient("q", "x".repeat(4000)).ttl_ms(5);
+    let late = durable("dead", "y".repeat(4000)).head("x-delay=8").delayed();
+    rig.publish("anna", [large(), large(), durable("q", "live"), late]);
+    // One of them fits, and then the same report must not be used again.
+    let mut moved = Vec::new();
+    for ms in [5, 1000, 1000, 1000, 1000, 1000, 1000, 1000] {
+        rig.dispatcher.set_move_space(Some(10_000));
+        pass_ms(&mut rig, ms);
+        moved.push(rig.counts("dead").0);
+        assert_eq!(rig.counts("q"), (1, 0));
+    }
+    assert_eq!((moved, rig.discarded()), (vec![1, 1, 1, 2, 2, 2, 3, 3], vec![]));
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod accounting;
 mod announcements;
 mod backlog;
 mod browsing;
@@ -19,6 +20,7 @@ mod discards;
 mod fan_out;
 mod federation;
 mod filters;
+mod flags;
 mod groups;
 mod holding;
 mod jms;

@@ -20,7 +20,7 @@ use self::ops::{Kind, Op, op};
 use super::rig::*;
 use crate::testing::cases;
 
-/// "a" is a quorum queue, which looks at all priorities, and a policy that changes limits its deliveries;
+/// "a" is a quorum queue, which treats priorities up to 4 alike, and a policy that changes limits its deliveries;
 /// "b" dead-letters into "dead" and looks at some priorities; all but "v" are durable.
 const QUEUES: [&str; 4] = ["a", "b", "v", "dead"];
 const A: usize = 0;
@@ -33,7 +33,7 @@ const TX: u32 = 1;
 /// Classes of messages that consumers may want apart.
 const CLASSES: u64 = 3;
 /// The priorities that "b" tells apart; messages have some above.
-const PRIORITY_MAX: u8 = 2;
+const PRIORITY_MAX: u8 = 4;
 
 /// A message in a queue.
 #[derive(Clone, Debug)]
@@ -366,7 +366,7 @@ impl Model {
             queue,
             body: body.into(),
             priority: match queue {
-                A => priority(body),
+                A => priority(body).max(4),
                 B => priority(body).min(PRIORITY_MAX),
                 _ => 0,
             },
@@ -470,7 +470,7 @@ impl Model {
         let failed = match outcome {
             Outcome::Requeue => true,
             Outcome::Modify { delivery_failed, .. } => delivery_failed,
-            Outcome::Accept => {
+            Outcome::Accept | Outcome::Delete => {
                 copy.place = Place::Gone;
                 return copy.logged.then_some(Change::Settle(index));
             }
@@ -628,7 +628,7 @@ fn class_of(body: &str) -> u64 {
 
 /// The priority that a message is published with.
 fn priority(body: &str) -> u8 {
-    body.bytes().last().unwrap_or_default() % 4
+    body.bytes().last().unwrap_or_default() % 4 * 2
 }
 
 fn is_gone(copy: &Copy) -> bool {

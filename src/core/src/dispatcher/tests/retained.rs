@@ -14,6 +14,7 @@ use crate::testing::cases;
 /// one, `w`, and a session.
 fn rig() -> Rig {
     let mut rig = Rig::new();
+    rig.disable(isthmus_model::Behaviour::NonDurableExchanges);
     set_up(&mut rig);
     rig
 }

@@ -2,7 +2,8 @@
 //! log that is committed when the test says so, a clock that stands until it is moved, and
 //! crashes.
 //!
-//! An entry goes through its encoded form on its way to the ledger, as it does in production.
+//! An entry goes through its encoded form on its way to the ledger, as it does in production. All
+//! behaviour flags are enabled, as in a new installation.
 
 mod commands;
 mod inputs;
@@ -14,13 +15,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use isthmus_model::{
-    Annotations, Attach, AttachMode, Batch, BindingDef, ChangeLeases, Command, CommandError,
-    ConsumerId, Credit, Delivery, Destination, Encoding, EncodingId, Encodings, Enqueue,
-    EnqueueOptions, Enqueued, Event, ExchangeDef, ExchangeKind, LeaseChange, LeaseEnd, LeaseEpoch,
-    Lifetime, ManageOp, NO_TTL, Outcome, Publish, QueueDef, QueueId, QueueOptions, Recall, Record,
-    RecordFlags, Reply, Sequence, SessionId, SettingKey, SettingKind, Settlement, SharedOptions,
-    Span, Table, Take, Time, Token, TopologyChange, TransactOp, TransactionId, TtlMs, Value,
-    WindowId,
+    Annotations, Attach, AttachMode, Batch, Behaviour, BindingDef, ChangeLeases, Command,
+    CommandError, ConsumerId, Credit, Delivery, Destination, Encoding, EncodingId, Encodings,
+    Enqueue, EnqueueOptions, Enqueued, Event, ExchangeDef, ExchangeKind, LeaseChange, LeaseEnd,
+    LeaseEpoch, Lifetime, ManageOp, NO_TTL, Outcome, Publish, QueueDef, QueueId, QueueOptions,
+    Recall, Record, RecordFlags, Reply, Sequence, SessionId, SettingKey, SettingKind, Settlement,
+    SharedOptions, Span, Table, Take, Time, Token, TopologyChange, TransactOp, TransactionId,
+    TtlMs, Value, WindowId,
 };
 
 pub(super) use self::inputs::*;
@@ -184,14 +185,21 @@ impl Rig {
         self.crash();
     }
 
+    /// Disables a flag, as in an upgraded data directory.
+    pub(super) fn disable(&mut self, flag: Behaviour) {
+        self.open("the flag");
+        self.manage("the flag", ManageOp::Set { key: flag.key(), value: None });
+        self.close("the flag");
+        self.run();
+    }
+
     pub(super) fn options(&self) -> DispatcherOptions {
         self.options
     }
 
     fn begin_term(&mut self) {
-        let mut facts = vec![Fact::Term(self.ledger.term() + 1)];
-        facts.extend(self.ledger.newest_format());
-        facts.push(Fact::Salt(self.options.salt(self.ledger.term() + 1)));
+        let term = self.ledger.term() + 1;
+        let facts = self.ledger.term_facts(term, self.options.salt(term), true);
         let payload = encoded(&LogEntry { time: self.clock.log, facts });
         self.apply(payload);
         self.dispatcher = Dispatcher::new(self.options, &self.ledger, self.clock);
@@ -469,6 +477,10 @@ impl Rig {
     /// The facts of every entry that is committed, in order.
     pub(super) fn facts(&self) -> Vec<Fact> {
         self.log.iter().flat_map(|payload| codec::decode(payload).unwrap().facts).collect()
+    }
+
+    pub(super) fn last_entry(&self) -> LogEntry {
+        codec::decode(self.log.last().unwrap()).unwrap()
     }
 
     /// How many entries are committed.

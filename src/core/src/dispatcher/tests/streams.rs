@@ -274,6 +274,7 @@ fn an_offset_that_a_session_has_noted_ends_with_it() {
 fn an_ordinary_queue_refuses_an_offset_only_with_the_flag() {
     let mut rig = with_stream(&[]);
     rig.declare("c", queue("q"));
+    rig.disable(Behaviour::StreamArguments);
     for (consumer, answer) in [(1, "done"), (2, "precondition")] {
         rig.attach("c", Attach { queue: "q".into(), ..reading(consumer, Start::First, &[]) });
         assert_eq!(rig.last_answer("c"), answer);

@@ -6,8 +6,8 @@ use isthmus_model::federation::{MESH, purpose};
 use isthmus_model::internal::GENERATED_PREFIX;
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, TOPIC_REFUSED};
 use isthmus_model::{
-    CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId, REPLY_QUEUE_PREFIX,
-    Reply, SessionId, SettingKey, SettingKind, Table,
+    Behaviour, CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId,
+    REPLY_QUEUE_PREFIX, Reply, SessionId, SettingKey, SettingKind, Table,
 };
 
 use super::editor::holding_queue_of;
@@ -85,7 +85,10 @@ impl Declarations<'_> {
         if self.catalog.topology.queue(vhost, &def.name).is_err() {
             self.check_queue_limit(ledger, vhost, &def.name, 1)?;
             let is_permanent = def.lifetime == Lifetime::Durable && !def.auto_delete;
-            if self.turn.jms_dead_letters && &*def.name == DEAD_LETTER_QUEUE && !is_permanent {
+            if self.turn.is_enabled(Behaviour::JmsDeadLetters)
+                && &*def.name == DEAD_LETTER_QUEUE
+                && !is_permanent
+            {
                 return Err(CommandError::Precondition(format!(
                     "queue '{DEAD_LETTER_QUEUE}' holds persistent dead letters: declare it as \
                      durable, and neither exclusive nor auto-delete"
@@ -152,7 +155,9 @@ impl Declarations<'_> {
         if declared == Declared::New {
             self.catalog.apply_exchange_policy(vhost, &def.name);
             // The mesh's reply routes must not outlive their leader.
-            if self.turn.non_durable_exchanges && purpose(&def.arguments) != Some(MESH) {
+            if self.turn.is_enabled(Behaviour::NonDurableExchanges)
+                && purpose(&def.arguments) != Some(MESH)
+            {
                 self.catalog.topology.mark_stored(vhost, &def.name);
             }
         }

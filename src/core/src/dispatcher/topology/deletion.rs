@@ -87,7 +87,8 @@ impl TopologyEditor<'_> {
         // If the leader fails meanwhile, the next one must finish the deletion, or the queue would stay
         // with some bindings missing. Where the log cannot say so yet, all goes in one entry.
         let is_durable = self.queues.get(id).is_some_and(|queue| queue.is_durable());
-        let has_more = (!is_durable || self.turn.logs_attributes) && self.unbind_some_of_queue(id);
+        let has_more =
+            (!is_durable || self.turn.logs_attributes()) && self.unbind_some_of_queue(id);
         if has_more && self.catalog.dying.insert(id) {
             self.queues.log_dying(self.turn, id);
         }

@@ -44,7 +44,7 @@ fn may_be_found(def: &QueueDef) -> bool {
 
 /// A wildcard consumer would take messages that a link has yet to forward.
 fn is_link_buffer(def: &QueueDef) -> bool {
-    matches!(Internal::of(def), Some(Internal::Bridge | Internal::Federation | Internal::Mesh))
+    matches!(Internal::guess(def), Some(Internal::Bridge | Internal::Federation | Internal::Mesh))
 }
 
 fn reply(pattern: &str, found: &[Arc<str>]) -> Result<Reply, CommandError> {

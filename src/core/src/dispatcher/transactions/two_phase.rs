@@ -506,9 +506,6 @@ impl Coordinator<'_> {
         self.catalog.ensure_policies(self.turn, self.queues, id);
         let Some(queue) = self.queues.get_mut(id) else { return };
         let hidden = queue.leased_mut().hidden.take_out(run.first, run.len);
-        if run.outcome == Outcome::Accept {
-            queue.counters_mut().acknowledged += hidden.iter().map(|run| run.len).sum::<u64>();
-        }
         for LeasedRun { first, len, .. } in hidden {
             if run.outcome != Outcome::Accept {
                 self.queues.log_lease_end(self.turn, id, first, len);

@@ -3,21 +3,19 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, Behaviour, CommandError, EncodingId, ExchangeDef, ExchangeKind, NO_TTL, NOT_YET, Record,
-    RecordFlags, SettingKey, SettingKind, Table, TtlMs, Value,
+    Batch, CommandError, EncodingId, ExchangeDef, NO_TTL, NOT_YET, Record, RecordFlags, SettingKey,
+    SettingKind, Table, TtlMs, Value,
 };
 use isthmus_pattern::Pattern;
 
 use super::Turn;
 use crate::codec::LEVELS_MAX;
+use crate::fact::exchange_format;
 use crate::policy::Policy;
-use crate::{FORMAT_4, FormatsHeard, Ledger};
+use crate::{FORMAT_3, FORMAT_4, FORMAT_5, FormatsHeard, Ledger, LogEntry};
 
 /// About how many bytes a fact about formats has.
 const FACT_BYTES: u64 = 16;
-
-/// The format that brought times to live of more than 32 bits, and some kinds of settings.
-const FORMAT_3: u32 = 3;
 
 /// The longest time to live of a message before.
 const TTL_MS_MAX_BEFORE: u64 = u32::MAX as u64 - 1;
@@ -78,16 +76,11 @@ pub(crate) fn check_encoding(ledger: &Ledger, batch: &Batch) -> Result<(), Comma
 
 /// Refuses a durable exchange of a type that some members of the cluster do not read yet.
 pub(crate) fn check_exchange(ledger: &Ledger, def: &ExchangeDef) -> Result<(), CommandError> {
-    use ExchangeKind::{JmsTopic, LocalRandom, ModulusHash, Random};
-    if !def.durable || !matches!(def.kind, JmsTopic | ModulusHash | Random | LocalRandom) {
+    if !def.durable {
         return Ok(());
     }
-    check_format(ledger, FORMAT_4, &format!("exchanges of the type {}", def.kind.name()))
-}
-
-/// Whether the log may hold attributes of queues.
-pub(crate) fn has_attributes(ledger: &Ledger) -> bool {
-    ledger.format() >= FORMAT_3
+    let what = format!("exchanges of the type {}", def.kind.name());
+    check_format(ledger, exchange_format(def.kind), &what)
 }
 
 /// Refuses a setting of a kind that some members of the cluster do not read yet.
@@ -139,7 +132,7 @@ pub(crate) fn check_query(
 ) -> Result<(), CommandError> {
     match (key.component_and_name(), parameter.get("value")) {
         (Some(("query", _)), Some(Value::Map(query))) if query.get("semantics").is_some() => {
-            check_format(ledger, crate::FORMAT_5, "the semantics of a query")
+            check_format(ledger, FORMAT_5, "the semantics of a query")
         }
         _ => Ok(()),
     }
@@ -153,7 +146,7 @@ pub(crate) fn check_policy(
     policy: &Policy,
 ) -> Result<(), CommandError> {
     let format = match (policy.needs_format_5, policy.needs_format_4()) {
-        (true, _) => crate::FORMAT_5,
+        (true, _) => FORMAT_5,
         (_, true) => FORMAT_4,
         _ => FORMAT_3,
     };
@@ -166,6 +159,25 @@ pub(crate) fn check_policy(
 }
 
 impl Turn {
+    /// Whether the log may hold attributes of queues, and marks and added headers of messages.
+    #[inline]
+    pub(crate) fn logs_attributes(&self) -> bool {
+        self.format >= FORMAT_3
+    }
+
+    pub(crate) fn logs_fan_outs(&self) -> bool {
+        self.format >= FORMAT_5
+    }
+
+    /// # Panics
+    /// If a member could not read the entry. Once committed, it would stop that member for good.
+    pub(crate) fn assert_readable(&self, entry: &LogEntry) {
+        for fact in &entry.facts {
+            let (needed, kind) = (fact.format(), std::mem::discriminant(fact));
+            assert!(needed <= self.format, "{kind:?} needs format {needed}, not {}", self.format);
+        }
+    }
+
     /// See [`crate::Dispatcher::agree_on_format`].
     pub(crate) fn agree_on_format(&mut self, ledger: &Ledger, heard: &FormatsHeard) {
         let deferred = ledger.deferred_term_facts(self.options.salt(self.term));
@@ -200,11 +212,6 @@ fn has_plain_patterns(kind: SettingKind, permission: &Table) -> bool {
         }
         value => value.as_str().is_none_or(Pattern::is_plain),
     })
-}
-
-/// Whether JMS messages have a fallback for dead letters.
-pub(crate) fn has_jms_dead_letters(ledger: &Ledger) -> bool {
-    ledger.settings().is_enabled(Behaviour::JmsDeadLetters)
 }
 
 /// Refuses values that are nested too deeply to be read back from the log.
@@ -249,7 +256,7 @@ mod tests {
         let mut ledger = Ledger::new();
         let random = |durable| ExchangeDef {
             name: "dice".into(),
-            kind: ExchangeKind::Random,
+            kind: isthmus_model::ExchangeKind::Random,
             durable,
             auto_delete: false,
             internal: false,

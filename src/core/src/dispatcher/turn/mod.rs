@@ -5,25 +5,27 @@
 mod budget;
 mod facts;
 mod formats;
+mod move_budget;
 mod proposals;
 
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, Behaviour, BindingFilters, Calendar, CronZone, Encodings, FilterContext, LeaseEpoch,
-    Time,
+    Batch, Behaviour, Behaviours, BindingFilters, Calendar, CronZone, Encodings, FilterContext,
+    LeaseEpoch, Time,
 };
 
 use self::budget::Budget;
+use self::move_budget::MoveBudget;
 use crate::filtering::{Chance, Readers, Routed};
-use crate::{FORMAT_5, Ledger, MessageRun};
+use crate::{Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
 pub(crate) use self::formats::{
     check_encoding, check_exchange, check_format, check_kind, check_leases, check_nesting,
-    check_newest, check_password_hash, check_permission, check_policy, check_query, has_attributes,
-    has_jms_dead_letters, storable,
+    check_newest, check_password_hash, check_permission, check_policy, check_query, storable,
 };
+pub use self::move_budget::SPACE_REPORT_DELAY;
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
 
 /// Moved messages whose entry is not committed yet, at the most.
@@ -37,26 +39,10 @@ pub(crate) struct Turn {
     pub(crate) calendar: Arc<Calendar>,
     pub(crate) budget: Budget,
     pub(crate) proposals: Proposals,
-    /// Whether the log may hold attributes of queues, and marks and added headers of messages.
-    pub(crate) logs_attributes: bool,
-    /// Whether the log may hold fan-outs.
-    pub(crate) logs_fan_outs: bool,
-    /// Whether [`Behaviour::JmsDeadLetters`] is enabled.
-    pub(crate) jms_dead_letters: bool,
-    /// Whether [`Behaviour::SqsQueueSettings`] is enabled.
-    pub(crate) sqs_queue_settings: bool,
-    /// Whether [`Behaviour::NonDurableExchanges`] is enabled.
-    pub(crate) non_durable_exchanges: bool,
-    /// Whether [`Behaviour::QuorumPriorities`] is enabled.
-    pub(crate) quorum_priorities: bool,
-    /// Whether [`Behaviour::TypedSelectors`] is enabled.
-    pub(crate) typed_selectors: bool,
-    /// Whether [`Behaviour::VirtualTopicQueues`] is enabled.
-    pub(crate) virtual_topic_queues: bool,
-    /// Whether [`Behaviour::LinkDiversion`] is enabled.
-    pub(crate) link_diversion: bool,
-    /// Whether offline MQTT sessions collect no QoS 0 messages.
-    pub(crate) drops_offline_qos0: bool,
+    /// The format of the log.
+    format: u32,
+    behaviours: Behaviours,
+    move_budget: MoveBudget,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
@@ -78,22 +64,31 @@ impl Turn {
             calendar: Arc::clone(ledger.calendar()),
             budget: Budget::default(),
             proposals: Proposals::default(),
-            logs_attributes: has_attributes(ledger),
-            logs_fan_outs: ledger.format() >= FORMAT_5,
-            jms_dead_letters: has_jms_dead_letters(ledger),
-            sqs_queue_settings: ledger.settings().is_enabled(Behaviour::SqsQueueSettings),
-            non_durable_exchanges: ledger.settings().is_enabled(Behaviour::NonDurableExchanges),
-            quorum_priorities: ledger.settings().is_enabled(Behaviour::QuorumPriorities),
-            typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
-            link_diversion: ledger.settings().is_enabled(Behaviour::LinkDiversion),
-            virtual_topic_queues: ledger.settings().is_enabled(Behaviour::VirtualTopicQueues),
-            drops_offline_qos0: options.drops_offline_qos0(ledger),
+            format: ledger.format(),
+            behaviours: ledger.settings().behaviours(),
+            move_budget: MoveBudget::default(),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
             epoch: 1,
             holds_moves: false,
             holds_fan_outs: false,
         }
+    }
+
+    /// Reads the format and the behaviour flags.
+    pub(crate) fn follow(&mut self, ledger: &Ledger) {
+        (self.format, self.behaviours) = (ledger.format(), ledger.settings().behaviours());
+    }
+
+    #[inline]
+    pub(crate) fn is_enabled(&self, flag: Behaviour) -> bool {
+        self.behaviours.contains(flag)
+    }
+
+    /// Whether offline MQTT sessions collect no QoS 0 messages.
+    #[inline]
+    pub(crate) fn drops_offline_qos0(&self) -> bool {
+        !self.options.queues_offline_qos0 && self.is_enabled(Behaviour::MqttOfflineQos0)
     }
 
     /// The epoch of deliveries that are made now.
@@ -136,6 +131,17 @@ impl Turn {
         self.budget.begin_slice(self.proposals.bytes());
     }
 
+    /// Begins a slice in which queues are served.
+    pub(crate) fn begin_serving(&mut self) {
+        self.begin_slice();
+        self.budget.begin_serving();
+    }
+
+    /// Whether this slice may serve another queue.
+    pub(crate) fn may_serve(&self) -> bool {
+        !self.is_budget_spent() && !self.budget.has_served_enough()
+    }
+
     /// Whether the budget of this slice is spent: the rest is left for the next turn.
     pub(crate) fn is_budget_spent(&self) -> bool {
         self.budget.is_spent(self.proposals.bytes())
@@ -167,7 +173,7 @@ impl Turn {
     /// What filters know of a message that arrived at this log time.
     pub(crate) fn filter_context(&self, arrived_at: Time) -> FilterContext {
         let arrived_at = self.calendar.to_unix(arrived_at);
-        FilterContext { typed_selectors: self.typed_selectors, arrived_at }
+        FilterContext { typed_selectors: self.is_enabled(Behaviour::TypedSelectors), arrived_at }
     }
 }
 
@@ -216,10 +222,4 @@ pub struct DispatcherOptions {
     pub queues_offline_qos0: bool,
     /// Whether a full MQTT queue drops its newest messages instead of its oldest.
     pub mqtt_drops_newest: bool,
-}
-
-impl DispatcherOptions {
-    pub(crate) fn drops_offline_qos0(&self, ledger: &Ledger) -> bool {
-        !self.queues_offline_qos0 && ledger.settings().is_enabled(Behaviour::MqttOfflineQos0)
-    }
 }

@@ -177,7 +177,11 @@ impl Api {
         let changes = Arc::clone(broker.changes());
         if self.broker.set(broker.clone()).is_ok() {
             self.audit_log.follow(&changes, broker.leads());
-            tokio::spawn(Mirror::follow(Arc::downgrade(&self.mirror), broker));
+            let mirror = Arc::downgrade(&self.mirror);
+            isthmus_tasks::restarting("statistics", move || {
+                Mirror::follow(mirror.clone(), broker.clone())
+            })
+            .spawn();
         }
     }
 

@@ -90,7 +90,7 @@ pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     match CURRENT.try_with(Arc::clone) {
-        Ok(current) => tokio::spawn(CURRENT.scope(current, work)),
-        Err(_) => tokio::spawn(work),
+        Ok(current) => isthmus_tasks::reported("api-request", CURRENT.scope(current, work)).spawn(),
+        Err(_) => isthmus_tasks::reported("api-request", work).spawn(),
     }
 }

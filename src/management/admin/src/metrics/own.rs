@@ -160,6 +160,12 @@ fn log(page: &mut Page, now: &Snapshot) {
     for (cause, time) in &now.publishers_held {
         page.sample(name, &[("cause", cause)], time.as_secs_f64());
     }
+    let panics: u64 = isthmus_tasks::failures().values().map(|failures| failures.count).sum();
+    page.counter(
+        "isthmus_task_panics_total",
+        "Internal errors in tasks that the node survived",
+        panics,
+    );
     let help = "Duration of syncs in the data directory";
     page.histogram("isthmus_disk_sync_duration_seconds", help, &now.sync_times);
     let help = "Duration of deleting, renaming and preallocating files in the data directory";

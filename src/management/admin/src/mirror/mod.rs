@@ -179,10 +179,11 @@ impl Mirror {
         let broker = broker.clone();
         // In a task of its own: what the broker has handed out is not handed out again, and would be
         // lost with a client that disconnects meanwhile.
-        let catching_up = tokio::spawn(async move {
+        let catching_up = isthmus_tasks::reported("api-request", async move {
             queues.catch_up(&broker, false).await?;
             Some(queues)
-        });
+        })
+        .spawn();
         catching_up.await.ok()?
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use isthmus_contract::declare;
+use isthmus_model::internal::{BRIDGE_BUFFER, BRIDGE_BUFFER_BYTES};
 use isthmus_model::{Lifetime, Properties, Table, Value};
 use isthmus_mqtt::codec::Version;
 use isthmus_mqtt::codec::topic::Filter;
@@ -31,9 +32,6 @@ const NAME_BYTES_MAX: usize = 200;
 
 /// Headers that a bridge may set.
 const SET_HEADERS_MAX: usize = 64;
-
-/// The default limit of the queue that a bridge binds to its source exchange.
-const OWN_QUEUE_BYTES_MAX: i64 = 1 << 30;
 
 /// Keys of RabbitMQ that have no effect here.
 const IGNORED: [&str; 2] = ["internal", "internal_owner"];
@@ -417,12 +415,13 @@ impl Reader<'_> {
                 let mut queue =
                     Queue { is_predeclared: false, ..self.queue("src", &own_name, is_local)? };
                 let mut limits =
-                    Table(vec![("x-max-length-bytes".to_owned(), Value::Int(OWN_QUEUE_BYTES_MAX))]);
+                    Table(vec![("x-max-length-bytes".to_owned(), Value::Int(BRIDGE_BUFFER_BYTES))]);
                 if !declares_stream(&queue.arguments) {
                     limits.0.push((
                         "x-overflow".to_owned(),
                         Value::String("reject-publish".to_owned()),
                     ));
+                    limits.0.push((BRIDGE_BUFFER.to_owned(), Value::Bool(true)));
                 }
                 limits.merge(&queue.arguments);
                 queue.arguments = limits;

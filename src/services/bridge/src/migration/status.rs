@@ -69,7 +69,7 @@ impl Move {
     /// The messages at the old broker, if that is known.
     fn left(&self, survey: Option<&Survey>) -> Option<u64> {
         let surveyed = || match self.kind() {
-            Kind::Queue => Some(survey?.queues.get(&self.name)?.messages),
+            Kind::Queue => survey?.queues.get(&self.name)?.messages,
             Kind::Subscriptions => {
                 Some(survey?.backlog_of_client(self.name.strip_prefix(names::CLIENT)?))
             }

@@ -286,7 +286,7 @@ impl Source for QueueSource {
         if let Some(rounds) = self.rounds.take() {
             let cost = 1 + u64::from(rounds.reads_twice);
             rounds.cx.meter.deliveries.lock().begin(self.limit, cost, self.backlog);
-            self.task.spawn(rounds.run());
+            isthmus_tasks::reported("bridge-source", rounds.run()).spawn_in(&mut self.task);
         }
         Box::pin(std::future::ready(Ok(())))
     }

@@ -127,7 +127,11 @@ pub(super) async fn open(
     connection.call(Command::Subscribe(&name, start, if cx.is_test { 0 } else { CREDIT })).await?;
     let copied = Arc::new(AtomicU64::new(start));
     if !cx.is_test && !reading.consumers.is_empty() {
-        tasks.spawn(offsets::follow(Arc::clone(cx), uris, name, Arc::clone(&copied)));
+        let (cx, copied) = (Arc::clone(cx), Arc::clone(&copied));
+        isthmus_tasks::restarting("bridge-offsets", move || {
+            offsets::follow(Arc::clone(&cx), uris.clone(), name.clone(), Arc::clone(&copied))
+        })
+        .spawn_in(&mut tasks);
     }
     let (cx, unread) = (Arc::clone(cx), Unread::default());
     Ok(Box::new(StreamSource {

@@ -59,7 +59,7 @@ pub(crate) async fn open(
     let (mut tasks, list_now, (sender, listings)) =
         (JoinSet::new(), Arc::<Notify>::default(), mpsc::channel(1));
     let lister = keep_listing(Arc::clone(cx), Arc::clone(&feed), Arc::clone(&list_now), sender);
-    tasks.spawn(lister.in_current_span());
+    isthmus_tasks::reported("bridge-source", lister.in_current_span()).spawn_in(&mut tasks);
     Ok(Box::new(ShardedSource {
         cx: Arc::clone(cx),
         feed,
@@ -123,7 +123,11 @@ impl ShardedSource {
         }
         for (shard, from) in self.tracker.start_shards() {
             let reader = Arc::clone(&self.feed).reader(Arc::clone(&shard), from);
-            self.tasks.spawn(keep_reading(shard, reader, self.reads.0.clone()).in_current_span());
+            isthmus_tasks::reported(
+                "bridge-source",
+                keep_reading(shard, reader, self.reads.0.clone()).in_current_span(),
+            )
+            .spawn_in(&mut self.tasks);
         }
     }
 

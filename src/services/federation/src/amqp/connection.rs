@@ -89,7 +89,11 @@ impl Connection {
             channels: BTreeMap::new(),
             accounts: Arc::clone(&accounts),
         };
-        tokio::spawn(task.run(receiver, Arc::clone(&server.uri)));
+        isthmus_tasks::reported(
+            "federation-connection",
+            task.run(receiver, Arc::clone(&server.uri)),
+        )
+        .spawn();
         let next_lookup = Mutex::new(Instant::now());
         Arc::new(Connection {
             server,

@@ -103,12 +103,13 @@ impl Task {
     ) -> Task {
         let mut task = Task::default();
         let work = work(Arc::clone(&task.stop));
-        task.running.spawn(async move {
+        isthmus_tasks::reported("federation-slot", async move {
             if let Some(old) = old {
                 old.stop().await;
             }
             work.await;
-        });
+        })
+        .spawn_in(&mut task.running);
         task
     }
 
@@ -161,7 +162,13 @@ impl Link {
         self.inputs.started.wait().await;
         loop {
             let began = Instant::now();
-            let Err(failure) = self.attempt(&mut recent, &mut deleted_at).await else { return };
+            let attempt = isthmus_tasks::contain(
+                "federation-link",
+                self.attempt(&mut recent, &mut deleted_at),
+            );
+            let Err(failure) = attempt.await.unwrap_or_else(|panic| Err(panic.into())) else {
+                return;
+            };
             self.meter.update(|status| (status.consuming, status.backlog) = (false, None));
             self.fail(&failure);
             if self.is_stuck.load(Ordering::Relaxed) {

@@ -210,7 +210,11 @@ impl Term {
         }
         if !live.is_settled {
             if !std::mem::replace(&mut live.is_settling, true) {
-                tokio::spawn(Arc::clone(self).settle(Arc::clone(query)));
+                let (term, query) = (Arc::clone(self), Arc::clone(query));
+                isthmus_tasks::restarting("query-loading", move || {
+                    Arc::clone(&term).settle(Arc::clone(&query))
+                })
+                .spawn();
             }
             return false;
         }

@@ -128,6 +128,10 @@ impl Queries {
 }
 
 impl LeaderService for Queries {
+    fn name(&self) -> &'static str {
+        "queries"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(Term::lead(Arc::clone(&self.0)))
     }
@@ -145,7 +149,10 @@ impl LeaderService for Queries {
 async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::spawn(work).await.unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
+    isthmus_tasks::reported("api-request", work)
+        .spawn()
+        .await
+        .unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
 }
 
 /// 128 random bits as text.

@@ -54,7 +54,11 @@ impl Term {
         });
         term.follow_settings();
         term.shared.term.send_replace(Some(Arc::clone(&term)));
-        tokio::spawn(Arc::clone(&term).delete_preview_buffers(topology));
+        isthmus_tasks::reported(
+            "query-cleanup",
+            Arc::clone(&term).delete_preview_buffers(topology),
+        )
+        .spawn();
         loop {
             term.schedule();
             let is_idle = term.board.lock().is_empty();

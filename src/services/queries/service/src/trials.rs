@@ -264,12 +264,13 @@ impl Term {
         self.end_job_on(board, &token, Outcome::Stopped);
         board.previews.remove(&trial.id);
         let (term, trial) = (Arc::clone(self), Arc::clone(trial));
-        tokio::spawn(async move {
+        isthmus_tasks::reported("query-cleanup", async move {
             let buffers = trial.buffers.lock().await.take();
             if let Some(buffers) = buffers.filter(|buffers| !buffers.is_empty()) {
                 term.delete_streams(&trial.vhost, buffers).await;
             }
-        });
+        })
+        .spawn();
     }
 
     pub(crate) fn expire_previews(self: &Arc<Self>, board: &mut Board) {

@@ -1,9 +1,7 @@
 //! Queues that are deleted when they are empty, and queues of virtual topics.
 
 use isthmus_model::jms::TOPIC_REFUSED;
-use isthmus_model::{
-    Attach, Behaviour, Command, ManageOp, Outcome, TransactionId, TwoPhaseOp, Xid,
-};
+use isthmus_model::{Attach, Behaviour, Command, Outcome, TransactionId, TwoPhaseOp, Xid};
 
 use super::*;
 
@@ -80,11 +78,7 @@ fn publish_to(rig: &mut Rig, topic: &str) {
 }
 
 fn with_virtual_topic_queues() -> Rig {
-    let mut rig = with_policy("^other", &IDLE, &[]);
-    let (key, value) = (Behaviour::VirtualTopicQueues.key(), Some(Default::default()));
-    rig.manage("anna", ManageOp::Set { key, value });
-    rig.run();
-    rig
+    with_policy("^other", &IDLE, &[])
 }
 
 #[test]
@@ -121,6 +115,7 @@ fn a_queue_that_could_pass_messages_on_is_not_bound_by_name() {
 #[test]
 fn a_policy_binds_old_and_new_queues_while_it_applies() {
     let mut rig = with_policy("^other", &IDLE, &["G.old.t", "G.wild.#"]);
+    rig.disable(Behaviour::VirtualTopicWildcards);
     set(&mut rig, "virtual", policy("^G\\.", &[("virtual-topic-prefix", text("G.*."))]));
     rig.declare("anna", queue("G.new.t"));
     publish_to(&mut rig, "t");

@@ -48,6 +48,7 @@ kinds! {
     NodeConnect "node_connect" Urgent,
     NodeDns "node_dns" Warning,
     SettingsDiffer "settings_differ" Warning,
+    TaskFailed "task_failed" Warning,
     DiskSlow "disk_slow" Warning,
     NodeDamaged "node_damaged" Urgent,
     NodeBehind "node_behind" Warning,

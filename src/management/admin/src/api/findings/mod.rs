@@ -138,14 +138,15 @@ impl Api {
     /// A recent report. Concurrent requests wait for the same evaluation.
     async fn report(self: Arc<Self>) -> Result<Arc<Report>, ApiError> {
         // In its own task, so that a client that disconnects does not cut an evaluation short.
-        let evaluation = tokio::spawn(async move {
+        let evaluation = isthmus_tasks::reported("api-request", async move {
             let mut state = self.findings.state.lock().await;
             if !is_within(state.requested_at, SHARED) {
                 self.evaluate(&mut state).await?;
                 state.requested_at = state.evaluated_at;
             }
             Ok(self.findings.latest())
-        });
+        })
+        .spawn();
         evaluation.await.map_err(|_| ApiError::Unavailable)?
     }
 

@@ -110,7 +110,7 @@ impl AuditLog {
         let (weak, changes) = (Arc::downgrade(self), Arc::clone(changes));
         let recorder = Arc::clone(&self.last.lock().recorder);
         changes.watch(recorder);
-        tokio::spawn(async move {
+        isthmus_tasks::critical("audit-recorder", async move {
             loop {
                 let is_over = tokio::select! {
                     () = changes.wait() => false,
@@ -124,7 +124,8 @@ impl AuditLog {
                     last.recorder.close_entries();
                 }
             }
-        });
+        })
+        .spawn();
     }
 
     /// Records what has changed by now.

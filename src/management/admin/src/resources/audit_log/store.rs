@@ -197,6 +197,10 @@ impl Writer {
 }
 
 impl LeaderService for Writer {
+    fn name(&self) -> &'static str {
+        "audit-log"
+    }
+
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(self.run())
     }

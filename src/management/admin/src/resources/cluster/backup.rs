@@ -33,7 +33,7 @@ pub(super) async fn post(
     tracing::info!(directory = %shown, user = %caller.user.name(), allow_stale, skip_key_check, "backup started");
     // A task of its own, so that it continues if the client disconnects. The log tells how it
     // ended.
-    let backup = tokio::spawn(async move {
+    let backup = isthmus_tasks::reported("api-request", async move {
         let result = write(&api, staged, BackupOptions { allow_stale, skip_key_check }).await;
         match &result {
             Ok(Backup { index, bytes, .. }) => {
@@ -42,7 +42,8 @@ pub(super) async fn post(
             Err(error) => tracing::error!(directory = %shown, %error, "backup failed"),
         }
         result
-    });
+    })
+    .spawn();
     let Backup { index, page_files, bytes, master_key, recovery_key } =
         backup.await.map_err(|_| ApiError::Unavailable)??;
     Ok(Json(BackupSummary { directory, index, page_files, bytes, master_key, recovery_key }))

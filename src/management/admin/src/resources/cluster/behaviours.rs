@@ -17,9 +17,16 @@ pub(super) async fn list(
     _: Caller,
 ) -> Result<Json<Vec<BehaviourFlag>>, ApiError> {
     let settings = api.settings().await?;
+    let format = api.broker()?.format().in_use;
     let show = |flag: &Behaviour| {
         let enabled = settings.is_enabled(*flag);
-        BehaviourFlag { name: flag.name().into(), enabled, description: flag.description().into() }
+        BehaviourFlag {
+            name: flag.name().into(),
+            enabled,
+            description: flag.description().into(),
+            preparation: flag.preparation().map(Into::into),
+            available: flag.format() <= format,
+        }
     };
     Ok(Json(Behaviour::ALL.iter().map(show).collect()))
 }

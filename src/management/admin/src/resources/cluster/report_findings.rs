@@ -1,4 +1,4 @@
-//! The files, limits and settings that each node reports about itself.
+//! The files, limits, tasks and settings that each node reports about itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,13 +19,19 @@ const DAY_S: u64 = 24 * 3_600;
 /// Certificates should be renewed this early.
 const RENEW_WITHIN_S: u64 = 14 * DAY_S;
 
+/// How long a panic is reported.
+const PANIC_SHOWN: Duration = Duration::from_secs(600);
+
 impl Api {
     /// Builds this node's report, and offers it to the other members.
     pub(crate) async fn refresh_node_report(&self) -> Result<NodeReport, ApiError> {
         let metrics = self.metrics.get().cloned();
         let read = move || (metrics.map(|it| it.node_report()), ProcessUsage::read());
         let (report, usage) = spawn_blocking(read).await?;
+        let failures = isthmus_tasks::failures().into_iter();
+        let recent = failures.filter(|(_, it)| it.latest_at.elapsed() < PANIC_SHOWN);
         let report = NodeReport {
+            failed_tasks: recent.map(|(task, it)| (task.to_owned(), it.count)).collect(),
             version: self.status.version().to_owned(),
             files: usage.open_fds.zip(usage.max_fds),
             is_key_ring_locked: self.key_ring().state() == RingState::Locked,
@@ -66,6 +72,7 @@ fn of_node(report: &NodeReport) -> Vec<Finding> {
     found.extend(connections(report.connections));
     found.extend(report.files.and_then(files));
     found.extend(report.is_key_ring_locked.then(key_ring));
+    found.extend(tasks(&report.failed_tasks));
     found
 }
 
@@ -122,6 +129,19 @@ fn reload(error: &str) -> Finding {
         format!("The node still uses the previous ones, and may not start again: {error}"),
         "Fix the files. The broker reloads them when they change, and on SIGHUP.",
     )
+}
+
+fn tasks(failed: &BTreeMap<String, u64>) -> Option<Finding> {
+    let each = failed.iter().map(|(task, count)| format!("{task} ({})", counted(*count, "time")));
+    (!failed.is_empty()).then(|| {
+        Finding::new(
+            Kind::TaskFailed,
+            About::Node(None),
+            "A task has failed with an internal error",
+            format!("Failed: {}. Workers restart automatically.", Vec::from_iter(each).join(", ")),
+            "Search the node's log for \"panicked\", and report the error as a bug.",
+        )
+    })
 }
 
 fn key_ring() -> Finding {

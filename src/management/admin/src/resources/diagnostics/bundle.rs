@@ -83,11 +83,12 @@ impl Collector {
         let responding = TowerToHyperService::new(self.routes.clone()).call(request);
         // In its own task, so that the timeout also works if a handler blocks its thread.
         let mut task = tokio::task::JoinSet::new();
-        task.spawn(async move {
+        isthmus_tasks::reported("api-request", async move {
             let Ok(response) = responding.await;
             let status = response.status().as_u16();
             Some((status, to_bytes(response.into_body(), PART_BYTES_MAX).await.ok()?))
-        });
+        })
+        .spawn_in(&mut task);
         match tokio::time::timeout(self.timeout, task.join_next()).await {
             Ok(Some(Ok(Some(response)))) => Ok(response),
             Ok(_) => Err("the response is incomplete or too large".to_owned()),

@@ -95,13 +95,14 @@ impl Local {
         }
         let (broker, latest) = (broker.clone(), Arc::clone(&self.latest));
         // In its own task, so that the reading is kept if the caller stops waiting.
-        let reading = tokio::spawn(async move {
+        let reading = isthmus_tasks::reported("api-request", async move {
             let started = Instant::now();
             let status = Arc::new(broker.encryption_status().await?);
             *latest.lock() = Some(Arc::clone(&status));
             *timing = Some((Instant::now(), started.elapsed()));
             Ok(status)
-        });
+        })
+        .spawn();
         reading.await.unwrap_or(Err(StorageError::Stopped))
     }
 }

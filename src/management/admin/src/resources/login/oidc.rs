@@ -147,11 +147,12 @@ pub(super) fn log_out(api: &Api, headers: &HeaderMap) {
     let user = SingleSignOn::name(&session);
     tracing::info!(%user, "logged out of single sign-on");
     // Logging out does not wait for a provider that may be down.
-    tokio::spawn(async move {
+    isthmus_tasks::reported("api-request", async move {
         if let Err(error) = sso.revoke(&session).await {
             tracing::warn!(%user, %error, "cannot revoke the refresh token");
         }
-    });
+    })
+    .spawn();
 }
 
 fn session_in(api: &Api, headers: &HeaderMap) -> Option<(Arc<SingleSignOn>, Session)> {

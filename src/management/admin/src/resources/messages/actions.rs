@@ -247,7 +247,7 @@ impl Operation {
         for (goal, messages) in by_goal {
             if self.action == MessageAction::Delete {
                 let count = messages.len() as u64;
-                let outcome = Outcome::Accept;
+                let outcome = Outcome::Delete;
                 client.settle(messages.into_iter().map(|m| Settlement { outcome, ..m })).await?;
                 progress.add(&goal, count);
             } else if failure.is_ok() {

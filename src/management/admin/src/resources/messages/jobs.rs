@@ -110,15 +110,16 @@ impl Jobs {
         let (working, work) = (Arc::clone(&job), work(Arc::clone(&job)));
         jobs.push_back(Arc::clone(&job));
         // A task of its own, so that a job which panics has ended, too.
-        let work = tokio::spawn(work);
-        tokio::spawn(async move {
+        let work = isthmus_tasks::reported("api-request", work).spawn();
+        isthmus_tasks::reported("api-request", async move {
             let result = match work.await {
                 Ok(result) => result.map_err(Failure::from),
                 Err(_) => Err(Failure::Panicked),
             };
             working.ended_at.get_or_init(now_ms);
             working.ended.send_replace(Some(result));
-        });
+        })
+        .spawn();
         Ok(job)
     }
 

@@ -106,7 +106,7 @@ pub(super) async fn follow(
         _place: place,
     };
     let (client, lines) = mpsc::channel(1);
-    tokio::spawn(following.run(client));
+    isthmus_tasks::reported("api-request", following.run(client)).spawn();
     let lines = stream::unfold(lines, |mut lines: mpsc::Receiver<String>| async move {
         let next = lines.recv().await?;
         Some((Ok::<_, Infallible>(next), lines))
@@ -306,7 +306,7 @@ impl Following {
                     return;
                 }
                 let event = match settlement.outcome {
-                    Outcome::Accept => Kind::Ack,
+                    Outcome::Accept | Outcome::Delete => Kind::Ack,
                     Outcome::Requeue | Outcome::Modify { .. } => Kind::Requeue,
                     Outcome::Reject | Outcome::DeadLetter(_) => Kind::Reject,
                 };

@@ -14,7 +14,7 @@ use crate::resources::federation::findings::RELATED_MAX;
 /// The name of such a policy, if the queue is a buffer and has one.
 fn discarding_policy(view: &View, (vhost, name): &Name) -> Option<Arc<str>> {
     let def = &view.topology.queue(vhost, name).ok()?.def;
-    if !matches!(Internal::of(def)?, Internal::Bridge | Internal::Federation | Internal::Mesh) {
+    if !matches!(Internal::guess(def)?, Internal::Bridge | Internal::Federation | Internal::Mesh) {
         return None;
     }
     let effective = view.policies.of_queue(vhost, def);

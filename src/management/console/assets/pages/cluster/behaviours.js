@@ -8,8 +8,14 @@ import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { table } from '../../ui/table.js'
 
+/**
+ * Shows the parts between backticks as code.
+ * @param {string} text
+ */
+const formatted = (text) => el('span', {}, ...text.split('`').map((part, at) => at % 2 ? el('code', {}, part) : part))
+
 /** @param {Api.BehaviourFlag} flag */
-const effect = ({ description }) => `${description[0].toUpperCase()}${description.slice(1)}.`
+const effect = ({ description }) => formatted(description)
 
 /** @returns {import('../../ui/tabs.js').View} */
 export function behaviours() {
@@ -33,11 +39,12 @@ export function behaviours() {
 
 /** @param {Api.BehaviourFlag} flag */
 function toggle(flag) {
-  const { name, enabled } = flag
+  const { name, enabled, preparation } = flag
   const action = enabled ? 'Disable' : 'Enable'
   const confirm = () => ask({
     title: `${action} ${name}?`, action,
-    content: [el('p', {}, el('b', {}, 'When enabled: '), effect(flag))],
+    content: [el('p', {}, el('b', {}, 'When enabled: '), effect(flag)),
+      ...preparation && !enabled ? [el('p', {}, el('b', {}, 'First '), formatted(preparation))] : []],
     requests: () => [{ method: 'PUT', path: `behaviours/${name}`,
       body: /** @satisfies {Api.SetBehaviourFlag} */ ({ enabled: !enabled }) }],
     done: `${action}d ${name}.`,

@@ -101,7 +101,7 @@ pub(super) async fn observe(run: &Run, uris: &[Uri]) -> Result<(), Failure> {
         queues.retain(|name| run.report.lock().queue(name).sampled < SAMPLES_MAX);
         // A browser would recreate a queue that has been deleted.
         let (old, mut due) = (old_queues().await?, queues.clone());
-        due.retain(|name| old.get(*name).is_some_and(|queue| queue.messages > 0));
+        due.retain(|name| old.get(*name).is_some_and(|queue| queue.messages != Some(0)));
         let visit = |queue: &str, browsed: Result<Browsed, Failure>| match browsed {
             Ok(browsed) if seen.insert(browsed.id) => {
                 let compared = compare(run, queue, &browsed);

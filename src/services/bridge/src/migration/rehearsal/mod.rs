@@ -106,7 +106,9 @@ impl Run {
 
     async fn run(self) {
         let result = tokio::select! {
-            result = self.observe() => result,
+            result = isthmus_tasks::contain("rehearsal", self.observe()) => {
+                result.unwrap_or_else(|panic| Err(panic.into()))
+            }
             failure = self.abandoned() => Err(failure),
         };
         self.report.lock().end(result);
@@ -174,7 +176,11 @@ impl Bridges {
             let here = Snapshot::take(&cx).await.ok_or(CommandError::NotLeader)?;
             let report = Arc::new(Mutex::new(Report::new(&cx, id, seconds)));
             let (status, mut task) = (report.lock().status(), JoinSet::new());
-            task.spawn(Run { cx, names: of.names, here, report: Arc::clone(&report) }.run());
+            isthmus_tasks::reported(
+                "rehearsal-report",
+                Run { cx, names: of.names, here, report: Arc::clone(&report) }.run(),
+            )
+            .spawn_in(&mut task);
             self.rehearsals.0.lock().insert(vhost.to_owned(), Slot { report, _task: task });
             Ok(status)
         })

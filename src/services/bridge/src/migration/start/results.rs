@@ -16,7 +16,7 @@ impl Starting<'_> {
         let messages = self.survey.and_then(|survey| match name.strip_prefix(names::CLIENT) {
             Some(client_id) => Some(survey.backlog_of_client(client_id)),
             None if name == names::SCHEDULER => survey.scheduled,
-            None => Some(survey.queues.get(name)?.messages),
+            None => survey.queues.get(name)?.messages,
         });
         let clients = self.survey.map(|survey| survey.clients.get(name).map_or(0, Vec::len));
         StartMoveResult { name: name.to_owned(), messages, clients, ..StartMoveResult::default() }

@@ -38,19 +38,28 @@ pub(in crate::migration) fn beans(response: &Json) -> Result<Vec<&Json>, String>
     }
 }
 
-fn subscription(bean: &Json) -> Option<OldSubscription> {
-    let count = |name: &str| bean[name].as_u64().unwrap_or(0);
-    Some(OldSubscription {
-        // Bridges have subscriptions of their own.
-        client_id: text(&bean["ClientId"]).filter(|id| !is_move(id))?,
-        // `Durable` is false while its subscriber is offline.
-        name: text(&bean["SubscriptionName"])?,
+/// `None` unless the consumer is an application's durable subscription.
+fn subscription(bean: &Json) -> Option<Result<OldSubscription, String>> {
+    // Bridges have subscriptions of their own.
+    let client_id = text(&bean["ClientId"]).filter(|id| !is_move(id))?;
+    // `Durable` is false while its subscriber is offline.
+    let name = text(&bean["SubscriptionName"])?;
+    let counts = ["PendingQueueSize", "DispatchedQueueSize"].map(|count| bean[count].as_u64());
+    let [Some(pending), Some(dispatched)] = counts else {
+        return Some(Err(format!(
+            "Jolokia does not report the backlog of the subscription '{name}' of '{client_id}'; \
+             allow reading PendingQueueSize and DispatchedQueueSize"
+        )));
+    };
+    Some(Ok(OldSubscription {
+        client_id,
+        name,
         topic: text(&bean["DestinationName"])?,
         selector: text(&bean["Selector"]).unwrap_or_default(),
         no_local: bean["NoLocal"] == true,
         user: text(&bean["UserName"]).filter(|_| is_application(bean)),
-        messages: count("PendingQueueSize") + count("DispatchedQueueSize"),
-    })
+        messages: pending + dispatched,
+    }))
 }
 
 /// Whether a consumer or producer is connected, and is no bridge.
@@ -126,15 +135,20 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
             "attribute": attributes.split_whitespace().collect::<Vec<_>>(),
         })
     });
-    let all = api.ask("api/jolokia", "", Some(&json!(requests))).await?;
+    read(&api.ask("api/jolokia", "", Some(&json!(requests))).await?)
+}
+
+/// Reads the responses to [`READS`].
+fn read(all: &Json) -> Result<Survey, String> {
     let mut survey = Survey::default();
-    for queue in beans(all.get(0).unwrap_or(&all))? {
-        let messages = queue["QueueSize"].as_u64().unwrap_or(0);
+    for queue in beans(all.get(0).unwrap_or(all))? {
+        let messages = queue["QueueSize"].as_u64();
         let found = OldQueue { messages, ..OldQueue::default() };
         survey.queues.extend(text(&queue["Name"]).map(|name| (name, found)));
     }
     let (consumers, producers) = (beans(&all[1])?, [beans(&all[2])?, beans(&all[3])?].concat());
-    survey.subscriptions = consumers.iter().copied().filter_map(subscription).collect();
+    survey.subscriptions =
+        consumers.iter().copied().filter_map(subscription).collect::<Result<_, _>>()?;
     survey.subscriptions.sort_by(|a, b| (&a.client_id, &a.name).cmp(&(&b.client_id, &b.name)));
     survey.topics = consumers.iter().copied().flat_map(topics).collect();
     survey.connections =
@@ -177,4 +191,24 @@ pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
         survey.scheduled = Some(0);
     }
     Ok(survey)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_bean(at: usize, bean: &Json) -> Result<Survey, String> {
+        let mut all = json!(READS.map(|_| json!({ "status": 404 })));
+        all[at] = json!({ "status": 200, "value": { "bean": bean } });
+        read(&all)
+    }
+
+    #[test]
+    fn a_missing_count_is_not_zero() {
+        let size = |bean| with_bean(0, &bean).expect("a survey").queues["q"].messages;
+        assert_eq!(size(json!({ "Name": "q", "QueueSize": 0 })), Some(0));
+        assert_eq!(size(json!({ "Name": "q" })), None);
+        let bean = json!({ "ClientId": "c", "SubscriptionName": "s", "PendingQueueSize": 0 });
+        assert!(with_bean(1, &bean).is_err_and(|error| error.contains("subscription 's' of 'c'")));
+    }
 }

@@ -32,8 +32,8 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// A queue of the old broker.
 #[derive(Clone, Copy, Default)]
 pub(super) struct OldQueue {
-    /// With those that are not acknowledged.
-    pub(super) messages: u64,
+    /// With those that are not acknowledged; `None` if the broker does not say.
+    pub(super) messages: Option<u64>,
     /// Whether it ends with its connection or its last consumer.
     pub(super) is_temporary: bool,
     /// Whether a federation link or a rehearsal has declared it.

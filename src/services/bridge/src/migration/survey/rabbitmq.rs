@@ -54,7 +54,7 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
     for queue in &queues {
         let is_temporary = queue["exclusive"] == true || queue["auto_delete"] == true;
         let found = OldQueue {
-            messages: queue["messages"].as_u64().unwrap_or(0),
+            messages: queue["messages"].as_u64(),
             is_temporary,
             is_internal: !queue["arguments"][PURPOSE].is_null(),
             is_stream: queue["type"] == "stream",

@@ -21,7 +21,10 @@ pub(super) async fn check(
         report.connected(client);
     }
     for (name, queue) in &survey.queues {
-        report.backlog(&format!("queue '{name}'"), queue.messages, has_move(name));
+        match queue.messages {
+            Some(messages) => report.backlog(&format!("queue '{name}'"), messages, has_move(name)),
+            None => report.unknown(Check::Backlogs, format!("queue '{name}' reports no QueueSize")),
+        }
     }
     for each in &survey.subscriptions {
         let name = format!("durable subscription '{}' of '{}'", each.name, each.client_id);

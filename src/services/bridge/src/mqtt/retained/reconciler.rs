@@ -114,12 +114,13 @@ impl Reconciler {
                 Step::Draining if self.is_drained(inbox, wire) => Step::Settling(inbox.last_tag),
                 Step::Settling(tag) if tag < oldest => {
                     let (cx, mut task) = (Arc::clone(&self.cx), JoinSet::new());
-                    task.spawn(async move {
+                    isthmus_tasks::reported("bridge-source", async move {
                         match &cx.definition.input {
                             Input::Mqtt(server, topics) => differences(&cx, server, topics).await,
                             _ => Ok(Differences::new()),
                         }
-                    });
+                    })
+                    .spawn_in(&mut task);
                     Step::Comparing(task)
                 }
                 Step::CatchingUp(all) if self.is_drained(inbox, wire) => Step::Copying(all),

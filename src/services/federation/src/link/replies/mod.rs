@@ -61,7 +61,11 @@ impl Replies {
         if self.expiry.is_empty() {
             let routes = Arc::new(Routes::new(mesh));
             *shared.reply_routes.lock() = Arc::downgrade(&routes);
-            self.expiry.spawn(async move { routes.expire().await });
+            isthmus_tasks::restarting("reply-expiry", move || {
+                let routes = Arc::clone(&routes);
+                async move { routes.expire().await }
+            })
+            .spawn_in(&mut self.expiry);
         }
         let mut before = std::mem::take(&mut self.links);
         let vhosts = mesh.vhosts.iter().filter(|vhost| topology.queue_count(vhost).is_ok());

@@ -13,7 +13,7 @@ use isthmus_model::{
     QueueDef, RecordFlags, RecordOptions, Reply, Table, TopologyChange, TtlMs, Value,
 };
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
 use super::address::{Address, Path};
 use crate::link::Plan;
@@ -62,14 +62,14 @@ async fn change(client: &Client, change: TopologyChange) -> Result<Reply, Comman
 /// Dropping it ends its consumer, and that deletes its queue.
 pub(super) struct Proxy {
     state: Arc<State>,
-    _mover: JoinSet<()>,
+    _task: JoinSet<()>,
+    mover: AbortHandle,
 }
 
 struct State {
     /// The link that brought the request.
     via: Mutex<Arc<Plan>>,
     has_replies: AtomicBool,
-    is_deleted: AtomicBool,
 }
 
 impl Proxy {
@@ -111,17 +111,20 @@ impl Proxy {
         let state = Arc::new(State {
             via: Mutex::new(Arc::clone(via)),
             has_replies: AtomicBool::new(false),
-            is_deleted: AtomicBool::new(false),
         });
-        let mut mover = JoinSet::new();
-        mover.spawn(move_replies(client.clone(), consumer, address.clone(), Arc::clone(&state)));
-        Ok(Proxy { state, _mover: mover })
+        let mut task = JoinSet::new();
+        let mover = isthmus_tasks::reported(
+            "reply-proxy",
+            move_replies(client.clone(), consumer, address.clone(), Arc::clone(&state)),
+        )
+        .spawn_in(&mut task);
+        Ok(Proxy { state, _task: task, mover })
     }
 
     /// The link that brought the request; `None` if the queue was deleted, as happens when its client
     /// reconnects to this member.
     pub(super) fn via(&self) -> Option<Arc<Plan>> {
-        (!self.state.is_deleted.load(Ordering::Relaxed)).then(|| Arc::clone(&self.state.via.lock()))
+        (!self.mover.is_finished()).then(|| Arc::clone(&self.state.via.lock()))
     }
 
     pub(super) fn redirect(&self, via: &Arc<Plan>) {
@@ -145,7 +148,6 @@ async fn move_replies(client: Client, mut consumer: Consumer, address: Address, 
             break;
         }
     }
-    state.is_deleted.store(true, Ordering::Relaxed);
 }
 
 fn outgoing<'r>(reply: &'r isthmus_broker::Message, path: &'r str, key: &'r str) -> Message<'r> {

@@ -1,0 +1,249 @@
+//! Accounts for every stored message through generated configurations and operations.
+//!
+//! The test predicts no results, so it can combine any features. It follows the committed facts, and
+//! asks of each removal whether a client requested it or the queue's configuration permits it
+//! ([`books`]). Whenever the broker is idle, it also checks the counters and the consumers ([`idle`]).
+//!
+//! `ISTHMUS_SEED=N` repeats a seed, and prints its operations.
+
+mod books;
+mod config;
+mod idle;
+mod operations;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use isthmus_model::{
+    Behaviour, ConsumerId, Event, ExchangeDef, ExchangeKind, Reply, SessionId, Token,
+};
+use isthmus_test_support::seeds::{Announce, seeds};
+
+use self::books::Books;
+use self::config::Random;
+use self::operations::{Client, OPERATIONS, Work};
+use super::rig::*;
+use crate::Output;
+use crate::testing::{Fault, cases};
+
+/// The last may be non-durable or auto-delete, so nothing is moved to it.
+const QUEUES: [&str; 4] = ["q0", "q1", "q2", "q3"];
+const CLIENTS: [&str; 3] = ["c0", "c1", "c2"];
+const STREAM: &str = "stream";
+const STEPS: usize = 250;
+
+struct World {
+    rig: Rig,
+    random: Random,
+    books: Books,
+    clients: BTreeMap<SessionId, Client>,
+    /// The messages that each unanswered request would confirm, and whether it is a transaction.
+    unconfirmed: BTreeMap<Token, (Vec<usize>, bool)>,
+    /// The XA branches whose prepare was requested.
+    branches: BTreeMap<u64, Work>,
+    purges: BTreeSet<Token>,
+    /// The consumers that got a delivery since this was last cleared.
+    served: BTreeSet<ConsumerId>,
+    holds_moves: bool,
+    is_verbose: bool,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let mut random = Random::new(seed);
+        let mut rig = Rig::with_outbox(random.pick(&[u64::MAX, u64::MAX, 1, 500]));
+        rig.slice_fan_outs(random.pick(&[1, 1000]));
+        rig.limit_pages(random.pick(&[u64::MAX, 4000]));
+        let disabled_percent = random.pick(&[0, 0, 50, 100]);
+        for flag in Behaviour::ALL.iter().filter(|_| random.percent(disabled_percent)) {
+            rig.disable(*flag);
+        }
+        rig.open("setup");
+        rig.declare_exchange("setup", exchange("all", ExchangeKind::Fanout));
+        let later = ExchangeDef { delayed: true, ..exchange("later", ExchangeKind::Direct) };
+        rig.declare_exchange("setup", later);
+        rig.declare("setup", config::stream());
+        rig.run();
+        let mut world = World {
+            books: Books::new(&rig),
+            rig,
+            random,
+            clients: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            branches: BTreeMap::new(),
+            purges: BTreeSet::new(),
+            served: BTreeSet::new(),
+            holds_moves: false,
+            is_verbose: std::env::var_os("ISTHMUS_SEED").is_some(),
+        };
+        world.connect_all();
+        world.declare_missing();
+        world
+    }
+
+    fn trace(&self, what: impl std::fmt::Debug) {
+        if self.is_verbose {
+            eprintln!("{} {what:?}", self.rig.clock.log.as_millis());
+        }
+    }
+
+    /// Takes note of all that the dispatcher did since the last call.
+    fn observe(&mut self) {
+        for (session, output) in self.rig.dispatcher.take_outputs() {
+            self.trace((session, in_words(&output)));
+            self.receive(session, &output);
+        }
+        let removals = std::mem::take(&mut self.rig.dispatcher.stats.removals);
+        removals.iter().for_each(|removal| self.trace(removal));
+        self.books.observe(&self.rig, &removals);
+    }
+
+    fn receive(&mut self, session: SessionId, output: &Output) {
+        let client = self.clients.entry(session).or_default();
+        match output {
+            Output::Delivery { delivery, bytes } => {
+                let is_settled = client.auto_ack.contains(&delivery.consumer);
+                self.served.insert(delivery.consumer);
+                client.unread_bytes += bytes;
+                for got in Got::of(output) {
+                    self.books.delivered(&got, is_settled);
+                    client.held.extend((!is_settled).then_some(got));
+                }
+            }
+            Output::Event(Event::Done { token, result: Ok(reply) }) => {
+                let mut refused = Vec::new();
+                match reply {
+                    Reply::Taken(taken) => {
+                        client.taken.extend(taken.deliveries.iter().flat_map(Got::of_run))
+                    }
+                    Reply::Messages(count) if self.purges.remove(token) => {
+                        self.books.term.purged += count
+                    }
+                    Reply::Published { exceptions } => {
+                        refused.extend(exceptions.iter().map(|e| e.record as usize))
+                    }
+                    Reply::Enqueued(each) => {
+                        refused.extend((0..each.len()).filter(|at| each[*at].is_err()))
+                    }
+                    _ => {}
+                }
+                let (messages, is_atomic) = self.unconfirmed.remove(token).unwrap_or_default();
+                for (at, message) in messages.into_iter().enumerate() {
+                    if is_atomic && !refused.is_empty() {
+                        self.books.rolled_back(message);
+                    } else if !refused.contains(&at) {
+                        self.books.confirmed(&self.rig, message);
+                    }
+                }
+            }
+            Output::Event(_) => {}
+        }
+    }
+
+    fn dispatch(&mut self) {
+        self.observe();
+        self.rig.dispatcher.dispatch(&self.rig.ledger);
+        self.observe();
+    }
+
+    fn commit(&mut self) -> bool {
+        self.observe();
+        let is_committed = self.rig.commit();
+        if is_committed {
+            self.trace("commit");
+            self.books.apply(&self.rig.last_entry());
+            self.observe();
+        }
+        is_committed
+    }
+
+    fn read_pages(&mut self) -> bool {
+        let wanted = self.rig.dispatcher.take_wanted_pages();
+        wanted.iter().for_each(|key| self.rig.read_page(*key));
+        !wanted.is_empty()
+    }
+
+    /// Works until nothing is left to do at this time, and checks that state.
+    fn run(&mut self) {
+        for _ in 0..10_000 {
+            self.dispatch();
+            let is_busy = self.read_pages() || self.rig.propose() || self.commit();
+            if !is_busy && self.rig.timeout_ms() != Some(0) {
+                self.books.policies_are_applied(&self.rig);
+                return self.check_idle();
+            }
+        }
+        panic!("the dispatcher never becomes idle");
+    }
+
+    fn crash(&mut self) {
+        self.observe();
+        self.rig.crash();
+        self.books.begin_term(&self.rig);
+        self.holds_moves = false;
+        self.purges.clear();
+        self.connect_all();
+    }
+}
+
+/// Runs a seed, and returns how stored messages have left their queues.
+fn run(seed: u64) -> BTreeSet<String> {
+    let _announce = Announce(seed);
+    let mut world = World::new(seed);
+    // Leaving operations out reaches states that an even mix would keep cleaning up.
+    let mut mix = Vec::new();
+    for (name, weight, operation) in OPERATIONS {
+        let factor = world.random.pick(&[usize::from(*name == "publish"), 1, 1, 3]);
+        mix.extend(std::iter::repeat_n((name, operation), weight * factor));
+    }
+    for _ in 0..STEPS {
+        let (name, operation) = world.random.pick(&mix);
+        world.rig.advance_ms(1);
+        world.trace(name);
+        operation(&mut world);
+        world.observe();
+    }
+    world.drain();
+    world.crash();
+    world.books.exits
+}
+
+#[test]
+fn every_stored_message_is_accounted_for() {
+    let seeds = seeds(cases(150).into());
+    let is_single = seeds.end - seeds.start == 1;
+    let exits: BTreeSet<String> = seeds.flat_map(run).collect();
+    let mut expected = Vec::from(
+        ["Acknowledged", "AutoAcknowledged", "Transferred", "Released"].map(String::from),
+    );
+    expected.extend(
+        ["Purged", "Deleted", "Replaced", "Retention"].map(|it| format!("Discarded({it})")),
+    );
+    for cause in ["Expired", "Rejected", "MaxLength", "DeliveryLimit"] {
+        expected.extend([format!("DeadLettered({cause})"), format!("Dropped({cause}, {cause})")]);
+    }
+    expected.retain(|exit| !exits.contains(exit));
+    assert!(is_single || expected.is_empty(), "no seed has reached {expected:?}");
+}
+
+fn search(fault: Fault) {
+    fault.plant();
+    (0..1000).map(run).for_each(drop);
+}
+
+#[test]
+#[should_panic(expected = "is starved")]
+fn finds_queues_that_a_shared_prefetch_starves() {
+    search(Fault::UnorderedWaiters);
+}
+
+#[test]
+#[should_panic(expected = "nothing permits Acknowledged")]
+fn finds_deletions_that_are_not_counted_as_discards() {
+    search(Fault::UncountedDeletions);
+}
+
+#[test]
+#[should_panic(expected = "(Expired")]
+fn finds_a_ttl_policy_that_expires_the_backlog_after_a_failover() {
+    search(Fault::UnloggedPolicyTtl);
+}
