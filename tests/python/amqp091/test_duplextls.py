@@ -5,7 +5,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from conftest import Endpoint
+from amqp_endpoint import Endpoint
 from duplextls import DuplexTls
 
 CONNECTIONS = 50

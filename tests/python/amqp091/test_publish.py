@@ -6,7 +6,7 @@ import pika
 import pytest
 
 import rawamqp
-from conftest import EXTERNAL
+from amqp_endpoint import EXTERNAL
 from helpers import Consumer, channel_closes, eventually, get_all, message_count, settle
 from timing import time_limit
 

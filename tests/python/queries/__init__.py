@@ -1,1 +1,1 @@
-"""A package, so that its conftest does not replace the one that other tests import."""
+"""A package, because other folders have test files with the same names."""

@@ -16,7 +16,7 @@ import pytest
 
 import rawamqp
 from broker import Broker
-from conftest import Endpoint
+from amqp_endpoint import Endpoint
 from helpers import eventually, message_count
 from pump import drain_after_death, pump
 from rawamqp import Connection

@@ -10,7 +10,7 @@ import pytest
 
 import rawamqp
 from broker import DEFAULT_PASSWORDS, Broker, DidNotStart, binary
-from conftest import Endpoint
+from amqp_endpoint import Endpoint
 from helpers import eventually, exchange_exists, get_all, message_count, queue_exists
 from timing import time_limit
 
