@@ -4,6 +4,10 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.soak_only
+
 MONITORING = Path(__file__).resolve().parents[3] / "config" / "monitoring"
 
 

@@ -11,6 +11,8 @@ from generated_aws import COUNT, MARKS, publishes, seen, sends, size_of
 from sites import KEY, aws_client, receive, until
 from suite_aws import from_sqs, left_in, make_queue, to_sqs
 
+pytestmark = pytest.mark.soak
+
 SUBSCRIPTIONS = {
     "raw": {"RawMessageDelivery": "true"},
     "envelope": {},

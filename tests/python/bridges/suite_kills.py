@@ -11,6 +11,8 @@ from proxies import FaultySqs, Link
 from sites import Client, Site, assert_at_least_once, aws_client, numbers, until
 from suite_aws import assert_once_in_order, from_sqs, left_in, make_queue, to_sqs
 
+pytestmark = pytest.mark.soak
+
 KILLS = 10 if os.environ.get("ISTHMUS_SOAK") else 2
 # A small window keeps messages under way for long enough.
 WINDOW = 5

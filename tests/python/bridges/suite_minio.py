@@ -16,6 +16,8 @@ from guides import PASSWORD, examples, is_serving, replaced, run_aws, run_isthmu
 from sites import PORTS, REGION, Site, until
 from suite_s3_events import PAGE, create_topic, envelopes, summary
 
+pytestmark = pytest.mark.soak_only
+
 KEY = "minio-test"
 
 

@@ -12,6 +12,8 @@ from suite_amqp import HEADERS, PROPERTIES
 from suite_aws import from_sqs, make_queue, to_sqs
 from suite_differential import Account
 
+pytestmark = pytest.mark.soak
+
 PATH = "x-isthmus-path"
 
 

@@ -14,6 +14,8 @@ from proxies import Link
 from sites import DUPLICATE, Client, Site, numbers
 from with_rabbitmq import RabbitMq
 
+pytestmark = pytest.mark.bridge_peers
+
 NEED_ISTHMUS = ("selectors", "transient", "new_key", "three_brokers", "alarm", "tls")
 
 globals().update(

@@ -8,11 +8,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from urllib.parse import urlencode
 
+import pytest
 import yaml
 
 from guides import PASSWORD, examples, is_serving
 from sites import PORTS, Site, until
 from suite_autoscaling import PAGE, READY, UNACKED, set_up_keda
+
+pytestmark = pytest.mark.soak_only
 
 
 def query(server: str, text: str) -> list[float]:

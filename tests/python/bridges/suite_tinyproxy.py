@@ -13,6 +13,8 @@ from aws_mocks import Aws, first_error, grants, outcome, self_signed, serving
 from proxies import Handler, Server
 from sites import KEY, PORTS, Site, aws_client, until
 
+pytestmark = pytest.mark.bridge_peers
+
 PASSWORD = "proxy-secret"
 
 

@@ -20,6 +20,8 @@ from deploy_clients import amqp, http
 from helpers import get_all
 from suite_sql import SQL
 
+pytestmark = [pytest.mark.soak_only, pytest.mark.image]
+
 LOGIN = ("admin", "a password")
 VARIABLES = ("ISTHMUS_DEFAULT_USER", "ISTHMUS_DEFAULT_PASS", "ISTHMUS_USER", "ISTHMUS_PASSWORD")
 

@@ -6,12 +6,15 @@ import ssl
 import subprocess
 
 import pika
+import pytest
 from paho.mqtt import publish
 
 from containers import ENTRYPOINT, ENV, ROOT, instructions, volume
 from deploy_clients import Publisher, amqp, http, isthmus, sqs
 from helpers import get_all
 from rawstream import RawStream
+
+pytestmark = pytest.mark.soak_only
 
 pytest_plugins = ["containers"]
 

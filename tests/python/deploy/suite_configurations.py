@@ -9,6 +9,8 @@ import pytest
 from containers import ROOT, volume
 from deploy_clients import amqp, isthmus
 
+pytestmark = pytest.mark.soak_only
+
 pytest_plugins = ["containers"]
 
 LOGIN = ("admin", "a password")

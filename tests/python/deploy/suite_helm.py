@@ -14,6 +14,8 @@ import yaml
 from containers import ENTRYPOINT, ENV, ROOT, volume
 from deploy_clients import Publisher, amqp, http, isthmus, sqs
 
+pytestmark = pytest.mark.soak_only
+
 pytest_plugins = ["containers"]
 
 CHART = ROOT / "deploy/helm/isthmus"

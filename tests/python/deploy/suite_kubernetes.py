@@ -22,7 +22,7 @@ from test_bench import bench_binary
 from timing import IS_BENCHMARK
 
 pytest_plugins = ["containers"]
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(1800)]
 
 CHART = ROOT / "deploy/helm/isthmus"
 BACKLOG = int(os.environ.get("ISTHMUS_SOAK_BACKLOG", "1000000"))

@@ -17,6 +17,8 @@ from containers import ROOT, volume
 from querying import sql_binary
 from smoke import smoke_test, unpack_tarball
 
+pytestmark = [pytest.mark.soak_only, pytest.mark.packages]
+
 pytest_plugins = ["containers"]
 
 MAINTAINER = "Packager <packager@example.com>"

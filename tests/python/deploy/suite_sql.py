@@ -5,10 +5,14 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from broker import binary
 from containers import ROOT, volume
 from querying import sql_binary
 from suite_helm import Pod, credentials, render
+
+pytestmark = pytest.mark.soak_only
 
 pytest_plugins = ["containers"]
 

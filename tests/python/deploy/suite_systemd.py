@@ -5,10 +5,14 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from broker import binary
 from containers import ROOT
 from deploy_clients import http
 from helpers import eventually
+
+pytestmark = pytest.mark.soak_only
 
 UNIT, DROP_IN = ROOT / "packaging/isthmus.service", ROOT / "packaging/privileged-ports.conf"
 

@@ -16,6 +16,8 @@ from helpers import eventually
 from key_service import health, master_keys, url_of, wait_for_log
 from ports import Ports
 
+pytestmark = pytest.mark.soak_only
+
 ROOT = Path(__file__).resolve().parents[3]
 BODY = b"a confidential body"
 

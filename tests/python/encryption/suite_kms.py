@@ -1,4 +1,4 @@
-"""Master keys in AWS KMS, with moto. Run it through support/namespace.py."""
+"""Master keys in AWS KMS, with moto."""
 
 import json
 import socket
@@ -15,6 +15,8 @@ from encrypted import files_of, files_with, key_file, peek, publish, refused_sta
 from helpers import eventually
 from key_service import health, master_keys, stored_keys, url_of, wait_for_log
 from ports import Ports
+
+pytestmark = pytest.mark.aws
 
 REGION = "eu-west-1"
 BODY = b"a confidential body"

@@ -8,7 +8,7 @@ from old_activemq import OldActiveMq
 from rawstomp import Frame, Stomp
 from suite_move_activemq import start
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
 old, new = suite_move_activemq.old, suite_move_activemq.new
 

@@ -24,7 +24,7 @@ from moving import Commands
 from old_activemq import OldActiveMq
 from with_rabbitmq import RabbitMq
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(3600)]
 
 RATE = float(os.environ.get("ISTHMUS_CHAIN_RATE", "50"))
 
@@ -122,6 +122,7 @@ class TopicMigration(Migration):
         self.chain.flow()
 
 
+@pytest.mark.rabbitmq4
 def test_from_rabbitmq_to_aws(rabbitmq: RabbitMq, cluster: Cluster, tmp_path: Path) -> None:
     for broker in (rabbitmq, cluster.leader()):
         with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:

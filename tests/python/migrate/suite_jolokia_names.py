@@ -13,6 +13,7 @@ from old_activemq import OldActiveMq
 from rabbitmq_api.survey import api
 
 pytestmark = [
+    pytest.mark.soak_only,
     pytest.mark.skipif(not OldActiveMq.is_installed(), reason=f"needs {OldActiveMq.package}"),
     pytest.mark.timeout(300),
 ]

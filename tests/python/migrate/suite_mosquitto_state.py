@@ -20,7 +20,7 @@ from old_mosquitto import (
 )
 from rawmqtt import MESSAGE_EXPIRY
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
 
 def test_an_import_resumes_after_kills(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from java import QUICK_START, SOURCES
 from moving import BACKLOG, Commands, NewBroker, Seen, check, taken
 from old_activemq import JARS, OldActiveMq, xml_with
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(3600)]
 
 
 class Jms:

@@ -12,7 +12,7 @@ from mqttclient import Client
 from peers import Mosquitto
 from ports import Ports
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(3600)]
 
 
 class OldMosquitto(Mosquitto):

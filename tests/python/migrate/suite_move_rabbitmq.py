@@ -13,7 +13,7 @@ import pytest
 from moving import BACKLOG, MARKER, Commands, NewBroker, Seen, check, checksum, taken
 from with_rabbitmq import RabbitMq
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.soak_only, pytest.mark.rabbitmq4, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture

@@ -11,6 +11,8 @@ from moto.server import ThreadedMotoServer
 
 from moving import NewBroker, checksum
 
+pytestmark = pytest.mark.soak_only
+
 GUIDE = Path(__file__).resolve().parents[3] / "docs/guides/migrate-aws.md"
 REGION = "eu-west-1"
 ATTRIBUTES = {"n": {"DataType": "Number", "StringValue": "7"},

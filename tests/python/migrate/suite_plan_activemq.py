@@ -12,6 +12,7 @@ from java import JARS, QUICK_START, SOURCES
 from old_activemq import OldActiveMq, xml_with
 
 pytestmark = [
+    pytest.mark.soak_only,
     pytest.mark.skipif(not OldActiveMq.is_installed(), reason=f"needs {OldActiveMq.package}"),
     pytest.mark.timeout(300),
 ]

@@ -20,6 +20,8 @@ from broker import Broker, binary
 from helpers import eventually
 from test_plan import isthmus, manage, planned
 
+pytestmark = pytest.mark.soak_only
+
 ROOT = Path(__file__).resolve().parents[3]
 REGION, ACCOUNT = "eu-west-1", "123456789012"
 SQS, SNS = (f"arn:aws:{service}:{REGION}:{ACCOUNT}" for service in ("sqs", "sns"))

@@ -17,6 +17,8 @@ from rawmqtt import Mqtt
 from rawstomp import Stomp
 from with_rabbitmq import free_ports
 
+pytestmark = pytest.mark.soak_only
+
 PASSWORD = "open-sesame"
 
 

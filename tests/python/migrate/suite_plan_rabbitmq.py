@@ -17,6 +17,8 @@ from rawmqtt import Mqtt
 from rawstomp import Stomp
 from with_rabbitmq import PREFIX, RabbitMq
 
+pytestmark = [pytest.mark.soak_only, pytest.mark.rabbitmq4]
+
 PASSWORD = "open-sesame"
 PLUGINS = ("rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_shovel", "rabbitmq_stomp",
            "rabbitmq_recent_history_exchange")

@@ -21,7 +21,7 @@ from suite_move_activemq import Jms
 from suite_move_mosquitto import OldMosquitto
 from with_rabbitmq import PREFIX, RabbitMq
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.soak_only, pytest.mark.rabbitmq4, pytest.mark.timeout(600)]
 
 COMPOSITE = """<destinationInterceptors><virtualDestinationInterceptor><virtualDestinations>
   <compositeQueue name="orders" forwardOnly="false">

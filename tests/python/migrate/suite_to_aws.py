@@ -16,7 +16,7 @@ from rawstomp import Stomp
 from test_mqtt import api
 from test_to_aws import BINDINGS, KEY, LARGE, OPTIONS, PLAN, TEMPLATE, client, connect, populate
 
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(1800)]
 
 new = test_to_aws.new
 

@@ -23,7 +23,12 @@ from moving import MARKER, NewBroker
 from relay import Relay
 from with_rabbitmq import PREFIX, RabbitMq
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.skipif(not PREFIX, reason="needs RabbitMQ 4")]
+pytestmark = [
+    pytest.mark.soak_only,
+    pytest.mark.rabbitmq4_only,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(not PREFIX, reason="needs RabbitMQ 4"),
+]
 
 CONFIG = """management.tcp.ip = 127.0.0.1
 management.tcp.port = {0}

@@ -22,7 +22,7 @@ from random_cases import Case
 from sql_workers import local_jobs, send_signal
 from targets import BOUNDED, create_targets, read_targets
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.flink, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -16,7 +16,7 @@ from querying import WAIT_S, Client, table
 from sql_workers import local_jobs, send_signal
 from targets import NEVER_IDLE, create_targets, read_targets
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.flink, pytest.mark.timeout(600)]
 
 MINUTE_MS = 60_000
 DAY_MS = 1440 * MINUTE_MS

@@ -14,6 +14,8 @@ from random_events import LAST_MS
 from releases import release_binary, release_worker
 from targets import NEVER_IDLE, create_targets, read_targets
 
+pytestmark = pytest.mark.soak_only
+
 RELEASE = "b81cc1e0"
 
 

@@ -42,7 +42,7 @@ def run(sender: Sender, scenario: Scenario) -> Outcome:
 def runs(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[dict[Case, Future[Outcome]]]:
-    selected = (item.callspec.params for item in request.session.items)
+    selected = (item.callspec.params for item in request.session.items if "runs" in item.fixturenames)
     cases = dict.fromkeys((each["kind"], each["scenario"]) for each in selected)
     started = {}
     with ThreadPoolExecutor(len(cases)) as pool, Lab(tmp_path_factory.mktemp("senders")) as lab:

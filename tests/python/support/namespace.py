@@ -42,7 +42,7 @@ def main(command: list[str]) -> None:
         command = ALONE + command
     else:
         print("network namespaces are not available: using the host's loopback", file=sys.stderr)
-    os.execvpe(command[0], command, environment())
+    os.execvpe(command[0], command, environment() | {"ISTHMUS_ALONE": "1"})
 
 
 def is_entered() -> bool:
@@ -52,7 +52,6 @@ def is_entered() -> bool:
 def enter() -> None:
     """Restarts the running script in a namespace, unless that was done already."""
     if not is_entered():
-        os.environ["ISTHMUS_ALONE"] = "1"
         main([sys.executable, *sys.argv])
 
 

@@ -31,7 +31,6 @@ def is_quick_run(config: pytest.Config) -> bool:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "quick: listed in quick.txt; `make test` runs it")
     config.stash[ENTRIES] = read_entries()
 
 

@@ -17,7 +17,6 @@ CLUSTER_TESTS = Path(__file__).resolve().parents[1] / "cluster"
 def pytest_configure(config: pytest.Config) -> None:
     if TOPOLOGY not in ("single", "production"):
         raise pytest.UsageError(f"ISTHMUS_TOPOLOGY must be single or production, not {TOPOLOGY}")
-    config.addinivalue_line("markers", "single_node(reason): not run on the production topology")
     if IS_PRODUCTION:
         Broker.topology = OtherNodes
 

@@ -22,7 +22,7 @@ from .programs import KEY, Minio, PostgreSql, running_minio, running_postgresql
 from .streams import DeliveryStream, Store, client, to_bucket
 from .suite_operators import Operator
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
 ROUNDS = 4
 ROWS = 80

@@ -29,6 +29,8 @@ from .objects import PATIENCE_S, Bucket, settings
 from .programs import KEY, running_minio
 from .streams import DeliveryStream, client, from_kinesis, to_bucket
 
+pytestmark = pytest.mark.soak_only
+
 KILLS = 20
 HIDDEN = "amq.stream.firehose."
 

@@ -20,7 +20,7 @@ from .objects import Bucket, settings
 from .programs import Minio, running_minio
 from .streams import DeliveryStream, client
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
 BYTES_PER_S = 100_000 // 8
 

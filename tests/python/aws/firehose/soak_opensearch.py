@@ -13,7 +13,7 @@ from .objects import NO_BUFFERING, ROLE, settings
 from .programs import running_opensearch
 from .streams import DeliveryStream, client
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")

@@ -20,7 +20,7 @@ from .objects import PATIENCE_S, ROLE, settings
 from .programs import running_postgresql
 from .streams import DESTINATION_ID, DeliveryStream, client, from_kinesis
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(900)]
 
 KILLS = 20
 

@@ -5,9 +5,13 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from test_mqtt import api
 
 from .objects import ROLE
+
+pytestmark = pytest.mark.soak_only
 
 PACKAGES = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "isthmus" / "conda"
 PLUGINS = PACKAGES / "terraform-provider-aws" / "plugins"

@@ -18,6 +18,8 @@ from test_mqtt import api
 from .objects import Stream
 from .suite_restore import back_up, client_of, restart
 
+pytestmark = pytest.mark.soak_only
+
 FLEET = Path(__file__).resolve().parents[3] / "clients" / "kcl" / "KclFleet.java"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 JARS = CACHE / "isthmus" / "kcl" / "amazon_kclpy" / "jars"

@@ -5,11 +5,15 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from broker import Broker
 from wire import refused
 
 from .objects import Stream, client
 from .reading import MIB, Subscription, data, get, iterator, put
+
+pytestmark = pytest.mark.soak_only
 
 
 def peak_mib(broker):

@@ -3,6 +3,8 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from anywhere import SHARED_SECRET, wait_for_sqs
 from cluster import STABLE_LEADER, Cluster
 from helpers import eventually
@@ -11,6 +13,8 @@ from releases import release_binary_or_skip
 from .objects import Stream
 from .reading import data, iterator, put
 from .suite_restore import after, assert_increasing, client_of, numbers_in
+
+pytestmark = pytest.mark.soak_only
 
 
 def test_numbers_stay_valid_and_ordered(tmp_path):

@@ -11,10 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import pytest
+
 from broker import Broker
 
 from .objects import Stream, client, shard_id
 from .raw import signed_headers
+
+pytestmark = pytest.mark.soak
 
 REQUESTS = 100 if os.environ.get("ISTHMUS_SOAK") == "1" else 6
 

@@ -21,6 +21,8 @@ from wire import refused
 from .objects import Queue, Topic, attribute, texts
 from .suite_cluster import clients
 
+pytestmark = pytest.mark.soak
+
 PATIENCE_S = 60
 
 

@@ -9,6 +9,8 @@ import pytest
 from broker import Broker
 from wire import bodies, connect, refused
 
+pytestmark = pytest.mark.sqs_query
+
 
 def arn(sqs, queue):
     answer = sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["QueueArn"])

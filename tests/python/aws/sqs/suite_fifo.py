@@ -3,8 +3,12 @@
 import threading
 import time
 
+import pytest
+
 from helpers import eventually
 from wire import bodies, refused
+
+pytestmark = pytest.mark.sqs_query
 
 
 def send(sqs, queue, body, group="g", **more):

@@ -11,6 +11,8 @@ import pytest
 from anywhere import SHARED_SECRET, Anywhere
 from cluster import Cluster
 
+pytestmark = pytest.mark.soak
+
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 KILLS = 1000 if SOAK else 5
 # The least timeout that can be set. It is too short for the short form, which runs beside other tests.

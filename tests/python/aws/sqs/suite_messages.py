@@ -9,6 +9,8 @@ from helpers import eventually
 from test_mqtt import api
 from wire import bodies, connect, refused
 
+pytestmark = pytest.mark.sqs_query
+
 ALL = {"MessageAttributeNames": ["All"], "AttributeNames": ["All"]}
 
 

@@ -1,6 +1,10 @@
 """botocore against one node and three, in whichever protocol its release speaks."""
 
+import pytest
+
 from wire import connect
+
+pytestmark = pytest.mark.sqs_query
 
 
 def test_a_message_is_sent_received_and_deleted(either_url: str, name: str) -> None:

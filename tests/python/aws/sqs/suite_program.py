@@ -3,6 +3,10 @@
 import os
 import subprocess
 
+import pytest
+
+pytestmark = pytest.mark.sdk_program
+
 
 def test_program(either_url: str, name: str) -> None:
     subprocess.run([os.environ["ISTHMUS_TEST_PROGRAM"], either_url, name], check=True, timeout=60)

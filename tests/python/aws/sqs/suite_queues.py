@@ -7,6 +7,8 @@ import pytest
 from helpers import eventually
 from wire import REGION, bodies, connect, refused
 
+pytestmark = pytest.mark.sqs_query
+
 STANDARD = {
     "ApproximateNumberOfMessages", "ApproximateNumberOfMessagesDelayed",
     "ApproximateNumberOfMessagesNotVisible", "CreatedTimestamp", "DelaySeconds",
