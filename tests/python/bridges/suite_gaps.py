@@ -87,7 +87,6 @@ def test_a_shard_that_is_deleted_unread_is_reported(near, name):
 
 
 @pytest.mark.parametrize("splits", [0, 1, 2], ids=["no split", "split undone", "split again"])
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_restored_source_is_read_from_the_restore_point(near, name, tmp_path, splits):
     bodies = numbers(60)
     with Site(tmp_path / "data") as site:

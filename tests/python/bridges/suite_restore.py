@@ -23,7 +23,7 @@ def cli(site, *words, given=""):
 def back_up(site):
     copy = site.data_dir.with_name(site.data_dir.name + "-backup")
     cli(site, "backup", copy)
-    shutil.copy(site.data_dir / "keys.secret", copy)
+    site.copy_secret(copy)
     return copy
 
 
@@ -46,8 +46,10 @@ def site(tmp_path):
         yield site
 
 
-@pytest.mark.parametrize("copy_of", [back_up, copy_directory])
-@pytest.mark.single_node("starts a standalone broker from a backup")
+FILE_COPY = pytest.mark.single_node("starts a standalone broker from a copy of its data")
+
+
+@pytest.mark.parametrize("copy_of", [back_up, pytest.param(copy_directory, marks=FILE_COPY)])
 def test_ids_and_receipt_handles_name_one_message(site, copy_of):
     sqs = aws_client("sqs", site.aws_url)
     url = sqs.create_queue(QueueName="q")["QueueUrl"]
@@ -89,7 +91,6 @@ def test_ids_of_transient_messages_do_not_repeat_after_a_restart(site):
     assert len(set(ids)) == 4
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_deduplicating_destination_gets_what_is_sent_after_a_restore(site, far, name):
     far.declare(name, x_message_deduplication=True)
     site.declare("out")
@@ -108,7 +109,6 @@ def test_a_deduplicating_destination_gets_what_is_sent_after_a_restore(site, far
 
 
 @pytest.mark.parametrize("resumed_by", ["command", "flag"])
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_restored_copy_is_paused_until_it_is_resumed(site, resumed_by):
     posts = queue.Queue()
 
@@ -156,7 +156,6 @@ def test_backup_reads_a_piped_password(site, tmp_path):
     assert "backup in" in cli(site, "backup", "--user", "admin", tmp_path / "b", given="secret\n")
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_deleting_a_bridge_of_a_restored_copy_leaves_the_remote_queue(site, far, name):
     site.bridge(
         name, src_uri=far.uri(), src_exchange="amq.topic", src_exchange_key=name, dest_queue="in"

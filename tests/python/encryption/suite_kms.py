@@ -80,7 +80,6 @@ def broker(kms, tmp_path):
             yield broker
 
 
-@pytest.mark.single_node("controls the key service during one node's start")
 def test_a_wrong_or_disabled_key_changes_nothing(kms, broker, tmp_path):
     right = dict(broker.settings)
     arn = right["encryption.kms_key_id"]
@@ -100,7 +99,6 @@ def test_a_wrong_or_disabled_key_changes_nothing(kms, broker, tmp_path):
     assert code == 0 and "NOT checked" not in printed, printed
 
 
-@pytest.mark.single_node("controls the key service during one node's start")
 def test_aliases_and_sources_change(kms, broker, tmp_path):
     first, second, third = broker.settings["encryption.kms_key_id"], kms.new_key(), kms.new_key()
     kms.client.create_alias(AliasName="alias/isthmus", TargetKeyId=second)

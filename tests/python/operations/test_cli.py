@@ -136,11 +136,14 @@ def test_a_retention_update_affects_only_its_stream(cli: Cli) -> None:
     cli("behaviours enable stream-policy-retention")
 
 
-@pytest.mark.single_node("expects the error for a broker without a cluster")
 def test_errors_name_the_fix(cli: Cli) -> None:
     for line in ("queues list", "queues create jobs"):
         error = cli(f"{line} --vhost nope", 1)
         assert "'nope'" in error and "`isthmus vhosts list`" in error
+
+
+@pytest.mark.single_node("expects the error for a broker without a cluster")
+def test_cluster_status_names_the_missing_section(cli: Cli) -> None:
     assert "is not in a cluster; see [cluster]" in cli("cluster status", 1)
 
 

@@ -246,7 +246,6 @@ def test_definitions_are_imported_without_a_worker_and_the_error_says_how_to_get
 
 
 @pytest.mark.heavy
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_restored_query_is_paused_and_continues_with_its_state(tmp_path):
     with Broker(tmp_path / "data", sql_settings()) as broker:
         client = Client(broker)

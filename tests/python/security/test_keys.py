@@ -40,7 +40,7 @@ def test_a_login_outlives_a_restart(own_isthmus):
         assert is_logged_in(own_isthmus, cookie) == expected
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
+@pytest.mark.single_node("needs keys.secret, and a cluster uses its token instead")
 def test_access_keys_need_the_secret_after_a_restore(own_isthmus, tmp_path):
     made = ask(own_isthmus, "POST", "access-keys", {}).json
     backup = tmp_path / "backup"

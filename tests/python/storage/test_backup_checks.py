@@ -14,7 +14,7 @@ from helpers import eventually
 from key_service import url_of
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
+@pytest.mark.single_node("damages the only copy of a page file")
 def test_damaged_and_interrupted_backups_are_refused(tmp_path: Path) -> None:
     good = tmp_path / "good"
     with Broker(tmp_path / "data", SMALL | {"storage.scrub_bytes_per_second": 0}) as broker:

@@ -3,12 +3,12 @@
 from pathlib import Path
 
 import pika
-import pytest
 
 import rawamqp
 from broker import Broker
 from helpers import eventually, get_all, message_count
 from streamload import channel_of
+from topology import IS_PRODUCTION
 
 QUEUES = [f"device-{number}" for number in range(1200)]
 # On both sides of the slice boundary.
@@ -29,7 +29,6 @@ def create_queues(broker: Broker) -> None:
             channel.queue_bind(name, "amq.fanout")
 
 
-@pytest.mark.single_node("counts bodies in unencrypted page files")
 def test_wide_fan_out_is_stored_once_and_survives_a_kill(tmp_path: Path) -> None:
     with Broker(tmp_path / "data", {"storage.body_cache_bytes": "8 MiB"}) as broker:
         create_queues(broker)
@@ -48,7 +47,8 @@ def test_wide_fan_out_is_stored_once_and_survives_a_kill(tmp_path: Path) -> None
         publisher.socket.close()
 
         pages = b"".join(path.read_bytes() for path in broker.data_dir.glob("*.pag"))
-        assert pages.count(BODIES[0]) == 1
+        # The production topology is encrypted.
+        assert pages.count(BODIES[0]) == (0 if IS_PRODUCTION else 1)
         assert len(pages) < len(QUEUES) * len(BODIES[0]) / 10
 
         broker.start()

@@ -46,7 +46,6 @@ def fill(broker, stream, megabytes):
     return sent
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_backup_has_messages_offsets_and_publishers(broker, tmp_path):
     sent = fill(broker, "s", 4)
     end = len(sent)

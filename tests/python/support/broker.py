@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import threading
@@ -190,6 +191,11 @@ class Broker:
         """A clean stop and a start on the same data."""
         assert self.stop() == 0, self.log()
         return self.start()
+
+    def copy_secret(self, backup: Path) -> None:
+        """Adds the key ring's secret to a backup. A cluster uses its token instead."""
+        if not self.others:
+            shutil.copy(self.data_dir / "keys.secret", backup)
 
     def get(self, path):
         """Status and body of an HTTP GET."""

@@ -100,6 +100,10 @@ class OtherNodes:
             del shared["encryption.key_file"]
         self.nodes = [OtherNode(broker, number, self._ports[number], shared) for number in (1, 2)]
         is_restart = all(any(node.data_dir.glob("log-*")) for node in self.nodes)
+        if any(broker.data_dir.glob("log-*")) and not self.nodes[0].data_dir.exists():
+            # A backup is restored on node 1, and the others join it empty.
+            broker.data_dir.rename(self.nodes[0].data_dir)
+            self.nodes[0].settings["cluster.nodes"] = nodes[0]
         for node in self.nodes:
             node.begin_start()
         # Otherwise `broker` could win the election, and run bridges and deliveries for a moment.

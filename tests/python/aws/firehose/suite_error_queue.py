@@ -229,7 +229,6 @@ def test_the_backlog_of_a_deleted_source_is_counted(broker: Broker) -> None:
     stream.wait_for(broker, received=1, lag=0, skipped=1)
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_error_records_are_restored_from_a_backup(broker: Broker, store: Store) -> None:
     stream = DeliveryStream(client(broker), to_bucket("one", **ERROR_QUEUE, **GUNZIP))
     stream.put(b"plain")

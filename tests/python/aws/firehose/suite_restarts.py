@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import subprocess
 from urllib.error import HTTPError
 
@@ -112,13 +111,12 @@ def test_secrets_are_encrypted_and_survive_rotations(broker):
     assert not any(SECRET.encode() in path.read_bytes() for path in files)
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_a_restored_broker_delivers_only_once_it_is_resumed(broker, store, tmp_path):
     stream = DeliveryStream(client(broker), to_bucket("one", BufferingHints=LONG_BUFFERING))
     stream.put(b"a")
     url = {"ISTHMUS_URL": f"http://127.0.0.1:{broker.ports['http']}"}
     subprocess.run([binary(), "backup", tmp_path / "copy"], env=os.environ | url, check=True)
-    shutil.copy(broker.data_dir / "keys.secret", tmp_path / "copy")
+    broker.copy_secret(tmp_path / "copy")
     broker.kill()
     broker.data_dir = tmp_path / "copy"
     stream.firehose = client(broker.start())

@@ -3,10 +3,7 @@
 import json
 import os
 import re
-import shutil
 import subprocess
-
-import pytest
 
 from anywhere import SHARED_SECRET, Anywhere, wait_for_sqs
 from broker import Broker, binary
@@ -56,7 +53,6 @@ def everything(kinesis, name):
     return [answer | {"ResponseMetadata": None} for answer in answers]
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_an_export_a_restart_and_a_backup_keep_everything(tmp_path):
     def check(broker):
         kinesis = kinesis_of(broker)
@@ -78,7 +74,7 @@ def test_an_export_a_restart_and_a_backup_keep_everything(tmp_path):
         file.write_text(json.dumps(exported))
         subprocess.run([binary(), "backup", backup], check=True, capture_output=True,
                        env=os.environ | {"ISTHMUS_URL": f"http://127.0.0.1:{old.ports['http']}"})
-        shutil.copy(old.data_dir / "keys.secret", backup)
+        old.copy_secret(backup)
         old.restart()
         check(old)
     for data, settings in [(tmp_path / "new", {"definitions.file": file}), (backup, {})]:

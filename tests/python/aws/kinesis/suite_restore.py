@@ -25,7 +25,7 @@ def client_of(node):
 def back_up(node):
     copy = node.data_dir.with_name("backup")
     assert api(node, "POST", "backup", {"directory": str(copy)})[0] == 200
-    shutil.copy(node.data_dir / "keys.secret", copy)
+    node.copy_secret(copy)
     return copy
 
 
@@ -66,7 +66,6 @@ def test_numbers_of_a_deleted_or_another_stream_are_refused(kinesis):
         assert refused(Subscription, kinesis, consumer, AT, SequenceNumber=number)[0] == INVALID
 
 
-@pytest.mark.single_node("starts a standalone broker from a backup")
 def test_lost_positions_continue_at_the_restore_point(node):
     stream = Stream(client_of(node))
     consumer, shards, kept = stream.register(), stream.shards(), put(stream, b"a")
