@@ -22,12 +22,14 @@ SUPPORT := $(VENV)/bin/python $(abspath tests/python/support)
 NAMESPACE := $(SUPPORT)/namespace.py
 RELEASES := $(SUPPORT)/releases.py
 WITH_RABBITMQ_4 = RABBITMQ_PREFIX=$${RABBITMQ_PREFIX:-$$($(CONDA) rabbitmq-server=4.2.5)}; export RABBITMQ_PREFIX;
-# $(call PYTEST_IN,WRAPPER). tools/build/check_skips.py knows the reports by name.
-PYTEST_IN = cd tests/python && $1 $(VENV)/bin/pytest $(if $(filter soak-%,$@),-rPfEs,--junitxml $(RESULTS)/$(@:test-%=%).xml)
+# $(call PYTEST_IN,WRAPPER,REPORT_SUFFIX). tools/build/check_skips.py knows the reports by name.
+PYTEST_IN = cd tests/python && $1 $(VENV)/bin/pytest $(if $(filter soak-%,$@),-rPfEs,--junitxml $(RESULTS)/$(@:test-%=%)$2.xml)
 PYTEST = $(call PYTEST_IN,$(NAMESPACE))
 PYTEST_ON_HOST = $(call PYTEST_IN,)
 # Unlike NAMESPACE, it fails where namespaces are not available.
 UNSHARE = env ISTHMUS_ALONE=1 unshare $1 $(SUPPORT)/loopback.py
+# $(call FOR_EACH,WORDS,COMMAND) continues after a failure.
+FOR_EACH = status=0; for each in $1; do ($2) || status=$$?; done; exit $$status
 PEER_MARKERS := browser or jms or mosquitto or qpid or tools or reference
 
 ifndef ISTHMUS_BIN
@@ -64,8 +66,10 @@ test-rust: | $(RESULTS) ; tools/build/test-rust quick $(RESULTS)
 test-rust-slow: | $(RESULTS) ; tools/build/test-rust slow $(RESULTS)
 test-doc: | $(RESULTS) ; tools/build/test-rust doc $(RESULTS)
 test-sql: | $(RESULTS) ; cargo test $(SQL) 2>&1 | tee $(RESULTS)/sql.log
-test-quick: tools ; $(PYTEST) -n 3 -m quick
-test-production: build tools ; export ISTHMUS_TOPOLOGY=production; $(PYTEST) -n 3 -m quick
+# One run per SUITE:WORKERS, because shared brokers use CPU until their run ends.
+QUICK = $(call FOR_EACH,clients:3 aws:3 bridges:0,$(call PYTEST_IN,$(NAMESPACE),-$${each%:*}) -n $${each#*:} -m "quick and $${each%:*}")
+test-quick: tools ; $(QUICK)
+test-production: build tools ; export ISTHMUS_TOPOLOGY=production; $(QUICK)
 test-clients: test-light test-heavy test-serial
 test-light: build sql tools ; $(PYTEST_ON_HOST) -n 6 -m 'clients and not (quick or heavy or serial or $(PEER_MARKERS))'
 test-heavy: build sql tools ; $(PYTEST_ON_HOST) -n 3 -m 'clients and heavy and not (quick or serial)'
@@ -115,8 +119,6 @@ SCALE := $(addsuffix _scale,backlog devices mesh rotation scheduler sns streams)
 PEERS := rabbitmq activemq mosquitto
 DEPLOY_TOOLS := kubernetes-helm kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose
 AS_ROOT = $(if $(filter 0,$(shell id -u)),,buildah unshare)
-# $(call FOR_EACH,WORDS,COMMAND) continues after a failure.
-FOR_EACH = status=0; for each in $1; do $2 || status=$$?; done; exit $$status
 soak: soak-scale peers-rabbitmq-all peers-reference soak-production $(SOAK)
 soak $(SOAK): export ISTHMUS_SOAK := 1
 soak-clients soak-deploy bench-timing: export ISTHMUS_TIMING := 1

@@ -27,7 +27,7 @@ def read_entries() -> set[tuple[Path, str]]:
 
 
 def is_quick_run(config: pytest.Config) -> bool:
-    return config.option.markexpr == "quick"
+    return config.option.markexpr.partition(" and ")[0] == "quick"
 
 
 def pytest_configure(config: pytest.Config) -> None:
