@@ -10,6 +10,7 @@ from cluster import Cluster
 from deploy_clients import isthmus
 from helpers import eventually
 from ports import Ports
+from topology import IS_PRODUCTION
 
 
 def health(settings, *words):
@@ -58,7 +59,8 @@ def test_a_mounted_certificate_is_served_checked_and_rotated(tmp_path):
             (mount / name).symlink_to(f"..data/{name}")
         address = ("127.0.0.1", broker.restart().ports["amqps"])
         assert ssl.get_server_certificate(address).strip() == first
-        assert health(settings).stdout == "ready (role: single, alarms: none)\n"
+        role = "standby" if IS_PRODUCTION else "single"
+        eventually(lambda: health(settings).stdout == f"ready (role: {role}, alarms: none)\n")
         second = project(mount, "..2")
         eventually(lambda: "TLS certificates reloaded" in broker.log())
         assert ssl.get_server_certificate(address).strip() == second

@@ -53,9 +53,8 @@ def post(broker: Broker, key: str, body: object = None, user: str = "guest:guest
 
 
 def settled(broker: Broker) -> Any:
-    """The status of a single node, once it has converted its files."""
-    (node,) = json.loads(printed(cli(broker, "encryption", "status", "--wait", "--json")))["nodes"]
-    return node
+    """The status of the clients' node, which is the last, once all files are converted."""
+    return json.loads(printed(cli(broker, "encryption", "status", "--wait", "--json")))["nodes"][-1]
 
 
 def findings(broker: Broker, expected: set[str]) -> dict[str, Any]:
@@ -143,6 +142,7 @@ def test_only_administrators_rotate_and_rotations_are_audited(encrypted: Broker)
     eventually(lambda: "master_key" in encrypted.log() and "data_key" in encrypted.log())
 
 
+@pytest.mark.single_node("blocks one node's page files, and compares its keys, metrics and backup")
 def test_a_data_key_rotation_shows_its_progress_and_errors(
     encrypted: Broker, master: Path, tmp_path: Path
 ) -> None:

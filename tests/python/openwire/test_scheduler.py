@@ -22,6 +22,7 @@ from java import ActiveMq, Java, scenarios
 from rawamqp10 import connect
 from rawstomp import Frame, Stomp
 from test_mqtt import api, permit
+from topology import IS_PRODUCTION
 
 SCENARIOS = scenarios("Scheduling")
 MANAGEMENT = "/topic/ActiveMQ.Scheduler.Management"
@@ -254,13 +255,16 @@ JOB_COUNT, FIRINGS = 20, 150
 
 def start_ticking(port: int) -> None:
     """Each job fires for three seconds, not counting outages."""
+    # Longer in a cluster, whose leader already fires while the fixture waits for the standby.
+    period = 100 if IS_PRODUCTION else 20
     with Stomp(port) as client:
         for job in range(JOB_COUNT):
-            send(client, "/queue/ticks", str(job), PERIOD=20, REPEAT=FIRINGS - 1, persistent="true")
+            send(client, "/queue/ticks", str(job), PERIOD=period, REPEAT=FIRINGS - 1,
+                 persistent="true")
 
 
 def check_ticks(broker: Broker) -> None:
-    eventually(lambda: jobs(broker) == [])
+    eventually(lambda: jobs(broker) == [], 60)
     with Stomp(broker.ports["any"]) as client:
         send(client, "/queue/ticks", "end")
         client.subscribe("/queue/ticks")

@@ -91,6 +91,8 @@ class Broker:
     def begin_start(self):
         """Starts the process, without waiting; `end_start` waits."""
         self.output = []
+        # Without the lines of the other nodes.
+        self._own_output = []
         self.ports = {}
         self._ready = threading.Event()
         self._started_at = time.monotonic()
@@ -113,7 +115,7 @@ class Broker:
         if not self.ports:
             self.process.wait(STOPPED_WITHIN_S)
             self.kill()
-            raise DidNotStart(self.process.returncode, self.log())
+            raise DidNotStart(self.process.returncode, "".join(self._own_output))
         if self.others:
             try:
                 self.others.end_start(self)
@@ -127,6 +129,7 @@ class Broker:
 
     def _read_log(self, process):
         for line in process.stderr:
+            self._own_output.append(line)
             self.record(line)
             # A terminal's colours would stand between key and value.
             plain = re.sub(r"\x1b\[[0-9;]*m", "", line)
