@@ -72,7 +72,8 @@ def read_pages(content, data_keys):
 @pytest.mark.heavy
 def test_a_page_file_is_decrypted_with_the_master_key_and_standard_primitives(tmp_path):
     master_key = new_key()
-    with Broker(tmp_path / "data", SMALL | write_keys(tmp_path / "key", master_key)) as broker:
+    settings = SMALL | {"cluster.log_kept_bytes": "1 MiB"}
+    with Broker(tmp_path / "data", settings | write_keys(tmp_path / "key", master_key)) as broker:
         store_markers(broker)
         assert broker.stop() == 0
     with pytest.raises(InvalidTag):

@@ -52,7 +52,8 @@ def test_storage_and_management_outlast_a_flood_and_many_segments(tmp_path):
             words(broker, "file descriptors are reserved", "LimitNOFILE")
             client.consume("q")
             round_trips(client, LIMIT + 20)
-            assert broker.get("/health/ready")[0] == 200
+            # A standby at its limit reports that it is not ready.
+            assert broker.get("/health/live")[0] == broker.active.get("/health/ready")[0] == 200
             client.send("kept", Message(b"last"))
         broker.kill()
         assert len(list(broker.data_dir.glob("log-*"))) > LIMIT

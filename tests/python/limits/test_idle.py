@@ -115,10 +115,10 @@ def test_an_idle_broker_gives_freed_memory_back(own_isthmus):
         settled_kib(own_isthmus)
         connection.send(publish(1, "", "burst", bytes(KIB)) * 40_000 + queue_declare(1, "burst"))
         connection.expect(QUEUE_DECLARE_OK)
-        full_kib = own_isthmus.anonymous_kib()
+        full_kib = own_isthmus.active.anonymous_kib()
         connection.call(1, purge, purge_ok, b"\0\0" + short_string("burst") + b"\0")
         # Half of the bodies. The allocator by itself would wait until it is next asked for memory.
-        eventually(lambda: full_kib - own_isthmus.anonymous_kib() > 20_000)
+        eventually(lambda: full_kib - own_isthmus.active.anonymous_kib() > 20_000)
 
 
 def test_huge_pages_are_off(own_isthmus):
