@@ -126,6 +126,18 @@ groups:
         annotations:
           summary: "Nodes on which a task has failed with an internal error: {{ $value }}"
           description: *details
+      - alert: IsthmusRepairSpace
+        expr: isthmus_findings{kind="repair_space", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Nodes without the disk space for a repair: {{ $value }}"
+          description: *details
+      - alert: IsthmusQueueMemory
+        expr: isthmus_findings{kind="queue_memory", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Queues that are filling the memory: {{ $value }}"
+          description: *details
       - alert: IsthmusDiskSlow
         expr: isthmus_findings{kind="disk_slow", severity!="note"} > 0
         for: 1m

@@ -206,7 +206,10 @@ pub(crate) fn write_alone(
     stop: &watch::Receiver<bool>,
 ) -> Result<CheckpointMeta, StorageError> {
     let entries = ledger.entries_without_log(ENTRY_BYTES).map(|mut entry| {
-        entry.facts.retain(|fact| !matches!(fact, Fact::Members(_) | Fact::Reads { .. }));
+        // The original may have delivered beyond this copy's watermarks.
+        entry.facts.retain(|fact| {
+            !matches!(fact, Fact::Members(_) | Fact::Reads { .. } | Fact::Watermark { .. })
+        });
         entry
     });
     let entries = entries.chain([pausing_entry(ledger.time(), ledger.unix_time())]);

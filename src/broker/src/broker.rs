@@ -32,6 +32,7 @@ use tokio::time::Instant;
 pub(crate) use self::assembly::Assembly;
 use crate::access::{Access, Authenticate, DeliveryChecks, User, with_delivery_checks};
 use crate::backup::{Backup, BackupError, BackupOptions, Backups};
+use crate::barrier::Barrier;
 use crate::changes::NewChanges;
 use crate::checkpointer::{PagingOptions, ask};
 use crate::client::{Client, Opening, Principal};
@@ -110,6 +111,8 @@ pub struct BrokerOptions {
     pub fan_out_slice: u32,
     /// Whether a full MQTT queue drops its newest messages instead of its oldest.
     pub mqtt_drops_newest: bool,
+    /// What a change of leader may cost.
+    pub handover: crate::HandoverOptions,
     /// Called when the log has failed, on its thread, or when a checkpoint shows that the disk
     /// cannot be relied on. Nothing is confirmed any more by a log that has failed; the process is
     /// expected to end.
@@ -690,6 +693,27 @@ impl Broker {
         if let Some(membership) = self.membership() {
             self.0.space.report_alarm(membership.member());
         }
+    }
+
+    /// Says whether the memory alarm is near.
+    pub fn set_memory_low(&self, is_low: bool) {
+        if self.0.pressure.set_memory_low(is_low) {
+            self.0.driver.submit(Input::Tick);
+        }
+    }
+
+    /// While memory is low: the largest queues that cannot go to disk.
+    pub async fn largest_in_memory(&self) -> Vec<crate::LargeQueue> {
+        if !self.0.pressure.is_memory_low() {
+            return Vec::new();
+        }
+        self.inspect(|leader| leader.dispatcher().largest_in_memory()).await.unwrap_or_default()
+    }
+
+    /// Ends deliveries for good, and gives consumers a moment to finish. Call it before closing the
+    /// connections of a node that stops.
+    pub async fn prepare_to_stop(&self) {
+        Barrier::new(Arc::downgrade(&self.0.driver)).prepare_to_stop().await;
     }
 
     /// Whether this node's disk is full, and which other nodes' disks block publishers.

@@ -33,7 +33,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use self::busy::Demand;
-use self::ending::Goodbye;
+use self::ending::{FLUSH, Goodbye};
 use self::rare::Rare;
 use self::recheck::RECHECK;
 use self::requests::SERVICE;
@@ -281,6 +281,10 @@ impl Connection {
                 self.take_reports(result);
                 continue;
             }
+            if let Event::Done { token: FLUSH, .. } = event {
+                self.goodbye = Goodbye::Flushed;
+                continue;
+            }
             if let Event::Done { token: RECHECK, result } = event {
                 self.uses_listed(result);
                 continue;
@@ -334,7 +338,7 @@ impl Connection {
         }
         moved |= self.session.poll_shared(cx);
         // Last, so that earlier answers still reach the client.
-        if Pin::new(&mut self.closing).poll(cx).is_ready() {
+        if Pin::new(&mut self.closing).poll(cx).is_ready() && self.is_flushed() {
             self.closed_by_broker(CloseReason::Shutdown);
             self.session.handle_event(now, Event::Closed(CloseReason::Shutdown));
             self.leave_with_last_words(cx);
@@ -397,7 +401,9 @@ impl Connection {
 
     /// Whether the client is not read because the broker owes it answers.
     fn waits_for_the_broker(&self) -> bool {
-        self.held.is_some() || self.publishing_bytes() >= self.common.publish_bytes_max
+        self.held.is_some()
+            || self.goodbye == Goodbye::Flushing
+            || self.publishing_bytes() >= self.common.publish_bytes_max
     }
 
     /// Whether more may be taken from the client now.
@@ -693,6 +699,9 @@ impl Connection {
                 Ok(Poll::Pending) => return Poll::Pending,
                 Ok(Poll::Ready(())) => return Poll::Ready(Ok(())),
                 Err(error) => {
+                    if error.kind() == io::ErrorKind::NetworkDown {
+                        self.report_disconnect(Disconnect::Interrupted);
+                    }
                     self.end_input();
                     self.rare().broken = Some(error);
                 }

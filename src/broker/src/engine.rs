@@ -15,6 +15,7 @@
 
 mod backpressure;
 mod checkpoints;
+mod handover;
 mod input;
 mod leading;
 mod log_space;
@@ -134,6 +135,8 @@ pub struct Engine {
     proposed_time: Time,
     /// When the ledger's time last changed here: at least the time since then has passed.
     time_applied_at: Instant,
+    /// Since when the only clock has been ahead of the timestamps.
+    lagging_since: Option<Instant>,
     clocks: Arc<Clocks>,
     /// The disk has failed: nothing is proposed or committed any more.
     failed: bool,
@@ -216,6 +219,7 @@ impl Engine {
             committed,
             proposed_time: Time(0),
             time_applied_at: Instant::now(),
+            lagging_since: None,
             clocks: context.clocks,
             failed: false,
             integrity: Integrity::Intact,
@@ -330,6 +334,7 @@ impl Engine {
     }
 
     fn handle(&mut self, input: Input, is_frozen: bool) {
+        let is_held = is_frozen || matches!(&self.role, Role::Leading(it) if it.is_flushing);
         match input {
             Input::Committed { index } => self.committed(index),
             Input::Apply { entries, room } => {
@@ -350,7 +355,7 @@ impl Engine {
             Input::Follow => self.step_down(),
             Input::Tick => {}
             Input::Inspect(inspect) => inspect(self),
-            Input::Commands { session, commands } if !is_frozen => {
+            Input::Commands { session, commands } if !is_held => {
                 for command in commands {
                     let Role::Leading(leading) = &mut self.role else { return };
                     if let Some(notes) = &mut leading.notes {
@@ -368,7 +373,7 @@ impl Engine {
             }
             session => match &mut self.role {
                 Role::Leading(leading) => {
-                    leading.session(&self.state_machine.ledger, is_frozen, session)
+                    leading.session(&self.state_machine.ledger, is_held, session)
                 }
                 Role::Standby(_) => {
                     if let Input::Open { token, mailbox, .. } = session {
@@ -616,6 +621,7 @@ impl Engine {
 
     /// Proposes the last entry. Returns the log of a single node, for the caller to shut down.
     pub(crate) fn stop(&mut self) -> Option<SingleNode<Proposal>> {
+        self.log_watermarks();
         self.propose(usize::MAX);
         match &mut self.role {
             Role::Leading(leading) => match &mut leading.log {

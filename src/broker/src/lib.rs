@@ -17,6 +17,7 @@
 mod access;
 mod activemq;
 mod backup;
+mod barrier;
 mod blocking;
 mod broker;
 mod changes;
@@ -107,6 +108,7 @@ pub use isthmus_core::policy::Policy;
 pub use isthmus_core::{
     AuditStamp, Definition, DefinitionChange, FORMAT_4, FORMAT_5, Federated, Settings,
 };
+pub use isthmus_core::{HandoverOptions, LargeQueue};
 pub use leader_services::{LeaderService, ServiceRunner};
 pub use log_owner::LogOwner;
 pub use logins::{LoginCount, LoginCounts, LoginSource};

@@ -19,6 +19,8 @@ pub(crate) struct Mailbox {
     waker: AtomicWaker,
     /// Whether the engine takes no more publishes from this session for now.
     is_held: AtomicBool,
+    /// The same for lack of memory, which can last and is reported to the client.
+    is_blocked: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -86,6 +88,16 @@ impl Mailbox {
     pub(crate) fn release(&self) -> Option<Waker> {
         self.is_held.store(false, Ordering::Release);
         self.waker.take()
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::Acquire)
+    }
+
+    /// Returns the waker to call, outside of any lock.
+    pub(crate) fn set_blocked(&self, is_blocked: bool) -> Option<Waker> {
+        let has_changed = self.is_blocked.swap(is_blocked, Ordering::AcqRel) != is_blocked;
+        has_changed.then(|| self.waker.take())?
     }
 
     /// Sets whom to wake. To be called before looking into the mailbox.

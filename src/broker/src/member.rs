@@ -26,7 +26,7 @@ use isthmus_cluster::member::{
     ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, Point, Role, RoleState,
     StateMachine,
 };
-use isthmus_cluster::peer::{Network, Problem};
+use isthmus_cluster::peer::{Fitness, Network, Problem};
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
 use isthmus_core::Ledger;
 use isthmus_storage::threads::Threads;
@@ -47,6 +47,7 @@ use self::repair::{Damage, Repair};
 use self::succession::{best, is_heard, is_near, objection, other_voters, others_have_majority};
 use self::supervisor::supervise;
 use crate::backup::hold;
+use crate::barrier::Barrier;
 use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
 use crate::clock::ClockComparer;
@@ -112,6 +113,14 @@ pub enum HandOverError {
         "new connections between the leader and node {0} fail: check certificates and firewalls"
     )]
     CannotConnect(u16),
+    /// The transient messages would be lost.
+    #[error(
+        "the disks have no space for the transient messages: consume or purge them, or stop the node"
+    )]
+    NoSpace,
+    /// The barrier has missed a deadline.
+    #[error("pending writes were not committed in time: check the disks and the network")]
+    SlowCommits,
     /// The other one was too slow to take over.
     #[error("member {0} is now the leader: the other node was too slow to take over")]
     Another(MemberId),
@@ -123,6 +132,7 @@ pub struct Membership {
     applier: Arc<Applier>,
     readiness: Arc<Readiness>,
     clock_guard: Arc<ClockGuard>,
+    barrier: Barrier,
     /// Where consensus runs.
     runtime: Handle,
     threads: Threads,
@@ -205,6 +215,11 @@ impl Membership {
         self.applier.ask(start).await.unwrap_or_default();
     }
 
+    /// About how much free disk space a repair needs, which fetches a second copy of all pages.
+    pub fn repair_bytes(&self) -> u64 {
+        self.applier.pager.sizes().into_values().sum()
+    }
+
     /// How often this node has repaired its data since it started.
     pub fn repairs(&self) -> u64 {
         self.applier.damage.repairs()
@@ -226,13 +241,32 @@ impl Membership {
         to: Option<MemberId>,
         timeout: Duration,
     ) -> Result<MemberId, HandOverError> {
-        let deadline = Instant::now() + timeout;
+        let is_leaving = self.is_leaving.load(Ordering::Relaxed);
         let mut role_state = self.member.role_state();
         let term = role_state.borrow().term;
-        let heir = self.heir(to, deadline).await?;
-        if heir == self.member.id() {
-            return Ok(heir);
+        if is_leaving {
+            self.wait_for_preferred().await;
         }
+        let heir = self.heir(to, Instant::now() + timeout).await;
+        // If this node stops, the others elect a leader even without a transfer.
+        let is_replaced = match heir {
+            Ok(heir) => heir != self.member.id(),
+            Err(error) => {
+                is_leaving
+                    && self.member.lease().holds()
+                    && matches!(error, HandOverError::Refused | HandOverError::Unfit(..))
+            }
+        };
+        if !is_replaced {
+            return heir;
+        }
+        let is_working = self.member.health().own().fitness() >= Fitness::Degraded;
+        let _closed = if is_working { Some(self.barrier.close(is_leaving).await?) } else { None };
+        let chosen = heir?;
+        // Chosen again, because it may have failed meanwhile.
+        let deadline = Instant::now() + timeout;
+        self.wait_for_entries(chosen, Instant::now() + timeout / 2).await;
+        let heir = self.heir(to, deadline).await?;
         self.member.transfer(heir).await.map_err(|_| HandOverError::Refused)?;
         let is_led = |role_state: &RoleState| role_state.term > term && role_state.leader.is_some();
         let expired = async {
@@ -289,6 +323,32 @@ impl Membership {
                 };
                 return Err(problem.map_or(otherwise, unfit));
             }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// A node that has just restarted is ready before its health report says so. Passing it over
+    /// would cost a rollout another leader change.
+    async fn wait_for_preferred(&self) {
+        let is_passed_over = |status: ClusterStatus| {
+            let heard = other_voters(&status).filter(|peer| is_heard(peer));
+            let chosen = best(&self.member, &status, other_voters(&status));
+            status.role == Role::Leader
+                && heard.map(|it| it.peer.id.node()).max() > chosen.map(|it| it.peer.id.node())
+        };
+        let deadline = Instant::now() + 4 * REPORT_INTERVAL_MAX;
+        while is_passed_over(self.status()) && Instant::now() < deadline {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Lets `heir` receive the barrier's last entries, which can be large.
+    async fn wait_for_entries(&self, heir: MemberId, deadline: Instant) {
+        let lags = |status: ClusterStatus| {
+            other_voters(&status)
+                .any(|it| it.peer.id == heir && it.matched < Some(status.committed))
+        };
+        while self.barrier.is_closed() && lags(self.status()) && Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
@@ -389,12 +449,13 @@ impl Broker {
         let threads = assembly.options().threads.clone();
         let (on_failure, stop) = (Arc::clone(&assembly.on_failure), assembly.stopping());
         let is_leaving = Arc::new(AtomicBool::new(false));
+        let barrier = Barrier::new(Arc::downgrade(&driver));
         let election_timeout = member.election_timeout;
         let watchdog = assembly.watchdog();
         let started = run_on(runtime, &threads, {
             let (log, watchdog) = (log.clone(), watchdog.clone());
             let (applier, reader, position) = (Arc::clone(&applier), log.reader(), position.into());
-            let is_leaving = Arc::clone(&is_leaving);
+            let (is_leaving, barrier) = (Arc::clone(&is_leaving), barrier.clone());
             let driver = Arc::downgrade(&driver);
             let clocks = Arc::clone(&assembly.clocks);
             let formats = prepared.services.formats.clone();
@@ -422,7 +483,14 @@ impl Broker {
                 watchdog
                     .critical(
                         "leadership",
-                        lead(member.clone(), Weak::clone(&driver), hold, is_leaving, clocks),
+                        lead(
+                            member.clone(),
+                            Weak::clone(&driver),
+                            hold,
+                            is_leaving,
+                            clocks,
+                            barrier,
+                        ),
                     )
                     .spawn();
                 let repair =
@@ -450,6 +518,7 @@ impl Broker {
                     election_timeout,
                     Arc::clone(&is_leaving),
                     Arc::clone(&assembly.clocks),
+                    (barrier.clone(), Handle::current()),
                 ),
             )
             .spawn_on(runtime);
@@ -461,6 +530,7 @@ impl Broker {
             applier,
             readiness,
             clock_guard,
+            barrier,
             runtime,
             threads,
             log,

@@ -15,6 +15,7 @@ const PAGING: u8 = 4;
 const DISK_FULL: u8 = 8;
 const PEER_DISKS: u8 = 16;
 const INBOX: u8 = 32;
+const LOW_MEMORY: u8 = 64;
 
 /// The shortage of now; connections are woken when it changes. A connection looks each time it is
 /// polled, for the price of one load.
@@ -55,7 +56,21 @@ impl Pressure {
     /// The same for one session, which the engine may hold by itself.
     pub(crate) fn shortage_for(&self, mailbox: &Mailbox) -> Shortage {
         let shortage = self.shortage();
-        Shortage { paging: shortage.paging || mailbox.is_held(), ..shortage }
+        Shortage {
+            paging: shortage.paging || mailbox.is_held(),
+            memory: shortage.memory || mailbox.is_blocked(),
+            ..shortage
+        }
+    }
+
+    /// Whether the memory alarm is near.
+    pub(crate) fn is_memory_low(&self) -> bool {
+        self.shortage.load(Ordering::Acquire) & LOW_MEMORY != 0
+    }
+
+    /// Returns whether that has changed.
+    pub(crate) fn set_memory_low(&self, is_low: bool) -> bool {
+        self.store(LOW_MEMORY, u8::from(is_low) * LOW_MEMORY)
     }
 
     /// Whether this node's own disk is short of space.

@@ -3,6 +3,7 @@
 //! A program of its own, for its allocator: it copies a buffer whenever that grows, which takes too
 //! long where other tests read large frames.
 #![allow(clippy::unwrap_used)] // a failed test may panic
+#![allow(clippy::disallowed_methods)] // a test awaits its own tasks
 
 mod common;
 

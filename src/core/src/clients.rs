@@ -16,9 +16,13 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 pub use self::notes::{NOTES_BYTES_MAX, NOTES_MAX, Notes};
 
-/// How long clients of a lost leader have at least to come back before their session ends or their will
-/// is published.
-const GRACE: Duration = Duration::from_secs(5);
+/// The least time that a client has to return after the broker has lost its connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Grace {
+    /// It starts again with each term, because nobody could connect in between.
+    pub(crate) term_began: Time,
+    pub(crate) length: Duration,
+}
 
 /// Whose session it is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -50,7 +54,7 @@ pub enum ClientChange {
     Closed {
         /// Since when, in log time.
         at: Time,
-        /// Whether its leader was lost, rather than its connection.
+        /// Whether a node has stopped or failed, rather than the client.
         lost: bool,
         /// How long it is kept from now on.
         expiry_ms: u64,
@@ -74,7 +78,7 @@ pub enum Presence {
     Connected,
     /// It is not, since this log time.
     Closed(Time),
-    /// It was connected when its leader was lost; the next leader began at this log time.
+    /// The same, because a node has stopped or failed.
     Lost(Time),
 }
 
@@ -95,29 +99,6 @@ pub struct Client {
     pub held: BTreeSet<QueueId>,
 }
 
-impl Client {
-    /// When it ends if its client does not come back, in log time; [`Time::NEVER`] while it is
-    /// there.
-    pub fn ends_at(&self) -> Time {
-        if self.expiry_ms == NEVER_EXPIRES { Time::NEVER } else { self.after_ms(self.expiry_ms) }
-    }
-
-    /// When its will is published if its client does not come back, and the session does not end
-    /// before; [`Time::NEVER`] if it has none.
-    pub fn will_at(&self) -> Time {
-        self.will.as_ref().map_or(Time::NEVER, |will| self.after_ms(will.delay_ms))
-    }
-
-    fn after_ms(&self, ms: u64) -> Time {
-        let after = Duration::from_millis(ms);
-        match self.presence {
-            Presence::Connected => Time::NEVER,
-            Presence::Closed(at) => at + after,
-            Presence::Lost(at) => at + after.max(GRACE),
-        }
-    }
-}
-
 /// Every persistent session, in the order of the keys. A copy costs nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Clients {
@@ -126,9 +107,34 @@ pub struct Clients {
     holders: RedBlackTreeMapSync<QueueId, RedBlackTreeSetSync<ClientKey>>,
     /// How many clients are connected.
     connected: usize,
+    /// Set only in the leader's copy.
+    pub(crate) grace: Grace,
 }
 
 impl Clients {
+    /// The log time at which a session expires; [`Time::NEVER`] while its client is connected.
+    pub fn ends_at(&self, client: &Client) -> Time {
+        if client.expiry_ms == NEVER_EXPIRES {
+            Time::NEVER
+        } else {
+            self.after_ms(client, client.expiry_ms)
+        }
+    }
+
+    /// When its will is due, unless the session ends before; [`Time::NEVER`] if it has none.
+    pub(crate) fn will_at(&self, client: &Client) -> Time {
+        client.will.as_ref().map_or(Time::NEVER, |will| self.after_ms(client, will.delay_ms))
+    }
+
+    fn after_ms(&self, client: &Client, ms: u64) -> Time {
+        let (after, grace) = (Duration::from_millis(ms), self.grace);
+        match client.presence {
+            Presence::Connected => Time::NEVER,
+            Presence::Closed(at) => at + after,
+            Presence::Lost(at) => (at + after).max(at.max(grace.term_began) + grace.length),
+        }
+    }
+
     /// How many.
     pub fn len(&self) -> usize {
         self.map.size()

@@ -194,6 +194,26 @@ pub enum Fact {
         /// What is written beside them.
         annotations: Option<Arc<Annotations>>,
     },
+    /// Transient messages are stored for the next leader. They may lie between stored ones.
+    Promote {
+        /// The messages.
+        batch: Arc<Batch>,
+        /// Where they are.
+        placements: Vec<Placement>,
+        /// When they arrived.
+        enqueued_at: Time,
+        /// Deliveries known to have failed.
+        delivery_count: u32,
+        /// What is written beside them.
+        annotations: Option<Arc<Annotations>>,
+    },
+    /// The leader delivers only the messages below a sequence, until a later watermark is committed.
+    Watermark {
+        /// The queue.
+        queue: QueueId,
+        /// [`Sequence::MAX`] removes the limit.
+        below: Sequence,
+    },
     /// A virtual host was deleted, with everything in it.
     DeleteVhost(Arc<str>),
     /// A deletion that takes several entries has begun. If the leader fails, the next one finishes

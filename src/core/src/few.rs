@@ -23,6 +23,13 @@ impl<K, V> Default for FewMap<K, V> {
 }
 
 impl<K: Copy + Ord, V> FewMap<K, V> {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            FewMap::Few(few) => few.len(),
+            FewMap::Many(many) => many.len(),
+        }
+    }
+
     pub(crate) fn get(&self, key: K) -> Option<&V> {
         match self {
             FewMap::Few(few) => place(few, key).ok().map(|at| &few[at].1),

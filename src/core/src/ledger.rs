@@ -115,6 +115,8 @@ pub struct QueueLedger {
     pub next: Sequence,
     /// Messages below may have been delivered in an earlier term.
     pub redelivered_below: Sequence,
+    /// See [`Fact::Watermark`].
+    pub watermark: Sequence,
     /// The salts of messages of earlier terms, each with the sequence at which it ends.
     earlier_salts: Vec<(Sequence, IdSalt)>,
     /// Those of its messages that are not visible.
@@ -346,6 +348,25 @@ impl Ledger {
                 };
                 self.change(*queue, |queue| queue.insert(Part::Here(run)));
             }
+            Fact::Promote { batch, placements, enqueued_at, delivery_count, annotations } => {
+                for (placement, sharing) in Sharing::of_placements(placements) {
+                    let Placement { queue, first, record, len } = placement;
+                    let run = MessageRun {
+                        first,
+                        len,
+                        batch: Arc::clone(batch),
+                        record,
+                        enqueued_at: *enqueued_at,
+                        delivery_count: *delivery_count,
+                        annotations: annotations.clone(),
+                        logged_at: 0,
+                    };
+                    // A page may span its sequences.
+                    self.change(queue, |queue| queue.runs.split_at(first));
+                    self.insert_run(queue, run, sharing);
+                }
+            }
+            Fact::Watermark { queue, below } => self.change(*queue, |it| it.watermark = *below),
             Fact::Logged { .. }
             | Fact::Copy(_)
             | Fact::Page(_)
@@ -408,7 +429,7 @@ impl Ledger {
         self.clients.lose_connections(self.time);
         // The order of the hash map does not matter: each queue is changed by itself.
         for queue in self.queues.values_mut() {
-            queue.redelivered_below = queue.next;
+            queue.redelivered_below = queue.redelivered_below.max(queue.next.min(queue.watermark));
         }
     }
 
@@ -510,6 +531,7 @@ impl Ledger {
                     shares_bodies: false,
                     next: 1,
                     redelivered_below: 0,
+                    watermark: Sequence::MAX,
                     earlier_salts: Vec::new(),
                     leases: Leases::default(),
                     first_taken: BySequence::default(),

@@ -43,10 +43,11 @@ pub mod topology;
 
 pub use dispatcher::{
     AuditStamp, Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters,
-    Definition, DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link,
-    LinkCount, Links, Named, Output, ProtocolCounters, QueueChanges, QueueContents, QueueCounters,
-    QueueStats, QueueStatus, QueueTotals, ReaderStatus, RoutingChanges, SPACE_REPORT_DELAY,
-    SilentSubscription, Stop, StreamStatus, TopicCounters, Warning, Watch,
+    Definition, DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated,
+    HandoverOptions, LargeQueue, Link, LinkCount, Links, Named, Output, Promotion,
+    ProtocolCounters, QueueChanges, QueueContents, QueueCounters, QueueStats, QueueStatus,
+    QueueTotals, ReaderStatus, RoutingChanges, SPACE_REPORT_DELAY, SilentSubscription, Stop,
+    StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

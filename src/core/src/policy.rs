@@ -45,8 +45,7 @@ const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
 
 /// Keys that say how RabbitMQ replicates and lays out queues. They are accepted without effect,
 /// so that definitions can be imported.
-const WITHOUT_EFFECT: [&str; 14] = [
-    "ha-mode",
+const WITHOUT_EFFECT: [&str; 13] = [
     "ha-params",
     "ha-promote-on-failure",
     "ha-promote-on-shutdown",
@@ -201,6 +200,17 @@ pub(crate) fn is_quorum(def: &QueueDef) -> bool {
     queue_type(def) == Some("quorum")
 }
 
+/// Where a durable classic queue keeps transient messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransientMessages {
+    /// Only in the leader's memory.
+    Memory,
+    /// In memory, but in the log during a large backlog and from a planned leader change on.
+    Auto,
+    /// In the log.
+    Store,
+}
+
 /// What holds for the queues and exchanges that a policy applies to; `None` for what it says
 /// nothing of.
 #[derive(Clone, Debug, Default)]
@@ -257,6 +267,10 @@ pub struct Definition {
     pub virtual_topic_prefix: Option<VirtualTopicPrefix>,
     /// `last-value-key`, or its default for `last-value-queue`.
     pub last_value_key: Option<Arc<str>>,
+    /// `transient-messages`.
+    pub transient_messages: Option<TransientMessages>,
+    /// Whether it has `ha-mode`.
+    pub is_mirrored: bool,
     /// Prefetch, priorities and the like.
     pub delivery: DeliveryKeys,
     /// `max-age`, `stream-max-segment-size-bytes` and `stream-filter-size-bytes`.
@@ -419,6 +433,20 @@ impl Policy {
                 "delayed-retry-type" => d.retry_type = Some(retry_type(key, value)?),
                 "delayed-retry-min" => d.retry_min_ms = Some(number(key, value, 1, MS_MAX)?),
                 "delayed-retry-max" => d.retry_max_ms = Some(number(key, value, 1, MS_MAX)?),
+                "transient-messages" => {
+                    if matches!(
+                        self.apply_to,
+                        ApplyTo::QuorumQueues | ApplyTo::Streams | ApplyTo::Exchanges
+                    ) {
+                        let scope = "quorum queues, streams or exchanges";
+                        return Err(PolicyError::OutOfScope { key: key.to_owned(), scope });
+                    }
+                    d.transient_messages = Some(transient_messages(key, value)?);
+                }
+                "ha-mode" => {
+                    d.is_mirrored = true;
+                    continue;
+                }
                 _ if WITHOUT_EFFECT.contains(&key) => {
                     self.without_effect.push(key.into());
                     continue;
@@ -515,6 +543,15 @@ fn overflow(key: &str, value: &Value) -> Result<Overflow, PolicyError> {
         Some("reject-publish") => Ok(Overflow::RejectPublish),
         Some("reject-publish-dlx") => Ok(Overflow::RejectPublishDlx),
         _ => Err(invalid(key, "drop-head, reject-publish or reject-publish-dlx")),
+    }
+}
+
+fn transient_messages(key: &str, value: &Value) -> Result<TransientMessages, PolicyError> {
+    match value.as_str() {
+        Some("memory") => Ok(TransientMessages::Memory),
+        Some("auto") => Ok(TransientMessages::Auto),
+        Some("store") => Ok(TransientMessages::Store),
+        _ => Err(invalid(key, "memory, auto or store")),
     }
 }
 

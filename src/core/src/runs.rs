@@ -584,8 +584,8 @@ impl RunMap {
 
     /// Refers to a page for the messages that were written to it, as far as they are still here.
     ///
-    /// `written` are the runs as they were when the page was written, in order, with no other messages
-    /// of this queue between them. Changes since then are kept beside the page.
+    /// `written` are the runs as they were when the page was written, in order. Changes since then are
+    /// kept beside the page.
     pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
         // They may have joined their neighbours in an older page meanwhile. That run must not reach
         // over the new one, or the messages behind it would not be found.
@@ -609,7 +609,14 @@ impl RunMap {
         }
         // Messages with another count get a run of their own; the others share one, with a bit for each
         // removed message.
-        for group in found.chunk_by(|a, b| a.2.is_none() && b.2.is_none()) {
+        let groups = found.chunk_by(|a, b| {
+            // Transient messages may have been promoted into the gap meanwhile.
+            let gap = page.first + u64::from(a.0 + a.1)..page.first + u64::from(b.0);
+            a.2.is_none()
+                && b.2.is_none()
+                && (gap.is_empty() || self.runs.range(gap).next().is_none())
+        });
+        for group in Vec::from_iter(groups) {
             let ranges: Vec<(u32, u32)> = group.iter().map(|(at, len, _)| (*at, *len)).collect();
             let run = PagedRun::whole(Arc::clone(page), &ranges);
             let run = match group[0].2 {

@@ -273,9 +273,13 @@ export interface BackupSummary {
 }
 /** A new default that is disabled in upgraded data directories. */
 export interface BehaviourFlag {
+  /** Whether the cluster's data format allows enabling it. Releases before 0.5 do not say. */
+  available: boolean
   description: string
   enabled: boolean
   name: string
+  /** What to do before enabling it. */
+  preparation: string | null
 }
 export interface Binding {
   arguments: Record<string, unknown>

@@ -120,6 +120,12 @@ behaviours! {
     StrictListeners("strict-listeners", 4):
         "The broker fails to start if a configured `aws` or `awss` port is in use, even the \
          default one.";
+    TransientStorage("transient-storage", 6):
+        "Durable queues write transient messages to disk in a large backlog, at a planned leader \
+         change, and always with `ha-mode`. Low memory first blocks the publishers of large \
+         in-memory queues.",
+        first "set the policy key `transient-messages` to `memory` for queues whose transient \
+         messages must never be redelivered after a restart.";
     TypedSelectors("typed-selectors", 4):
         "The string `\"5\"` from an OpenWire or AMQP sender no longer matches the selector `code \
          = 5`.";

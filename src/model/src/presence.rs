@@ -34,6 +34,8 @@ pub enum Disconnect {
     Normal,
     /// The socket was closed or failed before that.
     Lost,
+    /// The node that forwarded it was lost.
+    Interrupted,
     /// The client was silent for too long.
     Timeout,
     /// A protocol error or a refused request.
@@ -49,7 +51,7 @@ impl Disconnect {
     pub fn name(self) -> &'static str {
         match self {
             Disconnect::Normal => "normal",
-            Disconnect::Lost => "connection_lost",
+            Disconnect::Lost | Disconnect::Interrupted => "connection_lost",
             Disconnect::Timeout => "timeout",
             Disconnect::Error => "error",
             Disconnect::Blocked => "blocked",

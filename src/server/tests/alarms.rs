@@ -4,12 +4,12 @@ use std::io::{ErrorKind, Write};
 use std::time::{Duration, Instant};
 
 use crate::program::amqp::{BLOCKED, Client, DELIVER, UNBLOCKED, publish, publish_as};
-use crate::program::{GUEST, Program};
+use crate::program::{GUEST, Program, isthmus};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An idle debug build has about 80 MiB resident, most of it code.
-const MEMORY_LIMIT: u64 = 160 << 20;
+/// An idle debug build has up to 150 MiB resident, most of it code.
+const MEMORY_LIMIT: u64 = 256 << 20;
 
 /// The body of the last message.
 const LAST: &[u8] = b"last";
@@ -52,9 +52,16 @@ fn metric(program: &Program, name: &str) -> String {
 
 #[test]
 fn memory_alarm_holds_publishers_back_until_consumers_free_memory() {
-    let program = Program::start(&["--set", "alarms.memory=160 MiB"], &[]);
+    let program = Program::start(&["--set", "alarms.memory=256 MiB"], &[]);
+    // With the flag, the alarm is never reached.
+    let url = format!("http://127.0.0.1:{}", program.port("http"));
+    let disabled = isthmus()
+        .env("ISTHMUS_URL", url)
+        .args(["behaviours", "disable", "transient-storage"])
+        .output();
+    assert!(disabled.expect("it runs").status.success());
     assert_eq!(metric(&program, r#"isthmus_alarm{kind="memory"}"#), "0");
-    assert_eq!(metric(&program, "isthmus_memory_limit_bytes "), "167772160.0");
+    assert_eq!(metric(&program, "isthmus_memory_limit_bytes "), "268435456.0");
     let mut consumer = Client::connect(program.port("amqp")).expect("connected");
     consumer.declare("q").expect("declared");
     let mut publisher = Client::connect(program.port("amqp")).expect("connected");

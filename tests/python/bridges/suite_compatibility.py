@@ -48,6 +48,18 @@ def test_flags_are_stored_audited_and_exported(tmp_path):
         assert disabled(site) == []
 
 
+def test_enabling_all_flags_skips_those_that_need_preparation(tmp_path):
+    flags = ["oauth-routing-keys", "shard-end"]
+    with Site(tmp_path) as site:
+        for flag in flags:
+            cli(site, "behaviours", "disable", flag)
+        assert "would enable shard-end" in cli(site, "behaviours", "enable", "--all", "--dry-run")
+        assert disabled(site) == flags
+        printed = cli(site, "behaviours", "enable", "--all")
+        assert "skipped oauth-routing-keys" in printed and "First change `read:*/*`" in printed
+        assert disabled(site) == ["oauth-routing-keys"]
+
+
 def test_a_new_cluster_serves_in_the_newest_format(tmp_path):
     cluster = Cluster(tmp_path)
     try:

@@ -10,7 +10,7 @@ import pika
 import pytest
 
 from broker import Broker, binary
-from cluster import words
+from cluster import STABLE_LEADER, words
 from distant import fails, replica_of, succeeds, wait_caught_up
 from faults import Shim, ShimmedCluster
 from helpers import eventually
@@ -253,3 +253,31 @@ def test_a_step_at_run_time_does_not_count_as_downtime(tmp_path: Path) -> None:
         broker.restart()
         assert peek(broker, "orders") == [b"kept"]
         assert log_days_ahead(broker) == 0
+
+
+@pytest.mark.single_node("a cluster follows its majority immediately")
+def test_a_single_broker_follows_a_late_synchronization(tmp_path: Path) -> None:
+    broker = Broker(tmp_path / "data")
+    shim = Shim(broker)
+    shim.set_clock(-SKEW_S)
+    with broker:
+        publish(broker, "orders", b"kept")
+        shim.set_clock(0)
+        words(broker, "timestamps are corrected", within_s=2 * WITHIN_S)
+        assert peek(broker, "orders") == [b"kept"]
+        assert log_days_ahead(broker) == 0
+
+
+def test_only_a_large_skew_makes_the_leader_step_down(tmp_path: Path) -> None:
+    with ShimmedCluster(tmp_path, STABLE_LEADER) as cluster:
+        leader = cluster.leader()
+        with connect(leader) as connection:
+            connection.channel().queue_declare("jobs", durable=True)
+            connection.channel().basic_publish("", "jobs", b"transient")
+        cluster.shims[leader.number].set_clock(10)
+        words(leader, "clock differs from the majority's")
+        time.sleep(5)
+        assert "stepping down" not in leader.log()
+        cluster.shims[leader.number].set_clock(SKEW_S)
+        eventually(lambda: cluster.leader() is not leader, WITHIN_S)
+        assert peek(cluster.leader(), "jobs") == [b"transient"]

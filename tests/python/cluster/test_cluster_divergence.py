@@ -2,11 +2,12 @@
 
 import shutil
 
+import pika
 import pytest
 
 from at_rest import write_keys
 from broker import Broker, DidNotStart
-from cluster import STABLE_LEADER, Cluster
+from cluster import STABLE_LEADER, Cluster, words
 from distant import replica_of, wait_caught_up
 from encrypted import files_of, peek, publish, run
 from helpers import eventually
@@ -109,6 +110,25 @@ def test_a_node_stops_when_the_others_were_rolled_back(tmp_path, later):
             assert peek(standalone, "invoices") == BODIES
         intact.wipe()
         cluster.heal()
+
+
+def test_a_reverted_primary_refuses_clients_and_names_its_replica(tmp_path):
+    with Cluster(tmp_path, SETTINGS, size=1) as cluster, replica_of(cluster, delay_s=0) as replica:
+        node = cluster.leader()
+        wait_caught_up(node, replica.start())
+        node.pause()
+        shutil.copytree(node.data_dir, tmp_path / "snapshot")
+        node.resume()
+        publish(node, "invoices", *BODIES)
+        wait_caught_up(node, replica)
+        node.kill()
+        node.wipe()
+        (tmp_path / "snapshot").rename(node.data_dir)
+        node.start()
+        words(node, f"data was reverted: the replica, node {replica.number}")
+        assert replica.end_stop() == 1
+        with pytest.raises(pika.exceptions.AMQPError):
+            node.restart().connect()
 
 
 def run_standalone(node, program):

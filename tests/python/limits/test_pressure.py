@@ -17,6 +17,7 @@ import pytest
 import rawamqp
 from broker import DEFAULT_PASSWORDS, Broker
 from helpers import eventually
+from test_mqtt import api
 from rawamqp import Connection
 from timing import IS_BENCHMARK, time_limit
 
@@ -469,6 +470,8 @@ def alarm_is_set(broker):
 def test_ten_times_the_memory_passes_through_and_the_limit_holds(tmp_path):
     settings = {"alarms.memory": f"{ALARM_MIB} MiB"}
     with Broker(tmp_path / "data", settings) as broker:
+        # With the flag, the alarm is never reached.
+        api(broker, "PUT", "behaviours/transient-storage", {"enabled": False})
         queues = ("transient", "durable")
         consumer = SlowConsumer(broker.amqp, queues)
         for queue in queues:

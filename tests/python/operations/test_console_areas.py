@@ -10,7 +10,11 @@ import pytest
 from broker import Broker
 
 NODE_TESTS = Path(__file__).resolve().parents[2] / "clients" / "node"
-AREAS = sorted((NODE_TESTS / "browser" / "areas").glob("*.test.js"))
+ONE_NODE = pytest.mark.single_node("the pages show this node's ports, role and log level")
+AREAS = [
+    pytest.param(path, marks=[ONE_NODE] * path.name.startswith(("clients", "definitions", "health")))
+    for path in sorted((NODE_TESTS / "browser" / "areas").glob("*.test.js"))
+]
 # Delivery streams can be created; the tests deliver no records.
 FIREHOSE = {
     "aws.firehose.s3_endpoint": "http://127.0.0.1:1",

@@ -134,6 +134,7 @@ class Drain:
 @pytest.mark.timeout(7200 if SOAK else 240)
 @pytest.mark.parametrize("name, messages, size, filling_mib, held_mib", BACKLOGS,
                          ids=[each[0] for each in BACKLOGS])
+@pytest.mark.single_node("the bound excludes about 60 MiB that a member uses for consensus")
 def test_a_deep_backlog_costs_disk_and_not_memory(tmp_path, name, messages, size, filling_mib,
                                                   held_mib):
     broker = Broker(tmp_path / "data", DEFAULT_SEGMENTS).start()

@@ -240,6 +240,7 @@ def test_a_start_on_an_empty_directory_takes_little_time(tmp_path):
 
 
 @pytest.mark.serial
+@pytest.mark.single_node("the bound excludes about 60 MiB that a member uses for consensus")
 def test_an_idle_broker_takes_little_memory(tmp_path):
     with Broker(tmp_path / "data", DEFAULT_PASSWORDS) as broker:
         connect(broker).close()

@@ -117,7 +117,7 @@ def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path, old_
         cluster.heal()
         publish(cluster.transfer(3), sent)
         upgrade(cluster, 3)
-        eventually(lambda: all(node.status()["format"] == 5 for node in cluster.running), 30)
+        eventually(lambda: all(node.status()["format"] == 6 for node in cluster.running), 30)
         bind_with_a_filter(cluster.leader())
         assert all(store_vpc_conditions(cluster.leader()))
         publish(cluster.leader(), sent)

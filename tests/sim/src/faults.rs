@@ -38,6 +38,7 @@ pub(crate) async fn inject_faults(
             Faults::None | Faults::Lasting(_) => Duration::ZERO,
             Faults::Crashes => crash(cluster, rng),
             Faults::All if rng.chance(35) => crash(cluster, rng),
+            Faults::All if rng.chance(15) => crash_in_handover(cluster, rng).await,
             Faults::All => disrupt(cluster, rng).await,
             Faults::LostTails => lose_tail(cluster, rng).await?,
         };
@@ -73,6 +74,31 @@ fn crash(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
         }
     }
     Duration::ZERO
+}
+
+/// Crashes nodes while the leader drains, flushes, commits its last entries or transfers.
+async fn crash_in_handover(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
+    let leader = cluster.running.acting().first().and_then(|node| cluster.running.get(*node));
+    let Some((leader, membership)) =
+        leader.as_ref().and_then(|it| Some((it, it.broker.membership()?)))
+    else {
+        return Duration::ZERO;
+    };
+    // The stages around the end of the term are too short for a random time to hit.
+    let (is_late, scale_ms) = (rng.chance(50), [3, 30, 150, 1100][rng.below(4) as usize]);
+    let (mut leads, delay) = (leader.broker.leads(), Duration::from_millis(rng.below(scale_ms)));
+    let due = async {
+        drop(leads.wait_for(|leads| !is_late || !leads).await);
+        tokio::time::sleep(delay).await;
+    };
+    tracing::info!(is_late, ?delay, "crashing during a handover");
+    let mut handover = std::pin::pin!(membership.hand_over(None, Duration::from_millis(500)));
+    tokio::select! {
+        biased;
+        _ = &mut handover => {}
+        () = due => {}
+    }
+    crash(cluster, rng)
 }
 
 /// A random node; the leader is more likely than others.

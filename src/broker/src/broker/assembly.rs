@@ -196,6 +196,7 @@ impl Assembly {
                 queues_offline_qos0: options.queues_offline_qos0,
                 fan_out_slice: options.fan_out_slice,
                 mqtt_drops_newest: options.mqtt_drops_newest,
+                handover: options.handover,
             },
             vhosts: options.vhosts.clone(),
             timer,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use isthmus_contract::Event;
 use isthmus_model::presence::Disconnect;
+use isthmus_model::{CommandError, Token};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
@@ -20,10 +21,16 @@ const LAST_WORDS: Duration = Duration::from_secs(10);
 /// How long it gets to close the connection after that.
 const GOODBYE: Duration = Duration::from_secs(2);
 
+/// The engine answers this after all earlier requests.
+pub(super) const FLUSH: Token = Token(u64::MAX - 2);
+
 /// How far the end has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goodbye {
     NotYet,
+    /// The node stops. The client is read no further, and its accepted requests are being answered.
+    Flushing,
+    Flushed,
     /// The session's last commands (a will) wait for a permission.
     PendingCheck,
     /// The last bytes are being written.
@@ -39,11 +46,30 @@ pub(super) enum Goodbye {
 impl Goodbye {
     /// Whether the conversation is over and the client is told.
     pub(super) fn has_begun(self) -> bool {
-        !matches!(self, Goodbye::NotYet | Goodbye::PendingCheck)
+        !matches!(
+            self,
+            Goodbye::NotYet | Goodbye::Flushing | Goodbye::Flushed | Goodbye::PendingCheck
+        )
     }
 }
 
 impl Connection {
+    /// Whether all accepted requests are answered, so that closing leaves no commit in doubt.
+    pub(super) fn is_flushed(&mut self) -> bool {
+        let is_open = self.entered && self.entry == Token::SILENT && !self.session.is_closed();
+        if is_open && self.goodbye == Goodbye::NotYet && *self.common.leads.borrow() {
+            self.goodbye = Goodbye::Flushing;
+            let (session, error) = (self.id(), CommandError::NotLeader);
+            self.common.driver.submit(Input::Refuse {
+                session,
+                token: FLUSH,
+                error,
+                transaction: None,
+            });
+        }
+        self.goodbye != Goodbye::Flushing
+    }
+
     /// Closes the session for the broker: the messages that it holds are requeued at once, though
     /// its last bytes may take a while.
     pub(super) fn leave(&mut self) {
@@ -191,7 +217,7 @@ impl Connection {
             if self.held.is_none() {
                 return false;
             }
-            if self.goodbye == Goodbye::NotYet {
+            if matches!(self.goodbye, Goodbye::NotYet | Goodbye::Flushing | Goodbye::Flushed) {
                 self.goodbye = Goodbye::PendingCheck;
                 self.set_timer(Instant::now() + LAST_WORDS);
             }

@@ -6,12 +6,14 @@
 //! | 1.5 | dead letters and other moves wait |
 //! | 2 | fan-outs wait, and publishers that have used up their allowance for backlogs |
 //! | 4 | all publishers wait |
+//!
+//! While memory is low, it also blocks the publishers of the largest queues that cannot be paged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use isthmus_core::Ledger;
-use isthmus_model::{Command, IdMap, SessionId, Time, Token};
+use isthmus_core::{LargeQueue, Ledger};
+use isthmus_model::{Behaviour, Command, IdMap, QueueId, SessionId, Time, Token};
 
 use super::leading::Leading;
 use super::{Engine, Role, Wakes};
@@ -73,12 +75,48 @@ pub(super) struct HeldSessions {
     /// Each with whether it is held for that, or only for its fan-out.
     held: BTreeMap<SessionId, bool>,
     has_backlog_holds: bool,
+    /// Empty unless memory is low.
+    large_queues: Vec<LargeQueue>,
+    /// The sessions that have published to one of them.
+    blocked: BTreeMap<SessionId, QueueId>,
 }
 
 impl Leading {
     /// Executes a command, and holds its session's further publishes if it causes a shortage.
     #[inline]
     pub(super) fn execute(
+        &mut self,
+        ledger: &Ledger,
+        backpressure: &Backpressure,
+        session: SessionId,
+        command: Command,
+    ) {
+        if self.held_sessions.large_queues.is_empty() {
+            return self.execute_metered(ledger, backpressure, session, command);
+        }
+        let before = self.dispatcher.accepted_by(&self.held_sessions.large_queues);
+        self.execute_metered(ledger, backpressure, session, command);
+        let HeldSessions { large_queues, blocked, .. } = &mut self.held_sessions;
+        let after = self.dispatcher.accepted_by(large_queues);
+        let grown = before.iter().zip(after).position(|(before, after)| after > *before);
+        blocked.extend(grown.map(|at| (session, large_queues[at].id)));
+    }
+
+    /// Blocks and unblocks the publishers of the largest in-memory queues.
+    fn block_sessions(&mut self, is_memory_low: bool, wakes: &mut Wakes) {
+        let HeldSessions { large_queues, blocked, .. } = &mut self.held_sessions;
+        *large_queues =
+            if is_memory_low { self.dispatcher.largest_in_memory() } else { Vec::new() };
+        blocked.retain(|session, queue| {
+            let Some(mailbox) = self.mailboxes.get(session) else { return false };
+            let stays = large_queues.iter().any(|large| large.id == *queue);
+            wakes.0.extend(mailbox.set_blocked(stays));
+            stays
+        });
+    }
+
+    #[inline]
+    fn execute_metered(
         &mut self,
         ledger: &Ledger,
         backpressure: &Backpressure,
@@ -114,7 +152,7 @@ impl Leading {
     }
 
     fn release_sessions(&mut self, holds_backlogs: bool, wakes: &mut Wakes) {
-        let HeldSessions { backlog_bytes, held, has_backlog_holds } = &mut self.held_sessions;
+        let HeldSessions { backlog_bytes, held, has_backlog_holds, .. } = &mut self.held_sessions;
         *has_backlog_holds &= holds_backlogs;
         if !holds_backlogs && !backlog_bytes.is_empty() {
             *backlog_bytes = IdMap::default();
@@ -163,13 +201,16 @@ impl Engine {
                 is_beyond(leading.uncommitted_bytes(), window, state.is_window_full)
             });
             leading.release_sessions(state.holds_backlogs, wakes);
+            let blocks =
+                self.state_machine.ledger.settings().is_enabled(Behaviour::TransientStorage);
+            leading.block_sessions(blocks && self.pressure.is_memory_low(), wakes);
             let shortage = self.pressure.shortage();
             active = [
                 leading.held_sessions.has_backlog_holds,
                 leading.dispatcher.has_fan_outs(),
                 state.holds_all,
                 state.is_window_full,
-                shortage.memory,
+                shortage.memory || !leading.held_sessions.blocked.is_empty(),
                 shortage.disk,
             ];
         } else {

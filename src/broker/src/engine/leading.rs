@@ -122,8 +122,10 @@ pub(crate) struct Leading {
     /// Since when facts wait that nobody waits for.
     unawaited_since: Option<Time>,
     pub(super) entries_proposed: u64,
-    /// Input that came while the lease did not hold, in order.
-    held: Vec<Input>,
+    /// Input that came while the lease did not hold or during a handover, in order.
+    pub(super) held: Vec<Input>,
+    /// Whether a handover holds the input of sessions.
+    pub(super) is_flushing: bool,
     /// This turn's trace records, while a trace is active.
     pub(super) notes: Option<Box<Notes>>,
 }
@@ -152,6 +154,7 @@ impl Leading {
             unawaited_since: None,
             entries_proposed: 1,
             held: Vec::new(),
+            is_flushing: false,
             notes: None,
         }
     }
@@ -179,7 +182,7 @@ impl Leading {
     pub(super) fn begin_turn(&mut self) -> (Vec<Input>, Time) {
         let now = self.clock.now();
         self.dispatcher.set_clock(now);
-        (std::mem::take(&mut self.held), now.monotonic)
+        (if self.is_flushing { Vec::new() } else { std::mem::take(&mut self.held) }, now.monotonic)
     }
 
     /// Tells the dispatcher how much the cluster's disks can still take.
@@ -276,6 +279,10 @@ impl Leading {
     /// Whether an entry at `position` was proposed by this node in its current term.
     pub(super) fn is_own(&self, position: LogPosition) -> bool {
         position.term == self.term
+    }
+
+    pub(super) fn next_position(&self) -> LogPosition {
+        LogPosition { term: self.term, number: self.number + 1 }
     }
 
     /// Whether `term` is the one that this node leads.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use isthmus_core::FORMAT_5;
 use isthmus_model::{CommandError, NOT_YET, Time};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Engine, Input, Role};
 use crate::Broker;
@@ -23,6 +23,9 @@ const COMMIT_POLL: Duration = Duration::from_millis(10);
 /// The longest downtime that is believed while old peers cannot confirm it. Believing none would
 /// cost a second election after most restarts.
 const UNWITNESSED_DOWNTIME_MAX: Duration = Duration::from_secs(3600);
+
+/// A clock without peers is believed once it has been ahead for this long.
+const STEP_BELIEVED_AFTER: Duration = Duration::from_secs(60);
 
 /// Checks log time for as long as the engine exists.
 pub(crate) async fn keep_time(driver: Weak<dyn Driver>) {
@@ -93,14 +96,19 @@ impl Engine {
         dispatcher.set_clock(leading.clock.now());
         if can_log && let Some(Reference { time, support }) = reference {
             let is_unconfirmed = dispatcher.calendar().is_unconfirmed;
+            let lag = time.since(dispatcher.unix_time());
+            self.lagging_since =
+                (lag > CLOCK_TOLERANCE).then(|| self.lagging_since.unwrap_or_else(Instant::now));
+            let has_lasted =
+                self.lagging_since.is_some_and(|it| it.elapsed() >= STEP_BELIEVED_AFTER);
             let lag_max = match support {
                 Support::Majority if is_unconfirmed => PRECISION,
                 Support::Alone if is_unconfirmed && is_new_term => PRECISION,
                 Support::Majority | Support::Disputed => CLOCK_TOLERANCE,
+                Support::Alone if has_lasted => CLOCK_TOLERANCE,
                 // A step of one clock may be the error.
                 Support::Alone | Support::OldPeers => Duration::MAX,
             };
-            let lag = time.since(dispatcher.unix_time());
             if lag > lag_max {
                 tracing::info!(?lag, "log time was behind the clock; timestamps are corrected");
                 dispatcher.correct_time(time);

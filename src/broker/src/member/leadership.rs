@@ -9,6 +9,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::LOOK_EVERY;
+use crate::barrier::Barrier;
 use crate::clock::ClockComparer;
 use crate::driver::Driver;
 use crate::engine::{Election, Input};
@@ -27,6 +28,7 @@ pub(super) async fn lead(
     hold: Duration,
     is_leaving: Arc<AtomicBool>,
     clocks: ClockComparer,
+    barrier: Barrier,
 ) {
     member.check_for_successor().await;
     let mut role_state = member.role_state();
@@ -36,7 +38,10 @@ pub(super) async fn lead(
         }
         clocks.wait_for_reports().await;
         // Until a majority has acknowledged it, what it proposes is refused.
-        if role_state.borrow().role != Role::Leader || !member.lease().holds() {
+        if role_state.borrow().role != Role::Leader
+            || !member.lease().holds()
+            || barrier.is_closed()
+        {
             tokio::time::sleep(LOOK_EVERY).await;
             continue;
         }
@@ -70,6 +75,8 @@ pub(super) async fn lead(
         engine.submit(Input::Follow);
         if is_leaving.load(Ordering::Relaxed) {
             tracing::info!(term, "this node is no longer the leader: it is about to stop");
+        } else if barrier.is_closed() {
+            tracing::info!(term, "this node is no longer the leader: it is handing over");
         } else {
             tracing::warn!(term, "this node is no longer the leader: {why}");
         }

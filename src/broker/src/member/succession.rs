@@ -1,6 +1,5 @@
 //! Which other members could take over from this one.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use isthmus_cluster::member::{ClusterStatus, Member, MemberId, PeerStatus, Role};
@@ -11,6 +10,9 @@ const LAG_MAX: u64 = 64;
 
 /// How long the next leader may have been silent.
 const SILENT_MAX: Duration = Duration::from_secs(1);
+
+/// How far apart the responses of working nodes may be.
+const SILENT_SPREAD: Duration = Duration::from_millis(50);
 
 pub(super) fn other_voters(status: &ClusterStatus) -> impl Iterator<Item = &PeerStatus> {
     status.peers.iter().filter(|peer| peer.is_voter && peer.peer.id != status.id)
@@ -27,6 +29,12 @@ pub(super) fn is_near(peer: &PeerStatus, index: u64) -> bool {
 
 pub(super) fn is_heard(peer: &PeerStatus) -> bool {
     peer.silent.is_some_and(|silent| silent < SILENT_MAX)
+}
+
+/// Whether `peer` has responded about as recently as any voter. A node that has just failed has not.
+fn is_responsive(peer: &PeerStatus, status: &ClusterStatus) -> bool {
+    let latest = other_voters(status).filter_map(|other| other.silent).min();
+    peer.silent.zip(latest).is_some_and(|(own, latest)| own <= latest + SILENT_SPREAD)
 }
 
 /// The fitness of any member. An earlier release reports nothing, and may share this node's
@@ -75,7 +83,9 @@ pub(super) fn best<'a>(
         let voters = other_voters(status).map(|voter| voter.peer.id).chain([status.id]);
         let is_electable = connected(member, peer.peer.id, voters) >= majority(status);
         let is_available = (is_heard(peer), is_electable, is_near(peer, status.committed));
-        (is_available, fitness(member, peer.peer.id), peer.matched, Reverse(peer.silent))
+        let is_current = (is_in_sync(member, status, peer), is_responsive(peer, status));
+        // Kubernetes restarts the highest number first, so that node can keep leadership.
+        (is_available, fitness(member, peer.peer.id), is_current, peer.peer.id.node())
     })
 }
 

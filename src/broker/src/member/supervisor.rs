@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use isthmus_cluster::member::{ClusterStatus, Member, MemberId, Role};
 use isthmus_cluster::peer::{Condition, Fitness, Problem};
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::readiness::Readiness;
 use super::succession::{
     best, fitness, is_heard, is_in_sync, is_near, other_voters, others_have_majority,
 };
-use crate::clock::Clocks;
+use crate::barrier::Barrier;
+use crate::clock::{Clocks, distance};
 use crate::progress::STALL_TIMEOUT;
 
 /// The time between checks.
@@ -24,6 +26,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// In how many consecutive checks another node must be fitter. This gives the others time to report
 /// a shared problem. Checks are counted, not timed, because the whole host may have been paused.
 const CONFIRMATIONS: u32 = 12;
+
+/// Log time ignores a wrong clock. Only a larger error fails valid tokens and signatures.
+const HARMLESS_SKEW: Duration = Duration::from_secs(60);
 
 /// How many times faster the disk of a slow leader's successor must be.
 const SPEEDUP_MIN: u32 = 4;
@@ -46,10 +51,13 @@ pub(super) async fn supervise(
     election_timeout: Duration,
     is_leaving: Arc<AtomicBool>,
     clocks: Arc<Clocks>,
+    (barrier, engine_runtime): (Barrier, Handle),
 ) {
     let mut supervisor = Supervisor {
         member: member.clone(),
         election_timeout,
+        barrier,
+        engine_runtime,
         histories: BTreeMap::new(),
         led_at: Instant::now(),
         confirmations: 0,
@@ -65,9 +73,11 @@ pub(super) async fn supervise(
         if crate::planted::keeps_unfit_leaders() {
             continue;
         }
-        let own = member.health().own();
+        let mut own = member.health().own();
         supervisor.observe(&status);
         member.allow_campaigns(supervisor.may_campaign(&status, own.fitness()));
+        let skew = clocks.agreed_time().map(|agreed| distance(agreed, clocks.system_time()));
+        own.has_wrong_clock &= skew.is_some_and(|skew| skew > HARMLESS_SKEW);
         if let Some((successor, problem)) = supervisor.successor(&status, &own) {
             supervisor.step_down(status.term, successor, problem).await;
         } else if clocks.blocked_term() == Some(status.term)
@@ -81,6 +91,9 @@ pub(super) async fn supervise(
 struct Supervisor {
     member: Member,
     election_timeout: Duration,
+    barrier: Barrier,
+    /// A long turn must not run on the thread of consensus.
+    engine_runtime: Handle,
     histories: BTreeMap<MemberId, History>,
     /// When this node last led, or when it started.
     led_at: Instant,
@@ -144,9 +157,25 @@ impl Supervisor {
     }
 
     async fn step_down(&mut self, term: u64, successor: MemberId, problem: Problem) {
+        let fitness = self.member.health().own().fitness();
+        if fitness >= Fitness::Degraded && self.barrier.is_closed() {
+            return;
+        }
         tracing::warn!(successor = successor.node(), "this node is stepping down: {problem}");
         self.confirmations = 0;
-        if self.member.health().own().fitness() == Fitness::Failed {
+        if fitness >= Fitness::Degraded {
+            // In the background, so that this node still escapes at once if it fails meanwhile.
+            let (barrier, member) = (self.barrier.clone(), self.member.clone());
+            let handover = async move {
+                let _closed = barrier.close(true).await;
+                if member.status().term == term {
+                    drop(timeout(STALL_TIMEOUT, member.transfer(successor)).await);
+                }
+            };
+            isthmus_tasks::reported("leader-transfer", handover).spawn_on(&self.engine_runtime);
+            return;
+        }
+        if fitness == Fitness::Failed {
             let pause = self.election_timeout * DEFERRAL_IF_FAILED;
             self.member.suspend_replication(term, self.election_timeout, pause);
         }

@@ -24,7 +24,8 @@ use crate::raft::{RaftTypes, Vote, convert::id_to_log};
     .leader.node(), .received.index, .received.term, .committed.index, .committed.term
 )]
 pub struct Divergence {
-    leader: MemberId,
+    /// The member that has sent the other entry.
+    pub leader: MemberId,
     received: LogId,
     committed: LogId,
 }

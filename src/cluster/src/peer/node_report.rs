@@ -18,6 +18,10 @@ pub struct NodeReport {
     pub connections: (u64, u64),
     /// Open file descriptors, and their limit.
     pub files: Option<(u64, u64)>,
+    /// Its free disk space.
+    pub free_bytes: Option<u64>,
+    /// The space that a repair from the other members would need.
+    pub repair_bytes: u64,
     /// It lacks the secret of the key ring.
     pub is_key_ring_locked: bool,
     /// The tasks that have panicked recently, with their totals since the start.

@@ -185,5 +185,10 @@ impl Upkeep {
 }
 
 fn broken(error: h2::Error) -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionReset, error)
+    io::Error::new(kind_of(&error), error)
+}
+
+/// `NetworkDown` tells the leader that the tunnel has failed, and not the client.
+fn kind_of(error: &h2::Error) -> io::ErrorKind {
+    if error.is_reset() { io::ErrorKind::ConnectionReset } else { io::ErrorKind::NetworkDown }
 }

@@ -217,6 +217,18 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             put_uint(out, u64::from(*delivery_count));
             message::put_opt_annotations(out, annotations.as_deref());
         }
+        Fact::Promote { batch, placements, enqueued_at, delivery_count, annotations } => {
+            out.push(98);
+            message::put_enqueue(out, batch, placements);
+            put_uint(out, enqueued_at.0);
+            put_uint(out, u64::from(*delivery_count));
+            message::put_opt_annotations(out, annotations.as_deref());
+        }
+        Fact::Watermark { queue, below } => {
+            out.push(99);
+            put_uint(out, queue.0);
+            put_uint(out, *below);
+        }
         Fact::NextQueue(id) => {
             out.push(15);
             put_uint(out, id.0);
@@ -397,6 +409,13 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             delivery_count: r.u32()?,
             annotations: message::opt_annotations(r)?,
         },
+        98 => {
+            let (batch, placements) = message::enqueue(r)?;
+            let (enqueued_at, delivery_count) = (Time(r.uint()?), r.u32()?);
+            let annotations = message::opt_annotations(r)?;
+            Fact::Promote { batch, placements, enqueued_at, delivery_count, annotations }
+        }
+        99 => Fact::Watermark { queue: QueueId(r.uint()?), below: r.uint()? },
         15 => Fact::NextQueue(QueueId(r.uint()?)),
         16 => Fact::DeleteVhost(r.arc_str()?),
         66 => Fact::Deleting {

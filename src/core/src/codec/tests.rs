@@ -233,7 +233,7 @@ fn read_and_use(payload: &Bytes) {
     let Ok(entry) = decode(payload) else { return };
     for fact in &entry.facts {
         match fact {
-            Fact::Enqueue { batch, placements, .. } => {
+            Fact::Enqueue { batch, placements, .. } | Fact::Promote { batch, placements, .. } => {
                 let mut seen = BTreeMap::new();
                 for p in placements {
                     for i in 0..p.len {

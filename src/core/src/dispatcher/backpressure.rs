@@ -1,12 +1,46 @@
 //! What the engine needs to know to slow down only the publishers that cause a shortage.
 
+use std::sync::Arc;
+
 use isthmus_model::{Command, QueueId, SessionId};
 
 use super::Dispatcher;
 use super::sessions::Request;
 use crate::{Fact, Ledger, Placement};
 
+/// Limits the queues that each command is checked against.
+const LARGEST_QUEUES_MAX: usize = 32;
+
+/// A queue whose backlog takes much memory, and cannot go to disk.
+#[derive(Clone, Debug)]
+pub struct LargeQueue {
+    /// Its ID.
+    pub id: QueueId,
+    /// Its virtual host and name.
+    pub name: (Arc<str>, Arc<str>),
+    /// The memory of its transient messages.
+    pub bytes: u64,
+}
+
 impl Dispatcher {
+    /// The largest such queue, and those with at least half of its size.
+    pub fn largest_in_memory(&self) -> Vec<LargeQueue> {
+        let large = || self.stats.large_in_memory().iter().filter_map(|id| self.queues.get(*id));
+        let max = large().map(|queue| queue.volatile().unpaged_bytes()).max().unwrap_or(0);
+        let described = large().map(|queue| LargeQueue {
+            id: queue.id,
+            name: (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name)),
+            bytes: queue.volatile().unpaged_bytes(),
+        });
+        described.filter(|queue| queue.bytes >= max / 2).take(LARGEST_QUEUES_MAX).collect()
+    }
+
+    /// How many messages these queues have accepted in this term.
+    pub fn accepted_by(&self, queues: &[LargeQueue]) -> Vec<u64> {
+        let each = queues.iter().map(|large| self.queues.get(large.id));
+        each.map(|queue| queue.map_or(0, |it| it.stats().counters.published + it.pending)).collect()
+    }
+
     /// As [`Dispatcher::execute`]; returns about how many bytes the command adds to backlogs.
     pub fn execute_metered(&mut self, ledger: &Ledger, id: SessionId, command: Command) -> u64 {
         let before = self.turn.proposals.facts_len();

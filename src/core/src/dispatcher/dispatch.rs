@@ -72,9 +72,13 @@ impl Dispatcher {
         self.turn.budget.add_served();
         let Some(queue) = self.queues.get(id) else { return };
         let is_federated = queue.federation().is_some();
-        self.serve(ledger, id);
-        if is_federated {
-            self.serve_links(ledger, id);
+        if let Some(paused) = &mut self.paused {
+            paused.insert(id);
+        } else {
+            self.serve(ledger, id);
+            if is_federated {
+                self.serve_links(ledger, id);
+            }
         }
         self.stats.update_queue(&self.turn, &mut self.queues, id);
     }
@@ -96,6 +100,9 @@ impl Dispatcher {
         }
         if queue.rare().is_some_and(|rare| rare.must_reorder) {
             queue.reorder(ledger);
+        }
+        if queue.awaits_watermark(&mut self.turn, ledger) {
+            return;
         }
         let has_last_values = queue.ready.last_values_mut().is_some();
         let rare = queue.rare();
@@ -124,7 +131,7 @@ impl Dispatcher {
                 queue.new_from = Sequence::MAX;
             }
             (Served::InPart, _) => self.queues.postpone_queue(id),
-            (Served::Fully, _) => {}
+            (Served::Fully | Served::UpToWatermark, _) => {}
         }
         if holds_dead_letters {
             self.dead_letters().retry_dead_letters(ledger, id);
@@ -139,6 +146,10 @@ impl Dispatcher {
             self.dead_letters().evict_pending(ledger, id, max);
         }
         self.dead_letters().drop_overflow(ledger, id);
+        // Only now is it known whether the consumers keep up.
+        if let Some(queue) = self.queues.get_mut(id).filter(|queue| !queue.has_watermark()) {
+            queue.awaits_watermark(&mut self.turn, ledger);
+        }
         self.consumer_manager().report_credit(id);
         self.ingress().resume_recalls(ledger, id);
     }

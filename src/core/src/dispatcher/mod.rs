@@ -17,7 +17,7 @@
 //! | into a queue | [`topology`], [`routing`], [`dead_letters`], [`ingress`] |
 //! | out of a queue | [`consumers`], [`streams`], [`delivery`], [`leases`] |
 //! | built on both | [`clients`], [`transactions`] |
-//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`presence`], [`federation`] |
+//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`presence`], [`federation`], [`handover`] |
 //!
 //! # A turn
 //!
@@ -49,6 +49,7 @@ mod dead_letters;
 mod delivery;
 mod dispatch;
 mod federation;
+mod handover;
 mod ingress;
 mod leases;
 mod presence;
@@ -63,10 +64,11 @@ mod transactions;
 mod turn;
 mod views;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::presence::Arrival;
-use isthmus_model::{Batch, Behaviour, Event, IdMap, Reply, SessionId, SettingKey, Table};
+use isthmus_model::{Batch, Behaviour, Event, IdMap, QueueId, Reply, SessionId, SettingKey, Table};
 
 use self::cleanup::Cleanup;
 use self::clients::ClientSessions;
@@ -79,11 +81,14 @@ use self::stats::Stats;
 use self::topology::Catalog;
 use self::transactions::Transactions;
 use self::turn::{Effect, Turn};
+use crate::clients::Grace;
 use crate::paging::{PageContent, PageKey};
 use crate::{Fact, FormatsHeard, Ledger, LogEntry};
 
 pub use self::advisories::{ConsumerStatistics, SilentSubscription};
+pub use self::backpressure::LargeQueue;
 pub use self::clients::ClientStatus;
+pub use self::handover::{HandoverOptions, Promotion};
 pub use self::queues::Federated;
 pub use self::sessions::Output;
 pub use self::stats::{
@@ -112,6 +117,8 @@ pub struct Dispatcher {
     cleanup: Cleanup,
     /// Network clients whose disconnect is not reported yet.
     presence: IdMap<SessionId, Arrival>,
+    /// While deliveries are paused: the queues to serve afterwards.
+    paused: Option<BTreeSet<QueueId>>,
 }
 
 impl Dispatcher {
@@ -120,6 +127,7 @@ impl Dispatcher {
     ///
     /// Log time goes on from the ledger's where `clock` is behind it.
     pub fn new(options: DispatcherOptions, ledger: &Ledger, clock: Clock) -> Dispatcher {
+        let grace = Grace { term_began: ledger.time(), length: options.handover.reconnect_grace };
         let mut dispatcher = Dispatcher {
             turn: Turn::new(options, ledger, clock),
             queues: Queues::new(options.page_bytes_max),
@@ -129,10 +137,11 @@ impl Dispatcher {
             routing: Routing::recover(&options, ledger),
             consumers: Consumers::default(),
             takes: Takes::default(),
-            clients: ClientSessions::recovered(ledger.clients()),
+            clients: ClientSessions::recovered(ledger.clients(), grace),
             transactions: Transactions::recover(ledger, options.transaction_bytes_max),
             cleanup: Cleanup::default(),
             presence: IdMap::default(),
+            paused: None,
         };
         dispatcher.topology_editor().recover(ledger);
         dispatcher.watch_events();

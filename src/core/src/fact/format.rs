@@ -3,7 +3,7 @@
 use isthmus_model::{Behaviour, ExchangeKind, SettingKey, SettingKind};
 
 use crate::stream::StreamChange;
-use crate::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_FIRST, Fact};
+use crate::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_FIRST, Fact};
 
 impl Fact {
     /// The oldest format whose releases can apply it. The contents of messages and settings are
@@ -51,6 +51,7 @@ impl Fact {
             | Fact::Deleting { .. }
             | Fact::PageIndex(_) => FORMAT_4,
             Fact::Calendar(_) | Fact::FanOut(_) | Fact::Place { .. } | Fact::Copy(_) => FORMAT_5,
+            Fact::Promote { .. } | Fact::Watermark { .. } => FORMAT_6,
             Fact::DeclareExchange { def, .. } if !def.durable => FORMAT_5,
             Fact::DeclareExchange { def, .. } => exchange_format(def.kind),
             // Removing an unknown flag changes nothing.

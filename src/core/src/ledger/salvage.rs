@@ -207,7 +207,7 @@ impl Salvage {
                 }
                 return;
             }
-            Fact::Place { placements, .. } => {
+            Fact::Place { placements, .. } | Fact::Promote { placements, .. } => {
                 placements.iter().for_each(|p| self.prepare_append(p.queue, p.first, p.len.into()));
             }
             Fact::Move { queue, sequence, to, .. } | Fact::MoveOn { queue, sequence, to, .. } => {

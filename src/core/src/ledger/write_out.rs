@@ -216,6 +216,8 @@ impl Ledger {
             let parts = queue.runs.iter().filter(move |part| !is_indexed(part));
             let parts = parts.map(move |part| Message::Part(id, part));
             let beside = Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id));
+            let watermark = Some(queue.watermark).filter(|below| *below != Sequence::MAX);
+            let beside = beside.chain(watermark.map(|below| Fact::Watermark { queue: id, below }));
             let beside = beside.chain(queue.stream_facts(id, format)).map(Message::State);
             parts.chain([Message::State(state)]).chain(beside)
         });

@@ -86,7 +86,7 @@ impl Alarms {
     /// Checks for ever, and tells the broker and the health checks.
     pub(crate) async fn watch(self, broker: Broker, status: Arc<Status>) -> Infallible {
         let mut pause = Duration::ZERO;
-        let mut given_back = Instant::now();
+        let (mut given_back, mut is_memory_low) = (Instant::now(), false);
         loop {
             tokio::time::sleep(pause).await;
             pause = self.check_interval;
@@ -109,6 +109,10 @@ impl Alarms {
             }
             if let Some(shortage) = changed {
                 broker.set_shortage(shortage);
+            }
+            if let Some((resident, limit)) = measured.resident_bytes.zip(stats.memory_limit_bytes) {
+                is_memory_low = resident > limit / 100 * if is_memory_low { 65 } else { 70 };
+                broker.inner().set_memory_low(is_memory_low);
             }
             status.set_alarms(stats.memory, stats.disk);
             if stats.memory && given_back.elapsed() >= GIVE_BACK_INTERVAL {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use isthmus_broker::cluster::SingleOptions;
 use isthmus_broker::storage::fs::{PooledStorage, ReserveOptions, ReservedStorage};
 use isthmus_broker::storage::{self, LogOptions, RealStorage, SharedStorage, Threads};
-use isthmus_broker::{BrokerOptions, Combining, PagingOptions, RecoveryError, ScrubOptions};
+use isthmus_broker::{
+    BrokerOptions, Combining, HandoverOptions, PagingOptions, RecoveryError, ScrubOptions,
+};
 use isthmus_contract::model::{BindingFilters, Encodings, binding};
 
 use crate::alarms::disk_free_bytes;
@@ -166,6 +168,10 @@ pub(super) fn start(
             .filter(|name| !name.is_empty()),
         fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
         queues_offline_qos0: config.mqtt.queue_qos0_messages,
+        handover: HandoverOptions {
+            reconnect_grace: config.mqtt.reconnect_grace.0,
+            ..HandoverOptions::for_memory(memory_limit)
+        },
         mqtt_drops_newest: config.mqtt.queue_overflow.drops_newest(),
         on_log_failure: Box::new(|error| end_process(&error)),
         threads: Threads::real(),

@@ -141,13 +141,14 @@ impl Clients {
 
     /// Has the leader close the forwarded clients as a stopping broker does. Disconnects them if it
     /// cannot.
-    pub(crate) async fn close_forwarded(&self) {
+    pub(crate) async fn close_forwarded(&self, within: Duration) {
         let Some(way) = &self.0 else { return };
-        if let Place::There(_, addr) = way.place()
+        while let Place::There(_, addr) = way.place()
             && let Ok(Ok((_, Answer::ClosingClients))) =
-                timeout(TIMEOUT, ask(&way.dialer, &addr, &Question::CloseClients)).await
+                timeout(TIMEOUT, ask(&way.dialer, &addr, &Question::CloseClients { within })).await
         {
-            return;
+            // Again, for clients that were still connecting.
+            tokio::time::sleep(10 * RETRY).await;
         }
         self.disconnect_forwarded();
     }

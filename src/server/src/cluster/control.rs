@@ -1,6 +1,8 @@
 //! Requests between nodes beside consensus. They are rare, and encoded as JSON so that later
 //! versions can add fields.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use isthmus_admin::{EncryptionOperation, EncryptionResult, LogLevelOperation, LogLevelResult};
 use isthmus_api::connections::RefusedClient;
@@ -48,7 +50,12 @@ pub(super) enum Question {
         client: String,
     },
     /// I am stopping: close the clients that I forward, each as its protocol requires.
-    CloseClients,
+    CloseClients {
+        /// The time to spread that over.
+        within: Duration,
+    },
+    /// I am your replica, and your log contradicts an entry that I have committed.
+    Diverged,
     /// How are your memory and disk?
     #[serde(rename = "figures")]
     Stats,
@@ -95,6 +102,8 @@ pub(super) enum Answer {
     Serves(bool),
     /// To [`Question::CloseClients`].
     ClosingClients,
+    /// To [`Question::Diverged`]: the cluster serves no more clients.
+    Drained,
     /// To [`Question::Stats`]: what the management API shows of the node.
     #[serde(rename = "figures")]
     Stats(Box<NodeStats>),

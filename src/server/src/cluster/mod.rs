@@ -321,7 +321,10 @@ impl Peers {
             heartbeat: cluster.heartbeat.0,
             election_timeout: cluster.election_timeout.0,
         };
-        let log = isthmus_broker::cluster::raft::RaftLogOptions { log, ..Default::default() };
+        let mut log = isthmus_broker::cluster::raft::RaftLogOptions { log, ..Default::default() };
+        // An alarm cannot free these entries, so they must leave room for it to clear.
+        let memory_limit = crate::alarms::memory_limit(&self.config.alarms).unwrap_or(u64::MAX);
+        log.memory_bytes = (log.memory_bytes as u64).min(memory_limit / 32) as usize;
         replica::finish_promotion(&self.forming, &options.storage, &log)?;
         let replica_log_bytes = VolumeSizes::of(&self.config).replica_log.0;
         let options_of =

@@ -214,12 +214,37 @@ impl Handling {
                 None => refused(STARTS),
             },
             Question::LogLevel(operation) => Answer::LogLevel(ProcessFilter.apply(&operation)),
-            Question::CloseClients => {
+            Question::Diverged => self.drain_for(from).await,
+            Question::CloseClients { within } => {
                 // Removed, so that the member can forward clients again after its restart.
-                self.closings.lock().remove(&from).inspect(Closing::request);
+                if let Some(closing) = self.closings.lock().remove(&from) {
+                    isthmus_tasks::reported("client-drain", closing.request_gradually(within))
+                        .spawn();
+                }
                 Answer::ClosingClients
             }
             Question::Serves { client } => Answer::Serves(self.passed.lock().contains_key(&client)),
+        }
+    }
+
+    /// Stops serving clients, because a replica has proved that this cluster's data was reverted.
+    async fn drain_for(&self, replica: MemberId) -> Answer {
+        let Some(membership) = self.broker.get().and_then(Broker::membership) else {
+            return refused(STARTS);
+        };
+        let mut peers = membership.status().peers.into_iter();
+        let Some(known) = peers.find(|it| it.is_replica && it.peer.id == replica) else {
+            return refused("the sender is not a replica of this cluster");
+        };
+        tracing::error!(
+            "this cluster's data was reverted: the replica, node {} at {}, has confirmed writes that \
+             are missing here. Refusing clients; see \"Diverged logs\" in docs/guides/cluster.md",
+            replica.node(),
+            known.peer.addr
+        );
+        match membership.member().set_drain(Drain::Requested).await {
+            Ok(()) => Answer::Drained,
+            Err(error) => refused(error.to_string()),
         }
     }
 

@@ -149,10 +149,24 @@ pub(crate) async fn promoted(peers: Option<&Peers>) {
 }
 
 /// Returns once the leader has contradicted a committed entry of this node.
-pub(crate) async fn diverged(peers: Option<&Peers>) -> ClusterError {
+pub(crate) async fn diverged(peers: Option<&Peers>, broker: &Broker) -> ClusterError {
     let Some(peers) = peers else { return std::future::pending().await };
     let divergence = peers.server.diverged().await;
     tracing::error!("{divergence}; stopping");
+    let members = broker.membership().map(|it| it.status().peers).unwrap_or_default();
+    let leader = members.iter().find(|it| it.peer.id == divergence.leader);
+    if let Some(leader) = leader.filter(|_| peers.is_replica()) {
+        // A leader that has just started may have to refuse at first.
+        let report = async {
+            let send = || ask(&peers.dialer, &leader.peer.addr, &Question::Diverged);
+            while !matches!(send().await, Ok((_, Answer::Drained))) {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        if tokio::time::timeout(ASK_AGAIN_AFTER, report).await.is_err() {
+            tracing::error!("the primary may still serve clients with its reverted data; stop it");
+        }
+    }
     ClusterError::Diverged(divergence)
 }
 

@@ -65,6 +65,9 @@ settings! {
         qos0_messages_max: u32 = 10000, range(1..=10_000_000);
         /// The maximum total size of their bodies.
         qos0_bytes_max: ByteSize = "64 MiB", range("1 KiB"..="16 GiB");
+        /// How long wills wait for clients that a node's restart or failure has disconnected. Set it
+        /// above your devices' reconnect time. It also delays the wills of those that do not return.
+        reconnect_grace: TimeSpan = "5s", range("1s"..="1h");
         /// How long the queue of an unused shared subscription is kept.
         shared_expires: TimeSpan = "1h", range("1s"..="365d");
         /// The prefix of response topics, for 5.0 clients that request it (Response Information).

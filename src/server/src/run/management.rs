@@ -168,6 +168,7 @@ impl Metrics for Stats {
             expiries: self.expiries(),
             reload_errors: self.tls.iter().filter_map(Tls::reload_error).chain(of_peers).collect(),
             connections: (self.connections.open() as u64, self.connections_max),
+            free_bytes: self.alarms.stats().disk_free_bytes,
             settings,
             ..NodeReport::default()
         }

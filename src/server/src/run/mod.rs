@@ -203,7 +203,7 @@ async fn wait(
             Ok(Then::Exit)
         }
         () = cluster::removed(peers, broker.inner()) => Ok(Then::Exit),
-        error = cluster::diverged(peers) => Err(error.into()),
+        error = cluster::diverged(peers, broker.inner()) => Err(error.into()),
         () = cluster::promoted(peers) => Ok(Then::Restart),
         never = files.reload_at_signals(reloads, manager) => match never {},
         never = files.reload_at_changes() => match never {},

@@ -199,6 +199,7 @@ impl Server {
         }
         self.management.api.flush_audit_log().await;
         hand_over(&self.broker).await;
+        self.broker.inner().prepare_to_stop().await;
         self.accepting.shutdown().await;
         self.close_connections().await;
         if let Some(exporter) = &self.cloudwatch {
@@ -324,7 +325,7 @@ impl Server {
         tracing::info!(connections, drain_s = drain.as_secs(), "closing connections");
         let close_forwarded = async {
             self.peers.as_deref().inspect(|peers| peers.close_clients());
-            self.clients.close_forwarded().await;
+            self.clients.close_forwarded(drain / 2).await;
             std::future::pending::<Infallible>().await
         };
         let left = tokio::select! {

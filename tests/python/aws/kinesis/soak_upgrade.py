@@ -58,7 +58,7 @@ def test_numbers_stay_valid_and_ordered(tmp_path):
             producing = pool.submit(produce)
             try:
                 upgrade(3)
-                eventually(lambda: all(node.status()["format"] == 5 for node in cluster.running), 30)
+                eventually(lambda: all(node.status()["format"] == 6 for node in cluster.running), 30)
             finally:
                 is_upgraded.set()
             producing.result()

@@ -50,6 +50,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         fan_out_slice: isthmus_broker::FAN_OUT_SLICE,
         queues_offline_qos0: false,
         mqtt_drops_newest: false,
+        handover: isthmus_broker::HandoverOptions::default(),
         name_seed: [1; 32],
         on_log_failure: Box::new(|error| panic!("{error}")),
         threads: Threads::real(),

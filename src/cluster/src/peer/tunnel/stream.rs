@@ -70,7 +70,7 @@ impl Shared {
                     self.tunnel.buffers.unread.fetch_add(bytes.len(), Ordering::Relaxed);
                     state.unread.extend(&bytes[..]);
                 }
-                Some(Err(_)) => state.end = Some(Err(io::ErrorKind::ConnectionReset)),
+                Some(Err(error)) => state.end = Some(Err(super::kind_of(&error))),
                 None => state.end = Some(Ok(())),
             }
             is_open = state.end.is_none();

@@ -266,6 +266,7 @@ fn fact() -> impl Strategy<Value = Fact> {
         (id(), number(), number().prop_map(IdSalt))
             .prop_map(|(queue, end, salt)| Fact::EarlierSalt { queue, end, salt }),
         id().prop_map(Fact::NextQueue),
+        (id(), number()).prop_map(|(queue, below)| Fact::Watermark { queue, below }),
         (id(), stream_change().prop_map(Box::new))
             .prop_map(|(queue, change)| Fact::Stream { queue, change }),
         number().prop_map(Fact::EntryNumber),

@@ -140,12 +140,16 @@ impl Dispatcher {
             self.clean_up_deleted_queues();
         }
         self.cleanup.departing.remove(&id);
+        let is_interrupted = self.sessions.interrupted.remove(&id);
         let Some(session) = self.sessions.remove(id) else { return };
         self.stats.traffic.forget_session(session.protocol);
         self.note_departure(id, &session);
 
         match (&session.client, departure.ending) {
             (None, _) => {}
+            (Some(client), Ending::Own(CloseOptions::CONNECTION_LOST)) if is_interrupted => {
+                self.client_manager().client_interrupted(client);
+            }
             (Some(client), Ending::Own(options)) => {
                 self.client_manager().client_disconnected(client, options)
             }

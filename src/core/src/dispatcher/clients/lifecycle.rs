@@ -9,7 +9,7 @@ use isthmus_model::internal::{MQTT_NO_LOCAL_SUFFIX, MQTT_SESSION_PREFIX};
 use isthmus_model::publisher::PublishedBy;
 use isthmus_model::{Batch, CommandError, IfOpen, OpenSession, Reply, SessionId, Will};
 
-use super::{ClientManager, ClientSessions, OpenClient};
+use super::{ClientManager, ClientSessions, OpenClient, will_key};
 use crate::clients::{Client, ClientChange, ClientKey, Notes, Presence};
 use crate::dispatcher::sessions::Sessions;
 
@@ -130,6 +130,19 @@ impl ClientManager<'_> {
         self.clients.set_client_timer(key);
     }
 
+    /// The same if a node has stopped or failed: a will waits for its client to return.
+    pub(crate) fn client_interrupted(&mut self, open: &OpenClient) {
+        let Some(client) = self.clients.persistent.get(&open.key).filter(|it| it.will.is_some())
+        else {
+            return self.client_disconnected(open, CloseOptions::CONNECTION_LOST);
+        };
+        let (at, expiry_ms) = (self.turn.clock.log, client.expiry_ms);
+        let change = ClientChange::Closed { at, lost: true, expiry_ms, keeps_will: true };
+        self.clients.close(&open.key);
+        self.clients.change_client(self.turn, &open.key, change);
+        self.clients.set_client_timer(&open.key);
+    }
+
     /// Ends a persistent session. Its will is published if it still has one and `publish_will`; queues
     /// that no other session holds are deleted.
     pub(crate) fn end_client(&mut self, key: &ClientKey, publish_will: bool) {
@@ -181,11 +194,11 @@ impl ClientManager<'_> {
             Presence::Closed(at) => (at, false),
             Presence::Lost(at) => (at, true),
         };
-        if client.ends_at() <= self.turn.clock.log {
+        if self.clients.persistent.ends_at(&client) <= self.turn.clock.log {
             self.stats.counters.sessions_expired += 1;
             return self.end_client(key, true);
         }
-        if client.will_at() <= self.turn.clock.log
+        if self.clients.persistent.will_at(&client) <= self.turn.clock.log
             && let Some(will) = &client.will
         {
             self.publish_will(key, &will.batch);
@@ -208,6 +221,13 @@ impl ClientManager<'_> {
         open: &OpenSession,
     ) -> Reply {
         let before = self.clients.persistent.get(&key).cloned();
+        if let Some(will) =
+            open.will.as_ref().filter(|_| before.is_none() && !self.clients.by_will.is_empty())
+            && let Some(same) = self.clients.by_will.get(&will_key(&key, &user, will))
+            && let Some(earlier) = same.first().cloned()
+        {
+            self.end_client(&earlier, false);
+        }
         let notes = match before.filter(|client| !open.clean && client.expiry_ms > 0) {
             Some(client) => {
                 self.publish_overtaken_will(&key, &client);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use isthmus_model::internal::Internal;
-use isthmus_model::{IdSet, QueueId, SessionId, Time};
+use isthmus_model::{IdSet, QueueId, SessionId, Time, Will};
 
 use super::queues::{Queue, Queues};
 use super::routing::Routing;
@@ -22,7 +22,7 @@ use super::stats::Stats;
 use super::topology::Catalog;
 use super::turn::Turn;
 use crate::Fact;
-use crate::clients::{Client, ClientChange, ClientKey, Clients, Notes};
+use crate::clients::{Client, ClientChange, ClientKey, Clients, Grace, Notes, Presence};
 use crate::ledger::client_bytes;
 
 pub(crate) use self::lifecycle::CloseOptions;
@@ -55,13 +55,30 @@ pub(crate) struct ClientSessions {
     due: BTreeSet<(Time, ClientKey)>,
     /// The time of each session in `due`.
     timers: HashMap<ClientKey, Time>,
+    /// Clean sessions whose will waits for them. They may return with another generated client ID.
+    by_will: BTreeMap<WillKey, BTreeSet<ClientKey>>,
+}
+
+/// The virtual host, user, topic and payload of a will.
+type WillKey = (Arc<str>, Arc<str>, String, Vec<u8>);
+
+fn will_key(key: &ClientKey, user: &Arc<str>, will: &Will) -> WillKey {
+    let (batch, record) = (&will.batch, &will.batch.records[0]);
+    let (topic, payload) = (batch.routing_key(record).to_owned(), batch.body(record).to_vec());
+    (Arc::clone(&key.vhost), Arc::clone(user), topic, payload)
+}
+
+fn waiting_will(key: &ClientKey, client: &Client) -> Option<WillKey> {
+    let waits = client.expiry_ms == 0 && matches!(client.presence, Presence::Lost(_));
+    client.will.as_ref().filter(|_| waits).map(|will| will_key(key, &client.user, will))
 }
 
 impl ClientSessions {
     /// The sessions at the beginning of a term: no client is connected.
-    pub(crate) fn recovered(persistent: &Clients) -> ClientSessions {
+    pub(crate) fn recovered(persistent: &Clients, grace: Grace) -> ClientSessions {
         let mut clients =
             ClientSessions { persistent: persistent.clone(), ..ClientSessions::default() };
+        clients.persistent.grace = grace;
         for (key, client) in persistent.iter() {
             clients.set_timer(key, client);
         }
@@ -106,7 +123,10 @@ impl ClientSessions {
     /// Sets the timer of a session for the time when its will is due or it ends.
     fn set_timer(&mut self, key: &ClientKey, client: &Client) {
         self.clear_timer(key);
-        let at = client.will_at().min(client.ends_at());
+        if let Some(will) = waiting_will(key, client) {
+            self.by_will.entry(will).or_default().insert(key.clone());
+        }
+        let at = self.persistent.will_at(client).min(self.persistent.ends_at(client));
         if at != Time::NEVER {
             self.due.insert((at, key.clone()));
             self.timers.insert(key.clone(), at);
@@ -123,6 +143,12 @@ impl ClientSessions {
     }
 
     fn clear_timer(&mut self, key: &ClientKey) {
+        if !self.by_will.is_empty()
+            && let Some(will) = self.persistent.get(key).and_then(|it| waiting_will(key, it))
+            && self.by_will.get_mut(&will).is_some_and(|keys| keys.remove(key) && keys.is_empty())
+        {
+            self.by_will.remove(&will);
+        }
         if let Some(at) = self.timers.remove(key) {
             self.due.remove(&(at, key.clone()));
         }
@@ -157,6 +183,7 @@ impl ClientSessions {
         self.open.retain(|key, _| &*key.vhost != vhost);
         self.connection_ids.retain(|key, _| &*key.vhost != vhost);
         self.due.retain(|(_, key)| &*key.vhost != vhost);
+        self.by_will.retain(|(of, ..), _| &**of != vhost);
         self.timers.retain(|key, _| &*key.vhost != vhost);
     }
 }

@@ -81,7 +81,7 @@ impl ClientSessions {
                 user: Arc::clone(&client.user),
                 connection,
                 expiry_ms: client.expiry_ms,
-                ends_at: calendar.to_unix(client.ends_at()),
+                ends_at: calendar.to_unix(self.persistent.ends_at(client)),
                 notes: client.notes.len(),
                 has_will: client.will.is_some(),
                 queues: client.held.iter().filter_map(name).collect(),

@@ -86,12 +86,14 @@ impl ConsumerManager<'_> {
         let Some(session) = session else { return (0, 0) };
         let mut shared = u32::MAX;
         if let Some(window) = window.and_then(|w| session.windows.get_mut(w)) {
-            shared = window.left();
+            // Nobody passes those that wait already.
+            shared = if window.waiting.is_empty() { window.left() } else { 0 };
             if shared == 0 && !std::mem::replace(&mut consumer.waits_for_window, true) {
                 window.waiting.push_back(key);
             }
         }
         let room = session.unread.room(&self.turn.options, self.turn.clock.monotonic);
+        let room = if session.paused.is_empty() { room } else { 0 };
         let credit = own.min(shared);
         let is_paused = credit > 0 && room == 0;
         if is_paused && !std::mem::replace(&mut consumer.waits_for_outbox, true) {

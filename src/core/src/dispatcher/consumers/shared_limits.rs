@@ -37,8 +37,8 @@ impl Consumers {
 impl ConsumerManager<'_> {
     /// Takes out the consumers that waited for the next limit that has room again.
     pub(crate) fn next_waiters(&mut self) -> Option<Vec<Waiter>> {
-        let (session, window) = self.consumers.reopened.pop_front()?;
-        let Some(session) = self.sessions.get_mut(session) else { return Some(Vec::new()) };
+        let (id, window) = self.consumers.reopened.pop_front()?;
+        let Some(session) = self.sessions.get_mut(id) else { return Some(Vec::new()) };
         let window = window.and_then(|window| session.windows.get_mut(window));
         let for_window = window.map(|it| std::mem::take(&mut it.waiting)).unwrap_or_default();
         // A window's consumers compete for the outbox too.
@@ -57,11 +57,29 @@ impl ConsumerManager<'_> {
         }
         waiters.sort_unstable();
         for of_queue in waiters.chunk_by_mut(|a, b| a.queue == b.queue) {
-            let latest = of_queue[of_queue.len() - 1].served_at;
+            let latest = self.last_served(id, of_queue[0].queue);
             of_queue.iter_mut().for_each(|waiter| waiter.queue_served_at = latest);
         }
         waiters.sort_unstable();
         Some(waiters)
+    }
+
+    /// When a queue last delivered to any consumer of a session, whether that one waits or not.
+    fn last_served(&self, id: SessionId, queue: QueueId) -> u64 {
+        let Some((session, queue)) = self.sessions.get(id).zip(self.queues.get(queue)) else {
+            return 0;
+        };
+        let served_at = |key: usize| {
+            let consumer = &self.consumers[key];
+            (consumer.session == id && consumer.queue == queue.id).then_some(consumer.served_at)
+        };
+        // Either list can be long.
+        let latest = if queue.consumers.len() <= session.consumers.len() {
+            queue.consumers.iter().filter_map(served_at).max()
+        } else {
+            session.consumers.values().copied().filter_map(served_at).max()
+        };
+        latest.unwrap_or(0)
     }
 
     /// Lets waiters take turns in their queue again.

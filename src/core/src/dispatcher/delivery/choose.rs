@@ -27,6 +27,8 @@ pub(crate) enum Served {
     Fully,
     /// There is more to look at, once other queues have had their turn.
     InPart,
+    /// The rest waits until a higher watermark is committed.
+    UpToWatermark,
     /// The budget of the turn is spent.
     Enough,
 }

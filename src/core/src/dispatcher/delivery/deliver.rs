@@ -89,16 +89,24 @@ impl Deliverer<'_> {
             }
             if queue.ready.is_chosen_from() {
                 // The last delivery has given a sticky group its owner.
-                return self.serve_choosing(ledger, id);
+                return if queue.has_watermark() {
+                    Served::Enough
+                } else {
+                    self.serve_choosing(ledger, id)
+                };
             }
             // No page is read for a queue whose consumers have no credit.
             if queue.turns.is_empty() || !self.queues.front_is_here(ledger, id) {
                 return Served::Fully;
             }
+            let allowed = self.queues.get_mut(id).map_or(0, |it| it.deliverable(self.turn, ledger));
+            if allowed == 0 {
+                return Served::UpToWatermark;
+            }
             let Some((key, credit, room)) = self.consumer_manager().next_consumer(id) else {
                 return Served::Fully;
             };
-            self.deliver(ledger, id, key, credit, room);
+            self.deliver(ledger, id, key, credit.min(allowed), room);
         }
     }
 

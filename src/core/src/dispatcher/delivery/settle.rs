@@ -366,8 +366,17 @@ impl Deliverer<'_> {
         let queue = self.queues.get_mut(id);
         let Some(checkouts) = queue.and_then(|queue| queue.checkouts.as_mut()) else { return true };
         let taken = checkouts.take_of(session, max);
+        // Maintenance must not dead-letter a prefetch, and ActiveMQ's redelivery plugin limits only
+        // poison messages.
+        let is_exempt = self.sessions.interrupted.contains(&session)
+            || self.retry_of(ledger, id).is_some_and(|retry| retry.poison && !retry.failed);
         for checkout in &taken {
-            self.settle_checkout(ledger, id, checkout, Outcome::Requeue);
+            if is_exempt {
+                self.turn.budget.add_steps(1);
+                self.requeue_counted(ledger, id, checkout.first, checkout.len.into(), None);
+            } else {
+                self.settle_checkout(ledger, id, checkout, Outcome::Requeue);
+            }
         }
         self.stats.update_queue(self.turn, self.queues, id);
         taken.len() < max

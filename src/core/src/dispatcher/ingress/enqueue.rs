@@ -140,7 +140,7 @@ impl Ingress<'_> {
             let answer = Answer { until, message_id: identity.message_id, sequence };
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.leased_mut().answers.remember(key, answer);
-                if queue.stores(message.flags) {
+                if queue.stores(self.turn, message.flags) {
                     draft.answers.push((key, answer));
                 }
             }

@@ -41,7 +41,7 @@ impl Ingress<'_> {
                 self.enqueue(*id, batch, record, len, routed);
                 return false;
             }
-            is_logged |= queue.stores(flags);
+            is_logged |= queue.stores(self.turn, flags);
             last = Some(*id);
             true
         });

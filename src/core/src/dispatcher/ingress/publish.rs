@@ -257,9 +257,11 @@ impl Ingress<'_> {
                 QueueEffect::Ready { .. } | QueueEffect::Hide { .. } => {
                     self.turn.proposals.after_next(effect);
                 }
-                QueueEffect::EnqueueVolatile { queue, .. } => {
+                QueueEffect::EnqueueVolatile { queue, ref run } => {
                     let recalled = self.routing.recalls.entry_of(queue);
-                    if let Some(effect) = self.turn.proposals.after(recalled, effect) {
+                    let entry =
+                        recalled.max(self.queues.preceding_entry(self.turn, queue, run.len));
+                    if let Some(effect) = self.turn.proposals.after(entry, effect) {
                         self.queues.apply(ledger, effect);
                     }
                 }
@@ -551,7 +553,8 @@ impl Ingress<'_> {
         let Admitted { queue: id, record, len, delay, .. } = admitted;
         let Some(placement) = self.router().accept(batch, admitted) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
-            let run = MessageRun { annotations, ..self.turn.new_run(batch, record, len) };
+            let first = self.queues.early_sequence(self.turn, id, len);
+            let run = MessageRun { first, annotations, ..self.turn.new_run(batch, record, len) };
             return routed.effects.push(match delay {
                 None => QueueEffect::EnqueueVolatile { queue: id, run },
                 Some(_) => QueueEffect::EnqueueDelayed { queue: id, run },

@@ -415,6 +415,8 @@ impl LeaseManager<'_> {
                 if queue.volatile().run(first).is_some() {
                     epoch = of_this_term(epoch);
                 }
+                let checkouts = queue.checkouts_mut();
+                checkouts.delivered_below = checkouts.delivered_below.max(run.end());
                 let counters = queue.counters_mut();
                 counters.fetched += len;
                 counters.redelivered += if redelivered { len } else { 0 };

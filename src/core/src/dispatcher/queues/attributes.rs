@@ -11,6 +11,7 @@ use super::ttl::{EARLIER_TTLS, LoggedTtls, POLICY_TTL};
 use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::turn::{Effect, Turn, check_leases, check_nesting};
 use crate::groups::Groups;
+use crate::policy::TransientMessages;
 use crate::{Fact, Ledger};
 
 /// About how many bytes the attributes of a queue have in the log beside their values.
@@ -87,8 +88,9 @@ impl Queue {
             return;
         }
         self.ready.set_groups(Groups::of(set) == Groups::Strict);
-        self.stores_transient |=
-            set.get(attributes::CREATED).or(set.get(attributes::MODIFIED)).is_some();
+        if set.get(attributes::CREATED).or(set.get(attributes::MODIFIED)).is_some() {
+            self.transient_by_type = Some(TransientMessages::Store);
+        }
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
         rare.ttls = LoggedTtls::of(set);

@@ -51,6 +51,8 @@ pub(crate) struct Checkouts {
     by_deadline: BTreeSet<(Time, Sequence)>,
     /// When the timer for the first of them is set, if it is.
     timer_at: Option<Time>,
+    /// This term has delivered no message from here on that is still in the queue.
+    pub(crate) delivered_below: Sequence,
 }
 
 impl Checkouts {
@@ -62,6 +64,7 @@ impl Checkouts {
     /// Notes a checkout of sequences that are not checked out.
     pub(crate) fn insert(&mut self, checkout: Checkout) {
         self.len += u64::from(checkout.len);
+        self.delivered_below = self.delivered_below.max(checkout.end());
         if let Some((_, last)) = self.runs.range_mut(..checkout.first).next_back()
             && last.end() == checkout.first
             && last.epoch == checkout.epoch

@@ -26,6 +26,8 @@ pub(crate) enum QueueEffect {
     EnqueueVolatile { queue: QueueId, run: MessageRun },
     /// The same, hidden for the queue's delivery delay.
     EnqueueDelayed { queue: QueueId, run: MessageRun },
+    /// More messages may be delivered.
+    WatermarkRaised { queue: QueueId },
     /// The oldest messages of a stream are gone.
     Trimmed { queue: QueueId },
     /// The ledger has these annotations of a message.
@@ -66,6 +68,7 @@ impl Queues {
                     leased.forgetting -= 1;
                 }
             }
+            QueueEffect::WatermarkRaised { queue } => self.mark_dirty(queue),
             QueueEffect::Trimmed { queue } => {
                 if let Some(stream) = self.table.get_mut(&queue).and_then(|q| q.stream_mut()) {
                     stream.end_trim();

@@ -33,8 +33,10 @@ mod ranges;
 mod ready;
 mod skipped;
 mod timers;
+mod transient;
 mod ttl;
 mod turns;
+mod watermark;
 
 use std::collections::BTreeSet;
 

@@ -127,8 +127,11 @@ impl Pages {
 
     /// Forgets pages that were not used lately, until the rest is within the bound or held.
     fn trim(&mut self) {
-        let mut passed_over = 0;
+        // A queue that checks two oversized pages in one turn would read them alternately forever.
+        let is_needed = !self.awaited.is_empty();
+        let (mut passed_over, kept) = (0, if is_needed { 2 } else { 0 });
         while self.bytes > self.bytes_max
+            && self.hand.len() > kept
             && passed_over < self.hand.len()
             && let Some(key) = self.hand.pop_front()
         {

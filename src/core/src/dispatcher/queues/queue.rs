@@ -8,8 +8,8 @@ use std::sync::Arc;
 use isthmus_model::internal::Internal;
 use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
-    Behaviour, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, RecordFlags, Sequence,
-    SessionId, SharedFilter, Table, Time,
+    Behaviour, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
+    SharedFilter, Table, Time,
 };
 
 use super::checkouts::Checkouts;
@@ -21,6 +21,7 @@ use super::priorities::{Priorities, by_priority};
 use super::ready::Ready;
 use super::ttl::LoggedTtls;
 use super::turns::Turns;
+use super::watermark::Watermark;
 use crate::dedup::DedupOptions;
 use crate::dispatcher::consumers::{Owners, Seniority};
 use crate::dispatcher::dead_letters::{Cause, ExpiryScan, HeldDeadLetters};
@@ -31,7 +32,7 @@ use crate::dispatcher::streams::Stream;
 use crate::dispatcher::turn::Turn;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
-use crate::policy::{Effective, Retry, is_quorum};
+use crate::policy::{Effective, Retry, TransientMessages, is_quorum};
 use crate::{Ledger, MessageRun, Part, RunMap};
 
 /// One queue: the order of its messages, its consumers, and the messages that are not in the log.
@@ -44,8 +45,8 @@ pub(crate) struct Queue {
     policy_effects: Option<Box<PolicyEffects>>,
     /// If it looks at priorities.
     pub(super) priorities: Option<Priorities>,
-    /// Whether transient messages are logged too, provided that it is durable.
-    pub(super) stores_transient: bool,
+    /// Where transient messages are kept, if its type decides that.
+    pub(super) transient_by_type: Option<TransientMessages>,
     /// If it drops duplicates.
     pub(crate) dedup: Option<Arc<DedupOptions>>,
     /// The sequence of the next message.
@@ -182,6 +183,9 @@ pub(crate) struct RareState {
     pub(super) body_bytes_max: Option<u32>,
     /// If it is federated, or mesh links have consumed from it.
     pub(super) federation: Option<Box<FederationState>>,
+    /// Whether new transient messages are logged because of its backlog.
+    pub(super) spills: bool,
+    pub(super) watermark: Option<Box<Watermark>>,
     /// If it is a stream.
     stream: Option<Box<Stream>>,
 }
@@ -203,7 +207,14 @@ impl Queue {
             can_expire: def.options.message_ttl_ms.is_some(),
             policy_effects: None,
             priorities: Priorities::of(&def, turn.is_enabled(Behaviour::QuorumPriorities)),
-            stores_transient: def.is_stream() || is_quorum(&def) || is_on_the_way,
+            transient_by_type: if def.is_stream() || is_quorum(&def) || is_on_the_way {
+                Some(TransientMessages::Store)
+            } else {
+                // QoS 0 promises at most one delivery, and a full queue looks for it only in memory.
+                Internal::of_name(&def.name)
+                    .filter(|it| it.is_mqtt())
+                    .map(|_| TransientMessages::Memory)
+            },
             delays,
             // Arguments that make no sense are refused before; an older log may hold some.
             dedup: DedupOptions::of(&def.arguments).ok().flatten().map(Arc::new),
@@ -231,6 +242,7 @@ impl Queue {
     /// Takes over what the ledger holds, at the beginning of a term.
     pub(crate) fn recover(&mut self, held: &QueueLedger) {
         self.next = held.next;
+        self.recover_watermark(held.watermark);
         if let Some(stream) = self.stream_mut() {
             return stream.recover(held);
         }
@@ -453,12 +465,6 @@ impl Queue {
         self.def.lifetime == Lifetime::Durable
     }
 
-    /// Whether a message with these flags is written to the log.
-    #[inline]
-    pub(crate) fn stores(&self, flags: RecordFlags) -> bool {
-        self.is_durable() && (self.stores_transient || flags.has(RecordFlags::DURABLE))
-    }
-
     /// Gives out the sequences of `len` messages; returns the first.
     pub(crate) fn assign_sequences(&mut self, len: u32) -> Sequence {
         let first = self.next;
@@ -481,7 +487,7 @@ impl Queue {
         };
     }
 
-    /// Enqueues messages that are not in the log. Their sequences are assigned here.
+    /// Enqueues messages that are not in the log. They get sequences here, unless they have any.
     pub(crate) fn enqueue_volatile(&mut self, run: MessageRun) {
         let part = self.take_in(run);
         self.ready_bytes += part.body_bytes();
@@ -498,7 +504,10 @@ impl Queue {
     }
 
     fn take_in(&mut self, mut run: MessageRun) -> Part {
-        run.first = self.assign_sequences(run.len);
+        if run.first == 0 {
+            run.first = self.assign_sequences(run.len);
+        }
+        self.unpin(&mut run);
         self.new_from = self.new_from.min(run.first);
         self.unreserve(run.len.into(), run.body_bytes());
         self.counters_mut().published += u64::from(run.len);

@@ -133,7 +133,8 @@ impl Router<'_> {
         let (rules, message) = (arrival.rules(), &batch.records[record as usize]);
         let mut key = None;
         if let Some(options) = queue.dedup.as_ref().filter(|_| rules.deduplication) {
-            let (window, is_logged) = (DedupScope::Queue(id), queue.stores(message.flags));
+            let (window, is_logged) =
+                (DedupScope::Queue(id), queue.stores(self.turn, message.flags));
             key = dedup_entry(self.turn, window, options, is_logged, batch, message);
             if key.as_ref().is_some_and(|key| self.routing.has_seen(self.turn, key)) {
                 return Admission::Discarded(DiscardReason::Duplicate, 1);
@@ -182,9 +183,10 @@ impl Router<'_> {
 
     /// Takes messages in; they are pending until they become ready.
     ///
-    /// Messages for the log get their sequences here, and their placement is returned. The others get
-    /// theirs in [`Queue::enqueue_volatile`], which the caller must bring about.
+    /// Messages for the log get their sequences here, and their placement is returned. For the others,
+    /// the caller must bring about [`Queue::enqueue_volatile`].
     #[inline]
+    #[expect(clippy::needless_pass_by_value, reason = "an admission is valid only once")]
     pub(crate) fn accept(&mut self, batch: &Batch, admitted: Admitted) -> Option<Placement> {
         self.remember(&admitted);
         let Admitted { queue: id, record, len, .. } = admitted;
@@ -193,7 +195,7 @@ impl Router<'_> {
         if queue.stream().is_none() {
             queue.reserve(len.into(), batch.body_bytes(record, len));
         }
-        let is_stored = queue.stores(batch.records[record as usize].flags);
+        let is_stored = queue.stores(self.turn, batch.records[record as usize].flags);
         is_stored.then(|| Placement { queue: id, first: queue.assign_sequences(len), record, len })
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct Sessions {
     send_targets: IdMap<SessionId, SendTargets>,
     /// Those whose virtual host was deleted. They may not use a new one of the same name.
     without_vhost: IdSet<SessionId>,
+    /// Those that end because a node has stopped or failed.
+    pub(crate) interrupted: IdSet<SessionId>,
     pub(crate) suspended: Suspended,
 }
 

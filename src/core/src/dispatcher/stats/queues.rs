@@ -5,6 +5,8 @@
 //! and adds it to a change list, which observers drain in bounded batches
 //! ([`crate::Dispatcher::take_queue_changes`]).
 
+use std::collections::BTreeSet;
+
 use isthmus_model::{AttachMode, QueueId, Time};
 
 use super::notices::is_of_service;
@@ -103,6 +105,8 @@ struct Amounts {
     consumers: u32,
     /// Whether `ready` counts messages of a stream.
     is_stream: bool,
+    /// The memory of its transient messages, if they can be stored.
+    transient_bytes: u64,
 }
 
 /// What a queue keeps for its statistics, from its first message or consumer on.
@@ -129,6 +133,9 @@ pub(super) struct Totals {
     consumers: u64,
     stream_messages: u64,
     stream_bytes: u64,
+    transient_bytes: u64,
+    /// Queues with a large backlog that can neither go to disk nor overflow.
+    large_in_memory: BTreeSet<QueueId>,
     /// The number of the latest watch; 0 before the first.
     watch: u32,
     /// Queues that have changed since the observer took them; `None` while nobody observes.
@@ -141,6 +148,7 @@ impl Totals {
         self.ready_bytes = self.ready_bytes - old.ready_bytes + new.ready_bytes;
         self.unacked = self.unacked - old.unacked + new.unacked;
         self.consumers = self.consumers - u64::from(old.consumers) + u64::from(new.consumers);
+        self.transient_bytes = self.transient_bytes - old.transient_bytes + new.transient_bytes;
         if old.is_stream || new.is_stream {
             self.stream_messages = self.stream_messages - old.ready + new.ready;
             self.stream_bytes = self.stream_bytes - old.ready_bytes + new.ready_bytes;
@@ -159,6 +167,7 @@ impl Totals {
     /// A queue is gone; `left` others are there.
     pub(crate) fn forget(&mut self, queue: &mut Queue, left: usize) {
         let id = queue.id;
+        self.large_in_memory.remove(&id);
         let Some(stats) = &mut queue.stats else { return };
         self.replace(stats.share, Amounts::default());
         self.list(id, stats);
@@ -179,6 +188,7 @@ impl Queue {
                 + self.held_dead_letters().0,
             consumers: self.consumers.len() as u32,
             is_stream: ready > 0 && self.stream().is_some(),
+            transient_bytes: 0,
         }
     }
 
@@ -244,7 +254,18 @@ impl Stats {
         let Some(queue) = queues.get_mut(id).filter(|queue| queue.delays.is_none()) else {
             return;
         };
-        let now = queue.amounts();
+        let (mut now, bytes) = (queue.amounts(), queue.volatile().unpaged_bytes());
+        if bytes > 0 && queue.keeps_transient(turn) {
+            now.transient_bytes = bytes;
+        }
+        queue.decide_spilling(turn, self.totals.transient_bytes);
+        if bytes - now.transient_bytes > turn.options.handover.large_queue_bytes
+            && queue.options().bytes_max.is_none()
+        {
+            self.totals.large_in_memory.insert(id);
+        } else if !self.totals.large_in_memory.is_empty() {
+            self.totals.large_in_memory.remove(&id);
+        }
         if queue.stats.is_none() && now == Amounts::default() {
             return;
         }
@@ -314,6 +335,10 @@ impl Stats {
             stream_messages,
             stream_bytes,
         }
+    }
+
+    pub(crate) fn large_in_memory(&self) -> &BTreeSet<QueueId> {
+        &self.totals.large_in_memory
     }
 
     /// See [`crate::Dispatcher::consumer_count`].

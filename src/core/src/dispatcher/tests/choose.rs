@@ -167,6 +167,8 @@ fn filtering_a_deep_queue_lets_others_pass() {
     rig.attach("anna", wanting(&filter, consuming(1, "q")));
     rig.attach("ben", consuming(1, "other"));
     rig.dispatch();
+    assert!(rig.propose() && rig.commit(), "the watermark is removed first");
+    rig.dispatch();
     assert_eq!(filter.asked(), 500);
     assert_eq!(rig.timeout_ms(), Some(0), "it goes on at once");
     rig.publish("ben", [transient("other", "quick")]);
@@ -213,10 +215,7 @@ fn unwanted_messages_are_read_page_by_page() {
         rig.run();
         most = most.max(rig.dispatcher.page_bytes());
     }
-    assert_eq!(
-        (said(&mut rig, "anna"), filter.asked()),
-        (vec!["consumer 1: a again".into()], 4001)
-    );
+    assert_eq!((said(&mut rig, "anna"), filter.asked()), (vec!["consumer 1: a".into()], 4001));
     assert!(most <= 64 << 10, "{most} bytes of pages");
 }
 

@@ -61,3 +61,14 @@ fn policies_skip_only_the_buffers_that_bridges_have_declared() {
     assert_eq!(to(1000, true), [false, false]);
     assert_eq!(to(BRIDGE_BUFFER_BYTES, false), [false, false], "as earlier releases declare it");
 }
+
+#[test]
+fn quorum_queues_treat_low_priorities_alike() {
+    let order = on_and_off(Behaviour::QuorumPriorities, |rig| {
+        rig.declare("anna", quorum_queue("q"));
+        rig.publish("anna", [durable("q", "1").priority(1), durable("q", "4").priority(4)]);
+        rig.run();
+        rig.drain("q").concat()
+    });
+    assert_eq!(order, ["14", "41"]);
+}

@@ -22,6 +22,7 @@ mod federation;
 mod filters;
 mod flags;
 mod groups;
+mod handover;
 mod holding;
 mod jms;
 mod jms_policies;

@@ -29,7 +29,7 @@ pub(super) use self::outputs::*;
 use crate::dispatcher::{Clock, Dispatcher, DispatcherOptions, Output, QueueStatus};
 use crate::paging::{self, PageContent, PageKey};
 use crate::stream::StreamChange;
-use crate::{Fact, Ledger, LogEntry, MessageRun, PagingScope, Part, codec};
+use crate::{Fact, HandoverOptions, Ledger, LogEntry, MessageRun, PagingScope, Part, codec};
 
 /// The default virtual host of sessions.
 pub(super) const VHOST: &str = "/";
@@ -143,6 +143,7 @@ impl Rig {
             queues_offline_qos0: false,
             fan_out_slice: crate::fan_out::FAN_OUT_SLICE,
             mqtt_drops_newest: false,
+            handover: HandoverOptions::default(),
         };
         let clock = Clock { monotonic: Time::from_millis(5), log: Time::from_millis(1_000_000) };
         let ledger = Ledger::new();
@@ -182,6 +183,36 @@ impl Rig {
     /// A new term begins that places so many stored copies per turn.
     pub(super) fn slice_fan_outs(&mut self, copies: u32) {
         self.options.fan_out_slice = copies;
+        self.crash();
+    }
+
+    /// A new term begins with these options.
+    pub(super) fn set_handover(&mut self, handover: HandoverOptions) {
+        self.options.handover = handover;
+        self.crash();
+    }
+
+    /// Proposes the last entries of a planned handover, one for each fact.
+    pub(super) fn seal(&mut self) {
+        self.dispatcher.log_watermarks(&self.ledger);
+        for promotion in self.dispatcher.promotions().unwrap_or_default() {
+            self.propose();
+            self.dispatcher.promote(promotion);
+        }
+        self.propose();
+    }
+
+    /// Commits the oldest entry after its term's dispatcher has ended.
+    pub(super) fn commit_sealed(&mut self) -> bool {
+        self.in_flight.pop_front().map(|payload| self.apply(payload)).is_some()
+    }
+
+    /// A planned change of leader.
+    pub(super) fn hand_over(&mut self) {
+        self.dispatcher.pause_deliveries();
+        self.run();
+        self.seal();
+        while self.commit_sealed() {}
         self.crash();
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct SessionTransactions {
 
 impl SessionTransactions {
     /// What they publish.
-    pub(super) fn batches(&self) -> impl Iterator<Item = &Arc<Batch>> {
+    pub(crate) fn batches(&self) -> impl Iterator<Item = &Arc<Batch>> {
         self.open.values().flat_map(Transaction::batches)
     }
 }

@@ -12,7 +12,7 @@ use super::Turn;
 use crate::codec::LEVELS_MAX;
 use crate::fact::exchange_format;
 use crate::policy::Policy;
-use crate::{FORMAT_3, FORMAT_4, FORMAT_5, FormatsHeard, Ledger, LogEntry};
+use crate::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FormatsHeard, Ledger, LogEntry};
 
 /// About how many bytes a fact about formats has.
 const FACT_BYTES: u64 = 16;
@@ -146,6 +146,7 @@ pub(crate) fn check_policy(
     policy: &Policy,
 ) -> Result<(), CommandError> {
     let format = match (policy.needs_format_5, policy.needs_format_4()) {
+        _ if policy.definition().transient_messages.is_some() => FORMAT_6,
         (true, _) => FORMAT_5,
         (_, true) => FORMAT_4,
         _ => FORMAT_3,
@@ -163,6 +164,10 @@ impl Turn {
     #[inline]
     pub(crate) fn logs_attributes(&self) -> bool {
         self.format >= FORMAT_3
+    }
+
+    pub(crate) fn logs_watermarks(&self) -> bool {
+        self.format >= FORMAT_6
     }
 
     pub(crate) fn logs_fan_outs(&self) -> bool {

@@ -18,7 +18,7 @@ use isthmus_model::{
 use self::budget::Budget;
 use self::move_budget::MoveBudget;
 use crate::filtering::{Chance, Readers, Routed};
-use crate::{Ledger, MessageRun};
+use crate::{HandoverOptions, Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
 pub(crate) use self::formats::{
@@ -222,4 +222,6 @@ pub struct DispatcherOptions {
     pub queues_offline_qos0: bool,
     /// Whether a full MQTT queue drops its newest messages instead of its oldest.
     pub mqtt_drops_newest: bool,
+    /// What a change of leader may cost.
+    pub handover: HandoverOptions,
 }

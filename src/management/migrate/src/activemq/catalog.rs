@@ -40,7 +40,9 @@ const KNOWN: &[Known] = &[
     known("broker", Changed, "persistent deleteAllMessagesOnStartup",
         "Isthmus always stores persistent messages, and keeps them at a restart."),
     known("broker", Changed, "systemUsage producerSystemUsage consumerSystemUsage",
-        "Backlogs are paged to disk. Producers are blocked at alarms.memory and alarms.disk_free."),
+        "Backlogs are paged to disk. Producers are blocked at alarms.memory and alarms.disk_free. \
+         Non-persistent messages can be redelivered after a restart, unless a policy sets \
+         transient-messages to memory."),
     known("broker", Changed, "useJmx managementContext populateUserNameInMBeans mbeanInvocationTimeout",
         "There is no JMX. Use the management API, /metrics or the read-only Jolokia agent."),
     known("broker", Manual, "sslContext",

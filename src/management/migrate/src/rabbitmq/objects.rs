@@ -158,7 +158,7 @@ fn note_without_effect(policy: &mut Object) {
     let prefixes = ["ha-", "queue-", "max-in-memory-", "initial-cluster-size", "target-group-size"];
     let keys: Vec<&str> = keys
         .map(String::as_str)
-        .filter(|key| prefixes.iter().any(|p| key.starts_with(p)))
+        .filter(|key| *key != "ha-mode" && prefixes.iter().any(|p| key.starts_with(p)))
         .collect();
     if !keys.is_empty() {
         let detail = format!(

@@ -88,6 +88,8 @@ pub(super) struct Term {
     pub(super) purged: u64,
     pub(super) deleted_with_queues: u64,
     pub(super) is_disk_full: bool,
+    /// Including transient messages, which may be promoted.
+    delivered: BTreeSet<(QueueId, Sequence)>,
 }
 
 #[derive(Default)]
@@ -168,6 +170,7 @@ impl Books {
     pub(super) fn delivered(&mut self, got: &Got, is_settled: bool) {
         let message = index_of(got.body.as_bytes());
         assert!(!self.messages[message].is_withheld, "{got:?} was never committed");
+        self.term.delivered.insert((got.queue, got.sequence));
         let Some(copy) = self.copy_of(got) else { return };
         assert_eq!((copy.message, copy.exit), (message, None), "{got:?} is not in its queue");
         assert!(got.redelivered || !copy.was_delivered, "{got:?} is not marked as redelivered");
@@ -225,7 +228,7 @@ impl Books {
                 removed: 0,
             });
             let depth = account.opening + queue.stats().counters.published - account.removed;
-            let newest = account.copies.values_mut().rev().take_while(|copy| copy.peak < depth);
+            let newest = account.copies.values_mut().filter(|copy| copy.peak < depth);
             newest.for_each(|copy| copy.peak = depth);
         }
         for removal in removals {
@@ -353,6 +356,14 @@ impl Books {
             };
             match fact {
                 Fact::Enqueue { batch, placements, .. } => place(batch, placements, now_ms),
+                Fact::Promote { batch, placements, enqueued_at, delivery_count, .. } => {
+                    place(batch, placements, enqueued_at.as_millis());
+                    for (queue, sequence, copy) in &mut added {
+                        (copy.arrived_ms, copy.failures) =
+                            (copy.since_ms, (*delivery_count).into());
+                        copy.was_delivered = self.term.delivered.contains(&(*queue, *sequence));
+                    }
+                }
                 Fact::FanOut(fan_out) => self.fan_outs.push(Arc::clone(fan_out)),
                 Fact::Place { id, placements, .. } => {
                     let fan_out = self.fan_outs.iter().find(|it| it.id == *id).unwrap();
@@ -433,7 +444,9 @@ impl Books {
                 account.def.is_stream() || found.eq(account.copies.keys().copied()),
                 "the ledger differs from {account:?}"
             );
+            let depth = account.copies.len() as u64;
             for copy in account.copies.values_mut() {
+                copy.peak = copy.peak.max(depth);
                 (copy.exit, copy.requested) = (None, Vec::new());
             }
             (account.opening, account.removed) = (account.copies.len() as u64, 0);

@@ -173,6 +173,7 @@ pub(super) fn policy(random: &mut Random, name: &str) -> (Table, Limits) {
         // With this key, the policy applies to every type of queue.
         ("delayed-retry-type", Some(text(retries.unwrap_or("disabled")))),
         ("delayed-retry-min", number(retries.map(|_| 30))),
+        ("transient-messages", random.rarely(&["memory", "auto", "store"]).map(text)),
         ("consumer-timeout", number(random.rarely(&[1000]))),
         ("expiry-scan-period", number(random.maybe(&[100]))),
         ("prioritized-messages", random.rarely(&[true]).map(Value::Bool)),

@@ -123,6 +123,7 @@ impl World {
         let mut passed_over = BTreeMap::new();
         for _ in 0..30 {
             self.served.clear();
+            self.has_stalled = false;
             for name in names {
                 let client = self.client(name);
                 let oldest: Vec<Got> = client.held.drain(..client.held.len().min(1)).collect();
@@ -135,7 +136,11 @@ impl World {
                 let others = || self.consumers().map(|(_, other)| other);
                 let is_outranked = others()
                     .any(|it| it.queue == consumer.queue && it.priority > consumer.priority);
-                if is_outranked || self.served.contains(&consumer.id) {
+                // A selector can spend its turn on messages that it skips, while others take its own.
+                let is_overtaken = consumer.filter.is_some()
+                    && others()
+                        .any(|it| it.queue == consumer.queue && self.served.contains(&it.id));
+                if is_outranked || is_overtaken || self.served.contains(&consumer.id) {
                     continue;
                 }
                 let rivals = || others().filter(|other| other.session == consumer.session);
@@ -143,7 +148,8 @@ impl World {
                     self.served.contains(&rival.id)
                         && (rival.window() == consumer.window() || !self.is_window_full(consumer))
                 });
-                let turns = before.get(&consumer.id).unwrap_or(&0) + usize::from(has_lost);
+                let turns = before.get(&consumer.id).unwrap_or(&0)
+                    + usize::from(has_lost && !self.has_stalled);
                 let bound =
                     QUEUES.len() * (1 + rivals().filter(|it| it.queue == consumer.queue).count());
                 assert!(turns <= bound, "{consumer:?} is starved");
@@ -171,7 +177,11 @@ impl World {
                 }
             }
             self.dispatch();
-            while self.client(CLIENTS[0]).unread_bytes > 0 || self.read_pages() {
+            while self.client(CLIENTS[0]).unread_bytes > 0
+                || self.read_pages()
+                || self.rig.propose()
+                || self.commit()
+            {
                 self.read_outbox(CLIENTS[0]);
                 self.dispatch();
             }

@@ -22,8 +22,8 @@ use self::books::Books;
 use self::config::Random;
 use self::operations::{Client, OPERATIONS, Work};
 use super::rig::*;
-use crate::Output;
 use crate::testing::{Fault, cases};
+use crate::{Fact, HandoverOptions, Output};
 
 /// The last may be non-durable or auto-delete, so nothing is moved to it.
 const QUEUES: [&str; 4] = ["q0", "q1", "q2", "q3"];
@@ -43,6 +43,8 @@ struct World {
     purges: BTreeSet<Token>,
     /// The consumers that got a delivery since this was last cleared.
     served: BTreeSet<ConsumerId>,
+    /// Whether a queue has waited for a page or its watermark, so that others could go first.
+    has_stalled: bool,
     holds_moves: bool,
     is_verbose: bool,
 }
@@ -53,6 +55,11 @@ impl World {
         let mut rig = Rig::with_outbox(random.pick(&[u64::MAX, u64::MAX, 1, 500]));
         rig.slice_fan_outs(random.pick(&[1, 1000]));
         rig.limit_pages(random.pick(&[u64::MAX, 4000]));
+        rig.set_handover(HandoverOptions {
+            transient_bytes_max: random.pick(&[u64::MAX, 4000]),
+            watermark_window: random.pick(&[1, 3, 256]),
+            ..HandoverOptions::default()
+        });
         let disabled_percent = random.pick(&[0, 0, 50, 100]);
         for flag in Behaviour::ALL.iter().filter(|_| random.percent(disabled_percent)) {
             rig.disable(*flag);
@@ -72,6 +79,7 @@ impl World {
             branches: BTreeMap::new(),
             purges: BTreeSet::new(),
             served: BTreeSet::new(),
+            has_stalled: false,
             holds_moves: false,
             is_verbose: std::env::var_os("ISTHMUS_SEED").is_some(),
         };
@@ -150,7 +158,9 @@ impl World {
         let is_committed = self.rig.commit();
         if is_committed {
             self.trace("commit");
-            self.books.apply(&self.rig.last_entry());
+            let entry = self.rig.last_entry();
+            self.has_stalled |= entry.facts.iter().any(|it| matches!(it, Fact::Watermark { .. }));
+            self.books.apply(&entry);
             self.observe();
         }
         is_committed
@@ -159,6 +169,7 @@ impl World {
     fn read_pages(&mut self) -> bool {
         let wanted = self.rig.dispatcher.take_wanted_pages();
         wanted.iter().for_each(|key| self.rig.read_page(*key));
+        self.has_stalled |= !wanted.is_empty();
         !wanted.is_empty()
     }
 
@@ -173,6 +184,25 @@ impl World {
             }
         }
         panic!("the dispatcher never becomes idle");
+    }
+
+    /// A handover that succeeds, is cancelled, or crashes after any of its entries.
+    fn hand_over(&mut self) {
+        self.rig.dispatcher.pause_deliveries();
+        self.dispatch();
+        while self.random.percent(90) && (self.rig.propose() || self.commit()) {
+            self.dispatch();
+        }
+        if self.random.percent(20) {
+            self.rig.dispatcher.log_watermarks(&self.rig.ledger);
+            return self.rig.dispatcher.resume_deliveries();
+        }
+        self.rig.seal();
+        let success_percent = self.random.pick(&[100, 100, 70]);
+        while self.random.percent(success_percent) && self.rig.commit_sealed() {
+            self.books.apply(&self.rig.last_entry());
+        }
+        self.crash();
     }
 
     fn crash(&mut self) {

@@ -45,6 +45,7 @@ pub(super) const OPERATIONS: &[(&str, usize, Operation)] = &[
     ("propose", 20, |world| _ = world.rig.propose()),
     ("commit", 20, |world| _ = world.commit()),
     ("run", 20, World::run),
+    ("hand over", 3, World::hand_over),
     ("crash", 2, World::crash),
     ("commit and crash", 2, |world| {
         world.rig.propose();

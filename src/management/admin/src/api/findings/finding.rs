@@ -49,6 +49,8 @@ kinds! {
     NodeDns "node_dns" Warning,
     SettingsDiffer "settings_differ" Warning,
     TaskFailed "task_failed" Warning,
+    RepairSpace "repair_space" Warning,
+    QueueMemory "queue_memory" Warning,
     DiskSlow "disk_slow" Warning,
     NodeDamaged "node_damaged" Urgent,
     NodeBehind "node_behind" Warning,

@@ -232,6 +232,7 @@ impl Api {
         let (of_links, links) = self.check_federation(state, view.clone(), bridged, now).await?;
         found.extend(of_links);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues);
+        found.extend(queues::memory_findings::check(self.broker()?).await);
         found.extend(state.queues.check(self, view, roles, now).await?);
 
         let findings = state.onsets.confirm(found, now);

@@ -9,7 +9,7 @@ use isthmus_model::now_ms;
 
 use super::nodes::name_of;
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Severity};
-use crate::api::findings::words::{counted, duration};
+use crate::api::findings::words::{bytes, counted, duration};
 use crate::api::view::spawn_blocking;
 use crate::api::{Api, ApiError};
 use crate::process::ProcessUsage;
@@ -30,7 +30,9 @@ impl Api {
         let (report, usage) = spawn_blocking(read).await?;
         let failures = isthmus_tasks::failures().into_iter();
         let recent = failures.filter(|(_, it)| it.latest_at.elapsed() < PANIC_SHOWN);
+        let repairable = self.broker()?.membership().filter(|it| it.status().peers.len() > 1);
         let report = NodeReport {
+            repair_bytes: repairable.map_or(0, isthmus_broker::Membership::repair_bytes),
             failed_tasks: recent.map(|(task, it)| (task.to_owned(), it.count)).collect(),
             version: self.status.version().to_owned(),
             files: usage.open_fds.zip(usage.max_fds),
@@ -72,6 +74,7 @@ fn of_node(report: &NodeReport) -> Vec<Finding> {
     found.extend(connections(report.connections));
     found.extend(report.files.and_then(files));
     found.extend(report.is_key_ring_locked.then(key_ring));
+    found.extend(report.free_bytes.and_then(|free| repair_space(report.repair_bytes, free)));
     found.extend(tasks(&report.failed_tasks));
     found
 }
@@ -119,6 +122,21 @@ fn files((open, max): (u64, u64)) -> Option<Finding> {
             "Raise the limit of the process: LimitNOFILE in systemd, or ulimit -n.",
         )
     })
+}
+
+fn repair_space(needed: u64, free: u64) -> Option<Finding> {
+    let finding = Finding::new(
+        Kind::RepairSpace,
+        About::Node(None),
+        "A repair would not fit on the disk",
+        format!(
+            "Repairing damaged data needs up to {}, and {} is free.",
+            bytes(needed),
+            bytes(free)
+        ),
+        "Enlarge the disk or reduce the backlog. Otherwise, a damaged node must rejoin empty.",
+    );
+    (needed > free).then(|| finding.after(GRACE))
 }
 
 fn reload(error: &str) -> Finding {

@@ -38,13 +38,21 @@ pub(crate) struct Device<'a> {
     pub(crate) connection: Option<&'a Member>,
     /// Also that of a clean session with a will.
     stored: Option<&'a Stored>,
+    ends_at: Time,
 }
 
 impl<'a> Device<'a> {
     fn of_connection(member: &'a Member) -> Option<Device<'a>> {
         let id = member.application.as_deref().filter(|_| speaks(member.protocol, "mqtt"))?;
         let (vhost, user) = (member.vhost.as_deref()?, member.user.as_deref()?);
-        Some(Device { vhost, id, user, connection: Some(member), stored: None })
+        Some(Device {
+            vhost,
+            id,
+            user,
+            connection: Some(member),
+            stored: None,
+            ends_at: Time::NEVER,
+        })
     }
 
     /// Its session, if that outlives the connection.
@@ -70,7 +78,14 @@ pub(super) fn devices<'a>(
         let is_mqtt = !id.starts_with(&*jms_prefix) && !id.starts_with(BRIDGE_CLIENT_PREFIX);
         if is_mqtt && sees(&session.user) {
             let connection = unstored.remove(&(vhost, id)).and_then(|device| device.connection);
-            all.push(Device { vhost, id, user: &session.user, connection, stored: Some(session) });
+            all.push(Device {
+                vhost,
+                id,
+                user: &session.user,
+                connection,
+                stored: Some(session),
+                ends_at: stored.ends_at(session),
+            });
         }
     }
     all.extend(connected().filter_map(|device| unstored.remove(&(device.vhost, device.id))));
@@ -158,9 +173,9 @@ impl Row for Listed<'_> {
     }
 
     fn show(&self) -> MqttClient {
-        let Device { vhost, id, user, connection, stored } = self.device;
+        let Device { vhost, id, user, connection, stored, ends_at } = self.device;
         let expiry_ms = stored.map_or(0, |stored| stored.expiry_ms);
-        let ends_at = stored.map(Stored::ends_at).filter(|at| *at != Time::NEVER);
+        let ends_at = Some(ends_at).filter(|at| *at != Time::NEVER);
         let disconnected_at = stored.and_then(|stored| match stored.presence {
             Presence::Closed(at) | Presence::Lost(at) => {
                 Some(self.context.calendar.to_unix(at).as_millis())
@@ -237,7 +252,14 @@ fn one<'a>(
         return connected;
     };
     let connection = connected.and_then(|device| device.connection);
-    Some(Device { vhost, id, user: &session.user, connection, stored: Some(session) })
+    Some(Device {
+        vhost,
+        id,
+        user: &session.user,
+        connection,
+        stored: Some(session),
+        ends_at: stored.ends_at(session),
+    })
 }
 
 /// The rows with their number of subscriptions, which is null if a connection does not answer.

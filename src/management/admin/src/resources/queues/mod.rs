@@ -5,6 +5,7 @@ mod contents;
 pub(crate) mod findings;
 mod history;
 pub(crate) mod index;
+pub(crate) mod memory_findings;
 pub(crate) mod metrics;
 pub(crate) mod search;
 

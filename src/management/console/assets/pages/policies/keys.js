@@ -28,6 +28,8 @@ export const GROUPS = [
     { name: 'max-age', label: 'Maximum age', type: 'age', hint: 'Of the messages in a stream.', only: 'streams' },
     { name: 'overflow', label: 'Overflow', isForOperators: true, only: 'queues', type: { 'drop-head': 'Drop oldest',
       'reject-publish': 'Reject new', 'reject-publish-dlx': 'Reject and dead-letter new' } },
+    { name: 'transient-messages', label: 'Transient messages', only: 'queues', type: { auto: 'Store when needed',
+      store: 'Always store', memory: 'Keep in memory' }, hint: 'For durable classic queues.' },
     { name: 'message-ttl', label: 'Message TTL', type: 'time', isForOperators: true, only: 'queues' },
     { name: 'expires', label: 'Queue TTL', type: 'time', isForOperators: true, only: 'queues',
       hint: 'An unused queue is deleted with its messages.' },

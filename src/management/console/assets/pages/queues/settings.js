@@ -47,6 +47,7 @@ const ARGUMENTS = {
   'max-length': ['Maximum length', count],
   'max-length-bytes': ['Maximum size', bytes],
   overflow: ['Overflow', (name) => new Map(OVERFLOWS).get(name) ?? name],
+  'transient-messages': ['Transient messages', String],
   'max-priority': ['Maximum priority', count],
   'delivery-limit': ['Delivery limit', (n) => n < 0 ? 'Unlimited' : count(n)],
   'consumer-timeout': ['Consumer timeout', milliseconds],

@@ -1,0 +1,88 @@
+//! When a queue writes transient messages to the log (ADR 50).
+
+use std::sync::Arc;
+
+use isthmus_model::{Behaviour, QueueId, RecordFlags, Sequence};
+
+use super::{Queue, Queues};
+use crate::MessageRun;
+use crate::dispatcher::turn::Turn;
+use crate::policy::TransientMessages;
+use crate::runs::is_sparse;
+
+/// From this many runs on, a waiting backlog keeps no mostly unused read buffers alive.
+const COMPACTED_FROM: usize = 64;
+
+impl Queue {
+    /// Whether a new message with these flags is written to the log.
+    #[inline]
+    pub(crate) fn stores(&self, turn: &Turn, flags: RecordFlags) -> bool {
+        self.is_durable()
+            && (flags.has(RecordFlags::DURABLE)
+                || self.rare().is_some_and(|rare| rare.spills)
+                || self.transient_messages(turn) == TransientMessages::Store)
+    }
+
+    /// Whether its transient messages are meant to survive a planned leader change.
+    #[inline]
+    pub(crate) fn keeps_transient(&self, turn: &Turn) -> bool {
+        self.transient_messages(turn) != TransientMessages::Memory
+    }
+
+    #[inline]
+    fn transient_messages(&self, turn: &Turn) -> TransientMessages {
+        if !self.is_durable() {
+            return TransientMessages::Memory;
+        }
+        let policies = self.policies();
+        let mut both = policies.policy.iter().chain(&policies.operator);
+        match self.transient_by_type.or_else(|| policies.definition()?.transient_messages) {
+            Some(chosen) => chosen,
+            None if !turn.is_enabled(Behaviour::TransientStorage) => TransientMessages::Memory,
+            None if both.any(|it| it.policy.definition().is_mirrored) => TransientMessages::Store,
+            None => TransientMessages::Auto,
+        }
+    }
+
+    /// Starts or stops storing new arrivals. All durable queues have `total_bytes` of transient
+    /// messages in memory.
+    pub(crate) fn decide_spilling(&mut self, turn: &Turn, total_bytes: u64) {
+        let (bytes, budget) =
+            (self.volatile().unpaged_bytes(), turn.options.handover.transient_bytes_max);
+        let before = self.rare().is_some_and(|rare| rare.spills);
+        // A few unacknowledged messages are not a backlog.
+        let has_backlog = !self.ready.is_empty() || bytes > budget / 64;
+        let spills = has_backlog
+            && (before || bytes > budget / 4 || bytes > 0 && total_bytes > budget)
+            && self.keeps_transient(turn);
+        if spills != before {
+            self.rare_mut().spills = spills;
+        }
+    }
+
+    /// Copies a run that will have to wait out of a larger buffer, which no budget counts.
+    #[inline]
+    pub(super) fn unpin(&self, run: &mut MessageRun) {
+        let waits = self.turns.is_empty() && self.volatile().count() >= COMPACTED_FROM;
+        if waits && self.is_durable() && self.transient_by_type.is_none() && is_sparse(run) {
+            (run.batch, run.record) = (Arc::new(run.batch.compacted(run.record, run.len)), 0);
+        }
+    }
+}
+
+impl Queues {
+    /// The first sequence of accepted transient messages, or 0 to assign it when they become ready.
+    /// After a promotion, only their sequences keep them ahead of later persistent ones.
+    #[inline]
+    pub(crate) fn early_sequence(&mut self, turn: &Turn, id: QueueId, len: u32) -> Sequence {
+        let queue = self.get_mut(id).filter(|queue| queue.keeps_transient(turn));
+        queue.map_or(0, |queue| queue.assign_sequences(len))
+    }
+
+    /// The entry that `len` accepted transient messages without a session wait for, or 0. Earlier
+    /// ones may have been spilled, and must not be overtaken.
+    pub(crate) fn preceding_entry(&self, turn: &Turn, id: QueueId, len: u32) -> u64 {
+        let queue = self.get(id).filter(|it| it.pending > len.into() && it.keeps_transient(turn));
+        queue.map_or(0, |_| turn.proposals.newest_number())
+    }
+}

@@ -1,0 +1,84 @@
+"""What clients notice of transfers and rolling restarts."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cluster import STABLE_LEADER, Cluster
+from encrypted import publish
+from helpers import Consumer
+from rawmqtt import Mqtt
+
+pytestmark = pytest.mark.heavy
+
+BODIES = [b"%d" % number for number in range(40)]
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(tmp_path, STABLE_LEADER | {"mqtt.reconnect_grace": "8s"}) as started:
+        yield started
+
+
+def receive(node, count):
+    """The bodies of the whole queue, and the number that are marked as redelivered."""
+    with node.connect() as connection:
+        channel = connection.channel()
+        assert channel.queue_declare("jobs", passive=True).method.message_count == count
+        got = [channel.basic_get("jobs") for _ in range(count)]
+        return [body for _, _, body in got], sum(method.redelivered for method, _, _ in got)
+
+
+def test_a_rolling_restart_keeps_transient_messages_and_marks_only_the_prefetch(cluster):
+    channel = cluster.standby().connect().channel()
+    channel.queue_declare("jobs", durable=True)
+    channel.confirm_delivery()
+    for body in BODIES:
+        channel.basic_publish("", "jobs", body)
+    channel.basic_qos(prefetch_count=3)
+    Consumer(channel, "jobs").wait_for(3)
+    for number in (3, 2, 1):
+        cluster.nodes[number].stop()
+        cluster.heal()
+    assert receive(cluster.standby(), len(BODIES)) == (BODIES, 3)
+
+
+def test_a_transfer_waits_for_an_open_transaction(cluster):
+    leader, standby = cluster.leader(), cluster.standby()
+    publish(leader, "jobs", b"request")
+    channel = standby.connect().channel()
+    channel.tx_select()
+    channel.basic_ack(channel.basic_get("jobs")[0].delivery_tag)
+    channel.basic_publish("", "jobs", b"result")
+    with ThreadPoolExecutor() as pool:
+        transfer = pool.submit(cluster.transfer, standby.number)
+        time.sleep(0.2)
+        channel.tx_commit()
+        assert receive(transfer.result(), 1) == ([b"result"], 0)
+
+
+def test_a_crash_marks_only_the_head_of_a_backlog(cluster):
+    backlog = BODIES * 20
+    publish(cluster.leader(), "jobs", *backlog)
+    cluster.kill(cluster.leader().number)
+    assert receive(cluster.leader(), len(backlog)) == (backlog, 256)
+
+
+@pytest.mark.parametrize("ending", ["stop", "kill"])
+def test_only_devices_that_stay_away_after_a_standby_ends_get_their_will(cluster, ending):
+    def device(node, name):
+        client_id = "" if name == "no ID" else name
+        return Mqtt(node.ports["mqtt"], client_id=client_id, will=("wills", name, False))
+
+    leader, standby = cluster.leader(), cluster.standby()
+    monitor = Mqtt(leader.ports["mqtt"])
+    with monitor, device(standby, "back"), device(standby, "no ID"), device(standby, "away"):
+        monitor.subscribe("wills")
+        device(standby, "failed").socket.close()
+        assert monitor.receive(6).payload == b"failed"
+        getattr(standby, ending)()
+        assert monitor.receives_nothing(1)
+        with device(leader, "back"), device(leader, "no ID"):
+            assert monitor.receive(30).payload == b"away"
+            assert monitor.receives_nothing(1)
