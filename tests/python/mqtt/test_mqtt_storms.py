@@ -168,7 +168,9 @@ def test_many_take_one_session_over_and_the_last_one_has_it(own_isthmus, name):
     assert sent > ROUNDS
     eventually(lambda: own_isthmus.anonymous_kib() - kib[0] < LEFT_KIB_MAX)
     eventually(lambda: api(own_isthmus, "GET", "connections")[1] == [])
-    eventually(lambda: descriptors(own_isthmus) <= open_before + 2)
+    # A standby opens four more descriptors soon after its start, and keeps four tunnels.
+    kept = 8 if own_isthmus.others else 0
+    eventually(lambda: descriptors(own_isthmus) <= open_before + kept + 2)
     assert len([each for each in queues(own_isthmus) if each.startswith("mqtt-subscr")]) == CLIENTS
 
 
