@@ -114,7 +114,7 @@ peers-clients: build sql $(PYTHON_LIBS)
 peers-reference: peers-clients ; $(PYTEST_ON_HOST) -n 2 -m 'clients and reference'
 
 # Long runs, which tests/README.md describes
-SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis senders migrate upgrade whole)
+SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis senders migrate upgrade restarts whole)
 SCALE := $(addsuffix _scale,backlog devices mesh rotation scheduler sns streams) $(addprefix load_,console growth import sns sqs)
 PEERS := rabbitmq activemq mosquitto
 DEPLOY_TOOLS := kubernetes-helm kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose
@@ -171,6 +171,10 @@ soak-migrate:
 soak-upgrade: sql
 	$(APT) libactivemq-java default-jdk-headless && $(RELEASES) && $(RELEASES) --worker b81cc1e0
 	$(PYTEST) upgrade queries -m soak_only --timeout=1200
+soak-restarts:
+	$(APT) haproxy default-jdk-headless libactivemq-java libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java
+	$(RELEASES) 9bf23afd
+	$(PYTEST) restarts -m soak_only --capture=no
 # Clients wait as long as the simulation allows a failing leader to delay confirms.
 soak-whole: export ISTHMUS_TEST_PATIENCE_S ?= 30
 soak-whole: sql
@@ -181,7 +185,7 @@ fuzz: ; tools/build/fuzz $(or $(FUZZ_SECONDS),60)
 
 # Benchmarks. load_sql.py downloads Flink, and then isolates it from the network.
 BENCH_RABBITMQ := $(addprefix bench-,peers cluster streams neighbours)
-BENCH_ALONE := $(addprefix bench-,protocols memory backlog encryption startup leader standbys)
+BENCH_ALONE := $(addprefix bench-,protocols memory backlog encryption startup leader standbys handover)
 bench: ; $(MAKE) --keep-going $(BENCH_RABBITMQ) $(BENCH_ALONE) bench-sql
 $(BENCH_RABBITMQ) $(BENCH_ALONE): bench-%: build $(PYTHON_LIBS)
 	$(if $(filter $*,protocols),$(APT) default-jdk-headless libactivemq-java)

@@ -1,0 +1,1 @@
+"""Applications during rolling restarts; see `make soak-restarts`."""
