@@ -92,11 +92,7 @@ def backlog(leader: Broker, nodes: list[Broker]) -> Figures:
                    "--durable", "--keep", "--run-id", "00000001", "--size", str(SIZE),
                    "--messages", str(MESSAGES), "--threads", "1", "--quiet", "--json", "-", *flags]
         started = time.monotonic()
-        try:
-            check = json.loads(subprocess.check_output(command, timeout=300))["check"]
-        finally:
-            alarms = [line for node in nodes for line in node.output if "alarm set" in line]
-            assert not alarms, alarms
+        check = json.loads(subprocess.check_output(command, timeout=300))["check"]
         assert check[counted] == MESSAGES, check
         return MESSAGES / (time.monotonic() - started)
 
@@ -107,6 +103,7 @@ def backlog(leader: Broker, nodes: list[Broker]) -> Figures:
         "Fill rate, messages/s": filled,
         "Drain rate, messages/s": drained,
         "Leader's peak memory, MiB": memory.peak_kib / 1024,
+        "Alarms": sum(node.log().count("alarm set") for node in nodes),
     }
 
 
@@ -124,6 +121,8 @@ def main() -> None:
         with three_nodes(settings) as cluster:
             columns["Three nodes"] = backlog(cluster.leader(), cluster.running)
         print_table(f"{MESSAGES:,} transient messages of {SIZE} bytes", columns)
+        if any(figures["Alarms"] for figures in columns.values()):
+            sys.exit("the backlog set an alarm")
 
 
 if __name__ == "__main__":
