@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(1800)]
 
 ROUNDS = int(os.environ.get("ISTHMUS_RESTART_ROUNDS", "10"))
 LISTENERS = ("amqp", "mqtt", "any", "aws")
-# Longer than the SQS queue's visibility timeout and pika's backlog.
-QUIET_S = 12
+# Longer than the SQS queue's visibility timeout, and than the 15 s that Spring can take to recover.
+QUIET_S = 20
 
 
 class BalancedCluster(Cluster):
