@@ -23,8 +23,11 @@ fn hear(socket: &UnixDatagram) -> String {
 fn follow(socket: &UnixDatagram, address: &str) {
     socket.set_read_timeout(Some(Duration::from_secs(20))).expect("set");
     let environment = [("NOTIFY_SOCKET", address), ("WATCHDOG_USEC", "150000")];
-    let mut program = Program::start(&[], &environment);
-    assert!(hear(socket).starts_with("READY=1\n"));
+    // Read meanwhile, or a slow start fills the socket with watchdog messages and loses this one.
+    let mut program = std::thread::scope(|scope| {
+        scope.spawn(|| assert!(hear(socket).starts_with("READY=1\n")));
+        Program::start(&[], &environment)
+    });
     for _ in 0..3 {
         let mut buffer = [0; 1024];
         let len = socket.recv(&mut buffer).expect("a message");
