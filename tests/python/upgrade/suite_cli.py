@@ -48,9 +48,11 @@ def command(program, *words):
             {"short": short} if short else {}
         )
     usage = re.search(r"^Usage: (.*)", text, re.MULTILINE)[1]
-    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
-    names = re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []
-    names += re.findall(r"\[alias(?:es)?: ([\w-]+)]", listed[1]) if listed else []
+    # From 0.4 on, the top level lists its commands under several headings.
+    heading = "Commands" if words else r"(?!Examples)[A-Z][^:\n]*"
+    listed = "\n".join(re.findall(rf"^{heading}:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL))
+    names = re.findall(r"^  ([a-z][\w-]*)(?:  |$)", listed, re.MULTILINE)
+    names += re.findall(r"\[alias(?:es)?: (\w[\w-]*)]", listed)
     return {"options": options, "required": len(re.findall(r"<\w+>", usage))}, names
 
 

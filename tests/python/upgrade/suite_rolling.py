@@ -109,7 +109,7 @@ def test_nothing_confirmed_is_lost_or_changed(cluster, rolls_back_first):
                     assert formats(cluster) == {RELEASES[cluster.commit].data_format}
                     taken += backlog.take(node.admin, len(BACKLOG) // 6)
                     restart_with(None, node, traffic)
-                until(lambda: formats(cluster), lambda seen: seen == {5})
+                until(lambda: formats(cluster), lambda seen: seen == {6})
                 traffic.wait_for_progress()
                 # Every node must have all the data in the new format.
                 for node in leader_last(cluster):
