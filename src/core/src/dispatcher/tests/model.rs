@@ -484,7 +484,15 @@ impl Model {
                 if logged {
                     return Some(Change::Move { from: index, to });
                 }
-                self.copies[to].place = Place::Ready;
+                // It must not overtake earlier dead letters.
+                let is_coming = |c: &Copy| c.queue == DEAD && matches!(c.place, Place::Coming);
+                match self.in_flight.back_mut().filter(|_| self.gathered.is_empty()) {
+                    _ if !self.copies[..to].iter().any(is_coming) => {
+                        self.copies[to].place = Place::Ready;
+                    }
+                    Some(entry) => entry.push(Change::Arrive(to)),
+                    None => self.gathered.push(Change::Arrive(to)),
+                }
                 return None;
             }
         };
