@@ -122,8 +122,6 @@ def report() -> Iterator[dict[str, dict[str, int]]]:
 
 def test_applications_only_reconnect(tmp_path: Path, report: dict) -> None:
     report["This build"], violations = run(tmp_path, None)
-    # MQTT sessions have no watermark, so their backlog can have DUP. The report still counts it.
-    del violations["paho: unseen but marked"]
     assert not {name: messages[:10] for name, messages in violations.items() if messages}
 
 

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use isthmus_model::internal::Internal;
 use isthmus_model::{Sequence, Time};
 
 use super::{Queue, QueueEffect};
@@ -62,10 +61,8 @@ impl Queue {
     }
 
     fn can_have_watermark(&self, turn: &Turn) -> bool {
-        // MQTT sessions resume their own deliveries.
         turn.logs_watermarks()
             && self.is_durable()
-            && !Internal::of_name(&self.def.name).is_some_and(Internal::is_mqtt)
             && self.delays.is_none()
             && self.stream().is_none()
     }
