@@ -39,8 +39,8 @@ impl ConsumerManager<'_> {
     pub(crate) fn next_waiters(&mut self) -> Option<Vec<Waiter>> {
         let (id, window) = self.consumers.reopened.pop_front()?;
         let Some(session) = self.sessions.get_mut(id) else { return Some(Vec::new()) };
-        let window = window.and_then(|window| session.windows.get_mut(window));
-        let for_window = window.map(|it| std::mem::take(&mut it.waiting)).unwrap_or_default();
+        let state = window.and_then(|window| session.windows.get_mut(window));
+        let for_window = state.map(|it| std::mem::take(&mut it.waiting)).unwrap_or_default();
         // A window's consumers compete for the outbox too.
         let for_outbox = std::mem::take(&mut session.paused);
         for_window.iter().for_each(|key| self.consumers[key].waits_for_window = false);
@@ -57,21 +57,24 @@ impl ConsumerManager<'_> {
         }
         waiters.sort_unstable();
         for of_queue in waiters.chunk_by_mut(|a, b| a.queue == b.queue) {
-            let latest = self.last_served(id, of_queue[0].queue);
+            let latest =
+                self.last_served(id, of_queue[0].queue, window.filter(|_| for_outbox.is_empty()));
             of_queue.iter_mut().for_each(|waiter| waiter.queue_served_at = latest);
         }
         waiters.sort_unstable();
         Some(waiters)
     }
 
-    /// When a queue last delivered to any consumer of a session, whether that one waits or not.
-    fn last_served(&self, id: SessionId, queue: QueueId) -> u64 {
+    /// When a queue last delivered to any consumer of a session or of its `window`, waiting or not.
+    fn last_served(&self, id: SessionId, queue: QueueId, window: Option<WindowId>) -> u64 {
         let Some((session, queue)) = self.sessions.get(id).zip(self.queues.get(queue)) else {
             return 0;
         };
         let served_at = |key: usize| {
             let consumer = &self.consumers[key];
-            (consumer.session == id && consumer.queue == queue.id).then_some(consumer.served_at)
+            let competes = window.is_none() || consumer.window() == window;
+            (competes && consumer.session == id && consumer.queue == queue.id)
+                .then_some(consumer.served_at)
         };
         // Either list can be long.
         let latest = if queue.consumers.len() <= session.consumers.len() {

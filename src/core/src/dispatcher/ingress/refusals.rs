@@ -177,6 +177,8 @@ impl Ingress<'_> {
         record: u32,
         taken: &mut Vec<Taken>,
     ) -> bool {
+        // Copies of earlier fan-outs come first, and may fill it.
+        self.follow_fan_outs(Arrival::of(batch), id);
         match self.router().admit(Arrival::of(batch), id, batch, record, 1) {
             Admission::Admitted(_) => {}
             Admission::Discarded(..) | Admission::NoQueue => return true,

@@ -255,6 +255,16 @@ fn every_stored_message_is_accounted_for() {
     assert!(is_single || expected.is_empty(), "no seed has reached {expected:?}");
 }
 
+#[test]
+fn a_consumer_outside_a_shared_prefetch_does_not_starve_one_inside() {
+    run(1185);
+}
+
+#[test]
+fn a_commit_is_atomic_while_an_earlier_fan_out_fills_a_queue() {
+    run(1519);
+}
+
 fn search(fault: Fault) {
     fault.plant();
     (0..1000).map(run).for_each(drop);
