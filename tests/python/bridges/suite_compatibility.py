@@ -58,6 +58,7 @@ def test_enabling_all_flags_skips_those_that_need_preparation(tmp_path):
         printed = cli(site, "behaviours", "enable", "--all")
         assert "skipped oauth-routing-keys" in printed and "First change `read:*/*`" in printed
         assert disabled(site) == ["oauth-routing-keys"]
+        assert '"skipped":["oauth-routing-keys"]' in cli(site, "behaviours", "enable", "--all", "--json")
 
 
 def test_a_new_cluster_serves_in_the_newest_format(tmp_path):

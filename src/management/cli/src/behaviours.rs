@@ -71,6 +71,13 @@ fn enable_all(broker: &Broker, is_dry_run: bool) -> Result<(), ManageError> {
     let disabled = flags.iter().filter(|flag| !flag.enabled);
     let (ready, skipped): (Vec<_>, Vec<_>) =
         disabled.partition(|flag| flag.available && flag.preparation.is_none());
+    let names = |flags: &[&BehaviourFlag]| Vec::from_iter(flags.iter().map(|it| it.name.clone()));
+    let result = serde_json::json!({ "dry_run": is_dry_run, "enabled": names(&ready), "skipped": names(&skipped) });
+    let say = |line: &str| {
+        if !broker.json {
+            say(line);
+        }
+    };
     if ready.is_empty() && skipped.is_empty() {
         say("all flags are enabled already");
     }
@@ -84,12 +91,18 @@ fn enable_all(broker: &Broker, is_dry_run: bool) -> Result<(), ManageError> {
     for BehaviourFlag { name, description, preparation, available, .. } in skipped {
         say(&format!("{} {name}", if is_dry_run { "would skip" } else { "skipped" }));
         say(&format!("  {description}"));
-        match preparation.as_ref().filter(|_| *available) {
+        match preparation {
+            Some(step) if !available => say(&format!(
+                "  First upgrade all nodes, and {step} Then run: isthmus behaviours enable {name}"
+            )),
             Some(step) => {
                 say(&format!("  First {step} Then run: isthmus behaviours enable {name}"))
             }
             None => say("  First upgrade all nodes, and then run this command again."),
         }
+    }
+    if broker.json {
+        super::say(&result.to_string());
     }
     Ok(())
 }
