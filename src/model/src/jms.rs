@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::Death;
 pub use crate::advisory::TOPIC_EXCHANGE;
+use crate::{Death, Encoding, EncodingId};
 
 /// The queue for poison and expired JMS messages that no dead-letter exchange takes.
 pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
@@ -29,6 +29,12 @@ pub const TRANSACTION_PROPERTY: &str = "transaction_id";
 /// The property with the delay before a poison message was retried, in milliseconds.
 pub const REDELIVERY_DELAY: &str = "redeliveryDelay";
 
+/// The property that counts the retries of a poison message.
+pub const RETRY_COUNT: &str = "brokerRedeliveryCount";
+
+/// The sender's login. Applications trust it, so it is never taken from another protocol's headers.
+pub const USER: &str = "JMSXUserID";
+
 /// The queue argument with the topics of a subscription.
 pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
 
@@ -50,6 +56,15 @@ pub mod property {
     pub const USER_ID: &str = "isthmus-user-id";
     /// AMQP 0-9-1's application id.
     pub const APP_ID: &str = "isthmus-app-id";
+}
+
+/// The sender's login, if the broker has written or verified it.
+pub fn verified_sender(id: EncodingId, encoding: &dyn Encoding, head: &[u8]) -> Option<String> {
+    match id {
+        EncodingId::OPENWIRE => encoding.property(head, USER),
+        EncodingId::AMQP_0_9_1 | EncodingId::AMQP_1_0 => encoding.property(head, "user_id"),
+        _ => None,
+    }
 }
 
 /// What the policy of a queue or topic sets for a new consumer.

@@ -1,5 +1,7 @@
 //! Sticky groups: a group stays with one consumer until that leaves, or a message closes the group.
 //!
+//! A queue gets them when a JMS client creates it, or when it first delivers a JMS group.
+//!
 //! Most queues with sticky groups never see a group. Their consumers are served in order, and start
 //! scanning for their messages only once a group has an owner.
 //!
@@ -9,7 +11,7 @@
 
 use std::cell::Cell;
 
-use isthmus_model::{AttachMode, IdMap, QueueId, Sequence};
+use isthmus_model::{AttachMode, EncodingId, IdMap, Lifetime, QueueId, Sequence, attributes};
 
 use super::consumer::Consumer;
 use super::{ConsumerManager, Consumers};
@@ -23,6 +25,9 @@ const GROUPS_MAX: usize = 8192;
 /// Further groups are told apart by so many numbers. Those that share one share a consumer, which breaks
 /// no order; they cannot be closed.
 const SHARES: u32 = 4096;
+
+const JMS_ENCODINGS: [EncodingId; 3] =
+    [EncodingId::OPENWIRE, EncodingId::STOMP, EncodingId::AMQP_1_0];
 
 /// Which consumer has which groups, by the consumer's number.
 #[derive(Debug, Default)]
@@ -122,6 +127,13 @@ impl Queue {
         self.rare().is_some_and(|rare| rare.owners.is_some())
     }
 
+    /// Whether nobody has decided how it treats groups.
+    fn may_become_sticky(&self) -> bool {
+        !self.is_sticky()
+            && !matches!(self.def.lifetime, Lifetime::Exclusive(_))
+            && self.attributes().is_none_or(|set| set.get(attributes::GROUPS).is_none())
+    }
+
     /// Lets its groups stay with their consumers, or no longer. Returns whether that is a change.
     pub(crate) fn set_sticky(&mut self, is_sticky: bool) -> bool {
         let is_change = self.is_sticky() != is_sticky;
@@ -141,13 +153,24 @@ impl ConsumerManager<'_> {
     /// The groups of messages stay with the consumer that gets them, if its queue does that.
     pub(crate) fn give_groups(&mut self, id: QueueId, key: usize, run: &MessageRun) {
         let encodings = self.turn.options.encodings;
+        let Some(encoding) = encodings.get(run.batch.encoding) else { return };
+        let records = &run.batch.records[run.record as usize..(run.record + run.len) as usize];
+        // AMQP 1.0's `group-id` has no effect in RabbitMQ.
+        let has_jms_group = |head| {
+            membership(encoding, head).is_some()
+                && (run.batch.encoding == EncodingId::STOMP || encoding.is_jms(head))
+        };
+        if JMS_ENCODINGS.contains(&run.batch.encoding)
+            && self.queues.get(id).is_some_and(Queue::may_become_sticky)
+            && records.iter().map(|record| run.batch.head(record)).any(has_jms_group)
+        {
+            self.queues.make_sticky(self.turn, id);
+        }
         let consumer = &self.consumers[key];
         // A consumer that fetches single messages is only temporary.
         let queue = self.queues.get_mut(id).filter(|queue| queue.is_sticky() && !consumer.look);
         let Some(owners) = queue.and_then(|queue| queue.rare_mut().owners.as_mut()) else { return };
-        let Some(encoding) = encodings.get(run.batch.encoding) else { return };
         let (was_used, mut is_reopened) = (owners.is_used, false);
-        let records = &run.batch.records[run.record as usize..(run.record + run.len) as usize];
         for (sequence, record) in (run.first..).zip(records) {
             match membership(encoding, run.batch.head(record)) {
                 None => {}

@@ -208,6 +208,11 @@ impl Deliverer<'_> {
                 self.queues.remove_messages(self.turn, self.stats, removal);
             }
             Outcome::Requeue => self.requeue_failed(ledger, id, first, len),
+            Outcome::Modify { delivery_failed: true, .. }
+                if self.retries_only_poison(ledger, id) =>
+            {
+                self.requeue_counted(ledger, id, first, len, None);
+            }
             Outcome::Modify { delivery_failed: true, .. } => {
                 self.requeue_failed(ledger, id, first, len);
             }
@@ -267,15 +272,26 @@ impl Deliverer<'_> {
                 panic!("queue {id}: message {at} is checked out and nowhere");
             };
             let count = part.delivery_count(0);
-            let rest = (part.end() - at) as u32;
+            let counts_poison = is_poison && retry.is_some_and(|retry| !retry.failed);
+            let rest = if counts_poison { 1 } else { (part.end() - at) as u32 };
             let alike =
                 (1..rest).take_while(|i| part.delivery_count(*i) == count).count() as u64 + 1;
             let from = at;
             at += alike;
-            let failed = u64::from(count) + 1;
+            // A move resets the delivery count, but keeps the property.
+            let retries = counts_poison.then(|| self.poison_retries(ledger, id, from)).flatten();
+            let failed = retries.unwrap_or(u64::MAX).min(count.into()) + 1;
+            let Some(queue) = self.queues.get_mut(id) else { return };
             if !has_limit || queue.options().delivery_limit.is_none_or(|limit| failed <= limit) {
                 if let Some(retry) = retry.filter(|_| is_poison) {
-                    self.note_redelivery_delay(ledger, id, from, alike, retry.delay_ms(failed));
+                    self.note_redelivery_delay(
+                        ledger,
+                        id,
+                        from,
+                        alike,
+                        retry.delay_ms(failed),
+                        failed,
+                    );
                 }
                 let lease = retry.map(|retry| retry.lease(self.turn.clock.log, failed));
                 self.requeue_counted(ledger, id, from, alike, lease);
@@ -368,8 +384,8 @@ impl Deliverer<'_> {
         let taken = checkouts.take_of(session, max);
         // Maintenance must not dead-letter a prefetch, and ActiveMQ's redelivery plugin limits only
         // poison messages.
-        let is_exempt = self.sessions.interrupted.contains(&session)
-            || self.retry_of(ledger, id).is_some_and(|retry| retry.poison && !retry.failed);
+        let is_exempt =
+            self.sessions.interrupted.contains(&session) || self.retries_only_poison(ledger, id);
         for checkout in &taken {
             if is_exempt {
                 self.turn.budget.add_steps(1);
