@@ -1,5 +1,5 @@
 //! A session, and a broker that allows everything and delivers each batch to the last consumer. The
-//! fuzz target uses it too.
+//! fuzz targets use it too.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use isthmus_openwire::{OpenWireEncoding, OpenWireSession, SessionConfig};
 /// Under this id, OpenWire's own messages are converted like those of another protocol.
 const FOREIGN: EncodingId = EncodingId(255);
 
-pub(crate) struct Rig {
-    pub(crate) session: OpenWireSession,
+pub(crate) struct Rig<S = OpenWireSession> {
+    pub(crate) session: S,
     pub(crate) converts: bool,
     /// The commands that the session has given.
     pub(crate) asked: Vec<Command>,
@@ -41,13 +41,19 @@ pub(crate) fn login(version: u8) -> Vec<u8> {
 
 impl Rig {
     pub(crate) fn new() -> Rig {
+        Rig::around(|config| OpenWireSession::new(config, Time(0)))
+    }
+}
+
+impl<S: Session> Rig<S> {
+    pub(crate) fn around(open: impl FnOnce(SessionConfig) -> S) -> Self {
         let encodings = Encodings(&[(FOREIGN, &OpenWireEncoding)]);
         let config = SessionConfig {
             encodings,
             message_bytes_max: 2 << 20,
             ..SessionConfig::new(SessionId(1))
         };
-        let session = OpenWireSession::new(config, Time(0));
+        let session = open(config);
         Rig {
             session,
             converts: false,

@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use isthmus_model::CommandError;
 use thiserror::Error;
 
+use crate::codec::{FRAME_END, Rules, Version, header};
+
 /// Why a connection ends.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{message}: {detail}")]
@@ -54,6 +56,24 @@ impl Fault {
             CommandError::NotLeader | CommandError::Unavailable(_) => "Try again",
         };
         Fault::new(message, error.to_string())
+    }
+
+    /// Appends the ERROR frame.
+    pub(crate) fn write(&self, out: &mut Vec<u8>, rules: Rules) {
+        out.extend_from_slice(b"ERROR\n");
+        if self.tells_versions {
+            header::write(out, rules, "version", &Version::list(&Version::ALL));
+        }
+        header::write(out, rules, "message", &self.message);
+        if let Some(receipt) = &self.receipt {
+            header::write(out, rules, "receipt-id", receipt);
+        }
+        header::write(out, rules, "content-type", "text/plain");
+        header::write(out, rules, "content-length", &(self.detail.len() + 1).to_string());
+        out.push(b'\n');
+        out.extend_from_slice(self.detail.as_bytes());
+        out.push(b'\n');
+        out.extend_from_slice(FRAME_END);
     }
 
     /// The fault with the receipt that was asked for, unless it has one.

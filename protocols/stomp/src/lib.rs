@@ -4,8 +4,9 @@
 //! what is read refers to the bytes that it was read from. [`destination`] tells where the names
 //! lead that clients of RabbitMQ and of ActiveMQ use. [`StompSession`] is a sans-IO server session
 //! ([`isthmus_contract::Session`]). [`convert`] tells how a STOMP message lies in a batch and what
-//! its headers mean to other protocols.
+//! its headers mean to other protocols. [`ActiveMqSession`] serves listeners with ActiveMQ's dialect.
 
+mod activemq;
 pub mod codec;
 pub mod convert;
 pub mod destination;
@@ -13,6 +14,7 @@ mod dialect;
 mod fault;
 mod session;
 
+pub use activemq::ActiveMqSession;
 pub use convert::StompEncoding;
 pub use dialect::Dialect;
 pub use fault::Fault;

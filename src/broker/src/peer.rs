@@ -14,11 +14,29 @@ pub struct Peer {
     pub tls: Option<Arc<TlsPeer>>,
     /// The user that its listener gives clients without credentials.
     pub anonymous_user: Option<Arc<str>>,
+    /// The STOMP dialect of its listener.
+    pub stomp_dialect: StompDialect,
     /// Set only for a login, and only if the protocol tells it by then.
     pub login_target: Option<Box<LoginTarget>>,
     /// Set only for a login whose caller logs failures. It receives the cause, which the client must
     /// not learn.
     pub login_failure: Option<Arc<OnceLock<String>>>,
+}
+
+/// The broker whose behaviour a listener's STOMP clients expect. Nodes exchange the numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StompDialect {
+    /// RabbitMQ, with the headers of other brokers where they do not conflict.
+    #[default]
+    RabbitMq = 0,
+    /// ActiveMQ Classic.
+    ActiveMq = 1,
+}
+
+impl From<u8> for StompDialect {
+    fn from(number: u8) -> StompDialect {
+        if number == Self::ActiveMq as u8 { Self::ActiveMq } else { Self::RabbitMq }
+    }
 }
 
 impl Peer {
@@ -32,7 +50,14 @@ impl Peer {
 
     /// A client that connects in plain text.
     pub fn plain(address: SocketAddr) -> Peer {
-        Peer { address, tls: None, anonymous_user: None, login_target: None, login_failure: None }
+        Peer {
+            address,
+            tls: None,
+            anonymous_user: None,
+            stomp_dialect: StompDialect::default(),
+            login_target: None,
+            login_failure: None,
+        }
     }
 }
 

@@ -137,7 +137,7 @@ impl Outbox {
         }
     }
 
-    /// Everything that waits, copied; for tests.
+    /// Everything that waits, copied.
     pub fn to_vec(&self) -> Vec<u8> {
         self.parts().flat_map(Part::to_vec).collect()
     }

@@ -90,6 +90,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-selector",
         ],
     ),
+    // Its ActiveMQ dialect translates to OpenWire.
+    (
+        "isthmus-stomp",
+        &["isthmus-model", "isthmus-contract", "isthmus-selector", "isthmus-openwire"],
+    ),
     // Its entries are AMQP 1.0 messages.
     ("isthmus-stream", &["isthmus-model", "isthmus-contract", "isthmus-amqp10"]),
     ("isthmus-aws-mapping", &["isthmus-model", "isthmus-contract"]),

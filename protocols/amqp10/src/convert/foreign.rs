@@ -62,7 +62,7 @@ impl<'a> Gathered<'a> {
             let key = annotation.unwrap_or(name);
             let typed = exact.get(key).filter(|exact| to_value(exact.item()) == *value);
             let typed = typed.map_or(value as &dyn Encode, |typed| typed);
-            if key == MORE_HEADERS || !taken.insert(key) {
+            if key == MORE_HEADERS || key == isthmus_model::jms::USER || !taken.insert(key) {
                 self.more.push((name, value));
             } else if annotation.is_some() && key.is_ascii() {
                 self.annotations.push((Symbol(key), typed));

@@ -37,6 +37,8 @@ pub struct SessionConfig {
     pub stream_options: bool,
     /// Prefixes of addresses.
     pub prefixes: Prefixes,
+    /// Whether a `JMSXUserID` property must be the sender's login.
+    pub verifies_jms_user: bool,
     /// Milliseconds from 1970 to the zero of the session's time.
     pub unix_ms_at_zero: i64,
     /// Reads the messages of all protocols.
@@ -60,6 +62,7 @@ impl SessionConfig {
             anonymous: None,
             name_secret: 0,
             stream_options: true,
+            verifies_jms_user: false,
             prefixes: Prefixes::default(),
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),

@@ -56,6 +56,8 @@ pub(super) enum Phase {
 pub(super) struct Peer {
     pub(super) user: Arc<str>,
     pub(super) impersonates: bool,
+    /// Whether a `JMSXUserID` property must be its login.
+    pub(super) verifies_jms_user: bool,
     pub(super) mechanism: Option<&'static str>,
     pub(super) container_id: String,
     pub(super) properties: Encoded,
@@ -74,6 +76,7 @@ impl Peer {
         Peer {
             user: Arc::default(),
             impersonates: false,
+            verifies_jms_user: false,
             mechanism: None,
             container_id: String::new(),
             properties: Encoded::default(),

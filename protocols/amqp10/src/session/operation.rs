@@ -155,6 +155,7 @@ impl Amqp10Session {
     ) {
         if let Ok(Reply::Authenticated { user, impersonates }) = &result {
             (self.peer.user, self.peer.impersonates) = (Arc::clone(user), *impersonates);
+            self.peer.verifies_jms_user = self.config.verifies_jms_user && !impersonates;
             self.peer.handshake_deadline =
                 self.peer.handshake_deadline.max(self.now + HANDSHAKE_GRACE);
         }

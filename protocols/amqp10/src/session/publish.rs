@@ -9,6 +9,7 @@ use bytes::Bytes;
 use isthmus_contract::jms::{Destination, SERVICE_IN_COMPOSITE, Service};
 use isthmus_contract::{CommandError, Input, Publish};
 use isthmus_model::TransactionId;
+use isthmus_model::jms::USER;
 
 use super::attach::prepare_target;
 use super::confirm::{Pending, Received};
@@ -121,6 +122,15 @@ fn check<'a>(bytes: &'a [u8], peer: &Peer, unix_ms: i64) -> Result<Draft<'a>, Fa
     let mut draft = Draft::read(bytes, unix_ms)?;
     draft.schedule(unix_ms)?;
     // The bare message must not be changed, so a false name cannot be corrected.
+    if peer.verifies_jms_user {
+        let mut properties = draft.sections.application.entries();
+        if properties
+            .any(|(key, value)| key.as_str() == Some(USER) && value.as_str() != Some(&peer.user))
+        {
+            let text = format!("the property {USER} must be '{}', or absent", peer.user);
+            return Err(Fault::new(UNAUTHORIZED, text));
+        }
+    }
     match draft.properties.user_id.map(|user| user.0) {
         Some(user) if !user.is_empty() && user != peer.user.as_bytes() && !peer.impersonates => {
             let (claimed, actual) = (String::from_utf8_lossy(user), &peer.user);

@@ -3,6 +3,7 @@
 use isthmus_contract::jms::{Destination, Kind};
 use isthmus_model::Typed;
 
+use super::JmsMessage;
 use super::messages::content;
 use crate::codec::{
     EndpointId, MAGIC, Malformed, Message, MessageId, Put, Text, VERSION_MAX, WireDestination,
@@ -19,10 +20,42 @@ const PREVIOUS_ID: &str = "x-isthmus-message-id";
 const SESSION: i64 = 1;
 const PRODUCER: i64 = 1;
 
-/// Types of a `TransactionInfo` and of a `MessageAck`.
-const BEGIN: u8 = 0;
-const COMMIT_ONE_PHASE: u8 = 2;
-const INDIVIDUAL_ACK: u8 = 4;
+/// A step of a local transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionStep {
+    /// Opens it.
+    Begin = 0,
+    /// Commits it.
+    Commit = 2,
+    /// Rolls it back.
+    Rollback = 4,
+}
+
+/// What a consumer says of one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It cannot be processed.
+    Poison = 1,
+    /// It has been processed.
+    Consumed = 4,
+}
+
+/// How a consumer is served.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConsumerOptions {
+    /// The limit on unacknowledged messages.
+    pub prefetch: i32,
+    /// The limit on a subscriber's backlog; 0 for none.
+    pub pending_max: i32,
+    /// Whether it leaves the messages in their queue.
+    pub browses: bool,
+    /// Whether it gets all of a queue's messages.
+    pub exclusive: bool,
+    /// Whether it gets retained messages.
+    pub retroactive: bool,
+    /// Its priority among a queue's consumers.
+    pub priority: i8,
+}
 
 /// As `lastDeliveredSequenceId`: no unacknowledged message counts as delivered.
 const NONE_DELIVERED: i64 = -1;
@@ -119,9 +152,10 @@ impl Commands {
         out.put_text(Some(Text(&self.connection)));
     }
 
-    fn put_transaction(&self, out: &mut Vec<u8>) {
+    fn put_transaction(&self, out: &mut Vec<u8>, number: Option<i64>) {
+        let Some(number) = number else { return out.push(0) };
         out.put_object(types::LOCAL_TRANSACTION_ID);
-        out.put_i64(self.last_transaction);
+        out.put_i64(number);
         self.put_connection(out);
     }
 
@@ -167,9 +201,14 @@ impl Commands {
 
     /// Creates the temporary queue `name`, which must begin with the connection's id.
     pub fn create_temporary_queue(&mut self, out: &mut Vec<u8>, name: &str) -> i32 {
+        self.create_destination(out, Kind::TemporaryQueue, name)
+    }
+
+    /// Creates a destination.
+    pub fn create_destination(&mut self, out: &mut Vec<u8>, kind: Kind, name: &str) -> i32 {
         self.command(out, types::DESTINATION_INFO, true, |this, out| {
             this.put_connection(out);
-            put_destination(out, Kind::TemporaryQueue, name);
+            put_destination(out, kind, name);
             out.put_unset(10); // operationType, timeout, brokerPath
         })
     }
@@ -182,7 +221,8 @@ impl Commands {
         how: &Consumer,
         prefetch: u16,
     ) -> i32 {
-        self.open_consumer(out, number, how, prefetch, false)
+        let options = ConsumerOptions { prefetch: prefetch.into(), ..ConsumerOptions::default() };
+        self.open_consumer(out, number, how, options)
     }
 
     /// Opens a consumer with this number that leaves the messages in `queue`.
@@ -190,39 +230,67 @@ impl Commands {
         let (kind, destination) = (Kind::Queue, queue.to_owned());
         let how =
             Consumer { kind, destination, selector: None, subscription: None, no_local: false };
-        self.open_consumer(out, number, &how, prefetch, true)
+        let options = ConsumerOptions {
+            prefetch: prefetch.into(),
+            browses: true,
+            ..ConsumerOptions::default()
+        };
+        self.open_consumer(out, number, &how, options)
     }
 
-    fn open_consumer(
+    /// Opens any kind of consumer.
+    pub fn open_consumer(
         &mut self,
         out: &mut Vec<u8>,
         number: i64,
         how: &Consumer,
-        prefetch: u16,
-        is_browser: bool,
+        options: ConsumerOptions,
     ) -> i32 {
         self.command(out, types::CONSUMER_INFO, true, |this, out| {
             this.endpoint(number).write(out, types::CONSUMER_ID);
-            out.push(is_browser.into());
+            out.push(options.browses.into());
             put_destination(out, how.kind, &how.destination);
-            out.put_i32(prefetch.into());
-            out.put_i32(0); // maximumPendingMessageLimit
+            out.put_i32(options.prefetch);
+            out.put_i32(options.pending_max);
             out.push(1); // dispatchAsync
             put_optional(out, how.selector.as_deref());
             out.push(0); // clientId
             put_optional(out, how.subscription.as_deref());
             out.push(how.no_local.into());
-            // exclusive, retroactive, priority, brokerPath, additionalPredicate, three flags,
-            // networkConsumerPath
-            out.put_unset(9);
+            out.extend([
+                options.exclusive.into(),
+                options.retroactive.into(),
+                options.priority.cast_unsigned(),
+            ]);
+            out.put_unset(6); // brokerPath, additionalPredicate, three flags, networkConsumerPath
         })
+    }
+
+    /// Changes a consumer's prefetch.
+    pub fn set_prefetch(&mut self, out: &mut Vec<u8>, number: i64, prefetch: i32) {
+        self.command(out, types::CONSUMER_CONTROL, false, |this, out| {
+            out.put_unset(2); // destination, close
+            this.endpoint(number).write(out, types::CONSUMER_ID);
+            out.put_i32(prefetch);
+            out.put_unset(3); // flush, start, stop
+        });
     }
 
     /// Closes a consumer. What it has not acknowledged does not count as a failed delivery.
     pub fn close_consumer(&mut self, out: &mut Vec<u8>, number: i64) -> i32 {
+        self.close_consumer_after(out, number, None)
+    }
+
+    /// Closes a consumer whose application may have seen the deliveries up to this tag.
+    pub fn close_consumer_after(
+        &mut self,
+        out: &mut Vec<u8>,
+        number: i64,
+        seen: Option<i64>,
+    ) -> i32 {
         self.command(out, types::REMOVE_INFO, true, |this, out| {
             this.endpoint(number).write(out, types::CONSUMER_ID);
-            out.put_i64(NONE_DELIVERED);
+            out.put_i64(seen.unwrap_or(NONE_DELIVERED));
         })
     }
 
@@ -239,28 +307,66 @@ impl Commands {
     /// happens in a transaction, because ActiveMQ syncs only those acknowledgements to disk.
     pub fn acknowledge(&mut self, out: &mut Vec<u8>, tickets: &[Ticket]) -> i32 {
         self.last_transaction += 1;
-        self.transaction(out, BEGIN);
+        let number = self.last_transaction;
+        self.transact(out, number, TransactionStep::Begin, false);
         for ticket in tickets {
-            self.command(out, types::MESSAGE_ACK, false, |this, out| {
-                let (destination, id) = ticket.encoded.split_at(ticket.id_at);
-                out.extend_from_slice(destination);
-                this.put_transaction(out);
-                this.endpoint(ticket.consumer).write(out, types::CONSUMER_ID);
-                out.push(INDIVIDUAL_ACK);
-                out.extend_from_slice(id);
-                out.extend_from_slice(id);
-                out.put_i32(1);
-                out.push(0); // poisonCause
-            });
+            self.settle(out, ticket, Verdict::Consumed, Some(number), false);
         }
-        self.transaction(out, COMMIT_ONE_PHASE)
+        self.transact(out, number, TransactionStep::Commit, true)
     }
 
-    fn transaction(&mut self, out: &mut Vec<u8>, op: u8) -> i32 {
-        self.command(out, types::TRANSACTION_INFO, op != BEGIN, |this, out| {
+    /// Settles one delivery, and asks for a response if the caller `waits`.
+    pub fn settle(
+        &mut self,
+        out: &mut Vec<u8>,
+        ticket: &Ticket,
+        verdict: Verdict,
+        transaction: Option<i64>,
+        waits: bool,
+    ) -> i32 {
+        self.command(out, types::MESSAGE_ACK, waits, |this, out| {
+            let (destination, id) = ticket.encoded.split_at(ticket.id_at);
+            out.extend_from_slice(destination);
+            this.put_transaction(out, transaction);
+            this.endpoint(ticket.consumer).write(out, types::CONSUMER_ID);
+            out.push(verdict as u8);
+            out.extend_from_slice(id);
+            out.extend_from_slice(id);
+            out.put_i32(1);
+            out.push(0); // poisonCause
+        })
+    }
+
+    /// Takes a step of the transaction with this number.
+    pub fn transact(
+        &mut self,
+        out: &mut Vec<u8>,
+        number: i64,
+        step: TransactionStep,
+        waits: bool,
+    ) -> i32 {
+        self.command(out, types::TRANSACTION_INFO, waits, |this, out| {
             this.put_connection(out);
-            this.put_transaction(out);
-            out.push(op);
+            this.put_transaction(out, Some(number));
+            out.push(step as u8);
+        })
+    }
+
+    /// Sends a message under a new ID.
+    pub fn send_new(
+        &mut self,
+        out: &mut Vec<u8>,
+        message: &JmsMessage<'_>,
+        transaction: Option<i64>,
+        waits: bool,
+    ) -> i32 {
+        self.last_sequence += 1;
+        self.command(out, message.body.kind(), waits, |this, out| {
+            let (producer, sequence) = (this.endpoint(PRODUCER), this.last_sequence);
+            let mut encoded = Vec::new();
+            this.put_transaction(&mut encoded, transaction);
+            let id = MessageId { text: None, producer, sequence, tag: 0 };
+            message.write(out, id, &encoded, this.version);
         })
     }
 

@@ -18,6 +18,8 @@ pub enum Event<'a> {
     Error(Refusal),
     /// A message for a consumer.
     Dispatch(Box<Dispatch<'a>>),
+    /// The browser with this number has seen all messages.
+    Browsed(i64),
     /// It has closed a consumer, or is shutting down.
     Closed,
     /// Something that needs no reaction.
@@ -76,7 +78,10 @@ impl<'a> Event<'a> {
             types::EXCEPTION_RESPONSE => Event::Response(r.i32()?, Err(refusal(r)?)),
             types::CONNECTION_ERROR => Event::Error(refusal(r)?),
             types::MESSAGE_DISPATCH => {
-                Dispatch::read(r, version)?.map_or(Event::Other, |one| Event::Dispatch(one.into()))
+                let consumer =
+                    EndpointId::read(r, types::CONSUMER_ID)?.ok_or(Malformed::Null)?.value;
+                Dispatch::read(r, consumer, version)?
+                    .map_or(Event::Browsed(consumer), |one| Event::Dispatch(one.into()))
             }
             types::CONSUMER_CONTROL => {
                 WireDestination::read(r)?;
@@ -99,8 +104,11 @@ fn destination(wire: WireDestination<'_>) -> Destination {
 }
 
 impl<'a> Dispatch<'a> {
-    fn read(r: &mut Reader<'a>, version: u8) -> Result<Option<Dispatch<'a>>, Malformed> {
-        let consumer = EndpointId::read(r, types::CONSUMER_ID)?.ok_or(Malformed::Null)?.value;
+    fn read(
+        r: &mut Reader<'a>,
+        consumer: i64,
+        version: u8,
+    ) -> Result<Option<Dispatch<'a>>, Malformed> {
         let from = WireDestination::read(r)?;
         let Some(kind) = r.object()? else { return Ok(None) };
         if !types::is_message(kind) {
@@ -115,6 +123,11 @@ impl<'a> Dispatch<'a> {
         skip_brokers(r)?; // cluster
         let (broker_times, redelivered) = ((r.i64()?, r.i64()?), message.redeliveries > 0);
         Ok(Some(Dispatch { consumer, redelivered, broker_times, kind, message, from, version }))
+    }
+
+    /// The broker's number for this delivery, which increases.
+    pub fn tag(&self) -> i64 {
+        self.message.id.tag
     }
 
     /// Where the message was sent to.

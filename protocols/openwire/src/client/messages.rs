@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use isthmus_contract::jms::{Kind, SCHEDULED_DELAY, SCHEDULED_PREFIX, Schedule};
+use isthmus_model::jms::USER;
 use isthmus_model::jobs::JOB_ID;
 use isthmus_model::{Encoding, EncodingId, Properties, Table, Typed, Value};
 
@@ -37,7 +38,11 @@ impl Dispatch<'_> {
     /// Why it cannot be stored.
     pub fn store(&self, bytes_max: usize, trusts_user: bool) -> Result<Stored, String> {
         let user = self.message.user.filter(|_| trusts_user);
-        self.store_as(Message { user, ..self.message.clone() }, bytes_max)
+        // The sender's own property would take the place of the dropped login.
+        let sent = self.message.properties.filter(|_| user != self.message.user);
+        let cleaned = sent.map(|all| values::edited_map(all, |name| name != USER, &[]));
+        let properties = cleaned.as_deref().or(self.message.properties);
+        self.store_as(Message { user, properties, ..self.message.clone() }, bytes_max)
     }
 
     /// The part of this message that a consumer of `stored` would get differently, if any.

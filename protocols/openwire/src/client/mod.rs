@@ -1,13 +1,18 @@
-//! The client's side of OpenWire, for bridges: the commands that it sends, and what a broker answers.
+//! The client's side of OpenWire, for bridges and STOMP's ActiveMQ dialect: its commands, and
+//! the broker's responses.
 //!
 //! As the server session does, it offers only the loose encoding without the cache.
 
 mod commands;
 mod events;
+mod jms;
 mod messages;
 
-pub use commands::{Commands, Consumer, KEEP_ALIVE, Ticket, greet};
+pub use commands::{
+    Commands, Consumer, ConsumerOptions, KEEP_ALIVE, Ticket, TransactionStep, Verdict, greet,
+};
 pub use events::{Dispatch, Event, Refusal};
+pub use jms::{Address, Body, JmsMessage};
 pub use messages::{Outgoing, Stored, request_head};
 
 /// The first version in which a message id has a text of its own: ActiveMQ 5.9.

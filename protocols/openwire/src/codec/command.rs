@@ -187,6 +187,8 @@ impl<'a> Command<'a> {
             types::KEEP_ALIVE_INFO => Command::KeepAlive,
             types::SHUTDOWN_INFO => Command::Shutdown,
             types::CONNECTION_CONTROL | types::FLUSH_COMMAND => Command::Ignored,
+            // A failover client replays one as the placeholder of an interrupted request.
+            types::RESPONSE => Command::Ignored,
             _ => Command::Unsupported,
         })
     }

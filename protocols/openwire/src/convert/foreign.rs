@@ -7,7 +7,7 @@ use std::hash::BuildHasher;
 
 use isthmus_contract::jms::{Destination, ORIGINAL_EXPIRATION, SCHEDULED_PREFIX};
 use isthmus_contract::typed::as_text;
-use isthmus_model::jms::{FAILURE_CAUSE, REDELIVERY_DELAY, RETAINED, failure_cause};
+use isthmus_model::jms::{FAILURE_CAUSE, REDELIVERY_DELAY, RETAINED, USER, failure_cause};
 use isthmus_model::{
     Annotations, Delivery, Encodings, LeaseEpoch, Properties, Record, Sequence, Typed, Value,
 };
@@ -59,7 +59,7 @@ pub(crate) fn annotated(mut head: Head<'_>, annotations: &Annotations, expiratio
 
 fn added_properties(annotations: &Annotations) -> Vec<(String, Typed)> {
     let mut added = annotations.headers.clone();
-    added.0.retain(|(name, _)| name != "JMSXUserID");
+    added.0.retain(|(name, _)| name != USER);
     if let (None, Some(death)) = (added.get(FAILURE_CAUSE), annotations.deaths.first()) {
         added.0.push((FAILURE_CAUSE.to_owned(), Value::String(failure_cause(death))));
     }
@@ -255,7 +255,7 @@ fn properties_of(
     for (name, value) in neutral.headers.0.drain(..).rev() {
         match (name.as_str(), value) {
             // Applications trust JMSXUserID, and clients read it from the properties too.
-            ("" | SHAPE | GROUP_SEQUENCE | "JMSXUserID", _) => {}
+            ("" | SHAPE | GROUP_SEQUENCE | USER, _) => {}
             ("JMSXGroupID", Value::String(group)) if neutral.group_id.is_none() => {
                 neutral.group_id = Some(group);
             }

@@ -1,7 +1,7 @@
 //! The properties of stored OpenWire messages, for the broker and for other protocols.
 
 use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, Schedule};
-use isthmus_model::jms::TRANSACTION_PROPERTY;
+use isthmus_model::jms::{TRANSACTION_PROPERTY, USER};
 use isthmus_model::jobs::JobCopy;
 use isthmus_model::{Encoding, Properties, Table, Typed, Value};
 
@@ -31,6 +31,9 @@ impl Encoding for OpenWireEncoding {
     fn property(&self, head: &[u8], name: &str) -> Option<String> {
         if name == "group_id" {
             return owned(Head::group(head));
+        }
+        if name == USER {
+            return owned(Head::read(head).ok()?.user);
         }
         if name == TRANSACTION_PROPERTY {
             return transaction_text(&Head::read(head).ok()?);
@@ -161,6 +164,11 @@ fn split(head: &Head<'_>) -> (Properties, Vec<(String, Typed)>) {
     for (name, value) in values::read_map(head.properties.unwrap_or_default()).unwrap_or_default() {
         match (name.as_str(), value) {
             (CONTENT_TYPE, Typed::String(text)) => neutral.content_type = Some(text),
+            // From a STOMP sender. Selectors still need the property.
+            ("content-type", Typed::String(text)) => {
+                neutral.content_type.get_or_insert_with(|| text.clone());
+                headers.push((name, Typed::String(text)));
+            }
             (CONTENT_ENCODING, Typed::String(text)) => neutral.content_encoding = Some(text),
             (APP_ID, Typed::String(text)) => neutral.app_id = Some(text),
             (USER_ID, Typed::String(text)) if head.user.is_none() => neutral.user_id = Some(text),

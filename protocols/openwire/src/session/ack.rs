@@ -9,6 +9,7 @@ use isthmus_model::{Outcome, Settlement, Token};
 use super::OpenWireSession;
 use super::answers::Wait;
 use super::consumer::in_runs;
+use super::poison::DUPLICATE_CAUSE;
 use crate::codec::{Ack, AckKind, Request};
 use crate::fault::Exception;
 
@@ -45,6 +46,13 @@ impl OpenWireSession {
             }
             return self.respond(request);
         };
+        let is_swallowed = ack.kind == AckKind::Delivered
+            && ack.transaction.is_none()
+            && !self.transactions.open.is_empty();
+        if is_swallowed || ack.cause.is_some_and(|cause| cause.to_text().contains(DUPLICATE_CAUSE))
+        {
+            self.repeat_pull(key);
+        }
         let consumer = &mut self.consumers.all[key];
         let outcome = match ack.kind {
             AckKind::Expired => Outcome::DeadLetter(Failure::Expired),

@@ -185,6 +185,7 @@ impl OpenWireSession {
 
     /// Tells the client that its command failed. If it does not wait, its exception listener is told.
     pub(super) fn refuse(&mut self, request: Request, fault: &Fault) {
+        self.failover.audit.count_refusal();
         let exception = |out: &mut Vec<u8>| {
             out.push(1);
             out.put_str(fault.exception.class());

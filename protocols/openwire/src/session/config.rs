@@ -32,6 +32,9 @@ pub struct SessionConfig {
     pub prioritized_messages: bool,
     /// Whether messages get their sender's login as `JMSXUserID`.
     pub populate_user_id: bool,
+    /// Whether the client translates for another protocol. It cannot pull or inflate, and reads
+    /// advisories as maps.
+    pub is_translated: bool,
     /// Whether the client has shown a certificate that was verified.
     pub has_certificate: bool,
     /// Whether the listener has an anonymous user.
@@ -64,6 +67,7 @@ impl SessionConfig {
             consumers_max: 10_000,
             prioritized_messages: false,
             populate_user_id: false,
+            is_translated: false,
             has_certificate: false,
             allows_anonymous: false,
             anonymous_fallback: false,

@@ -106,6 +106,8 @@ pub(super) struct Consumer {
     /// Set while the client waits to hear that there are no more messages: until when to wait for
     /// one.
     pub(super) waits_until: Option<Time>,
+    /// The deadline of its last pull, if the client may discard the answer as a duplicate.
+    pub(super) doubtful_pull: Option<Time>,
     /// Lower tags are from before it was opened.
     pub(super) first_tag: i64,
     /// In the order of their tags.

@@ -123,9 +123,25 @@ impl OpenWireSession {
     }
 
     /// A consumer has got a message, which answers its pull.
-    pub(super) fn end_pull(&mut self, key: usize) {
+    pub(super) fn end_pull(&mut self, key: usize, may_be_duplicate: bool) {
         let consumer = &mut self.consumers.all[key];
-        if consumer.pulls() && consumer.waits_until.take().is_some() && consumer.is_composite {
+        if consumer.pulls()
+            && let Some(until) = consumer.waits_until.take()
+        {
+            consumer.doubtful_pull = may_be_duplicate.then_some(until);
+            if consumer.is_composite {
+                self.grant(key, |_| true);
+            }
+        }
+    }
+
+    /// A client that has discarded a duplicate keeps waiting, and does not pull again.
+    pub(super) fn repeat_pull(&mut self, key: usize) {
+        let consumer = &mut self.consumers.all[key];
+        if let Some(until) = consumer.doubtful_pull.take()
+            && consumer.pulls()
+        {
+            consumer.waits_until.get_or_insert(until);
             self.grant(key, |_| true);
         }
     }

@@ -163,7 +163,7 @@ impl OpenWireSession {
                 self.deliver_one(delivery, record, sequence, &target);
             }
         }
-        self.end_pull(consumer);
+        self.end_pull(consumer, delivery.redelivered && self.failover.reconnects);
     }
 
     #[inline]
@@ -212,10 +212,12 @@ impl OpenWireSession {
         let Delivery { consumer: source, queue, epoch, .. } = *delivery;
         consumer.unacked.push_back(Entry { tag, fingerprint, source, queue, sequence, epoch });
         let (batch, mut text) = (&*delivery.batch, Vec::new());
-        let advisory = data_structure(delivery, head, self.peer.version);
+        let advisory = data_structure(delivery, head, self.peer.version)
+            .filter(|_| !self.config.is_translated);
         let kind = if advisory.is_some() { types::MESSAGE } else { head.kind };
+        let compressed = head.extras.compressed.filter(|_| !self.config.is_translated);
         let (content, body) = match head.content {
-            _ if head.extras.compressed.is_some() => (head.extras.compressed, None),
+            _ if compressed.is_some() => (compressed, None),
             _ if advisory.is_some() => (None, None),
             Content::Null => (None, None),
             Content::Original(bytes, _) => (Some(bytes), None),
@@ -241,7 +243,7 @@ impl OpenWireSession {
                 ..head.fields
             },
             content,
-            compressed: head.extras.compressed.is_some(),
+            compressed: compressed.is_some(),
             transaction_id: head.extras.transaction_id,
             broker_times: (now_ms.saturating_sub_unsigned(delivery.waited_ms), now_ms),
             properties: exempt.as_deref().or(head.properties),

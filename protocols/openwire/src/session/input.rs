@@ -151,6 +151,10 @@ impl OpenWireSession {
             Command::KeepAlive | Command::Ignored => self.respond(request),
             Command::Shutdown => self.phase = Phase::Closed,
             Command::Connection(info) => self.connect(request, &info),
+            // A client that is closing sends these after its logout, or after a reconnect without a login.
+            Command::Ack(_) | Command::Remove(..) if self.phase != Phase::Running => {
+                self.respond(request)
+            }
             _ if self.phase != Phase::Running => {
                 let text =
                     format!("a command of type {kind} needs a login: send ConnectionInfo first");
@@ -199,7 +203,6 @@ impl OpenWireSession {
                 self.sending.windowed.retain(|(session, _)| *session != number);
                 self.unregister_producers((number, i64::MIN)..=(number, i64::MAX));
                 self.sessions.remove(&number);
-                self.forget_sends_of(number);
             }
             Removed::Connection => {
                 self.close_consumers(.., last_seen);

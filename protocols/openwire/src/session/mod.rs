@@ -18,6 +18,7 @@ mod idle;
 mod input;
 mod not_local;
 mod poison;
+mod producer_audit;
 mod registrations;
 mod send;
 mod subscribe;

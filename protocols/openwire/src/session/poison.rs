@@ -25,7 +25,7 @@ use crate::fault::Fault;
 const CAUSE_CHARS_MAX: usize = 1000;
 
 /// Part of the Java client's cause for a message that it has had before.
-const DUPLICATE_CAUSE: &str = "Suppressing duplicate delivery";
+pub(super) const DUPLICATE_CAUSE: &str = "Suppressing duplicate delivery";
 
 /// The messages of one poison acknowledgement, which are moved queue by queue.
 #[derive(Default)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isthmus_contract::Command;
 use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Schedule, Service, Setup};
 use isthmus_model::advisory;
+use isthmus_model::jms::USER;
 use isthmus_model::{
     Action, BatchBuilder, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal,
     RecordAddress, RecordFlags, RecordOptions, Reply, Span, TransactOp, TransactionId, TtlMs,
@@ -16,6 +17,7 @@ use super::OpenWireSession;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::destinations::Named;
 use super::failover::NOTED;
+use super::producer_audit::{ProducerKey, Repeat};
 use crate::codec::{EndpointId, Message, Put, Request, Text, WireDestination, types, values};
 use crate::convert::stored::store;
 use crate::fault::{Exception, Fault};
@@ -115,8 +117,8 @@ pub(super) struct Run {
     addresses: Vec<(RecordAddress, Kind)>,
     sent: Vec<Sent>,
     transaction: Option<TransactionId>,
-    /// For a failover client, the fingerprint and record of each JMS session's last message.
-    last_of: BTreeMap<i64, (u64, u32)>,
+    /// For a failover client, the record of each producer's last persistent message.
+    last_of: BTreeMap<ProducerKey, u32>,
 }
 
 impl Run {
@@ -148,6 +150,8 @@ struct Requested {
     schedule: Schedule,
     /// Whether its topic keeps it for later subscribers.
     is_retained: bool,
+    /// Whether it has its own `JMSXUserID`.
+    names_user: bool,
 }
 
 /// Checks a message's properties.
@@ -156,7 +160,7 @@ fn check_properties(properties: &[u8]) -> Result<Requested, Fault> {
         let text = format!("the message's properties have more than {PROPERTIES_BYTES_MAX} bytes");
         return Err(Exception::MessageFormat.with(text));
     }
-    let Requested { mut schedule, mut is_retained } = Requested::default();
+    let Requested { mut schedule, mut is_retained, mut names_user } = Requested::default();
     values::visit_map::<Fault>(properties, |name, value| {
         if name.0.starts_with(SCHEDULED_PREFIX.as_bytes()) {
             schedule.set(&name.decode(), &values::to_value(value.decode()))?;
@@ -164,10 +168,11 @@ fn check_properties(properties: &[u8]) -> Result<Requested, Fault> {
             let is_true = value.text().is_some_and(|text| text.0.eq_ignore_ascii_case(b"true"));
             is_retained = is_true || value.decode() == Typed::Bool(true);
         }
+        names_user |= name.0.len() >= USER.len() && name.decode() == USER;
         Ok(())
     })?;
     schedule.check()?;
-    Ok(Requested { schedule, is_retained })
+    Ok(Requested { schedule, is_retained, names_user })
 }
 
 impl OpenWireSession {
@@ -258,24 +263,32 @@ impl OpenWireSession {
             run.transaction = transaction;
         }
         let is_confirmed = request.waits && transaction.is_none();
-        let (fields, session) = (&message.fields, message.id.producer.session);
-        let is_noted = self.failover.is_used && is_confirmed && fields.persistent;
-        if is_noted && self.failover.is_stored(&message.id) {
-            self.respond(request);
-            return Ok(());
+        self.watch_for_replay(message);
+        let fields = &message.fields;
+        let is_audited = self.failover.is_used && transaction.is_none();
+        if is_audited && self.failover.reconnects {
+            match self.failover.audit.check(&message.id, request) {
+                Repeat::No => {}
+                Repeat::Stored => {
+                    self.respond(request);
+                    return Ok(());
+                }
+                Repeat::SameRequest => return Ok(()),
+            }
         }
-        let Requested { schedule, is_retained } =
+        let Requested { schedule, is_retained, names_user } =
             message.properties.map(check_properties).transpose()?.unwrap_or_default();
         // The times of other schedules move with each firing.
         let delay_ms = schedule.plain_delay_ms().unwrap_or(0);
-        let (without_retain, changed);
+        let drops_user = names_user && self.config.populate_user_id;
+        let (edited, changed);
         let mut message = message;
-        if delay_ms > 0 || is_retained {
+        if delay_ms > 0 || is_retained || drops_user {
             // A subscriber that sends it on must not have it retained again.
-            let properties = message.properties.filter(|_| is_retained);
-            without_retain =
-                properties.map(|all| values::edited_map(all, |name| name != RETAIN, &[]));
-            let properties = without_retain.as_deref().or(message.properties);
+            let properties = message.properties.filter(|_| is_retained || drops_user);
+            let keeps = |name: &str| name != RETAIN && !(drops_user && name == USER);
+            edited = properties.map(|all| values::edited_map(all, keeps, &[]));
+            let properties = edited.as_deref().or(message.properties);
             changed = Message { fields: fields.postponed(delay_ms), properties, ..message.clone() };
             message = &changed;
         }
@@ -302,8 +315,9 @@ impl OpenWireSession {
         if request.waits {
             run.sent.push(Sent::Response { id: request.id, first, end: run.batch.len() as u32 });
         }
-        if is_noted && !self.sending.is_request && self.sessions.contains_key(&session) {
-            run.last_of.insert(session, (message.id.fingerprint(), first));
+        if is_audited && fields.persistent && !self.sending.is_request {
+            let is_pending = |token| self.waits.contains_key(&token);
+            run.last_of.insert(self.failover.audit.record(&message.id, request, is_pending), first);
         }
         Ok(())
     }
@@ -380,7 +394,7 @@ impl OpenWireSession {
             let publish = self.ask(Wait::PartOf(last), |token| {
                 Command::Publish(Publish { token, batch, transaction, independent })
             });
-            let note = |(session, (id, record))| (self.failover.note_of(session, id), record);
+            let note = |(producer, record)| (self.failover.audit.note(producer, last), record);
             let (notes, records) = std::mem::take(&mut run.last_of).into_iter().map(note).unzip();
             let of = Some(NotesOf { publish, records });
             self.ask(Wait::Nothing, |token| Command::Note { token, notes, of, transaction });
@@ -389,6 +403,10 @@ impl OpenWireSession {
                 transaction: NOTED,
                 op: TransactOp::Commit,
             });
+            let notes = self.failover.audit.trim(self.sessions.len());
+            if !notes.is_empty() {
+                self.write_notes(Wait::Nothing, notes);
+            }
         }
         if self.sending.expanded_bytes > EXPANDED_BYTES_MAX {
             self.sending.expanded_bytes = 0;

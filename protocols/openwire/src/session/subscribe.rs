@@ -136,6 +136,7 @@ impl OpenWireSession {
             policy: ConsumerPolicy::default(),
             window: 0,
             waits_until: None,
+            doubtful_pull: None,
             first_tag,
             unacked: VecDeque::new(),
             seen_up_to: 0,
@@ -161,7 +162,8 @@ impl OpenWireSession {
         if let (Some(key), Ok(Reply::ConsumerPolicy(policy))) =
             (self.consumers.key_of(opening.id), answer)
         {
-            self.consumers.all[key].policy = *policy;
+            let prefetch = policy.prefetch.map(|n| n.max(self.config.is_translated.into()));
+            self.consumers.all[key].policy = ConsumerPolicy { prefetch, ..*policy };
             self.set_prefetch(opening.id, self.consumers.all[key].prefetch.cast_signed());
         }
         self.go_on_opening(opening);

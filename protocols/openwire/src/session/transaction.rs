@@ -27,6 +27,8 @@ pub(super) struct Open {
     pub(super) failure: Option<String>,
     /// Whether a failover client has sent it before.
     pub(super) is_repeated: bool,
+    /// Whether a failover client may have lost its acknowledgements.
+    pub(super) needs_acknowledgement: bool,
     /// How many XA starts have had no end.
     pub(super) starts: u64,
 }
@@ -117,14 +119,24 @@ impl OpenWireSession {
             let id = free.pop().unwrap_or(TransactionId(count as u32 + 1));
             let (token, op) = (Token::SILENT, TransactOp::Begin);
             self.commands.push_back(BrokerCommand::Transact { token, transaction: id, op });
-            Open { id, held: Vec::new(), failure: None, is_repeated: false, starts: 0 }
+            Open {
+                id,
+                held: Vec::new(),
+                failure: None,
+                is_repeated: false,
+                needs_acknowledgement: false,
+                starts: 0,
+            }
         }))
     }
 
     /// Closes a transaction for more work. If it is to be kept and has not failed, the broker has all
     /// of it afterwards, ready for a commit. Otherwise it is rolled back there.
     pub(super) fn end_work(&mut self, name: &TransactionRef, keep: bool) -> Option<Open> {
-        let open = self.transactions.open.remove(name)?;
+        let mut open = self.transactions.open.remove(name)?;
+        if open.needs_acknowledgement && open.held.is_empty() {
+            open.failure.get_or_insert_with(|| "a failover may have interrupted it".to_owned());
+        }
         self.transactions.free.push(open.id);
         for run in open.held.chunk_by(|a, b| a.source == b.source) {
             if let Some(key) = self.consumers.sources.get(&run[0].source).map(|s| s.consumer) {

@@ -27,6 +27,8 @@ pub(super) struct Branch {
     held: Vec<Entry>,
     /// Why the broker does not have its work.
     failure: Option<String>,
+    /// Whether a failover client has sent it before.
+    is_repeated: bool,
 }
 
 /// Clients read the code from the end of the message.
@@ -43,7 +45,10 @@ impl OpenWireSession {
     ) -> Result<(), Fault> {
         let step = match op {
             TransactionOp::Begin => return self.start_xa(request, xid),
-            TransactionOp::End => return self.end_xa(request, &xid),
+            TransactionOp::End => {
+                self.end_xa(request, &xid);
+                return Ok(());
+            }
             TransactionOp::Prepare => TwoPhaseOp::Prepare(xid.clone()),
             TransactionOp::CommitOnePhase => {
                 TwoPhaseOp::Commit { xid: xid.clone(), one_phase: true }
@@ -56,7 +61,7 @@ impl OpenWireSession {
             TransactionOp::Recover => TwoPhaseOp::Recover,
         };
         // In case the client has not ended it. A failure shows in the answer to this step.
-        self.end_xa(Request::default(), &xid).ok();
+        self.end_xa(Request::default(), &xid);
         self.ask(Wait::Branch(request, xid, op), |token| BrokerCommand::TwoPhase {
             token,
             op: step,
@@ -89,7 +94,10 @@ impl OpenWireSession {
     }
 
     /// Hands the work of an open transaction to its branch.
-    fn end_xa(&mut self, request: Request, xid: &Xid) -> Result<(), Fault> {
+    ///
+    /// A failure is reported by the prepare or commit. After a failed `end`, the Java client would
+    /// miss the rollback, and acknowledge its messages in the next transaction.
+    fn end_xa(&mut self, request: Request, xid: &Xid) {
         let name = TransactionRef::Xa(xid.clone().into());
         // Another JMS session of the connection may have joined it, and may still be working.
         let is_shared = self.transactions.open.get_mut(&name).is_some_and(|open| {
@@ -97,8 +105,7 @@ impl OpenWireSession {
             open.starts > 0 && request.waits
         });
         let Some(open) = (!is_shared).then(|| self.end_work(&name, true)).flatten() else {
-            self.respond(request);
-            return Ok(());
+            return self.respond(request);
         };
         let mut held = self.take_branch(xid).map(|branch| branch.held).unwrap_or_default();
         held.extend(open.held);
@@ -107,21 +114,28 @@ impl OpenWireSession {
             // This connection does not hear of branches that another one completes.
             branches.pop_front();
         }
-        branches.push_back(Branch { xid: xid.clone(), held, failure: open.failure.clone() });
-        let Some(why) = open.failure else {
-            let op = TwoPhaseOp::End { transaction: open.id, xid: xid.clone() };
-            self.ask(Wait::Branch(request, xid.clone(), TransactionOp::End), |token| {
-                BrokerCommand::TwoPhase { token, op }
-            });
-            return Ok(());
-        };
-        // Earlier parts of the branch must not commit without this one. A repeated branch may be
-        // prepared already, and then it must stay so.
-        if !open.is_repeated {
+        let is_repeated = open.is_repeated;
+        branches.push_back(Branch { xid: xid.clone(), held, failure: None, is_repeated });
+        if let Some(why) = open.failure {
+            // A repeated branch may be prepared already, and then it must stay so.
+            self.fail_branch(xid, why, !is_repeated);
+            return self.respond(request);
+        }
+        let op = TwoPhaseOp::End { transaction: open.id, xid: xid.clone() };
+        self.ask(Wait::Branch(request, xid.clone(), TransactionOp::End), |token| {
+            BrokerCommand::TwoPhase { token, op }
+        });
+    }
+
+    /// Earlier parts of a branch must not commit without one that has failed.
+    fn fail_branch(&mut self, xid: &Xid, why: String, rolls_back: bool) {
+        if let Some(at) = self.branch_at(xid) {
+            self.transactions.branches[at].failure = Some(why);
+        }
+        if rolls_back {
             let op = TwoPhaseOp::Rollback(xid.clone());
             self.ask(Wait::Nothing, |token| BrokerCommand::TwoPhase { token, op });
         }
-        Err(xa_fault(XA_RBROLLBACK, &format!("the transaction was rolled back: {why}")))
     }
 
     pub(super) fn branch_answered(
@@ -131,10 +145,20 @@ impl OpenWireSession {
         op: TransactionOp,
         answer: Answer,
     ) {
-        use TransactionOp::{CommitOnePhase, End, Prepare, Rollback};
-        let failure =
-            self.branch_at(xid).and_then(|at| self.transactions.branches[at].failure.clone());
-        let may_fail = matches!(op, End | Prepare | CommitOnePhase);
+        use TransactionOp::{CommitOnePhase, CommitTwoPhase, End, Prepare, Rollback};
+        if op == End {
+            match answer {
+                Ok(_) => {}
+                // The coordinator has added work to a prepared branch, or its ID is too long.
+                Err(CommandError::Invalid(why)) => self.fail_branch(xid, why, false),
+                Err(error) => self.fail_branch(xid, error.to_string(), true),
+            }
+            return self.respond(request);
+        }
+        let branch = self.branch_at(xid).map(|at| &self.transactions.branches[at]);
+        let failure = branch.and_then(|branch| branch.failure.clone());
+        let is_repeated = branch.is_some_and(|branch| branch.is_repeated);
+        let may_fail = matches!(op, Prepare | CommitOnePhase);
         let result = match (answer, failure) {
             (Ok(Reply::Branch(BranchState::ReadOnly)), _) => Ok(XA_RDONLY),
             (Ok(Reply::Branch(BranchState::CommittedByOperator)), _) => {
@@ -145,6 +169,8 @@ impl OpenWireSession {
             }
             (Ok(_), _) => Ok(XA_OK),
             (Err(CommandError::NotFound(_)), Some(_)) if op == Rollback => Ok(XA_OK),
+            // It was prepared, so the commit before the reconnect has completed it.
+            (Err(CommandError::NotFound(_)), _) if op == CommitTwoPhase && is_repeated => Ok(XA_OK),
             (Err(CommandError::NotFound(_)), Some(why)) if may_fail => Err((XA_RBROLLBACK, why)),
             (Err(CommandError::NotFound(text)), _) => Err((XAER_NOTA, text)),
             (Err(CommandError::Invalid(text)), _) => Err((XAER_PROTO, text)),
@@ -152,15 +178,18 @@ impl OpenWireSession {
             (Err(error), _) => Err((XAER_RMFAIL, error.to_string())),
         };
         let code = result.as_ref().map_or_else(|(code, _)| *code, |code| *code);
-        let goes_on =
-            matches!((op, code), (End, _) | (Prepare, XA_OK) | (_, XAER_PROTO | XAER_RMFAIL));
+        let goes_on = matches!((op, code), (Prepare, XA_OK) | (_, XAER_PROTO | XAER_RMFAIL));
         if !goes_on
-            && let Some(branch) = self.take_branch(xid)
+            && let Some(mut branch) = self.take_branch(xid)
             && (code == XA_RBROLLBACK || (op == Rollback && result.is_ok()))
         {
             // A deleted queue may be the cause; the next attempt creates it again.
             self.sending.forget_queues();
-            self.give_back(branch.held);
+            self.give_back(std::mem::take(&mut branch.held));
+            if op == Prepare && branch.failure.is_some() {
+                // The coordinator's rollback follows, or the rest of a replay.
+                self.transactions.branches.push_back(branch);
+            }
         }
         match result {
             Ok(code) if op == Prepare => {

@@ -9,6 +9,9 @@ pub(crate) use header::truth;
 pub use header::{Headers, Raw};
 pub use version::{Rules, Version};
 
+/// The line feed is optional, but PHP's client drops a frame that another follows directly.
+pub(crate) const FRAME_END: &[u8] = b"\0\n";
+
 /// Appends a whole frame. Its body is told by `content-length` if it has one or is not empty.
 pub fn write_frame(
     out: &mut Vec<u8>,
@@ -27,5 +30,5 @@ pub fn write_frame(
     }
     out.push(b'\n');
     out.extend_from_slice(body);
-    out.push(0);
+    out.extend_from_slice(FRAME_END);
 }

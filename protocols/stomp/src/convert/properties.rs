@@ -31,8 +31,9 @@ use super::stored::read_head;
 use crate::codec::{Headers, truth};
 use crate::destination::{address_of, reply_to_of};
 
-/// Headers that are about one frame or one delivery and not about the message.
-pub(crate) const OF_FRAME: [&str; 9] = [
+/// Headers that are about one frame or one delivery and not about the message, or that only the
+/// broker may write.
+pub(crate) const OF_FRAME: [&str; 10] = [
     "destination",
     "receipt",
     "transaction",
@@ -42,6 +43,7 @@ pub(crate) const OF_FRAME: [&str; 9] = [
     "ack",
     "redelivered",
     "x-delivery-count",
+    isthmus_model::jms::USER,
 ];
 
 /// Headers that are properties.

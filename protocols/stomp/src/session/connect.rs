@@ -79,6 +79,57 @@ fn heart_beat(headers: Headers<'_>) -> Result<(u64, u64), Fault> {
     Ok((can.into(), wants.into()))
 }
 
+/// The result of a CONNECT's negotiation.
+pub(crate) struct Agreed<'a> {
+    pub(crate) version: Version,
+    /// The frame's headers, as that version reads them.
+    pub(crate) headers: Headers<'a>,
+    /// The intervals of heart-beats from and to the client; zero for none.
+    pub(crate) incoming: Duration,
+    pub(crate) outgoing: Duration,
+}
+
+impl Agreed<'_> {
+    /// The client and the network may be slow (1.2, "Heart-beating").
+    pub(crate) fn idle_timeout(&self) -> Duration {
+        self.incoming * 2
+    }
+
+    /// Earlier than agreed, since the timer may be late.
+    pub(crate) fn send_interval(&self) -> Duration {
+        self.outgoing * 3 / 4
+    }
+}
+
+pub(crate) fn negotiate<'a>(
+    headers: Headers<'a>,
+    config: &SessionConfig,
+) -> Result<Agreed<'a>, Fault> {
+    let accepted = headers.get("accept-version");
+    let spoken = config.versions;
+    let version = Version::negotiate(accepted.as_deref(), spoken).ok_or_else(|| {
+        let accepted = accepted.as_deref().unwrap_or(Version::V1_0.as_str());
+        let detail = format!(
+            "header 'accept-version': none of '{accepted}' is supported here: use one of {}",
+            Version::list(&Version::ALL)
+        );
+        Fault::new("Unsupported version", detail).telling_versions()
+    })?;
+    // In 1.0, blanks before a value are not part of it.
+    let trimmed = match version {
+        Version::V1_0 => Headers::checked(headers.block(), Rules::V1_0),
+        _ => headers,
+    };
+    let (can, wants) = heart_beat(trimmed)?;
+    let min = config.heartbeat_min;
+    let agreed =
+        |ms: u64| if ms == 0 { Duration::ZERO } else { min.max(Duration::from_millis(ms)) };
+    // In 1.0 there are no heart-beats. A client that also speaks later versions may offer them,
+    // and sends none once it is told that it is 1.0.
+    let can = if version == Version::V1_0 { 0 } else { can };
+    Ok(Agreed { version, headers: trimmed, incoming: agreed(can), outgoing: agreed(wants) })
+}
+
 /// The credentials of a CONNECT.
 fn credentials(headers: Headers<'_>, config: &SessionConfig) -> Result<Credentials, Fault> {
     let (login, passcode) = (headers.get("login"), headers.get("passcode"));
@@ -107,33 +158,11 @@ impl StompSession {
     /// Takes the CONNECT.
     pub(super) fn connect(&mut self, frame: &Frame<'_>) -> Result<(), Fault> {
         let Phase::Connect { deadline } = self.phase else { return Ok(()) };
-        let headers = frame.headers;
-        let accepted = headers.get("accept-version");
-        let spoken = self.config.versions;
-        self.peer.version = Version::negotiate(accepted.as_deref(), spoken).ok_or_else(|| {
-            let accepted = accepted.as_deref().unwrap_or(Version::V1_0.as_str());
-            let detail = format!(
-                "header 'accept-version': none of '{accepted}' is supported here: use one of {}",
-                Version::list(&Version::ALL)
-            );
-            Fault::new("Unsupported version", detail).telling_versions()
-        })?;
-        // In 1.0, blanks before a value are not part of it.
-        let trimmed = match self.peer.version {
-            Version::V1_0 => Headers::checked(headers.block(), Rules::V1_0),
-            _ => headers,
-        };
-        let (can, wants) = heart_beat(trimmed)?;
-        let min = self.config.heartbeat_min;
-        let agreed =
-            |ms: u64| if ms == 0 { Duration::ZERO } else { min.max(Duration::from_millis(ms)) };
-        // In 1.0 there are no heart-beats. A client that also speaks later versions may offer them,
-        // and sends none once it is told that it is 1.0.
-        let can = if self.peer.version == Version::V1_0 { 0 } else { can };
-        // The client and the network may be slow (1.2, "Heart-beating").
-        self.peer.idle.set_timeout(agreed(can) * 2);
-        // Earlier than agreed, since the timer may be late.
-        self.peer.heartbeat_interval = agreed(wants) * 3 / 4;
+        let agreed = negotiate(frame.headers, &self.config)?;
+        self.peer.version = agreed.version;
+        self.peer.idle.set_timeout(agreed.idle_timeout());
+        self.peer.heartbeat_interval = agreed.send_interval();
+        let trimmed = agreed.headers;
         let credentials = credentials(trimmed, &self.config)?;
         if let Credentials::Password { user, .. } = &credentials {
             self.peer.user = user.clone();

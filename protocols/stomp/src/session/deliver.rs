@@ -14,7 +14,7 @@ use super::copied::{self, Layout};
 use super::settle::{write_id_of, write_number};
 use super::streams::write_with_offset;
 use super::subscribe::{AckMode, Subscription};
-use crate::codec::{Headers, Rules, Version, header};
+use crate::codec::{FRAME_END, Headers, Rules, Version, header};
 use crate::convert::properties::{DELAY, X_DELAY, from_neutral, is_of_frame};
 use crate::convert::stored::read_head;
 use crate::destination::written;
@@ -77,7 +77,8 @@ impl StompSession {
         out.extend_from_slice(b"message-id:");
         write_id_of(out, id_prefix, consumer);
         write_number(out, subscription.unacked.skip(1));
-        out.extend_from_slice(b"\nbrowser:end\ncontent-length:0\n\n\0");
+        out.extend_from_slice(b"\nbrowser:end\ncontent-length:0\n\n");
+        out.extend_from_slice(FRAME_END);
         self.commands.push_back(BrokerCommand::Detach { token: Token::SILENT, consumer });
     }
 }
@@ -244,7 +245,7 @@ impl<'a> Shared<'a> {
             out.extend_from_slice(&before.lines);
         }
         outbox.push_slice(&batch.chunk, record.body);
-        outbox.buf().push(0);
+        outbox.buf().extend_from_slice(FRAME_END);
     }
 
     /// Ends the line with the id, and writes the lines that tell of earlier deliveries.

@@ -28,13 +28,15 @@ use isthmus_contract::{
 };
 use isthmus_model::{PublishException, PublishRefusal, Time, Token, TopologyChange};
 
-use crate::codec::{Command, Decoder, Frame, Rules, Version, frame, header, write_frame};
+use crate::codec::{Command, Decoder, Frame, Rules, Version, frame, write_frame};
 use crate::fault::Fault;
 
 pub use config::SessionConfig;
+pub(crate) use connect::negotiate;
 use connect::{Peer, Phase};
 use pending::{FrameNumber, Pending, Purpose, Receipt};
 use queues::Queues;
+pub(crate) use subscribe::AckMode;
 use subscribe::Subscriptions;
 use transaction::Transactions;
 use wildcards::{WILDCARDS_MAX, Wildcards};
@@ -317,20 +319,7 @@ impl StompSession {
     /// Sends an ERROR frame, with which the connection ends.
     fn send_error(&mut self, fault: &Fault) {
         let rules = self.agreed().map_or(Rules::Verbatim, Rules::of);
-        let out = self.outbox.buf();
-        out.extend_from_slice(b"ERROR\n");
-        if fault.tells_versions {
-            header::write(out, rules, "version", &Version::list(&Version::ALL));
-        }
-        header::write(out, rules, "message", &fault.message);
-        if let Some(receipt) = &fault.receipt {
-            header::write(out, rules, "receipt-id", receipt);
-        }
-        header::write(out, rules, "content-type", "text/plain");
-        header::write(out, rules, "content-length", &(fault.detail.len() + 1).to_string());
-        out.push(b'\n');
-        out.extend_from_slice(fault.detail.as_bytes());
-        out.extend_from_slice(b"\n\0");
+        fault.write(self.outbox.buf(), rules);
         self.phase = Phase::Closed;
     }
 }

@@ -28,7 +28,7 @@ use crate::fault::Fault;
 
 /// How a client acknowledges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AckMode {
+pub(crate) enum AckMode {
     /// Not at all.
     Auto,
     /// A message and all before it.

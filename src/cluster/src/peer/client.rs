@@ -20,7 +20,8 @@ use super::{
 ///
 /// ```text
 /// u16 length, the listener's name; u16 length, the client's address; u16 length, the address it
-/// connected to; u32 length, what is known from TLS; if there is one: u16 length, the anonymous user
+/// connected to; u32 length, what is known from TLS; if there is one: u16 length, the anonymous user;
+/// unless it is the default: u8, the STOMP dialect
 /// ```
 ///
 /// Later versions may add fields, which are ignored. The size is limited to 64 KiB.
@@ -36,6 +37,8 @@ pub struct ClientHeader {
     pub tls: Bytes,
     /// The anonymous user of the listener that accepted the client.
     pub anonymous_user: Option<String>,
+    /// That listener's STOMP dialect, encoded by the embedder; 0 for the default.
+    pub stomp_dialect: u8,
 }
 
 impl ClientHeader {
@@ -47,9 +50,10 @@ impl ClientHeader {
         // The caller checks the total length, which is far below 4 GiB.
         out.put_u32_le(self.tls.len().try_into().unwrap_or(u32::MAX));
         out.put_slice(&self.tls);
-        if let Some(user) = &self.anonymous_user {
-            out.put_text(user);
+        if self.anonymous_user.is_some() || self.stomp_dialect != 0 {
+            out.put_text(self.anonymous_user.as_deref().unwrap_or_default());
         }
+        out.extend((self.stomp_dialect != 0).then_some(self.stomp_dialect));
         out
     }
 
@@ -66,6 +70,7 @@ impl ClientHeader {
             } else {
                 Some(reader.text()?).filter(|user| !user.is_empty())
             },
+            stomp_dialect: if reader.is_at_end() { 0 } else { reader.u8()? },
         })
     }
 }
@@ -154,13 +159,15 @@ mod tests {
             local: "192.0.2.1:5671".to_owned(),
             tls: Bytes::from_static(b"TLS"),
             anonymous_user: None,
+            stomp_dialect: 0,
         };
         let bytes = Bytes::from(header.encode());
         assert_eq!(ClientHeader::decode(bytes.clone()), Ok(header.clone()));
         for end in 0..bytes.len() {
             assert_eq!(ClientHeader::decode(bytes.slice(..end)), Err(Malformed::Short));
         }
-        let header = ClientHeader { anonymous_user: Some("devices".to_owned()), ..header };
+        let header =
+            ClientHeader { anonymous_user: Some("devices".to_owned()), stomp_dialect: 1, ..header };
         let longer = [&header.encode()[..], b"more"].concat();
         assert_eq!(ClientHeader::decode(longer.into()), Ok(header));
     }

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_model::jms::{
-    FAILURE_CAUSE, ORIGINAL_EXPIRATION, RETAINED, TRANSACTION_PROPERTY, failure_cause, property,
+    FAILURE_CAUSE, ORIGINAL_EXPIRATION, RETAINED, TRANSACTION_PROPERTY, USER, failure_cause,
+    property, verified_sender,
 };
 use isthmus_model::{
     Annotations, BindingFilter, Candidate, Encoding, EncodingId, Encodings, Filter, Filtered,
@@ -178,6 +179,12 @@ impl<'a> Message<'a> {
                 let mode = if properties.durable { "PERSISTENT" } else { "NON_PERSISTENT" };
                 Some(Value::String(mode.into()))
             }
+            // As in ActiveMQ, a JMS sender can set it only where the broker does not.
+            USER => self.identifier(name).or_else(|| {
+                let own = properties.headers.get(name).filter(|_| self.is_of_openwire());
+                of_header(own?, self.converts_headers)
+            }),
+            "JMSXProducerTXID" if self.is_typed => self.identifier(name),
             _ if self.is_typed => self.identifier(name).or_else(|| self.header(name)),
             // Earlier releases read these names as headers.
             _ => self.header(name).or_else(|| self.identifier(name)),
@@ -189,8 +196,11 @@ impl<'a> Message<'a> {
         let text = |text: String| Value::String(text.into());
         match (name, self.stored) {
             ("JMSReplyTo", _) => self.properties.reply_to.as_deref().map(reply_address).map(text),
-            ("JMSXUserID", _) => {
-                Some(string(self.properties.user_id.as_deref()?, self.converts_fields))
+            (USER, None) => Some(string(self.properties.user_id.as_deref()?, self.converts_fields)),
+            (USER, Some(stored)) => {
+                let id = stored.candidate.batch.encoding;
+                let user = verified_sender(id, stored.encoding?, stored.head())?.into();
+                Some(if self.converts_fields { Value::Untyped(user) } else { Value::String(user) })
             }
             // ActiveMQ sets these after it has chosen the consumer.
             ("JMSActiveMQBrokerOutTime", _) => Some(Value::Int(0)),

@@ -156,7 +156,7 @@ impl Broker {
         }
         let (address, is_tls) = (peer.address.ip(), peer.tls.is_some());
         let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
-        let allows_anonymous = peer.anonymous_user.is_some();
+        let (allows_anonymous, stomp_dialect) = (peer.anonymous_user.is_some(), peer.stomp_dialect);
         let handshake_timeout = self.handshake_timeout.saturating_sub(spent);
         if let Some(leader) = elsewhere
             && !protocol.row.can_refer
@@ -186,6 +186,7 @@ impl Broker {
                 is_tls,
                 has_certificate,
                 allows_anonymous,
+                stomp_dialect,
                 stream_names,
                 vhosts: &vhosts,
                 handshake_timeout,

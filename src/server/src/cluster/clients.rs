@@ -322,6 +322,7 @@ impl Way {
             local: advertised.to_owned(),
             tls: encode_tls(peer.tls.as_deref()),
             anonymous_user: peer.anonymous_user.as_deref().map(str::to_owned),
+            stomp_dialect: peer.stomp_dialect as u8,
         };
         let there = tokio::select! {
             biased;

@@ -456,8 +456,9 @@ impl Handler for Handling {
             match header.client.parse::<SocketAddr>() {
                 Ok(address) => {
                     let mut peer = peer_of(address, &header.tls);
-                    // Like TLS, this is a setting of the node that accepted the client.
+                    // Like TLS, these are settings of the node that accepted the client.
                     peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
+                    peer.stomp_dialect = header.stomp_dialect.into();
                     let closing = self.closings.lock().entry(standby.member).or_default().clone();
                     let ended = serve(&header.listener, header.local, stream.io, peer, closing);
                     // Without a tunnel, the standby has to ask whether the client is still served.

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use isthmus_broker::{Peer, StompDialect};
+
 use super::declare::{Key, Section, doc_text, settings};
 use super::per_listener::PerListener;
 use super::proxies::ProxyNetworks;
@@ -90,6 +92,12 @@ settings! {
             // The AWS listeners have `aws.anonymous_user`.
             PerListener::read(value, &config.listeners, |name| !crate::aws::is_listener(name))
         });
+        /// Whose behaviour STOMP clients get, by listener: { stomp = "activemq" }. The default is
+        /// "rabbitmq". See docs/reference/stomp.md.
+        stomp_dialect: PerListener<StompDialect> = {}, custom(|config, value| {
+            let serves_stomp = |name: &str| ["stomp", "any", "http"].contains(&name.trim_end_matches('s'));
+            PerListener::read(value, &config.listeners, serves_stomp)
+        });
         /// Overrides tls.client_auth per listener: { mqtts = "required", https = "off" }.
         client_auth: PerListener<ClientAuth> = {}, custom(per_tls_listener);
         /// The largest payload of an encrypted TLS record, from 512 bytes to 16 KiB, for clients
@@ -103,6 +111,28 @@ settings! {
         tls_session_cache_bytes: PerListener<ByteSize> = {}, custom(per_tls_listener);
         /// In the order of the `ready` line.
         all: Vec<Configured> = (at_default_ports(Protocols::default()));
+    }
+}
+
+impl Setting for StompDialect {
+    fn read(value: &Value) -> Result<Self, String> {
+        match String::read(value)?.as_str() {
+            "rabbitmq" => Ok(Self::RabbitMq),
+            "activemq" => Ok(Self::ActiveMq),
+            other => Err(format!("must be \"rabbitmq\" or \"activemq\", not `{other}`")),
+        }
+    }
+}
+
+impl Listeners {
+    /// Adds the settings of the listener called `name` to its clients.
+    pub(crate) fn admission(
+        &self,
+        name: &str,
+    ) -> impl Fn(Peer) -> Peer + Clone + Send + Sync + use<> {
+        let user = self.anonymous_users.get(name).cloned();
+        let stomp_dialect = self.stomp_dialect.get(name).copied().unwrap_or_default();
+        move |peer| Peer { anonymous_user: user.clone(), stomp_dialect, ..peer }
     }
 }
 

@@ -387,6 +387,7 @@ settings! {
 }
 
 settings! {
+    /// Listeners with the "activemq" dialect use only vhost and the limits.
     struct Stomp in "stomp" {
         /// The virtual host of clients that name none; amqp.default_vhost if empty.
         vhost: String = "", check(|name| empty_or(name, vhost_name));

@@ -21,8 +21,8 @@ settings! {
         /// Whether the queues that these clients create deliver by JMSPriority, like ActiveMQ's
         /// prioritizedMessages.
         prioritized_messages: bool = false;
-        /// Whether messages get their sender's login as JMSXUserID, like ActiveMQ's
-        /// populateJMSXUserID.
+        /// Whether messages from OpenWire and STOMP's "activemq" dialect get their sender's login as
+        /// JMSXUserID, like ActiveMQ's populateJMSXUserID.
         populate_user_id: bool = false;
         /// The time zone of AMQ_SCHEDULED_CRON, also over STOMP and AMQP 1.0: a name such as
         /// "Europe/Berlin". Give every node the same one.

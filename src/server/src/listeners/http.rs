@@ -44,7 +44,7 @@ impl HttpServer {
     ) -> Self {
         let proxies = &Proxies::new(config);
         // For WebSockets only: the management API always asks for credentials.
-        let anonymous_user = |name| config.listeners.anonymous_users.get(name).cloned();
+        let admission = |name| config.listeners.admission(name);
         // One of its own: HTTP is served before there is a broker.
         let refusals = Arc::new(RefusalLog::default());
         let connections = Connections::new(connections_max());
@@ -53,7 +53,7 @@ impl HttpServer {
         let idle = IdleConnections::default();
         for listener in listeners {
             let (router, open, idle) = (router.clone(), connections.clone(), idle.clone());
-            let user = anonymous_user(HTTP.plain.name);
+            let admit = admission(HTTP.plain.name);
             accept_into(
                 &mut accepting,
                 "http",
@@ -63,7 +63,7 @@ impl HttpServer {
                 &refusals,
                 move |stream, peer, closing| {
                     let connection = make_room(&open, &idle);
-                    let peer = Peer { anonymous_user: user.clone(), ..peer };
+                    let peer = admit(peer);
                     let router = router.clone();
                     let place = Some(Arc::clone(&connection));
                     until_evicted(connection, serve(stream.into(), peer, router, place, closing))
@@ -74,7 +74,7 @@ impl HttpServer {
         for listener in secure {
             let Some(tls) = tls.cloned() else { break };
             let (router, open, idle) = (router.clone(), secure_connections.clone(), idle.clone());
-            let (log, user) = (Arc::clone(&refusals), anonymous_user(HTTP.tls.name));
+            let (log, admit) = (Arc::clone(&refusals), admission(HTTP.tls.name));
             accept_into(
                 &mut accepting,
                 "https",
@@ -86,11 +86,11 @@ impl HttpServer {
                     let connection = make_room(&open, &idle);
                     let (tls, router, log) = (tls.clone(), router.clone(), Arc::clone(&log));
                     let place = Some(Arc::clone(&connection));
-                    let anonymous_user = user.clone();
+                    let admit = admit.clone();
                     until_evicted(connection, async move {
                         let secured = handshake(&tls, "https", stream, peer.address, &log).await;
                         if let Some((stream, peer)) = secured {
-                            let peer = Peer { anonymous_user, ..peer };
+                            let peer = admit(peer);
                             serve(Stream::new(stream), peer, router, place, closing).await;
                         }
                     })

@@ -165,10 +165,10 @@ impl Accepting {
     fn plain(&mut self, name: &'static str, listeners: Vec<TcpListener>) {
         for listener in listeners {
             let (broker, clients) = (self.broker.clone(), self.clients.clone());
-            let anonymous_user = self.settings.anonymous_users.get(name).cloned();
+            let admit = self.settings.admission(name);
             let serve = move |mut stream, peer: Peer, closing: Closing| {
                 let (broker, clients) = (broker.clone(), clients.clone());
-                let anonymous_user = anonymous_user.clone();
+                let admit = admit.clone();
                 async move {
                     let started = Instant::now();
                     let timeout = broker.handshake_timeout();
@@ -185,7 +185,7 @@ impl Accepting {
                     }
                     let advertised = broker.advertised(name, &stream, None);
                     let stream = Stream::from(stream).preceded_by(begun);
-                    let peer = Peer { anonymous_user, ..peer };
+                    let peer = admit(peer);
                     let client = (stream, peer, advertised, started.elapsed());
                     take(broker, clients, name, client, closing).await
                 }
@@ -199,10 +199,10 @@ impl Accepting {
         for listener in listeners {
             let (broker, clients) = (self.broker.clone(), self.clients.clone());
             let (tls, server_names) = (tls.clone(), self.settings.server_names.clone());
-            let anonymous_user = self.settings.anonymous_users.get(name).cloned();
+            let admit = self.settings.admission(name);
             let serve = move |stream, peer: Peer, closing: Closing| {
                 let (broker, clients, tls) = (broker.clone(), clients.clone(), tls.clone());
-                let (server_names, anonymous_user) = (server_names.clone(), anonymous_user.clone());
+                let (server_names, admit) = (server_names.clone(), admit.clone());
                 async move {
                     let refusals = broker.inner().refusals();
                     let secured = tokio::select! {
@@ -216,7 +216,7 @@ impl Accepting {
                     };
                     let (socket, connection) = stream.get_ref();
                     let advertised = broker.advertised(name, socket, connection.server_name());
-                    let peer = Peer { anonymous_user, ..peer };
+                    let peer = admit(peer);
                     let client = (Stream::new(stream), peer, advertised, Duration::ZERO);
                     take(broker, clients, requested.unwrap_or(name), client, closing).await
                 }

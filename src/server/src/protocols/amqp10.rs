@@ -66,6 +66,7 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         message_bytes_max: usize::try_from(limits.message_bytes_max.0).unwrap_or(usize::MAX),
         heartbeat: amqp.heartbeat.0,
         anonymous,
+        verifies_jms_user: config.openwire.populate_user_id,
         prefixes: Prefixes::new(&amqp.anycast_prefixes, &amqp.multicast_prefixes),
         encodings,
         ..SessionConfig::new(SessionId(0))

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_aws::{AwsEncoding, KinesisEncoding};
+use isthmus_broker::StompDialect;
 use isthmus_contract::Session;
 use isthmus_contract::model::{Encoding, EncodingId, Encodings, SessionId, Time};
 use isthmus_front::first::FirstBytes;
@@ -126,6 +127,8 @@ pub(crate) struct NewClient<'a> {
     pub(crate) has_certificate: bool,
     /// Whether its listener has an anonymous user.
     pub(crate) allows_anonymous: bool,
+    /// The STOMP dialect of its listener.
+    pub(crate) stomp_dialect: StompDialect,
     /// Whether names may ask for a stream's replay: `Behaviour::StreamArguments` as it connects.
     pub(crate) stream_names: bool,
     /// The virtual hosts as it connects.

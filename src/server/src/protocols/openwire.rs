@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, LazyLock};
 
-use isthmus_contract::model::{EncodingId, SessionId};
+use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_openwire::{IdleConnections, OpenWireEncoding, OpenWireSession, SessionConfig};
 
-use super::Protocol;
+use super::{NewClient, Protocol};
+use crate::config::Config;
 
 /// One table for the process, like the file descriptors that its limit protects.
 pub(crate) static IDLE_CONNECTIONS: LazyLock<Arc<IdleConnections>> = LazyLock::new(Arc::default);
@@ -21,35 +22,42 @@ pub(super) const ROW: Protocol = Protocol {
     encoding: (EncodingId::OPENWIRE, &OpenWireEncoding),
     can_refer: false,
     sessions: |config, encodings| {
-        let settings = &config.openwire;
-        // Idle connections must leave room for clients that log in, also on a standby, where each
-        // takes two descriptors.
-        let room = crate::descriptors::limit().min(config.limits.connections_max.into()) / 4;
-        let shared = SessionConfig {
-            idle_connections: Arc::clone(&IDLE_CONNECTIONS),
-            idle_connections_max: room.min(settings.idle_connections_max.into()) as usize,
-            vhost: config.vhost_or_default(&settings.vhost).into(),
-            message_bytes_max: config.limits.message_bytes_max.0 as usize,
-            consumers_max: settings.consumers_max as usize,
-            prioritized_messages: settings.prioritized_messages,
-            anonymous_fallback: config.auth.anonymous_fallback,
-            populate_user_id: settings.populate_user_id,
-            encodings,
-            ..SessionConfig::new(SessionId(0))
-        };
+        let shared = settings(config, encodings);
         Arc::new(move |client, now| {
-            let config = SessionConfig {
-                id: client.id,
-                address: client.address,
-                name_secret: client.name_secret,
-                has_certificate: client.has_certificate,
-                allows_anonymous: client.allows_anonymous,
-                connect_timeout: client.handshake_timeout,
-                stream_options: client.stream_names,
-                unix_ms_at_zero: client.unix_ms_at_zero,
-                ..shared.clone()
-            };
-            Box::new(OpenWireSession::new(config, now))
+            Box::new(OpenWireSession::new(for_client(&shared, &client), now))
         })
     },
 };
+
+pub(super) fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
+    let settings = &config.openwire;
+    // Idle connections must leave room for clients that log in, also on a standby, where each
+    // takes two descriptors.
+    let room = crate::descriptors::limit().min(config.limits.connections_max.into()) / 4;
+    SessionConfig {
+        idle_connections: Arc::clone(&IDLE_CONNECTIONS),
+        idle_connections_max: room.min(settings.idle_connections_max.into()) as usize,
+        vhost: config.vhost_or_default(&settings.vhost).into(),
+        message_bytes_max: config.limits.message_bytes_max.0 as usize,
+        consumers_max: settings.consumers_max as usize,
+        prioritized_messages: settings.prioritized_messages,
+        anonymous_fallback: config.auth.anonymous_fallback,
+        populate_user_id: settings.populate_user_id,
+        encodings,
+        ..SessionConfig::new(SessionId(0))
+    }
+}
+
+pub(super) fn for_client(shared: &SessionConfig, client: &NewClient<'_>) -> SessionConfig {
+    SessionConfig {
+        id: client.id,
+        address: client.address,
+        name_secret: client.name_secret,
+        has_certificate: client.has_certificate,
+        allows_anonymous: client.allows_anonymous,
+        connect_timeout: client.handshake_timeout,
+        stream_options: client.stream_names,
+        unix_ms_at_zero: client.unix_ms_at_zero,
+        ..shared.clone()
+    }
+}

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use isthmus_broker::StompDialect;
 use isthmus_contract::jms::Prefixes;
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
 use isthmus_front::upgrade::Subprotocol;
 use isthmus_stomp::codec::{Limits, Version};
-use isthmus_stomp::{Dialect, SessionConfig, StompEncoding, StompSession};
+use isthmus_stomp::{ActiveMqSession, Dialect, SessionConfig, StompEncoding, StompSession};
 
-use super::{ListenerPair, Protocol};
+use super::{ListenerPair, Protocol, openwire};
 use crate::config::Config;
 
 pub(super) const ROW: Protocol = Protocol {
@@ -31,6 +32,7 @@ pub(super) const ROW: Protocol = Protocol {
     can_refer: false,
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
+        let jms = openwire::settings(config, encodings);
         Arc::new(move |client, now| {
             let config = SessionConfig {
                 id: client.id,
@@ -43,7 +45,12 @@ pub(super) const ROW: Protocol = Protocol {
                 versions: versions(client.subprotocol),
                 ..shared.clone()
             };
-            Box::new(StompSession::new(config, now))
+            match client.stomp_dialect {
+                StompDialect::RabbitMq => Box::new(StompSession::new(config, now)),
+                StompDialect::ActiveMq => {
+                    Box::new(ActiveMqSession::new(config, openwire::for_client(&jms, &client), now))
+                }
+            }
         })
     },
 };

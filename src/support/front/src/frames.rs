@@ -243,6 +243,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         while taken < total.min(FRAME_BYTES_MAX) {
             let mut first = 0;
             if self.message_left == 0 {
+                if self.cutter.skip_trailer(rest) {
+                    IoSlice::advance_slices(&mut rest, 1);
+                    taken += 1;
+                    continue;
+                }
                 let mut cutter = self.cutter;
                 let message = cutter.next(rest);
                 if taken > 0 && (!message.is_whole || taken + message.len > FRAME_BYTES_MAX) {
@@ -542,6 +547,9 @@ mod tests {
         let sent =
             [stomp(b"a\0b"), stomp(b"\xff"), b"\n".to_vec(), stomp(long.as_bytes()), stomp(b"c")];
         let writing = async {
+            // As sessions write them.
+            let sent =
+                sent.clone().map(|it| if it == b"\n" { it } else { [it, vec![b'\n']].concat() });
             let slices: Vec<_> = sent.iter().map(|frame| IoSlice::new(frame)).collect();
             let all = sent.concat();
             let mut written = frames.write_vectored(&slices).await.expect("written");

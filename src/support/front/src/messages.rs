@@ -12,6 +12,8 @@ enum Place {
     /// Before a frame, or among the line ends between two.
     #[default]
     Between,
+    /// Directly after a frame.
+    Ended,
     /// In the header lines, with what is known of the current line and of the content length.
     Head { line: Line, content_length: Option<u64> },
     /// In a body with so many bytes left, which a zero follows.
@@ -38,12 +40,24 @@ const NAME: &[u8] = b"content-length:";
 pub(crate) struct Cutter(Place);
 
 impl Cutter {
+    /// Whether `slices` begin with the line feed after a frame. A message needs no such separator,
+    /// and ActiveMQ sends none.
+    pub(crate) fn skip_trailer(&mut self, slices: &[IoSlice<'_>]) -> bool {
+        let skips =
+            self.0 == Place::Ended && slices.iter().find_map(|it| it.first()) == Some(&b'\n');
+        if skips {
+            self.0 = Place::Between;
+        }
+        skips
+    }
+
     /// Reads `bytes` up to the end of a frame, or of the line ends between two; returns its offset,
     /// or `None` if it is not in `bytes`.
     fn cut(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut at = 0;
         while at < bytes.len() {
             match &mut self.0 {
+                Place::Ended => self.0 = Place::Between,
                 Place::Between if matches!(bytes[at], b'\n' | b'\r') => {
                     let ends = bytes[at..].iter().take_while(|byte| matches!(byte, b'\n' | b'\r'));
                     return Some(at + ends.count());
@@ -75,13 +89,13 @@ impl Cutter {
                     *left -= part as u64;
                     at += part;
                     if at < bytes.len() {
-                        self.0 = Place::Between;
+                        self.0 = Place::Ended;
                         return Some(at + 1);
                     }
                 }
                 Place::Open => {
                     let end = memchr::memchr(0, &bytes[at..])?;
-                    self.0 = Place::Between;
+                    self.0 = Place::Ended;
                     return Some(at + end + 1);
                 }
             }

@@ -20,7 +20,7 @@ use isthmus_contract::Session;
 use isthmus_model::{EncodingId, Encodings, SessionId, Time};
 use isthmus_mqtt::{MqttEncoding, MqttSession};
 use isthmus_openwire::{OpenWireEncoding, OpenWireSession};
-use isthmus_stomp::{StompEncoding, StompSession};
+use isthmus_stomp::{ActiveMqSession, StompEncoding, StompSession};
 use isthmus_storage::fs::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;
@@ -81,7 +81,14 @@ impl Protocol {
             Protocol::Stomp => {
                 let config = isthmus_stomp::SessionConfig::new(id);
                 let config = isthmus_stomp::SessionConfig { name_secret, encodings, ..config };
-                Box::new(StompSession::new(config, now))
+                if name_secret.is_multiple_of(2) {
+                    return Box::new(StompSession::new(config, now));
+                }
+                let jms = isthmus_openwire::SessionConfig::new(id);
+                let jms = isthmus_openwire::SessionConfig { name_secret, encodings, ..jms };
+                let config =
+                    isthmus_stomp::SessionConfig { id_prefix: name_secret as u64, ..config };
+                Box::new(ActiveMqSession::new(config, jms, now))
             }
         }
     }

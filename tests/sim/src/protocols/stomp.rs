@@ -16,11 +16,12 @@ pub(crate) struct Stomp {
     /// The `ack` header of each unsettled message.
     handles: BTreeMap<u64, String>,
     last_handle: u64,
+    is_activemq: bool,
 }
 
 impl Stomp {
     pub(super) async fn connect(line: Line) -> Result<Stomp, Disconnected> {
-        let mut this = Stomp { line, handles: BTreeMap::new(), last_handle: 0 };
+        let mut this = Stomp { line, handles: BTreeMap::new(), last_handle: 0, is_activemq: false };
         let headers =
             [("accept-version", "1.2"), ("host", "/"), ("login", "client"), ("passcode", "secret")];
         this.say(Command::Connect, &headers, b"").await?;
@@ -49,6 +50,7 @@ impl Stomp {
                 ("destination", &*destination(number)),
                 ("ack", "client-individual"),
                 ("prefetch-count", &*limit),
+                ("activemq.prefetchSize", &*limit),
             ];
             self.say(Command::Subscribe, &headers, b"").await?;
         }
@@ -62,6 +64,10 @@ impl Stomp {
         gives_back: bool,
     ) -> Result<(), Disconnected> {
         let ack = self.handles.remove(&handle).ok_or(Disconnected)?;
+        if gives_back && self.is_activemq {
+            // A NACK would dead-letter it. It returns when the connection closes.
+            return Ok(());
+        }
         let (command, letter) = if gives_back { (Command::Nack, 'n') } else { (Command::Ack, 'a') };
         let receipt = format!("{letter}{id}");
         self.say(command, &[("id", &*ack), ("receipt", &*receipt)], b"").await
@@ -91,6 +97,7 @@ impl Stomp {
         let next = decoder.next(&self.line.got, Some(Version::V1_2), &limits);
         let Some(frame) = next.map_err(|_| Disconnected)? else { return Ok(None) };
         let header = |name| frame.headers.get(name);
+        self.is_activemq |= header("server").is_some_and(|name| name.starts_with("ActiveMQ"));
         let heard = match frame.command {
             Command::Receipt => {
                 let receipt = header("receipt-id").ok_or(Disconnected)?;

@@ -34,9 +34,8 @@ pub(super) fn plan(broker: &Node, is_amazon: bool, plan: &mut Plan) -> Listeners
         }
     }
     if listeners.has("stomp") {
-        let detail = "NACK requeues a message instead of dead-lettering it, and unacknowledged \
-                      messages stay with the connection after UNSUBSCRIBE. Bodies can have 16 MiB. \
-                      The default priority is 0. See docs/guides/activemq-differences.md#stomp.";
+        let detail = "They get ActiveMQ's dialect, without the jms-object transformations. Bodies \
+                      can have 16 MiB. See docs/guides/activemq-differences.md#stomp.";
         broker.note(plan, Outcome::Changed, "STOMP clients", detail);
     }
     listeners
@@ -75,6 +74,10 @@ pub(super) fn add(
         plan.note(Outcome::Manual, origin.clone(), format!("{subject}: browsers"), detail);
     }
     let has_tls = transport == "wss" || scheme.split('+').any(|part| part == "ssl");
+    if matches!(listener, "stomp" | "any") {
+        let suffix = if has_tls { "s" } else { "" };
+        plan.set(&format!("listeners.stomp_dialect.{listener}{suffix}"), "activemq");
+    }
     let is_verified = !matches!(transport, "amqp" | "mqtt" | "auto" | "ws" | "wss");
     listeners.add(
         plan,

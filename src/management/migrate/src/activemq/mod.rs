@@ -49,31 +49,65 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     let mut entries = policies::Entries::read(broker, has_amqp, &mut plan);
     let queues = destinations::plan(broker, security.has_authorization, &mut entries, &mut plan);
     entries.define(broker, &queues, &mut plan);
-    features(broker, &mut plan);
+    features(broker, has_amqp, &mut plan);
     CATALOG.report(&root, &mut plan);
     Ok(jms::finish(plan, main, found))
 }
 
+/// Differences that depend on the applications, and cause no error.
+const SILENT_DIFFERENCES: [(&str, &str); 4] = [
+    (
+        "defaults of destinations",
+        "A message that expires while it waits for a non-durable subscriber is discarded and \
+         counted, not dead-lettered. One that fails in several queues or subscriptions is \
+         dead-lettered once for each. A # as a whole word of a name is a wildcard. See \
+         docs/guides/activemq-differences.md.",
+    ),
+    (
+        "redelivery and transactions",
+        "Every message that a consumer may have seen has JMSRedelivered, also after a restart. A \
+         rejected send rolls back its transaction, even if the application catches the exception.",
+    ),
+    (
+        "selectors",
+        "NULL, NOT before a comparison, mixed numeric types and overflow follow the JMS \
+         specification, so such selectors can match other messages.",
+    ),
+    (
+        "statistics",
+        "Memory and storage statistics are 0 or missing: move their alerts to /metrics. A topic's \
+         consumerCount excludes wildcard subscribers.",
+    ),
+];
+
 /// ActiveMQ's defaults, and the attributes of `<broker>` that turn a feature on or off.
-fn features(broker: &Node, plan: &mut Plan) {
-    plan.set("stomp.split_at_commas", true);
-    let detail = "A message that expires while it waits for a non-durable subscriber is discarded and \
-                  counted, not dead-lettered. After a restart, every message of a backlog has \
-                  JMSRedelivered. See docs/guides/activemq-differences.md.";
-    broker.note(plan, Outcome::Changed, "defaults of destinations", detail);
+fn features(broker: &Node, has_amqp: bool, plan: &mut Plan) {
+    for (subject, detail) in SILENT_DIFFERENCES {
+        broker.note(plan, Outcome::Changed, subject, detail);
+    }
+    if has_amqp {
+        let detail = "Their messages expire behind the head of a queue only with an expiry scan \
+                      policy, and no-local has no effect on queues.";
+        broker.note(plan, Outcome::Changed, "AMQP 1.0 clients", detail);
+    }
+    let detail = match broker.flag("schedulerSupport") {
+        Some(true) => "Cron schedules use openwire.cron_time_zone. Set it to the JVM's time zone.",
+        _ => "The scheduler is always on, so AMQ_SCHEDULED_* properties now take effect.",
+    };
+    broker.note(plan, Outcome::Changed, "broker schedulerSupport", detail);
     if let Some(is_on) = broker.flag("populateJMSXUserID") {
         plan.set("openwire.populate_user_id", is_on);
         let (outcome, detail) = match is_on {
             true => (
                 Outcome::Changed,
-                "openwire.populate_user_id sets JMSXUserID only in the messages of OpenWire \
-                 clients, and always to the authenticated or anonymous user.",
+                "openwire.populate_user_id sets JMSXUserID only in the messages of OpenWire and \
+                 STOMP clients, and always to the authenticated or anonymous user.",
             ),
             false => (Outcome::Same, "The broker does not set JMSXUserID."),
         };
         broker.note(plan, outcome, "broker populateJMSXUserID", detail);
     }
-    for name in ["schedulerSupport", "advisorySupport", "enableStatistics"] {
+    for name in ["advisorySupport", "enableStatistics"] {
         if let Some(is_on) = broker.flag(name) {
             let outcome = if is_on { Outcome::Same } else { Outcome::Changed };
             broker.note(plan, outcome, format!("broker {name}"), "This feature is always on.");

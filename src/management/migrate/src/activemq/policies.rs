@@ -306,8 +306,8 @@ impl Entries {
                 node.note(plan, Outcome::Manual, subject, detail);
                 continue;
             }
-            let detail = "A policy with delayed-retry-poison. Its delivery-limit also counts other \
-                          failed deliveries, and the first delay is like the later ones.";
+            let detail = "A policy with delayed-retry-poison. Its delivery-limit counts only poison \
+                          acknowledgements and NACKs, and the first delay is like the later ones.";
             node.note(plan, Outcome::Changed, subject, detail);
         }
     }
