@@ -30,7 +30,7 @@ PYTEST_ON_HOST = $(call PYTEST_IN,)
 UNSHARE = env ISTHMUS_ALONE=1 unshare $1 $(SUPPORT)/loopback.py
 # $(call FOR_EACH,WORDS,COMMAND) continues after a failure.
 FOR_EACH = status=0; for each in $1; do ($2) || status=$$?; done; exit $$status
-PEER_MARKERS := browser or jms or mosquitto or qpid or tools or reference
+PEER_MARKERS := browser or cuts or jms or mosquitto or qpid or tools or reference
 
 ifndef ISTHMUS_BIN
 export ISTHMUS_BIN := $(TARGET)/release/isthmus
@@ -86,7 +86,7 @@ test-dist: $(PYTHON_LIBS)
 	export ISTHMUS_TEST_PACKAGES=$(TARGET)/dist; $(PYTEST) deploy -m 'soak_only and packages'
 
 # Tests with other software
-CLIENTS := jms or mosquitto or qpid or tools
+CLIENTS := cuts or jms or mosquitto or qpid or tools
 test-peers: $(addprefix peers-,rabbitmq ldap bridges browser go devices clients)
 peers-rabbitmq peers-rabbitmq-all: tools
 	$(WITH_RABBITMQ_4) tools/python tests/python/rabbitmq_reference.py $(if $(filter %-all,$@),--all) --junitxml $(RESULTS)/peers.xml
@@ -109,12 +109,13 @@ peers-devices: build $(PYTHON_LIBS)
 	$(PYTEST) -m devices
 peers-clients: build sql $(PYTHON_LIBS)
 	$(APT) default-jdk-headless libactivemq-java libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto \
-	  mosquitto-clients g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp rabbitmq-server nagios-plugins-rabbitmq
+	  mosquitto-clients g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp rabbitmq-server nagios-plugins-rabbitmq \
+	  libbtm-java libgeronimo-jta-1.2-spec-java php-cli php-stomp libnet-stomp-perl ruby-stomp
 	$(PYTEST_ON_HOST) -n 3 -m 'clients and ($(CLIENTS)) and not reference'
 peers-reference: peers-clients ; $(PYTEST_ON_HOST) -n 2 -m 'clients and reference'
 
 # Long runs, which tests/README.md describes
-SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis senders migrate upgrade restarts whole)
+SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis senders migrate upgrade restarts cuts whole)
 SCALE := $(addsuffix _scale,backlog devices mesh rotation scheduler sns streams) $(addprefix load_,console growth import sns sqs)
 PEERS := rabbitmq activemq mosquitto
 DEPLOY_TOOLS := kubernetes-helm kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose
@@ -175,6 +176,9 @@ soak-restarts:
 	$(APT) haproxy default-jdk-headless libactivemq-java libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java
 	$(RELEASES) 9bf23afd
 	$(PYTEST) restarts -m soak_only --capture=no
+soak-cuts:
+	$(APT) default-jdk-headless libactivemq-java libgeronimo-jms-1.1-spec-java libslf4j-java libbtm-java libgeronimo-jta-1.2-spec-java
+	$(PYTEST) cuts
 # Clients wait as long as the simulation allows a failing leader to delay confirms.
 soak-whole: export ISTHMUS_TEST_PATIENCE_S ?= 30
 soak-whole: sql

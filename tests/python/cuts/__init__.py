@@ -1,0 +1,1 @@
+"""Applications whose connection is cut at every frame; see `make soak-cuts`."""
