@@ -1,6 +1,15 @@
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
+
+from broker import Broker
+
+
+@pytest.fixture(scope="package")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
+    """Not the shared broker, because the runs leave their queues and sessions behind."""
+    with Broker(tmp_path_factory.mktemp("cuts") / "data") as broker:
+        yield broker
 
 
 @pytest.fixture

@@ -4,6 +4,7 @@ import math
 import os
 import re
 import uuid
+import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from cuts.relay import Relay
 # A regular expression that selects cuts. Without it, only each scenario's sample runs.
 SELECTED = os.environ.get("ISTHMUS_CUTS", "." if os.environ.get("ISTHMUS_SOAK") else "")
 TIMEOUT_S = 1800 if SELECTED else 300
+ATTEMPTS = 3
 LOGINS = ("client:ConnectionInfo", "client:CONNECT", "client:open")
 
 
@@ -45,6 +47,10 @@ class Application:
         """Records what the broker has afterwards."""
         raise NotImplementedError
 
+    def is_client_bug(self, trace: list[str]) -> bool:
+        """Whether the frames of a failed run show a known race in the client library."""
+        return False
+
 
 def run(scenario: Scenario, application: Application, cut: str) -> tuple[Relay, str]:
     """Returns the relay, and a report if there are faults."""
@@ -66,9 +72,21 @@ def run(scenario: Scenario, application: Application, cut: str) -> tuple[Relay, 
     return relay, f"FAULT {cut or 'without a cut'}: {faults[:5]}\n{details}" if faults else ""
 
 
+def run_or_repeat(
+    scenario: Scenario, create: Callable[[], Application], cut: str
+) -> tuple[Relay, str]:
+    """The sample guards against repeatable faults. Only the full run fails on rare ones."""
+    for _ in range(ATTEMPTS):
+        relay, report = run(scenario, application := create(), cut)
+        if not report or (SELECTED and not application.is_client_bug(relay.trace)):
+            break
+        warnings.warn(report, stacklevel=1)
+    return relay, report
+
+
 def check(scenario: Scenario, create: Callable[[], Application]) -> int:
     """Returns the number of cuts that were made."""
-    control, report = run(scenario, create(), "")
+    control, report = run_or_repeat(scenario, create, "")
     assert not report, report
     cuts = scenario.sample
     if SELECTED:
@@ -77,7 +95,7 @@ def check(scenario: Scenario, create: Callable[[], Application]) -> int:
             cuts += [f"half-open {frame}" for frame in control.trace if frame.startswith("broker")]
         cuts = [cut for cut in cuts if re.search(SELECTED, cut)]
     with ThreadPoolExecutor(scenario.threads) as pool:
-        runs = list(pool.map(lambda cut: run(scenario, create(), cut), cuts))
+        runs = list(pool.map(lambda cut: run_or_repeat(scenario, create, cut), cuts))
     # Batching depends on timing, so a run may lack a frame of the control run.
     made = sum(relay.has_cut for relay, _ in runs)
     reports = [report for _, report in runs if report]

@@ -24,7 +24,7 @@ ACK, SEND = "client:MessageAck", "client:Message"
 
 
 def consumer(*sample: str) -> Scenario:
-    return Scenario(Rule.REDELIVERY, [*sample], safe_after=ACK)
+    return Scenario(Rule.REDELIVERY, [f"before {ACK}#1", *sample], safe_after=ACK)
 
 
 def once(*sample: str) -> Scenario:
@@ -32,20 +32,19 @@ def once(*sample: str) -> Scenario:
 
 
 def around(request: str) -> list[str]:
-    """The application is blocked during these cuts, so they have no race in the client."""
     return [f"before client:{request}#1", f"before broker:{request}Response#1"]
 
 
 SCENARIOS = {
     "Consumers.auto": consumer("before client:ConsumerInfo#2"),
-    "Consumers.listener": consumer("before broker:MessageDispatch#1"),
-    "Consumers.client": consumer("before broker:MessageDispatch#1"),
-    "Consumers.dupsOk": consumer("before broker:MessageDispatch#1"),
-    "Consumers.individual": consumer("before broker:MessageDispatch#1"),
-    "Consumers.optimized": consumer("before broker:MessageDispatch#1"),
-    "Consumers.prefetchZero": consumer("before broker:MessageDispatch#2"),
+    "Consumers.listener": consumer(),
+    "Consumers.client": consumer(),
+    "Consumers.dupsOk": consumer(),
+    "Consumers.individual": consumer(),
+    "Consumers.optimized": consumer(),
+    "Consumers.prefetchZero": consumer(),
     "Consumers.durable": consumer("half-open broker:ConsumerInfoResponse#2"),
-    "Consumers.durableDupsOk": consumer("before broker:MessageDispatch#1"),
+    "Consumers.durableDupsOk": consumer(),
     "Producers.sync": once(*around("ProducerInfo"), *around("Message")),
     "Producers.topic": once("half-open broker:MessageResponse#2"),
     "Producers.async": Scenario(Rule.AT_MOST_ONCE, [f"before {SEND}#1"], safe_after=SEND),
@@ -68,7 +67,7 @@ SCENARIOS = {
 }
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def jvm_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     directory = tmp_path_factory.mktemp("cuts")
     jars = [f"/usr/share/java/{jar}.jar" for jar in ("btm", "geronimo-jta-1.2-spec")]
@@ -87,7 +86,7 @@ def jvm_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 def broker_port(request: pytest.FixtureRequest) -> int:
     if USES_ACTIVEMQ:
         return request.getfixturevalue("activemq").port
-    return request.getfixturevalue("isthmus").ports["any"]
+    return request.getfixturevalue("broker").ports["any"]
 
 
 class Jms(Application):
@@ -112,6 +111,13 @@ class Jms(Application):
 
     def audit(self) -> None:
         self.call("audit", self.broker_port)
+
+    def is_client_bug(self, trace: list[str]) -> bool:
+        # While disconnected, it discards acknowledgements and pulls, and can fail to notice.
+        steps = [name for name in trace if name in ("client:Begin", ACK, "client:Commit")]
+        if self.group == "LocalWorker" and steps[:2] == ["client:Begin", "client:Commit"]:
+            return True
+        return self.method == "prefetchZero" and not any("MessagePull" in name for name in trace)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)

@@ -134,6 +134,6 @@ SCENARIOS = {
 
 @pytest.mark.parametrize("version", [mqtt.MQTTv311, mqtt.MQTTv5], ids=["3.1.1", "5.0"])
 @pytest.mark.parametrize(("role", "qos"), SCENARIOS)
-def test_cuts(isthmus: Broker, version: int, role: str, qos: int, record_cuts: Callable) -> None:
-    port = isthmus.ports["mqtt"]
+def test_cuts(broker: Broker, version: int, role: str, qos: int, record_cuts: Callable) -> None:
+    port = broker.ports["mqtt"]
     record_cuts(check(SCENARIOS[role, qos], lambda: Paho(port, version, role, qos)))

@@ -136,5 +136,5 @@ SCENARIOS = {
 
 
 @pytest.mark.parametrize("role", SCENARIOS)
-def test_cuts(isthmus: Broker, role: str, record_cuts: Callable) -> None:
-    record_cuts(check(SCENARIOS[role], lambda: Proton(isthmus.ports["amqp"], role)))
+def test_cuts(broker: Broker, role: str, record_cuts: Callable) -> None:
+    record_cuts(check(SCENARIOS[role], lambda: Proton(broker.ports["amqp"], role)))

@@ -73,7 +73,6 @@ public class Run {
         thread.join(2 * PATIENCE_MS);
         if (thread.isAlive()) {
             record("error", "hangs in " + Arrays.stream(thread.getStackTrace()).map(at -> at.getMethodName()).toList());
-            thread.interrupt();
         } else {
             ledger.println("done");
         }
