@@ -16,7 +16,7 @@ fn messages_are_published_in_batches_and_receipts_follow() {
     let published = ["publish amq.topic a.b one", "publish amq.topic c two", "publish x k three"];
     assert_eq!(rig.asked, published);
     assert_eq!(rig.published.len(), 1, "one batch");
-    assert_eq!(rig.confirm(&[]), "RECEIPT\nreceipt-id:1\n\n\0RECEIPT\nreceipt-id:3\n\n\0");
+    assert_eq!(rig.confirm(&[]), "RECEIPT\nreceipt-id:1\n\n\0\nRECEIPT\nreceipt-id:3\n\n\0\n");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn refused_messages_end_the_connection_after_earlier_receipts() {
         "SEND\ndestination:/topic/a\nreceipt:1\n\n\0SEND\ndestination:/exchange/gone\nreceipt:2\n\n\0",
     );
     let said = rig.confirm(&[(1, PublishRefusal::NoExchange)]);
-    assert!(said.starts_with("RECEIPT\nreceipt-id:1\n\n\0ERROR\n"), "{said}");
+    assert!(said.starts_with("RECEIPT\nreceipt-id:1\n\n\0\nERROR\n"), "{said}");
     assert!(said.contains("receipt-id:2\n"), "{said}");
     assert!(said.contains("there is no exchange 'gone'"), "{said}");
     assert!(rig.session.is_closed());
@@ -256,7 +256,7 @@ fn unsupported_requests_are_refused_with_a_hint() {
         ("COMMIT\ntransaction:t\n\n\0", "'t' is not open"),
         ("ABORT\ntransaction:t\n\n\0", "'t' is not open"),
         ("CONNECT\n\n\0", "a second CONNECT frame"),
-        ("RECEIPT\n\n\0", "RECEIPT frames are sent by servers only"),
+        ("RECEIPT\n\n\0\n", "RECEIPT frames are sent by servers only"),
     ] {
         let mut rig = Rig::accepted("1.2");
         let frame = frame.replacen('\n', "\nreceipt:r\n", 1);

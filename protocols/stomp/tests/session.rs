@@ -21,7 +21,7 @@ fn connected_tells_what_was_negotiated() {
         let mut rig = Rig::new();
         let said = rig.send(&format!("{frame}login:u\npasscode:p\n\n\0"));
         let expected = format!(
-            "CONNECTED\nversion:{version}\nheart-beat:500,500\nsession:7\nserver:isthmus/{}\n\n\0",
+            "CONNECTED\nversion:{version}\nheart-beat:500,500\nsession:7\nserver:isthmus/{}\n\n\0\n",
             env!("CARGO_PKG_VERSION")
         );
         assert_eq!(said, expected);
@@ -87,7 +87,7 @@ fn refused_clients_are_told_why() {
     ] {
         let mut rig = Rig::new();
         let said = rig.send(frame);
-        assert!(said.starts_with("ERROR\n") && said.ends_with('\0'), "{said}");
+        assert!(said.starts_with("ERROR\n") && said.ends_with("\0\n"), "{said}");
         assert!(said.contains(&format!("message:{message}\n")), "{frame}: {said}");
         assert!(said.contains(detail), "{frame}: {said}");
         assert!(rig.session.is_closed());
@@ -178,14 +178,14 @@ fn transactions_take_effect_as_a_whole() {
         "BEGIN\ntransaction:t\nreceipt:1\n\n\0SEND\ndestination:/topic/a\ntransaction:t\n\nm\0\
          ACK\nid:7-1-2\ntransaction:t\nreceipt:2\n\n\0SEND\ndestination:/topic/b\n\nn\0",
     );
-    assert_eq!(said, "RECEIPT\nreceipt-id:1\n\n\0", "the second comes behind the message");
+    assert_eq!(said, "RECEIPT\nreceipt-id:1\n\n\0\n", "the second comes behind the message");
     assert_eq!(rig.asked, ["begin 1", "publish amq.topic a m in 1", "publish amq.topic b n"]);
-    assert_eq!(rig.confirm(&[]), "RECEIPT\nreceipt-id:2\n\n\0");
+    assert_eq!(rig.confirm(&[]), "RECEIPT\nreceipt-id:2\n\n\0\n");
     rig.confirm(&[]);
     rig.asked.clear();
     let said = rig.send("COMMIT\ntransaction:t\nreceipt:3\n\n\0");
     assert_eq!(rig.asked, ["settle 2+1 Accept in 1", "commit 1"]);
-    assert_eq!(said, "RECEIPT\nreceipt-id:3\n\n\0");
+    assert_eq!(said, "RECEIPT\nreceipt-id:3\n\n\0\n");
     rig.asked.clear();
     rig.send(
         "BEGIN\ntransaction:t\n\n\0ACK\nid:7-1-1\ntransaction:t\n\n\0ABORT\ntransaction:t\n\n\0",
@@ -271,7 +271,7 @@ fn disconnect_is_answered_last() {
     assert_eq!(said, "");
     assert_eq!(rig.asked, ["publish amq.topic a m", "look up amq.topic"], "nothing after it");
     assert!(!rig.session.is_closed());
-    assert_eq!(rig.confirm(&[]), "RECEIPT\nreceipt-id:bye\n\n\0");
+    assert_eq!(rig.confirm(&[]), "RECEIPT\nreceipt-id:bye\n\n\0\n");
     assert!(rig.session.is_closed());
     let mut rig = Rig::accepted("1.2");
     assert_eq!(rig.send("DISCONNECT\n\n\0"), "");

@@ -95,7 +95,7 @@ fn subscribing_works_for_every_kind_of_destination() {
         let mut rig = Rig::accepted("1.2");
         let said = rig.send(&format!("SUBSCRIBE\nid:s\nreceipt:r\n{headers}\n\n\0"));
         assert_eq!(rig.asked.join("; ").replace(&format!("{:032x}", 0), "S"), asked, "{headers}");
-        assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0");
+        assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0\n");
     }
 }
 
@@ -104,7 +104,7 @@ fn queue_of_a_virtual_topic_is_consumed_from_without_the_right_to_bind_it() {
     let mut rig = Rig::accepted("1.2");
     let queue = "Consumer.A.VirtualTopic.Forbidden";
     let said = rig.send(&format!("SUBSCRIBE\nid:s\nreceipt:r\ndestination:/queue/{queue}\n\n\0"));
-    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0");
+    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0\n");
     assert_eq!(rig.uses, [format!("read {queue}")], "what the user must be allowed to do");
     assert_eq!(rig.asked.last(), Some(&format!("attach {queue} settled")));
 }
@@ -120,7 +120,7 @@ fn durable_subscriptions_are_resumed_and_deleted() {
     rig.asked.clear();
     let said = rig.send(&format!("UNSUBSCRIBE\nid:1\nreceipt:r\n{headers}\n\n\0"));
     assert_eq!(rig.asked, ["detach 1", "delete stomp-subscription-c%3A1:n:/topic/a"]);
-    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0");
+    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0\n");
     rig.asked.clear();
     rig.send(&format!("UNSUBSCRIBE\nid:2\n{headers}\n\n\0"));
     assert_eq!(rig.asked, ["delete stomp-subscription-c%3A1:n:/topic/a"], "without one");
@@ -151,7 +151,7 @@ fn durable_subscriptions_end_without_their_destination() {
     rig.send("SUBSCRIBE\nid:1\ndestination:/amq/queue/q\n\n\0");
     let said = rig.send("UNSUBSCRIBE\nid:1\npersistent:true\nreceipt:r\n\n\0");
     assert_eq!(rig.asked, ["attach q settled", "detach 1"]);
-    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0");
+    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0\n");
 }
 
 #[test]
@@ -213,25 +213,25 @@ fn user_defined_headers_reach_the_receiver() {
             "1.2",
             "client",
             "MESSAGE\nsubscription:s\\cs\ndestination:/queue/q\\cx\nmessage-id:7-1-1\nack:7-1-1\n\
-             redelivered:true\na\\cb:c\\nd\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0",
+             redelivered:true\na\\cb:c\\nd\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0\n",
         ),
         (
             "1.1",
             "client",
             "MESSAGE\nsubscription:s\\cs\ndestination:/queue/q\\cx\nmessage-id:7-1-1\n\
-             redelivered:true\na\\cb:c\\nd\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0",
+             redelivered:true\na\\cb:c\\nd\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0\n",
         ),
         (
             "1.0",
             "client",
             "MESSAGE\nsubscription:s:s\ndestination:/queue/q:x\nmessage-id:7-1-1\n\
-             redelivered:true\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0",
+             redelivered:true\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0\n",
         ),
         (
             "1.2",
             "auto",
             "MESSAGE\nsubscription:s\\cs\ndestination:/queue/q\\cx\nmessage-id:7-1-1\n\
-             redelivered:true\na\\cb:c\\nd\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0",
+             redelivered:true\na\\cb:c\\nd\nfoo:1\nfoo:2\ncontent-length:1\n\nm\0\n",
         ),
     ] {
         let mut rig = Rig::accepted(version);
@@ -323,7 +323,7 @@ fn bodies_without_content_length_are_delivered_without_it() {
     rig.send("SUBSCRIBE\nid:s\ndestination:/amq/queue/q\n\n\0");
     let said = rig.event(delivery(1, &stomp_batch("1.2", "x", "k", "", "text"), 1, false));
     let expected = "MESSAGE\nsubscription:s\ndestination:/exchange/x/k\nmessage-id:7-1-1\n\
-                    redelivered:false\n\ntext\0";
+                    redelivered:false\n\ntext\0\n";
     assert_eq!(said, expected);
     let said = rig.event(delivery(1, &stomp_batch("1.2", "x", "", "", "text"), 1, false));
     assert!(said.contains("\ndestination:/exchange/x\n"), "as it was sent: {said}");
@@ -335,7 +335,7 @@ fn large_bodies_are_not_copied() {
     rig.send("SUBSCRIBE\nid:s\ndestination:/amq/queue/q\n\n\0");
     let body = "x".repeat(100_000);
     let said = rig.event(delivery(1, &stomp_batch("1.2", "", "q", "", &body), 1, false));
-    assert!(said.ends_with(&format!("\n\n{body}\0")));
+    assert!(said.ends_with(&format!("\n\n{body}\0\n")));
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn consecutive_acknowledgements_are_settled_together() {
     );
     let settled = ["settle 1+2 Accept", "settle 3+1 Requeue", "settle 4+1 Accept"];
     assert_eq!(rig.asked, settled);
-    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0");
+    assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0\n");
 }
 
 #[test]
@@ -476,15 +476,15 @@ fn browsing_ends_with_a_marker_and_settles_nothing() {
     let end = Event::CreditState { consumer, credit: 0, drained: true, ready: 1 };
     let said = rig.event(end);
     let expected = "MESSAGE\nsubscription:b\ndestination:/queue/a\nmessage-id:7-1-2\n\
-                    browser:end\ncontent-length:0\n\n\0";
+                    browser:end\ncontent-length:0\n\n\0\n";
     assert_eq!(said, expected);
     assert_eq!(rig.asked, ["detach 1"]);
     rig.asked.clear();
-    assert_eq!(rig.send("ACK\nid:7-1-1\nreceipt:r\n\n\0"), "RECEIPT\nreceipt-id:r\n\n\0");
-    assert_eq!(rig.send("UNSUBSCRIBE\nid:b\nreceipt:u\n\n\0"), "RECEIPT\nreceipt-id:u\n\n\0");
+    assert_eq!(rig.send("ACK\nid:7-1-1\nreceipt:r\n\n\0\n"), "RECEIPT\nreceipt-id:r\n\n\0\n");
+    assert_eq!(rig.send("UNSUBSCRIBE\nid:b\nreceipt:u\n\n\0\n"), "RECEIPT\nreceipt-id:u\n\n\0\n");
     assert_eq!(rig.asked, ["detach 1"]);
     let said = rig.send("SUBSCRIBE\nid:b\ndestination:/queue/a\nreceipt:s\n\n\0");
-    assert_eq!(said, "RECEIPT\nreceipt-id:s\n\n\0", "its name is free");
+    assert_eq!(said, "RECEIPT\nreceipt-id:s\n\n\0\n", "its name is free");
 }
 
 #[test]

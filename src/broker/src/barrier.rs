@@ -68,19 +68,26 @@ impl Barrier {
     }
 
     async fn end_term(&self, is_forced: bool) -> Result<(), HandOverError> {
+        let begin = |step: &str| tracing::debug!(step, "handing over");
+        begin("drain");
         self.wait_until(DRAIN_TIMEOUT, Engine::drain).await;
+        begin("flush");
         if !self.wait_until(COMMIT_TIMEOUT, Engine::flush).await && !is_forced {
             return Err(HandOverError::SlowCommits);
         }
+        begin("seal");
         let sealed = timeout(COMMIT_TIMEOUT, self.ask(move |engine| engine.seal(is_forced))).await;
         let sealed = sealed.ok().flatten().ok_or(HandOverError::SlowCommits)??;
         let closed_at =
             Instant::now() + CLOSE_TIME + CLOSE_TIME_PER_SESSION * sealed.sessions as u32;
+        begin("commit");
         let is_committed = move |engine: &mut Engine| engine.ledger().admits(sealed.end);
         if !self.wait_until(COMMIT_TIMEOUT, is_committed).await {
             return Err(HandOverError::SlowCommits);
         }
+        begin("close");
         sleep_until(closed_at).await;
+        begin("transfer");
         Ok(())
     }
 

@@ -268,3 +268,34 @@ def test_objects_are_bytes_and_selectors_never_read_bodies(client: OpenWire, nam
             client.consume(name, selector=selector)
     client.consume(name)
     assert client.receive() == sent
+
+
+def test_a_rolled_back_message_is_not_dead_lettered_as_a_duplicate(
+    broker: Broker, client: OpenWire, name: str
+) -> None:
+    client.send(name, Message(b"order"))
+    client.consume(name)
+    stale = client.receive()
+    with OpenWire(broker.ports["any"]).login(failover=True) as again:
+        again.consume(name)
+        again.transact(again.local(), wire.BEGIN)
+        again.ack(stale, transaction=again.local())
+        with pytest.raises(Refused, match="RolledBack"):
+            again.transact(again.local(), wire.COMMIT)
+        client.close()
+        cause = b"\1" + text("java.lang.Throwable") + text("Suppressing duplicate delivery")
+        again.ack(again.receive(), wire.POISON, cause=cause)
+        assert again.receive().content == b"order"
+
+
+def test_a_replayed_xa_worker_does_not_prepare_without_its_acknowledgement(
+    broker: Broker, name: str
+) -> None:
+    with OpenWire(broker.ports["any"]).login(failover=True) as worker:
+        worker.consume(name)
+        worker.transact(wire.xid(name), wire.BEGIN)
+        worker.send(f"{name}.results", transaction=wire.xid(name))
+        worker.transact(wire.xid(name), wire.END)
+        with pytest.raises(Refused, match="xaErrorCode:100"):
+            worker.transact(wire.xid(name), wire.PREPARE)
+        worker.transact(wire.xid(name), wire.ROLLBACK)

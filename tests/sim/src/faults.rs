@@ -86,17 +86,18 @@ async fn crash_in_handover(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration
     };
     // The stages around the end of the term are too short for a random time to hit.
     let (is_late, scale_ms) = (rng.chance(50), [3, 30, 150, 1100][rng.below(4) as usize]);
-    let (mut leads, delay) = (leader.broker.leads(), Duration::from_millis(rng.below(scale_ms)));
+    // The flush mostly begins when the drain times out.
+    let delay_ms = rng.below(scale_ms) + if !is_late && scale_ms <= 30 { 1000 } else { 0 };
+    let (mut leads, delay) = (leader.broker.leads(), Duration::from_millis(delay_ms));
     let due = async {
         drop(leads.wait_for(|leads| !is_late || !leads).await);
         tokio::time::sleep(delay).await;
     };
-    tracing::info!(is_late, ?delay, "crashing during a handover");
     let mut handover = std::pin::pin!(membership.hand_over(None, Duration::from_millis(500)));
     tokio::select! {
         biased;
         _ = &mut handover => {}
-        () = due => {}
+        () = due => tracing::info!(is_late, ?delay, "crashing during a handover"),
     }
     crash(cluster, rng)
 }

@@ -8,7 +8,7 @@ use isthmus_model::{Outcome, Settlement, Token};
 
 use super::OpenWireSession;
 use super::answers::Wait;
-use super::consumer::in_runs;
+use super::consumer::{in_runs, returned};
 use super::poison::DUPLICATE_CAUSE;
 use crate::codec::{Ack, AckKind, Request};
 use crate::fault::Exception;
@@ -44,13 +44,16 @@ impl OpenWireSession {
                 let text = "it acknowledges messages that are no longer with their consumer";
                 self.transactions.fail(transaction, &Exception::RolledBack.with(text));
             }
+            if let (Some(key), Some(_)) = (key, transaction) {
+                self.consumers.all[key].rolled_back = ack.last.map(|id| id.fingerprint());
+            }
             return self.respond(request);
         };
         let is_swallowed = ack.kind == AckKind::Delivered
             && ack.transaction.is_none()
             && !self.transactions.open.is_empty();
-        if is_swallowed || ack.cause.is_some_and(|cause| cause.to_text().contains(DUPLICATE_CAUSE))
-        {
+        let is_duplicate = ack.cause.is_some_and(|cause| cause.to_text().contains(DUPLICATE_CAUSE));
+        if is_swallowed || is_duplicate {
             self.repeat_pull(key);
         }
         let consumer = &mut self.consumers.all[key];
@@ -65,8 +68,14 @@ impl OpenWireSession {
                 consumer.seen_up_to = consumer.seen_up_to.max(consumer.unacked[covered.start].tag);
             }
             (AckKind::Poison, _) => {
-                let entries = consumer.unacked.drain(covered).collect();
+                let entries = Vec::from_iter(consumer.unacked.drain(covered));
+                let is_mistaken = is_duplicate
+                    && consumer.rolled_back.take_if(|it| *it == entries[0].fingerprint).is_some();
                 self.update_credit(key);
+                if is_mistaken {
+                    // The client does not know yet that its first copy was rolled back.
+                    return self.settle(request, in_runs(&entries, returned(false)));
+                }
                 return self.poison(request, entries, ack.cause);
             }
             // If the transaction is not open, its commit fails and the messages stay unacknowledged.

@@ -108,6 +108,8 @@ pub(super) struct Consumer {
     pub(super) waits_until: Option<Time>,
     /// The deadline of its last pull, if the client may discard the answer as a duplicate.
     pub(super) doubtful_pull: Option<Time>,
+    /// The fingerprint of a message that a transaction has acknowledged before it was redelivered.
+    pub(super) rolled_back: Option<u64>,
     /// Lower tags are from before it was opened.
     pub(super) first_tag: i64,
     /// In the order of their tags.

@@ -137,6 +137,7 @@ impl OpenWireSession {
             window: 0,
             waits_until: None,
             doubtful_pull: None,
+            rolled_back: None,
             first_tag,
             unacked: VecDeque::new(),
             seen_up_to: 0,

@@ -6,7 +6,7 @@ use isthmus_openwire::client::greet;
 
 use super::receipts::{Outcome, Then};
 use super::{ActiveMqSession, Phase, header};
-use crate::codec::{Command, Frame, Rules, write_frame};
+use crate::codec::{Command, Frame, Rules, unescape_login, write_frame};
 use crate::fault::Fault;
 use crate::session::negotiate;
 
@@ -16,7 +16,7 @@ const SERVER: &str = concat!("ActiveMQ/5.17.2 (isthmus/", env!("CARGO_PKG_VERSIO
 impl ActiveMqSession {
     pub(super) fn connect(&mut self, frame: &Frame<'_>) -> Result<Outcome, Fault> {
         let agreed = negotiate(frame.headers, &self.config)?;
-        let get = |name| header(agreed.headers, name);
+        let get = |name| header(agreed.headers, name).map(|value| unescape_login(value.trim()));
         let client_id = get("client-id").unwrap_or_else(|| self.connection_id.clone().into());
         let beats = format!("{},{}", agreed.outgoing.as_millis(), agreed.incoming.as_millis());
         let request = get("request-id").or_else(|| get("receipt"));

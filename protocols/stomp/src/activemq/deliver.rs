@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use isthmus_model::Typed;
+use isthmus_contract::jms::{Kind, TOPIC_EXCHANGE};
 use isthmus_model::jms::{USER, property};
+use isthmus_model::{Typed, advisory};
 use isthmus_openwire::client::{Body, Dispatch, JmsMessage, Verdict};
 
 use super::ActiveMqSession;
@@ -12,6 +13,7 @@ use super::destinations::Temporaries;
 use super::maps::{self, Format, TRANSFORMATION, TRANSFORMATION_ERROR, Transformation};
 use super::settle::Delivered;
 use crate::codec::{Command, FRAME_END, Version, header, write_frame};
+use crate::convert::properties::resembles_user;
 use crate::session::AckMode;
 
 type HeaderMap<'a> = BTreeMap<&'a str, Cow<'a, str>>;
@@ -41,7 +43,8 @@ fn headers_of<'a>(message: &'a JmsMessage<'_>, temporaries: &Temporaries) -> Hea
         }
         // Clients trim names.
         let bare = name.trim_matches(|c: char| c <= ' ' || c.is_whitespace());
-        if !bare.is_empty() && !RESERVED.contains(&bare) && (bare != USER || bare == name) {
+        if !bare.is_empty() && !RESERVED.contains(&bare) && (name == USER || !resembles_user(name))
+        {
             headers.insert(name, maps::text_of(value));
         }
     }
@@ -58,7 +61,7 @@ fn body_of<'a>(
     let asked = asked.filter(|_| !matches!(message.body, Body::Bytes(_)));
     headers.extend(asked.map(|name| (TRANSFORMATION, name.into())));
     let json = |value| serde_json::to_vec::<Typed>(&value).unwrap_or_default().into();
-    let is_advisory = message.jms_type.as_deref() == Some("Advisory");
+    let is_advisory = matches!(&message.destination, Some((Kind::Topic, name)) if advisory::is_topic(TOPIC_EXCHANGE, name));
     match (&message.body, asked.and_then(Transformation::named)) {
         (Body::None, _) => Cow::default(),
         (Body::Text(text), _) => text.as_bytes().into(),

@@ -139,10 +139,15 @@ impl ActiveMqSession {
 
     /// Translates a batch of frames; returns how many bytes they had.
     fn translate(&mut self, bytes: &[u8]) -> usize {
-        let mut at = 0;
+        let (mut at, mut repaired) = (0, String::new());
         while self.takes_frames() && at < BATCH_BYTES {
             at += frame::line_ends(&bytes[at..]);
-            match self.decoder.next(&bytes[at..], self.version, &self.config.limits) {
+            match self.decoder.next_lenient(
+                &bytes[at..],
+                self.version,
+                &self.config.limits,
+                &mut repaired,
+            ) {
                 Ok(None) => break,
                 Ok(Some(frame)) => {
                     (self.decoder, at) = (Decoder::default(), at + frame.wire_len);

@@ -53,9 +53,7 @@ impl ActiveMqSession {
         let id = self.subscription_id(frame)?.map(Cow::into_owned);
         let destination = self.destination(&required(frame, "destination")?)?;
         let browses = flag("browser") || flag("activemq.browser");
-        // ActiveMQ's documentation had the second spelling for years.
-        let durable =
-            text("activemq.subscriptionName").or_else(|| text("activemq.subcriptionName"));
+        let durable = text("activemq.subscriptionName");
         let default_prefetch = match (destination.0, &durable) {
             (Kind::Queue | Kind::TemporaryQueue, Some(_)) => {
                 return Err(Fault::header(

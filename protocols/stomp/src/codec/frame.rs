@@ -5,6 +5,7 @@ use std::fmt;
 use memchr::{memchr, memchr2};
 
 use super::header::{Headers, Raw, lines, unknown_escape};
+use super::repair::repair_head;
 use super::version::{Rules, Version};
 use crate::fault::Fault;
 
@@ -213,7 +214,19 @@ impl Decoder {
                 found
             }
         };
-        let Some(body_end) = self.body_end(&head, bytes, limits)? else { return Ok(None) };
+        self.with_body(&head, headers, bytes, version, limits)
+    }
+
+    #[inline]
+    fn with_body<'a>(
+        &mut self,
+        head: &Head,
+        headers: Headers<'a>,
+        bytes: &'a [u8],
+        version: Option<Version>,
+        limits: &Limits,
+    ) -> Result<Option<Frame<'a>>, Fault> {
+        let Some(body_end) = self.body_end(head, bytes, limits)? else { return Ok(None) };
         let mut body = &bytes[head.body_at..body_end];
         if !body.is_empty() && !head.command.may_have_body(version) {
             // Clients written by hand end a frame with one line end too many.
@@ -241,6 +254,34 @@ impl Decoder {
             body_at: head.body_at,
             wire_len: body_end + 1,
         }))
+    }
+
+    /// As [`Decoder::next`], but an invalid head is first repaired in `buffer`.
+    pub(crate) fn next_lenient<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        version: Option<Version>,
+        limits: &Limits,
+        buffer: &'a mut String,
+    ) -> Result<Option<Frame<'a>>, Fault> {
+        let has_invalid_head = |it: &Decoder| {
+            it.head.is_none()
+                && it.line_at <= limits.head_bytes_max
+                && matches!(bytes[..it.line_at], [.., b'\n', b'\n'] | [.., b'\n', b'\r', b'\n'])
+        };
+        if !has_invalid_head(self) {
+            let strict = self.next(bytes, version, limits);
+            if !has_invalid_head(self) {
+                return strict;
+            }
+        }
+        let body_at = self.line_at;
+        buffer.clear();
+        repair_head(&bytes[..body_at], Command::Send.rules(version), buffer);
+        let (valid, len) = (buffer.as_bytes(), buffer.len());
+        let (head, headers) = read_head(valid, len - 1, len, version, limits, &mut drop)?;
+        let head = Head { headers_at: 0, headers_end: body_at, body_at, ..head };
+        self.with_body(&head, headers, bytes, version, limits)
     }
 
     /// Finds the empty line behind the headers, and looks at all before it.

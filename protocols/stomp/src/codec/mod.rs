@@ -2,11 +2,13 @@
 
 pub mod frame;
 pub mod header;
+mod repair;
 mod version;
 
 pub use frame::{Command, Decoder, Frame, Limits};
 pub(crate) use header::truth;
 pub use header::{Headers, Raw};
+pub(crate) use repair::unescape_login;
 pub use version::{Rules, Version};
 
 /// The line feed is optional, but PHP's client drops a frame that another follows directly.

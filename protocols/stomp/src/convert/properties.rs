@@ -31,9 +31,8 @@ use super::stored::read_head;
 use crate::codec::{Headers, truth};
 use crate::destination::{address_of, reply_to_of};
 
-/// Headers that are about one frame or one delivery and not about the message, or that only the
-/// broker may write.
-pub(crate) const OF_FRAME: [&str; 10] = [
+/// Headers that are about one frame or one delivery and not about the message.
+pub(crate) const OF_FRAME: [&str; 9] = [
     "destination",
     "receipt",
     "transaction",
@@ -43,7 +42,6 @@ pub(crate) const OF_FRAME: [&str; 10] = [
     "ack",
     "redelivered",
     "x-delivery-count",
-    isthmus_model::jms::USER,
 ];
 
 /// Headers that are properties.
@@ -86,7 +84,12 @@ const MS_FROM: i64 = 100_000_000_000;
 
 /// Whether a header is about one frame or one delivery: it is not passed on with the message.
 pub fn is_of_frame(name: &str) -> bool {
-    OF_FRAME.contains(&name)
+    OF_FRAME.contains(&name) || resembles_user(name)
+}
+
+/// Whether a client could take a header for `JMSXUserID`, which only the broker writes. Some trim names.
+pub(crate) fn resembles_user(name: &str) -> bool {
+    name.trim_matches(|c: char| !c.is_ascii_graphic()) == isthmus_model::jms::USER
 }
 
 /// Whether STOMP gives a header of this name a meaning of its own.

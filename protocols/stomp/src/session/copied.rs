@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use isthmus_contract::Stencil;
+use isthmus_model::jms::USER;
 use memchr::{memchr, memchr_iter};
 
 use crate::codec::Version;
@@ -39,8 +40,8 @@ impl Layout {
 }
 
 /// Appends the headers of `head`, and returns whether it had a `content-length`. `None` if lines
-/// have to be written anew: those of another version, with carriage returns, or with the blanks of
-/// 1.0.
+/// have to be written anew: those of another version, with carriage returns, with the blanks of
+/// 1.0, or with `JMSXUserID`.
 pub(super) fn copy(out: &mut Vec<u8>, version: Version, head: &[u8]) -> Option<bool> {
     for_kept(version, head, |run| out.extend_from_slice(&head[run]))
 }
@@ -48,7 +49,8 @@ pub(super) fn copy(out: &mut Vec<u8>, version: Version, head: &[u8]) -> Option<b
 /// Calls `keep` with each run of lines that is passed on; returns what [`copy`] does.
 fn for_kept(version: Version, head: &[u8], mut keep: impl FnMut(Range<usize>)) -> Option<bool> {
     let text = head.strip_prefix(&[version.bits()])?;
-    if version == Version::V1_0 || memchr(b'\r', text).is_some() {
+    let names_user = memchr_iter(b'J', text).any(|at| text[at..].starts_with(USER.as_bytes()));
+    if names_user || version == Version::V1_0 || memchr(b'\r', text).is_some() {
         return None;
     }
     let (mut run_at, mut content_length) = (1, false);
