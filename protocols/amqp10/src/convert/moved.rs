@@ -1,6 +1,7 @@
 //! The AMQP 1.0 form of a message that was moved from RabbitMQ and is stored as AMQP 0-9-1 (ADR 34).
 
 use isthmus_model::federation::POSSIBLE_DUPLICATE;
+use isthmus_model::jms::USER;
 use isthmus_model::{Encoding, EncodingId, Value};
 
 use super::outgoing::write_section;
@@ -24,7 +25,8 @@ pub(super) fn restore(encoding: &dyn Encoding, stored: &[u8], converted: &[u8]) 
     // A bridge may have made this header of another protocol's, so it is not trusted.
     carried.check().ok()?;
     let user = carried.properties().ok()?.user_id;
-    if user.is_some() && user != converted.properties().ok()?.user_id {
+    let names_user = carried.application.entries().any(|(key, _)| key.as_str() == Some(USER));
+    if names_user || user.is_some() && user != converted.properties().ok()?.user_id {
         return None;
     }
     let mut out = Vec::new();
