@@ -272,7 +272,7 @@ def test_what_is_no_frame_is_refused_with_what_and_where(port):
         with Stomp(port, connect=False) as client:
             client.write(data)
             assert said in client.read("ERROR").body.decode()
-            assert client.socket.recv(1) == b""
+            assert client.is_closed()
     with Stomp(port) as client:
         client.write(b"SEND\ndestination:/queue/x\ncontent-length:99999999\n\n")
         assert "are taken at the most" in client.read("ERROR").body.decode()
@@ -594,7 +594,7 @@ def test_a_goodbye_is_answered_behind_everything(port, name):
         for n in range(200):
             client.send("SEND", b"%d" % n, destination=f"/queue/{name}")
         client.request("DISCONNECT")
-        assert client.socket.recv(1) == b""
+        assert client.is_closed()
     with Stomp(port) as client:
         client.subscribe(f"/queue/{name}")
         assert [client.read("MESSAGE").body for _ in range(200)] == [b"%d" % n for n in range(200)]

@@ -93,6 +93,11 @@ class Stomp:
             return True
         return False
 
+    def is_closed(self):
+        """Whether the broker disconnects next. The last frame's line feed may still be unread."""
+        data = self.socket.recv(1)
+        return (self.socket.recv(1) if data == b"\n" else data) == b""
+
     def request(self, command, body=b"", /, **headers):
         """Sends a frame and waits for its receipt; messages may come before."""
         self.send(command, body, receipt="done", **headers)
@@ -109,5 +114,5 @@ class Stomp:
         self.send(command, body, receipt="done", **headers)
         error = self.read("ERROR")
         assert error.headers["receipt-id"] == "done", error
-        assert self.socket.recv(1) == b"", "the connection goes on"
+        assert self.is_closed(), "the connection goes on"
         return error.headers["message"] + ": " + error.body.decode()

@@ -227,7 +227,7 @@ def stomp_command(*frames):
                 if frame.command == "ERROR":
                     assert frame.headers["message"].startswith("Access refused"), frame
                     assert f"refused for user '{user}'" in frame.body.decode(), frame
-                    assert client.socket.recv(1) == b"", "the connection goes on"
+                    assert client.is_closed(), "the connection goes on"
                     raise Denied
                 assert frame.command == "RECEIPT", frame
     return run
