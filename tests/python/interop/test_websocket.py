@@ -57,18 +57,18 @@ def test_each_frame_of_stomp_is_a_message_and_of_text_if_it_is(isthmus, listener
     with stream:
         stream.sendall(frame(STOMP_CONNECT % b"1.1,1.2", TEXT))
         opcode, connected = message(stream)
-        assert opcode == TEXT and connected.startswith(b"CONNECTED\n") and connected[-2:] == b"\0\n"
+        assert opcode == TEXT and connected.startswith(b"CONNECTED\n") and connected[-1:] == b"\0"
         bodies = [b"one", b"\xc3\xa4", b"\xff", b"", b"x" * 200_000, b"y\xff" * 100_000, b"end"]
         sends = b"".join(b"SEND\ndestination:/queue/%s\ncontent-length:%d\nreceipt:r\n\n%s\0"
                          % (name.encode(), len(body), body) for body in bodies)
         for at in range(0, len(sends), 60_000):
             stream.sendall(frame(sends[at:at + 60_000]))
         for _ in bodies:
-            assert message(stream) == (TEXT, b"RECEIPT\nreceipt-id:r\n\n\0\n")
+            assert message(stream) == (TEXT, b"RECEIPT\nreceipt-id:r\n\n\0")
         stream.sendall(frame(b"SUBSCRIBE\nid:s\ndestination:/queue/%s\n\n\0" % name.encode(), TEXT))
         got = [message(stream) for _ in bodies]
         assert [opcode for opcode, _ in got] == [TEXT, TEXT, BINARY, TEXT, TEXT, BINARY, TEXT]
-        assert [each.partition(b"\n\n")[2] for _, each in got] == [body + b"\0\n" for body in bodies]
+        assert [each.partition(b"\n\n")[2] for _, each in got] == [body + b"\0" for body in bodies]
 
 
 @pytest.mark.parametrize("version", ["1.0", "1.1", "1.2"])
