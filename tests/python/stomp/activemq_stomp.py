@@ -55,12 +55,14 @@ def running_activemq(folder: Path) -> Iterator[dict[str, int]]:
 
 
 def planned_isthmus(folder: Path) -> Broker:
-    """It also has the usual test listeners, and the administrator guest."""
+    """With guest and the usual test listeners. Only `stomp` and `http` have ActiveMQ's dialect."""
     (folder / "activemq.xml").write_text(XML.format(any=61616, stomp=61613))
     command = [binary(), "migrate", "plan", folder / "activemq.xml", "--out", folder]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+    config = folder / "isthmus.toml"
+    config.write_text(config.read_text().replace('any = "activemq"', 'http = "activemq"'))
     broker = Broker(folder / "data", {"auth.guest": "true"})
-    broker.extra_env = {"ISTHMUS_CONFIG": str(folder / "isthmus.toml")}
+    broker.extra_env = {"ISTHMUS_CONFIG": str(config)}
     return broker
 
 

@@ -7,7 +7,9 @@ import time
 import pytest
 
 import rawopenwire as wire
-from test_mqtt import api
+from activemq_stomp import Client
+from rawws import TEXT, relay
+from test_mqtt import api, permit
 
 VERSIONS = ["1.0", "1.1", "1.2"]
 YEAR_2100 = 4102444800000
@@ -91,7 +93,8 @@ def check_line_feeds(client, queue):
     client.send("SEND", b"bytes", destination=queue, content_length=5)
     received = b""
     while received.count(b"\0") < 4:
-        assert (data := client.socket.recv(4096))
+        data = client.socket.recv(4096)
+        assert data
         received += data
     client.send("UNKNOWN")
     received += b"".join(iter(lambda: client.socket.recv(4096), b""))
@@ -126,7 +129,7 @@ def test_version_1_0_accepts_padding_and_short_commands(clients, queue):
         ("1.2", " a b ", " a b "),
         ("1.1", r"a\rb", r"a\rb"),
         ("1.2", r"a\rb\nc", "a\rb\nc"),
-        *((version, r"a\cb\\c", r"a:b\c") for version in VERSIONS),
+        *((version, r"a\cb\\c", r"a:b\c") for version in VERSIONS[1:]),
         *((version, r"C:\temp\é", r"C:\temp\é") for version in VERSIONS),
         ("1.2", "", ""),
         ("1.2", "first\nkey:second", "first"),
@@ -137,6 +140,24 @@ def test_header_values(clients, name, topic, version, sent, value):
     client.put(topic, "m", key=sent)
     assert client.next_headers()["key"] == value
     assert jms.receive().properties == {"key": value}
+
+
+def test_connect_has_escapes(clients, name):
+    assert clients.stomp("1.1", client_id=rf"{name}\c1").connected.headers["session"] == f"{name}:1"
+
+
+def test_version_1_0_has_no_escapes(ours, topic):
+    """ActiveMQ makes a line break of this one."""
+    client = ours.subscriber(topic, "1.0")
+    client.put(topic, "m", path=r"C:\new")
+    assert client.next_headers()["path"] == r"C:\new"
+
+
+@pytest.mark.parametrize(("line", "value"), [(b"key:\xe9", "\ufffd"), (b"key:two\nlines", "two")])
+def test_malformed_headers_are_accepted(clients, topic, line, value):
+    client = clients.subscriber(topic, "1.0")
+    client.write(b"SEND\n%s\ndestination:%s\n\nm\0" % (line, topic.encode()))
+    assert client.next_headers()["key"] == value
 
 
 @pytest.mark.parametrize(
@@ -173,6 +194,34 @@ def test_an_error_keeps_subscriptions_and_transactions(clients, topic, version, 
     client.fails(command, **headers)
     client.request("COMMIT", transaction="open")
     assert client.bodies(1) == ["m"]
+
+
+def test_a_denied_frame_is_not_fatal(ours, planned, name, queue):
+    permit(planned, name, configure="^$", read="^$")
+    client = ours.stomp(login=name)
+    client.fails("SUBSCRIBE", id="s", destination=queue)
+    client.send("SEND", destination=queue)
+    client.read("ERROR")
+    client.fails("SEND", destination=queue)
+
+
+def test_a_failed_send_fails_its_transaction(ours, queue):
+    """ActiveMQ commits the rest."""
+    client = ours.subscriber(queue, ack="client")
+    client.put(queue, "m")
+    client.request("BEGIN", transaction="t")
+    client.settle("ACK", client.read("MESSAGE"), transaction="t")
+    client.fails("SEND", destination=queue, amq_msg_type="unknown", transaction="t")
+    client.fails("COMMIT", transaction="t")
+    client.request("DISCONNECT")
+    assert ours.drain(queue) == ["m"]
+
+
+def test_a_websocket_has_its_listeners_dialect(planned, queue):
+    with relay(planned.ports["http"], "v12.stomp", TEXT) as port, Client(port, "1.2") as client:
+        client.subscribe(queue)
+        client.put(queue, "m", JMSType="t")
+        assert client.next_headers()["type"] == "t"
 
 
 # Messages
@@ -217,7 +266,7 @@ HEADERS = [
     unchanged({"content-length": "1"}, **BYTES),
     unchanged({"reply-to": "r"}),
     unchanged({"content-type": "text/xml", "content-encoding": "gzip"}),
-    unchanged({"amq-msg-type": "text", "content-length": "1"}),
+    unchanged({"amq-msg-type": "text"}),
     unchanged({"transformation": "unknown"}),
     # These have a meaning only in RabbitMQ.
     unchanged({"expiration": "0", "app-id": "a", "user-id": "u", "amqp-message-id": "i"}),
@@ -315,6 +364,11 @@ def test_text_between_stomp_clients_is_unchanged(clients, queue, body):
     client = clients.subscriber(queue)
     client.request("SEND", body, destination=queue, persistent="true")
     assert client.read("MESSAGE").body == body
+
+
+def test_the_message_type_overrides_a_content_length(clients, name, queue):
+    clients.stomp().put(queue, "m", amq_msg_type="text", content_length=1)
+    assert clients.consumer(name).receive().kind == wire.TEXT
 
 
 def test_properties_cannot_break_a_frame(ours, name, queue):
@@ -573,6 +627,13 @@ def test_a_preferred_consumer_gets_everything(clients, queue, option):
     preferred = clients.subscriber(queue, **option)
     preferred.put(queue, *"abcd")
     assert preferred.bodies(4) == list("abcd")
+
+
+def test_a_subscription_outlasts_its_queue(ours, planned, name, queue):
+    client = ours.subscriber(queue)
+    api(planned, "DELETE", f"queues/%2F/{name}")
+    ours.stomp().put(queue, "m")
+    assert client.bodies(1) == ["m"]
 
 
 def test_no_local(clients, topic):

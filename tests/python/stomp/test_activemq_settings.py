@@ -1,10 +1,11 @@
 """JMSXUserID, the redelivery plugin and message groups, after a plan from activemq.xml."""
 
 import json
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
+import rawamqp10
 import rawopenwire as wire
 from interop import speaker
 from test_mqtt import api
@@ -20,10 +21,10 @@ FROM_PAYROLL = "JMSXUserID = 'payroll'"
 def claim_to_be_payroll(sender, broker, clients, name, claims):
     """Sends to the topic of this name; SQS sends to the queue."""
     if sender in PREFIXES:
-        with closing(speaker(broker, sender)) as client:
-            client.send(
-                name, [(PREFIXES[sender] + key, it) for key, it in claims.items()], b"claim"
-            )
+        pairs = [(PREFIXES[sender] + key, value) for key, value in claims.items()]
+        # AMQP 1.0 must not change a message, so it rejects a false claim.
+        with closing(speaker(broker, sender)) as client, suppress(rawamqp10.Refused):
+            client.send(name, pairs, b"claim")
     elif sender.startswith("STOMP"):
         client = clients.stomp(listener="stomp" if sender == "STOMP" else "any")
         client.put(f"/topic/{name}", "claim", **claims)
@@ -57,6 +58,9 @@ def test_no_sender_chooses_its_user_id(ours, planned, name, sender):
     jms_subscriber = ours.consumer(f"topic://{name}", selector=FROM_PAYROLL)
     for key, value in CLAIMS.items():
         claim_to_be_payroll(sender, planned, ours, name, {key: value})
+    if sender != "SQS":
+        # Some STOMP clients trim names. SQS does not allow this one.
+        claim_to_be_payroll(sender, planned, ours, name, {"JMSXUserID ": "payroll"})
     ours.jms("payroll").send(f"topic://{name}", wire.Message(b"real"))
 
     # The first message that each reader attributes to payroll.
@@ -75,9 +79,9 @@ def test_no_sender_chooses_its_user_id(ours, planned, name, sender):
         selective.subscribe(f"/queue/{name}", browser="true", selector=FROM_PAYROLL)
         first[f"selector at {listener}"] = selective.read("MESSAGE").body
         plain.subscribe(f"/queue/{name}", browser="true")
-        for frame in plain.take(len(CLAIMS) + 1):
-            if ("JMSXUserID", "payroll") in frame.pairs:
-                first.setdefault(f"header at {listener}", frame.body)
+        while (frame := plain.read("MESSAGE")).body != b"real":
+            if ("JMSXUserID", "payroll") in ((key.strip(), it) for key, it in frame.pairs):
+                first[f"header at {listener}"] = frame.body
     assert [reader for reader, body in first.items() if body != b"real"] == []
 
 
