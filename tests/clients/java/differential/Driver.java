@@ -10,6 +10,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import javax.jms.BytesMessage;
 import javax.jms.DeliveryMode;
 import javax.jms.JMSException;
 import javax.jms.Message;
@@ -151,6 +152,14 @@ public class Driver {
         }
         var seen = new LinkedHashMap<String, Object>();
         seen.put("body", message instanceof TextMessage text ? text.getText() : message.getClass().getName());
+        if (message instanceof BytesMessage bytes) {
+            bytes.reset();
+            var body = new byte[(int) bytes.getBodyLength()];
+            bytes.readBytes(body);
+            seen.put("body", new String(body));
+            seen.put("bytes", true);
+        }
+        seen.put("reply", Objects.toString(message.getJMSReplyTo(), null));
         seen.put("destination", String.valueOf(message.getJMSDestination()));
         seen.put("original", Objects.toString(message.getOriginalDestination(), null));
         seen.put("persistent", message.isPersistent());

@@ -24,6 +24,7 @@ from .run import Run
 COMPARABLE = re.compile(
     "administrator|no authentication|user anonymous|authorization$|broker useVirtualTopics"
     "|defaults of destinations|STOMP clients|.*DeadLetterStrategy of"
+    "|redelivery and transactions|selectors$|statistics$|broker schedulerSupport"
 )
 
 

@@ -130,28 +130,6 @@ def composite_consumer(run: Outcome) -> None:
 
 
 @intended
-def stomp_nack(run: Outcome) -> None:
-    holding = set()
-    for label, step in run.labelled_steps():
-        if "stomp" in label and run.clients[step["client"]]["mode"] != "auto":
-            if step["do"] == "receive" and run.theirs.get(label):
-                holding.add(step["client"])
-            if step["client"] in holding and step.get("then", step["do"]) == "rollback":
-                run.end_at(label)
-
-
-@intended
-def stomp_unsubscribe(run: Outcome) -> None:
-    subscribed = set()
-    for label, step in run.labelled_steps():
-        if "stomp" in label and run.clients[step["client"]]["mode"] != "auto":
-            if step["do"] == "subscribe":
-                subscribed.add(step["client"])
-            if step["client"] in subscribed and step["do"] in ("cancel", "remove"):
-                run.end_at(label)
-
-
-@intended
 def wildcard_permissions(run: Outcome) -> None:
     for label, step in run.labelled_steps():
         is_wildcard = step["do"] == "subscribe" and {"*", ">"} & set(step["destination"])
@@ -220,6 +198,21 @@ def stomp_prefetch_zero(run: Outcome) -> None:
         is_default = "://" not in step["destination"] and not step.get("prefetchSize")
         if "stomp" in label and is_default and 'queuePrefetch="0"' in run.xml:
             run.end_at(label)
+
+
+@intended
+def stomp_several_queues(run: Outcome) -> None:
+    for label, step in run.subscriptions():
+        has_backlog = run.has("send", before=position(label))
+        if "stomp" in label and "," in step["destination"] and has_backlog:
+            run.end_at(label)
+
+
+@intended
+def stomp_browser(run: Outcome) -> None:
+    for label, theirs, ours in run.lists():
+        if "stomp" in label and "browse" in label:
+            drop_extra(theirs, ours, lambda it: run.sent(it).get("ttl") == "short")
 
 
 @intended
@@ -316,7 +309,10 @@ def failed_send(run: Outcome) -> None:
     failed = set()
     for label, result in list(run.ours.items()):
         client = label.split()[1]
-        if client in failed and result == "TransactionRolledBackException":
+        has_rolled_back = result == "TransactionRolledBackException"
+        if "stomp" in client and run.clients[int(client[-1])]["mode"] == "transacted":
+            has_rolled_back = result == "ERROR" != run.theirs.get(label)
+        if client in failed and has_rolled_back:
             run.end_at(label)
         if label.endswith("send") and result:
             failed.add(client)
@@ -371,7 +367,7 @@ def expiry_without_subscribers(run: Outcome) -> None:
 @intended
 def original_destination(run: Outcome) -> None:
     for label, their, our in run.pairs():
-        is_forwarded = their["destination"].startswith("topic://")
+        is_forwarded = their["destination"].startswith(("topic://", "/topic/"))
         if "DLQ" not in label and (is_forwarded or "," in run.sent(their)["destination"]):
             forget("original", their, our)
 
@@ -405,8 +401,10 @@ def redelivery_count(run: Outcome) -> None:
             deliveries.update(bodies(ours))
     seen = set()
     for label, their, our in run.pairs():
-        earlier = [at for at, _ in run.subscriptions() if position(at) < position(label)]
-        is_unsure = "stomp" in "".join(earlier) or run.has("crash", sent_at(our), position(label))
+        is_unsure = run.has("crash", sent_at(our), position(label))
+        if "stomp" in label and our["destination"].startswith("/topic/"):
+            earlier = [(at, it) for at, it in run.subscriptions() if position(at) < position(label)]
+            is_unsure |= any(label.split()[1] in at and "durable" in it for at, it in earlier)
         if (is_unsure or our["body"] in seen) and our.get("redeliveries", 0) > their.get(
             "redeliveries", 0
         ):
@@ -423,12 +421,40 @@ def non_persistent_dead_letters(run: Outcome) -> None:
 
 
 @intended
-def stomp_headers(run: Outcome) -> None:
+def stomp_escapes(run: Outcome) -> None:
+    for _, their, our in run.pairs():
+        sent = run.sent(their)
+        is_escaped = "\\c" in sent.get("headers", {}).get("note", "")
+        if is_escaped and run.clients[sent["client"]].get("version") == "1.0":
+            forget("note", their, our)
+
+
+@intended
+def stomp_content_length(run: Outcome) -> None:
+    for _, their, _ in run.pairs():
+        kind = run.sent(their).get("headers", {}).get("amq-msg-type")
+        if kind == "text" or kind and "message-id" not in their:
+            forget("content-length", their)
+
+
+@intended
+def stomp_transformation(run: Outcome) -> None:
+    asked = [it.get("headers", {}).get("transformation") for _, it in run.subscriptions()]
     for label, their, our in run.pairs():
-        if "stomp" in label and "receive" in label:
-            if not run.clients[run.sent(their)["client"]].get("stomp"):
-                forget("expires", their, our)
-            if "JMSXGroupID" not in their:
-                forget("JMSXGroupID", our)
-            if their["destination"].startswith("/queue/"):
-                forget("destination", their, our)
+        is_jms_or_browser = "stomp" not in label or "browse" in label
+        own = [
+            it.get("headers", {})
+            for at, it in run.subscriptions()
+            if at.split()[1] in label and position(at) < position(label)
+        ]
+        has_asked = not is_jms_or_browser and own and "transformation" in own[-1]
+        if their.get("transformation", "") in asked and not has_asked:
+            forget("transformation", their, our)
+
+
+@intended
+def stomp_failure_cause(run: Outcome) -> None:
+    has_stomp_consumer = any("stomp" in label for label, _ in run.subscriptions())
+    for label, their, our in run.pairs():
+        if has_stomp_consumer and "DLQ" in label and "dlqDeliveryFailureCause" not in their:
+            forget("dlqDeliveryFailureCause", our)

@@ -65,7 +65,7 @@ class Run:
                 self.not_created[label] = created[1]
             if created and re.search(f'<composite.*"{created[1]}".*</composite', self.xml):
                 result = NO_TARGET
-            if protocol == "stomp":
+            if result == "closed":
                 self.close(client)
         self.seen[label] = result
         if do in ("send", "subscribe") and any(map(reads_several_queues, self.consuming.values())):
@@ -99,6 +99,7 @@ class Run:
                 persistent=properties.pop("persistent", True),
                 priority=properties.pop("priority", 4),
                 ttl=int(lifetimes[properties.pop("ttl", None)] * 1000),
+                headers=properties.pop("headers", {}),
                 properties=properties,
             )
             if self.consuming and not is_transacted:
@@ -109,8 +110,6 @@ class Run:
             time.sleep(lifetimes["short"] + 0.1)
 
     def subscribe(self, at: int, destination: str, **options: Any) -> None:
-        if self.settings[at].get("stomp"):
-            self.close(at)
         self.cancel(at)
         if reads_several_queues(destination):
             # The order among queues is unspecified, so this consumer always takes everything.
@@ -153,6 +152,10 @@ class Run:
     def rollback(self, at: int) -> None:
         self.client(at).do("rollback")
 
+    def frame(self, at: int, command: str, headers: Json) -> None:
+        if self.settings[at].get("stomp"):
+            self.client(at).request(command, **headers)
+
     def cancel(self, at: int) -> None:
         if self.consuming.pop(at, None):
             self.clients[at].do("cancel")
@@ -178,6 +181,8 @@ class Run:
     def browse(self, at: int, destination: str, selector: str | None = None) -> list[Json]:
         if destination.startswith("topic://"):
             return []
+        if self.settings[at].get("version", "1.0") != "1.0":
+            return unordered(self.client(at).browse(destination, selector))
         # In a transacted session, a browser takes part in the transaction.
         at = ADMIN if self.settings[at]["mode"] == "transacted" else at
         messages = self.jms(at).do("browse", destination=destination, selector=selector)
@@ -187,7 +192,11 @@ class Run:
         """Deletes the client's durable subscription, or a queue."""
         self.cancel(at)
         call = "unsubscribe" if destination.startswith("topic://") else "delete"
-        self.jms(at).do(call, destination=destination)
+        # With STOMP 1.0, ActiveMQ takes the subscription's name for the client ID.
+        if call == "unsubscribe" and self.settings[at].get("version", "1.0") != "1.0":
+            self.frame(at, "UNSUBSCRIBE", {"id": "s", "activemq.subscriptionName": "durable"})
+        else:
+            self.jms(at).do(call, destination=destination)
 
     def restart(self, _: int) -> None:
         self.close_all()

@@ -34,16 +34,56 @@ ACTIONS = {
     "browse": 1,
     "remove": 1,
     "restart": 1,
+    "frame": 1,
 }
-PROPERTIES = {"JMSXGroupID": ["g", "h"], "JMSType": ["order"], "JMSCorrelationID": ["c"]}
+PROPERTIES = {
+    "JMSXGroupID": ["g", "h"],
+    "JMSType": ["order"],
+    "JMSCorrelationID": ["c"],
+    "amount": [7, 2.5, 2**40, True, "", "a:b é"],
+}
+# The rest applies only to STOMP clients.
+SEND_HEADERS = {
+    "content-length": [4],
+    "content-type": ["text/plain", "application/octet-stream"],
+    "amq-msg-type": ["text", "bytes"],
+    "reply-to": ["/queue/r", "/topic/r", "r"],
+    "timestamp": [0, 1234],
+    "message-id": ["m"],
+    "redelivered": ["true"],
+    "expiration": [1],
+    "transformation": ["jms-byte", "unknown"],
+    "note": [" padded ", r"a\cb\\c", r"C:\temp"],
+    "JMSCorrelationID": ["d"],
+    "JMSPriority": [8],
+    "JMSType": ["order"],
+    "JMSXGroupSeq": [1],
+    "JMSXUserID": ["admin"],
+}
+SUBSCRIBE_HEADERS = {
+    "activemq.dispatchAsync": ["false"],
+    "activemq.maximumPendingMessageLimit": [100],
+    "activemq.unknown": [1],
+    "transformation": ["jms-json", "jms-map-xml"],
+}
+INVALID_FRAMES = [
+    ("ACK", {"id": "x", "subscription": "s", "message-id": "ID:x:1:1:1"}),
+    ("NACK", {}),
+    ("SEND", {}),
+    ("SUBSCRIBE", {"id": "x"}),
+    ("UNSUBSCRIBE", {"id": "x"}),
+    ("BEGIN", {}),
+    ("COMMIT", {"transaction": "x"}),
+    ("ABORT", {"transaction": "x"}),
+]
 
 
-def client(draw: st.DrawFn, is_secured: bool) -> dict[str, Any]:
+def client(draw: st.DrawFn, is_secured: bool, stomp_rarity: int) -> dict[str, Any]:
     login = {"user": pick(draw, *USERS, *USERS, None)} if is_secured else {}
     login |= some(draw, 20, {"user": ["stranger"]})
-    if one_in(draw, 5):
-        return {"stomp": True, "mode": pick(draw, "auto", "client", "individual"), **login}
     mode = pick(draw, "auto", "client", "transacted", "individual")
+    if one_in(draw, stomp_rarity):
+        return {"stomp": True, "version": pick(draw, "1.2", "1.1", "1.0"), "mode": mode, **login}
     return {"mode": mode, "redeliveries": pick(draw, 6, 0, 1), **login}
 
 
@@ -51,6 +91,8 @@ def client(draw: st.DrawFn, is_secured: bool) -> dict[str, Any]:
 def messages(draw: st.DrawFn, modes: list[bool]) -> dict[str, Any]:
     properties = some(draw, 2, {"tag": ["red", "red", "blue"]}) | some(draw, 8, PROPERTIES)
     rare = some(draw, 12, {"ttl": ["short", "short", "long"]})
+    if one_in(draw, 2):
+        rare["headers"] = some(draw, 5, SEND_HEADERS)
     mode = {} if pick(draw, *modes) else {"persistent": False}
     return mode | some(draw, 4, {"priority": [0, 7, 9]}) | rare | properties
 
@@ -61,6 +103,8 @@ def subscription(draw: st.DrawFn, destination: str) -> dict[str, Any]:
         options |= some(draw, 2, {"durable": [True]}) | some(draw, 8, {"no_local": [True]})
     else:
         options |= some(draw, 8, {"exclusive": ["true"], "priority": [5]})
+    if one_in(draw, 4):
+        options["headers"] = some(draw, 2, SUBSCRIBE_HEADERS)
     return {"destination": destination, **options}
 
 
@@ -87,6 +131,8 @@ def steps(
         )
     elif action in ("browse", "remove"):
         step |= {"destination": sources[0]} | some(draw, 3, {"selector": SELECTORS})
+    elif action == "frame":
+        step["command"], step["headers"] = pick(draw, *INVALID_FRAMES)
     return step
 
 
@@ -94,11 +140,12 @@ def steps(
 def scenarios(draw: st.DrawFn) -> dict[str, Any]:
     families = sorted({pick(draw, *FAMILIES, "queue", "topic") for _ in range(pick(draw, 1, 1, 2))})
     is_secured = one_in(draw, 5)
+    stomp_rarity = pick(draw, 8, 2, 1)
     # JMS orders only messages of one delivery mode, so most scenarios have one.
     modes = pick(draw, [True], [True], [True], [True], [False], [True, False])
     return {
         "xml": configuration(draw, families, is_secured),
-        "clients": [client(draw, is_secured) for _ in range(4)],
+        "clients": [client(draw, is_secured, stomp_rarity) for _ in range(4)],
         "steps": [
             step
             for actions in ({"subscribe": 3, "send": 1}, {"send": 1}, ACTIONS, ACTIONS, ACTIONS)
