@@ -193,6 +193,20 @@ def deleted_in_transaction(run: Outcome) -> None:
 
 
 @intended
+def subscribed_before_commit(run: Outcome) -> None:
+    def is_older_than_a_subscription(message: Json) -> bool:
+        sent, later = run.sent(message), run.steps[sent_at(message) :]
+        is_open = "uncommitted" in sent and run.clients[sent["client"]]["mode"] == "transacted"
+        return (
+            is_open and "topic" in message["destination"] and any("durable" in it for it in later)
+        )
+
+    for label, theirs, ours in run.lists():
+        if label.startswith("durable"):
+            drop_extra(ours, theirs, is_older_than_a_subscription)
+
+
+@intended
 def stomp_prefetch_zero(run: Outcome) -> None:
     for label, step in run.subscriptions():
         is_default = "://" not in step["destination"] and not step.get("prefetchSize")
