@@ -438,6 +438,8 @@ def test_map_values(clients, name, topic, value, tag, in_xml, in_json):
         client = clients.subscriber(topic, transformation=transformation)
         jms.send(f"topic://{name}", wire.Message(content, wire.MAP))
         assert client.bodies(1) == [body]
+        # In ActiveMQ, the transformations of two subscribers overwrite each other.
+        client.request("UNSUBSCRIBE", id="s")
         client.put(f"{topic}.back", body, transformation=transformation)
         properties = {"transformation": transformation}
         got = jms.receive()
@@ -733,7 +735,8 @@ def test_polling_gets_every_message(clients, queue, version):
         assert frame.body.decode() == body
         client.settle("ACK", frame)
         client.take(1)
-        client.request("UNSUBSCRIBE", id=body)
+        # In 1.0, ActiveMQ can apply an ACK to a subscription that was closed by its ID.
+        client.request("UNSUBSCRIBE", destination=queue, id=None if version == "1.0" else body)
 
 
 @versions
