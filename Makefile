@@ -112,7 +112,9 @@ peers-clients: build sql $(PYTHON_LIBS)
 	  mosquitto-clients g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp rabbitmq-server nagios-plugins-rabbitmq \
 	  libbtm-java libgeronimo-jta-1.2-spec-java php-cli php-stomp libnet-stomp-perl ruby-stomp
 	$(PYTEST_ON_HOST) -n 3 -m 'clients and ($(CLIENTS)) and not reference'
-peers-reference: peers-clients ; $(PYTEST_ON_HOST) -n 2 -m 'clients and reference'
+peers-reference: peers-clients
+	$(APT) activemq libjettison-java libxstream-java
+	$(PYTEST_ON_HOST) -n 2 -m 'clients and reference'
 
 # Long runs, which tests/README.md describes
 SOAK := $(addprefix soak-,clients deploy differential flink aws firehose vault bridges federation kinesis senders migrate upgrade restarts cuts whole)

@@ -165,3 +165,14 @@ def test_groups_stick_in_an_operators_queue(ours, planned, name, kind):
     for body in (b"a", b"b", b"c"):
         other.send(f"{name}.jms", wire.Message(body, group="g"))
         assert owner.receive().content == body
+
+
+def test_an_ack_settles_the_right_message_despite_a_repeated_id(ours, planned, name):
+    client = ours.subscriber(f"/queue/{name}", "1.1", ack="client-individual")
+    for body in ("first", "second"):
+        message = {"routing_key": name, "payload": body, "payload_encoding": "string"}
+        message["properties"] = {"message_id": "same"}
+        api(planned, "POST", "exchanges/%2F/amq.default/publish", message)
+    client.settle("ACK", client.take(2)[1])
+    client.request("DISCONNECT")
+    assert ours.subscriber(f"/queue/{name}").bodies(1) == ["first"]

@@ -98,7 +98,11 @@ impl ActiveMqSession {
         subscription.seen = Some(key.1);
         let (message, ticket) = (dispatch.decode(), dispatch.ticket());
         // The client has to send the ID back, and not every version can write these characters.
-        let id = message.id.trim().replace(['\0', '\n', '\r'], "_");
+        let mut id = message.id.trim().replace(['\0', '\n', '\r'], "_");
+        if self.unacked.named(&id).any(|(consumer, _)| consumer == key.0) {
+            // Other protocols' senders can repeat an ID, and an ACK must not settle the wrong message.
+            id = format!("{id}:{}", key.1);
+        }
         let mut headers = headers_of(&message, &self.temporaries);
         let body = body_of(&message, subscription.transformation.as_deref(), &mut headers);
         if matches!(message.body, Body::Bytes(_) | Body::Object(_)) || body.contains(&0) {

@@ -25,7 +25,7 @@ pub(super) struct Delivered {
 #[derive(Default)]
 pub(super) struct Unacked {
     by_key: BTreeMap<Key, Delivered>,
-    /// Message IDs repeat between subscriptions, and senders of other protocols choose them.
+    /// Message IDs repeat between subscriptions.
     by_name: BTreeSet<(Arc<str>, Key)>,
 }
 
@@ -44,7 +44,7 @@ impl Unacked {
         taken
     }
 
-    fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Key> + 'a {
+    pub(super) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Key> + 'a {
         let from = self.by_name.range((Arc::from(name), (i64::MIN, i64::MIN))..);
         from.take_while(move |(other, _)| **other == *name).map(|(_, key)| *key)
     }
