@@ -19,6 +19,11 @@ impl ConsumerManager<'_> {
     /// Lets a consumer wait for its turn, unless it does already, it waits for a shared limit, or its
     /// queue does not serve it.
     pub(crate) fn queue_for_turn(&mut self, key: usize) {
+        let session = self.sessions.get(self.consumers[key].session);
+        if !self.consumers[key].has_turn && session.is_some_and(|it| !it.paused.is_empty()) {
+            // It joins those that wait for the outbox, or it would be ahead of them when they resume.
+            self.credit_of(key);
+        }
         let consumer = &mut self.consumers[key];
         let (id, priority) = (consumer.queue, consumer.priority);
         if let Some(queue) = self.queues.get_mut(id)

@@ -265,6 +265,11 @@ fn a_commit_is_atomic_while_an_earlier_fan_out_fills_a_queue() {
     run(1519);
 }
 
+#[test]
+fn an_acknowledgement_does_not_put_a_consumer_ahead_of_those_that_wait_for_the_outbox() {
+    run(100_413);
+}
+
 fn search(fault: Fault) {
     fault.plant();
     (0..1000).map(run).for_each(drop);
