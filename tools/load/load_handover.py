@@ -2,7 +2,7 @@
 
     load_handover.py [pauses | backlog]
 
-Fails if a message is lost, or if the backlog sets an alarm. Needs about 8 GB in TMPDIR.
+Fails if a message is lost, or if the backlog sets an alarm. Needs about 16 GB in TMPDIR.
 """
 
 import json
@@ -30,7 +30,8 @@ from load_streams import isthmus
 from test_pressure import PeakRss
 
 PAIRS = 5
-MEMORY_MIB = 128
+# At 128 MiB, three nodes set brief alarms (docs/performance.md).
+MEMORY_MIB = 256
 SIZE = 4096
 MESSAGES = 10 * MEMORY_MIB * 2**20 // SIZE
 
