@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::degraded;
 use crate::disk::Speed;
 use crate::encryption;
+use crate::handovers::crash_at_each_step;
 use crate::oracle::{Oracle, Violation};
 use crate::run::{Faults, Plan};
 
@@ -40,6 +41,7 @@ pub(crate) async fn inject_faults(
             Faults::All if rng.chance(35) => crash(cluster, rng),
             Faults::All if rng.chance(15) => crash_in_handover(cluster, rng).await,
             Faults::All => disrupt(cluster, rng).await,
+            Faults::Handovers => crash_at_each_step(cluster, rng).await.map(|()| Duration::ZERO)?,
             Faults::LostTails => lose_tail(cluster, rng).await?,
         };
         oracle.broken().map_or(Ok(()), Err)?;
@@ -51,7 +53,7 @@ pub(crate) async fn inject_faults(
 
 /// Crashes one or more nodes. Returns for how long the next fault must wait at least, as
 /// [`disrupt`] does.
-fn crash(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
+pub(crate) fn crash(cluster: &mut Cluster<'_>, rng: &mut Rng) -> Duration {
     let nodes = cluster.nodes();
     let back_in = Duration::from_millis(20 + rng.below(1500));
     match rng.below(100) {

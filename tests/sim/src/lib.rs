@@ -49,6 +49,7 @@ mod encryption;
 mod fan_out;
 mod faults;
 mod groups;
+mod handovers;
 mod mesh;
 mod net;
 mod node;

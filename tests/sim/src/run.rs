@@ -54,6 +54,8 @@ pub enum Faults {
     All,
     /// Disks that lose the last synced entries.
     LostTails,
+    /// Each event crashes nodes at every step of a handover.
+    Handovers,
     /// One of these at a time, which lasts until the cluster has shown that it copes.
     Lasting(&'static [LastingFault]),
 }

@@ -143,6 +143,11 @@ fn survives_all_faults() {
 }
 
 #[test]
+fn survives_a_crash_at_each_step_of_a_handover() {
+    cover_plan(4, Plan { events: 1, ..plan(Faults::Handovers) }, |sum| first_zero!(sum.confirmed));
+}
+
+#[test]
 fn survives_lost_log_tails() {
     run_seeds(6, plan(Faults::LostTails));
 }
