@@ -27,6 +27,15 @@ COPY --from=build /out/isthmus /usr/bin/isthmus
 COPY --from=build /out/isthmus-sql /usr/bin/isthmus-sql
 RUN ln -s isthmus /usr/bin/rabbitmqctl
 RUN ln -s isthmus /usr/bin/rabbitmq-diagnostics
+RUN ln -s isthmus /usr/bin/rabbitmq-plugins
+# What services expect of RabbitMQ's and Mosquitto's images. See docs/guides/replacing-a-broker.md.
+COPY --from=build /src/packaging/container/docker-entrypoint.sh /src/packaging/container/rabbitmq-server /usr/bin/
+COPY --from=build /src/packaging/container/mosquitto /usr/sbin/
+COPY --from=build /src/packaging/container/mosquitto-no-auth.conf /
+RUN install --directory --owner=10001 --group=10001 /etc/rabbitmq /etc/rabbitmq/conf.d /mosquitto/config
+COPY --from=build --chown=10001:10001 /src/packaging/container/enabled_plugins /etc/rabbitmq/
+COPY --from=build --chown=10001:10001 /src/packaging/container/10-defaults.conf /etc/rabbitmq/conf.d/
+COPY --from=build /src/packaging/container/listeners.toml /usr/share/isthmus/
 # Also as defaults, which still apply when another configuration file is mounted.
 COPY --from=build /src/config/container.toml /usr/share/isthmus/defaults.toml
 COPY --from=build /src/config/container.toml /etc/isthmus/isthmus.toml
@@ -38,21 +47,16 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certifica
 # private. Not copied: builders differ in the mode that they give the target directory of a copy.
 RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/lib/isthmus
 RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/backups/isthmus
+RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/lib/rabbitmq /var/lib/rabbitmq/mnesia /mosquitto/data
 USER 10001:10001
-# The health check and `docker exec` commands read the same configuration as the broker. The listeners
-# are set here, so that published ports also work with a mounted configuration file.
+# The health check and `docker exec` commands read the same configuration as the broker.
 ENV ISTHMUS_CONFIG=/etc/isthmus/isthmus.toml \
     ISTHMUS_CONFIG_DEFAULTS=/usr/share/isthmus/defaults.toml \
-    ISTHMUS__LISTENERS__AMQP=0.0.0.0:5672 \
-    ISTHMUS__LISTENERS__MQTT=0.0.0.0:1883 \
-    ISTHMUS__LISTENERS__STOMP=0.0.0.0:61613 \
-    ISTHMUS__LISTENERS__ANY=0.0.0.0:61616 \
-    ISTHMUS__LISTENERS__AWS=0.0.0.0:4566 \
-    ISTHMUS__LISTENERS__HTTP=0.0.0.0:15672
+    ISTHMUS_IMAGE_ROOT=/
 EXPOSE 5672 5671 1883 8883 61613 61614 61616 61617 4566 4567 15672 15671
 VOLUME /var/lib/isthmus
 STOPSIGNAL SIGTERM
 # The start period leaves time to recover a large log.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m --retries=3 CMD ["/usr/bin/isthmus", "health"]
-ENTRYPOINT ["/usr/bin/isthmus"]
+ENTRYPOINT ["/usr/bin/docker-entrypoint.sh"]
 CMD ["serve"]

@@ -494,6 +494,13 @@ groups:
         annotations:
           summary: "Queues, topics and streams that request encryption on a broker without it: {{ $value }}"
           description: *details
+      - alert: IsthmusDataNotOnVolume
+        expr: isthmus_findings{kind="data_not_on_volume", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "The data is lost when the container is removed"
+          description: *details
       - alert: IsthmusRemoteGuest
         expr: isthmus_findings{kind="guest_from_elsewhere", severity!="note"} > 0
         for: 1m

@@ -12,7 +12,6 @@ use crate::config::{Config, ListenAddr, Sources};
 use crate::default_user::DefaultUser;
 use crate::definitions::Definitions;
 use crate::logging;
-use crate::protocols::Protocols;
 use crate::tls::{self, Tls};
 use crate::traces::Collector;
 use crate::users::Users;
@@ -21,7 +20,7 @@ use isthmus_cli::complain;
 /// Runs the command. Warnings make it fail only if `is_strict`: the configuration may be meant for
 /// another machine, which has the files and addresses.
 pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
-    let config = match Config::load(sources, Protocols::default()) {
+    let config = match crate::source::load(sources) {
         Ok(config) => Arc::new(config),
         Err(problems) => {
             problems.iter().for_each(|problem| complain(problem));
@@ -39,6 +38,7 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     for warning in config.warnings(sources) {
         tracing::warn!("{warning}");
     }
+    crate::source::log(&config, sources);
     let mut errors = examine(&config);
     errors.extend(DefaultUser::read(&config, &sources.environment).err());
     match crate::encryption::check(&config) {

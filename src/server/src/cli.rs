@@ -19,19 +19,19 @@ use clap_complete::Shell;
 use isthmus_broker::storage::FORMAT_VERSION;
 use isthmus_cli::cluster::{self, ClusterArgs};
 use isthmus_cli::rabbitmqctl::{self, LocalNode};
-use isthmus_cli::{Host, ManageCommand, ManageError, complain};
+use isthmus_cli::{Host, LocalCredential, ManageCommand, ManageError, complain};
 use isthmus_migrate::Plan;
 use isthmus_outbound::Network;
 
 use crate::certs_cli::{self, CertsCommand};
 use crate::check_cli;
-use crate::config::{Config, HTTP, Problem, Sources};
+use crate::config::{Config, Problem, Sources};
 use crate::default_user::DefaultUser;
 use crate::generate::{self, GenerateCommand};
 use crate::health_cli::{self, HealthArgs};
 use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
-use crate::{logging, plan_check, run};
+use crate::{local_credential, logging, plan_check, run, source};
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("ISTHMUS_BUILD_COMMIT"));
@@ -56,6 +56,9 @@ struct ServeArgs {
     /// parent process exits
     #[arg(long, conflicts_with_all = ["resume_outgoing", "force_standalone"])]
     ephemeral: bool,
+    /// Run another broker's configuration file or folder; `none` makes the data directory forget it
+    #[arg(long, value_name = "PATH")]
+    from: Option<String>,
     /// After a restore from a backup: resume bridges and outgoing deliveries
     #[arg(long)]
     resume_outgoing: bool,
@@ -129,11 +132,13 @@ pub(crate) fn main() -> ExitCode {
     match command.unwrap_or(Command::Serve(ServeArgs::default())) {
         Command::Serve(args) => {
             let args = ServeArgs {
+                from: args.from.or(serve.from),
                 ephemeral: serve.ephemeral || args.ephemeral,
                 resume_outgoing: serve.resume_outgoing || args.resume_outgoing,
                 force_standalone: serve.force_standalone || args.force_standalone,
             };
-            let sources = config.sources();
+            let mut sources = config.sources();
+            sources.set.extend(args.from.iter().map(|path| format!("source.path={path}")));
             exit_code(if args.ephemeral {
                 run_ephemeral_broker(&args, sources)
             } else {
@@ -141,6 +146,7 @@ pub(crate) fn main() -> ExitCode {
             })
         }
         _ if serve.ephemeral => exit_code(Err("--ephemeral is an option of `serve`")),
+        _ if serve.from.is_some() => exit_code(Err("--from is an option of `serve`")),
         _ if serve.resume_outgoing => {
             complain(&"isthmus: --resume-outgoing is an option of `serve`");
             ExitCode::FAILURE
@@ -177,8 +183,7 @@ pub(crate) fn main() -> ExitCode {
 
 fn run_broker(args: &ServeArgs, sources: &Sources) -> Result<(), String> {
     let ServeArgs { resume_outgoing, force_standalone, .. } = *args;
-    let config =
-        Config::load(sources, Protocols::default()).map_err(|problems| summary(&problems))?;
+    let config = source::load(sources).map_err(|problems| summary(&problems))?;
     if force_standalone && config.cluster.is_on() {
         return Err("--force-standalone needs a configuration without [cluster]".to_owned());
     }
@@ -186,6 +191,7 @@ fn run_broker(args: &ServeArgs, sources: &Sources) -> Result<(), String> {
     for warning in config.warnings(sources) {
         tracing::warn!("{warning}");
     }
+    source::log(&config, sources);
     let default_user = DefaultUser::read(&config, &sources.environment)?;
     let config = Config { resume_outgoing, force_standalone, default_user, ..config };
     run::run(config).map_err(|error| error.to_string())
@@ -259,6 +265,7 @@ impl ConfigArgs {
             environment: std::env::vars_os().collect(),
             data_dir: self.data_dir,
             ephemeral_dir: None,
+            plan: None,
             set: self.set,
         }
     }
@@ -292,15 +299,11 @@ fn summary(problems: &[Problem]) -> String {
 
 impl Host for Config {
     fn local_url(&self) -> Option<String> {
-        let addr = self.listeners.addrs(HTTP.plain.name)?.0.first()?.clone();
-        // What listens at all addresses is reached at one.
-        let host = match &*addr.host {
-            "0.0.0.0" => "127.0.0.1".to_owned(),
-            "::" => "[::1]".to_owned(),
-            host if host.contains(':') => format!("[{host}]"),
-            host => host.to_owned(),
-        };
-        Some(format!("http://{host}:{}", addr.port))
+        local_credential::local_url(self)
+    }
+
+    fn local_credential(&self, url: Option<&str>) -> Option<LocalCredential> {
+        local_credential::find(self, url)
     }
 
     fn cluster_token(&self) -> &str {

@@ -1,14 +1,20 @@
-//! Imports the definitions file that the configuration names.
+//! Imports definitions at a node's start: those of `definitions.file`, and those planned from another
+//! broker's configuration. Each is imported once, so a later change of leader reverts nothing.
 
 pub(crate) mod aws;
+mod standby;
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
-use isthmus_admin::{Api, ApiError};
+use bytes::Bytes;
+use isthmus_admin::{Api, DefinitionsFile, FileOptions, FileRole};
 use isthmus_cli::complain;
 use isthmus_definitions::{Document, LeftOut, paused_kind, preview};
 
+pub(crate) use self::standby::with_route;
 use crate::config::Config;
 use crate::data_dir::has_started;
 
@@ -18,18 +24,24 @@ const LOGGED_MAX: usize = 100;
 /// How many of them the summary names.
 const NAMED_MAX: usize = 5;
 
-/// The content of `definitions.file`. It is read at the start: a node that takes over later must
-/// not find out only then that the file cannot be read.
-pub(crate) struct Definitions {
+/// What this node has read at its start, in the order of the import.
+pub(crate) struct Definitions(Vec<File>);
+
+struct File {
+    /// Its path.
     file: String,
-    /// `None` if no file is configured, or it is ignored.
-    json: Option<Vec<u8>>,
+    json: Bytes,
+    role: FileRole,
+    starts_bridges: bool,
+    read_at: Instant,
+    is_done: AtomicBool,
 }
 
 /// The definitions cannot be imported.
 #[derive(Debug, thiserror::Error)]
-#[error("definitions.file {file}: {why}")]
+#[error("{key} {file}: {why}")]
 pub(crate) struct DefinitionsError {
+    key: &'static str,
     file: String,
     why: String,
 }
@@ -41,35 +53,85 @@ impl Definitions {
     /// If it cannot be read or is not JSON, at the first start. A mistake in the file, or a file that has
     /// gone, must not keep a node with data from starting again.
     pub(crate) fn read(config: &Config) -> Result<Definitions, DefinitionsError> {
+        let new = |path: &Path, json, role| File {
+            file: path.display().to_string(),
+            json,
+            role,
+            starts_bridges: config.definitions.start_bridges,
+            read_at: Instant::now(),
+            is_done: AtomicBool::new(false),
+        };
+        let planned = config.start.iter();
+        let mut files: Vec<File> =
+            planned.map(|it| new(&it.record.path, it.definitions.clone(), it.role)).collect();
         let path = &config.definitions.file;
-        let file = path.display().to_string();
         if path.as_os_str().is_empty() {
-            return Ok(Definitions { file, json: None });
+            return Ok(Definitions(files));
         }
         let read = fs::read(path).map_err(|error| error.to_string());
         let checked = read.and_then(|json| match Document::parse(&json) {
             Ok(_) => Ok(json),
             Err(error) => Err(error.to_string()),
         });
+        let file = path.display().to_string();
         match checked {
-            Ok(json) => Ok(Definitions { file, json: Some(json) }),
-            Err(why) if has_started(config.data_dir()) => {
-                tracing::error!(
-                    file,
-                    error = why,
-                    "definitions not imported: cannot read the file; starting with the existing ones"
-                );
-                Ok(Definitions { file, json: None })
-            }
-            Err(why) => Err(DefinitionsError { file, why }),
+            Ok(json) => files.push(new(path, json.into(), FileRole::File)),
+            Err(why) if has_started(config.data_dir()) => tracing::error!(
+                file,
+                error = why,
+                "definitions not imported: cannot read the file; starting with the existing ones"
+            ),
+            Err(why) => return Err(DefinitionsError { key: "definitions.file", file, why }),
         }
+        Ok(Definitions(files))
     }
 
     /// Logs what a new broker would skip, and prints the flags that it would disable.
     pub(crate) fn log_preview(&self, config: &Config) {
-        let Some(json) = &self.json else { return };
+        // A plan has its own report.
+        let files = self.0.iter().filter(|file| file.role == FileRole::File);
+        files.for_each(|file| file.log_preview(config));
+    }
+
+    /// Imports what no leader has imported since this node's start, and logs what was left out.
+    ///
+    /// # Errors
+    /// If the broker is stopping or does not lead.
+    pub(crate) async fn import(&self, api: &Api) -> Result<(), DefinitionsError> {
+        for file in self.0.iter().filter(|file| !file.is_done()) {
+            let key = if file.role == FileRole::File { "definitions.file" } else { "source.path" };
+            let failed = |why| DefinitionsError { key, file: file.file.clone(), why };
+            let imported = api.import_file(&file.request()).await;
+            file.finish(imported.map_err(|error| failed(error.to_string()))?.as_deref());
+        }
+        Ok(())
+    }
+}
+
+impl File {
+    fn request(&self) -> DefinitionsFile {
+        let age_ms = self.read_at.elapsed().as_millis() as u64;
+        let options = FileOptions { role: self.role, starts_bridges: self.starts_bridges, age_ms };
+        DefinitionsFile { json: self.json.clone(), options }
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done.load(Ordering::Relaxed)
+    }
+
+    /// `left_out` is `None` if there was nothing to import.
+    fn finish(&self, left_out: Option<&[LeftOut]>) {
+        self.is_done.store(true, Ordering::Relaxed);
+        match left_out {
+            Some([]) => tracing::info!(file = self.file, "definitions imported"),
+            Some(left_out) => self.log(left_out),
+            None => {}
+        }
+    }
+
+    fn log_preview(&self, config: &Config) {
         // It was read before: there is nothing wrong with the file itself.
-        let Ok(document) = Document::parse(json) else { return };
+        let Ok(document) = Document::parse(&self.json) else { return };
         // Not logged: `check --strict` would then fail for the export of any upgraded broker.
         for flag in document.disabled_behaviours() {
             let (file, name) = (&self.file, flag.name());
@@ -84,28 +146,6 @@ impl Definitions {
             let not_logged = left_out.len() - LOGGED_MAX;
             tracing::warn!(file = self.file, not_logged, "more definitions would be skipped");
         }
-    }
-
-    /// Imports the definitions, unless the same file was imported last time, and logs what was left
-    /// out.
-    ///
-    /// # Errors
-    /// If the broker is stopping or does not lead.
-    pub(crate) async fn import(&self, api: &Api) -> Result<(), DefinitionsError> {
-        let Some(json) = &self.json else { return Ok(()) };
-        let importing = async { Ok(api.definitions()?.import_once(json).await?) };
-        let imported = importing.await.map_err(|error: ApiError| DefinitionsError {
-            file: self.file.clone(),
-            why: error.to_string(),
-        })?;
-        match imported {
-            Some(left_out) if left_out.is_empty() => {
-                tracing::info!(file = self.file, "definitions imported");
-            }
-            Some(left_out) => self.log(&left_out),
-            None => {}
-        }
-        Ok(())
     }
 
     fn log(&self, left_out: &[LeftOut]) {

@@ -1,7 +1,5 @@
 //! Checks a plan with the broker's own configuration loader and definitions import.
 
-use std::io::Write;
-
 use isthmus_cli::{GUEST, ManageError, setting_keys};
 use isthmus_definitions::{Document, LeftOutCode};
 use isthmus_migrate::{Origin, Outcome, Plan, WiderAccess};
@@ -10,7 +8,6 @@ use toml::Table;
 
 use crate::config::{Backend, Config, Problem, Sources};
 use crate::definitions::left_out;
-use crate::protocols::Protocols;
 
 /// Without one of these settings, a broker could admit more clients than the source did.
 const RESTRICTING: [&str; 3] = ["auth.", "tls.", "listeners.client_auth"];
@@ -21,7 +18,7 @@ const RESTRICTING: [&str; 3] = ["auth.", "tls.", "listeners.client_auth"];
 pub(crate) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
     let mut accepted = plan.settings.clone();
     let config = loop {
-        let problem = match load(&accepted)? {
+        let problem = match load(&accepted) {
             Ok(config) => break config,
             Err(problem) => problem,
         };
@@ -109,18 +106,17 @@ fn failed(error: &dyn std::fmt::Display) -> ManageError {
 }
 
 /// The configuration, or its first problem.
-fn load(settings: &Table) -> Result<Result<Config, Problem>, ManageError> {
-    let mut file = tempfile::NamedTempFile::new().map_err(|error| failed(&error))?;
-    file.write_all(settings.to_string().as_bytes()).map_err(|error| failed(&error))?;
-    let sources = Sources { file: Some(file.path().to_owned()), ..Sources::default() };
-    Ok(Config::load(&sources, Protocols::default()).map_err(|mut problems| problems.remove(0)))
+fn load(settings: &Table) -> Result<Config, Problem> {
+    let sources =
+        Sources { plan: Some(("plan".into(), settings.to_string())), ..Sources::default() };
+    Config::load_whole(&sources).map_err(|mut problems| problems.remove(0))
 }
 
 /// The key to remove. A problem may name a key that is missing, and that another one requires.
 fn cause(settings: &Table, problem: &Problem) -> Result<String, ManageError> {
     for key in [problem.key.clone()].into_iter().chain(setting_keys(settings)) {
         let mut rest = settings.clone();
-        if remove(&mut rest, &key) && !load(&rest)?.is_err_and(|next| is_same(&next, problem)) {
+        if remove(&mut rest, &key) && !load(&rest).is_err_and(|next| is_same(&next, problem)) {
             return Ok(key);
         }
     }

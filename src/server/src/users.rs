@@ -155,7 +155,8 @@ impl Users {
             give_back: crate::memory::give_back,
         };
         let hashing = Hashing::new(cost)?;
-        let directory = SharedDirectory::new(ArcSwap::default());
+        let directory =
+            SharedDirectory::new(ArcSwap::from_pointee(Directory::empty(auth.remote_guest)));
         let (sender, rehashed) = mpsc::channel(REHASHED_MAX);
         let rehashed = Arc::new(Mutex::new(rehashed));
         let http = http_backend(auth, &directory)?;

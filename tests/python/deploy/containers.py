@@ -59,7 +59,7 @@ def image(root):
         for source in (s for s in sources if s.startswith("/src/")):
             (root / target[1:].rpartition("/")[0]).mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / source.removeprefix("/src/"), root / target[1:])
-    (root / "usr/bin").mkdir()
+    (root / "bin").symlink_to("usr/bin")
     (root / "usr/bin/isthmus").touch()
     for target, link in (line.split()[2:] for line in instructions("RUN") if line[:6] == "ln -s "):
         (root / link[1:]).symlink_to(target)

@@ -288,8 +288,9 @@ impl AccessKeys {
     /// # Errors
     /// As [`AccessKeys::user`].
     pub fn user_named(&self, name: &str, peer: &Peer) -> Result<Arc<dyn LoggedIn>, AuthError> {
-        let user = self.directory.load().user(name).cloned().ok_or(AuthError::Refused)?;
-        allowed_from(user.loopback_only, peer.address.ip())?;
+        let directory = self.directory.load();
+        let user = directory.owner(name).ok_or(AuthError::Refused)?;
+        allowed_from(directory.is_loopback_only(name, user), peer.address.ip())?;
         Ok(Arc::new(DirectoryUser::new(&name.into(), &self.directory)))
     }
 

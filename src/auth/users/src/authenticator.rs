@@ -100,13 +100,13 @@ impl Authenticator {
         }
         let key = self.cache.lock().key(name, password);
         if let Some(user) = self.remembered(name, &key) {
-            return allowed(user, peer);
+            return self.allowed(name, user, peer);
         }
         let permit = self.admission.acquire(class).await;
         // When a thousand clients of one user reconnect together, one verification answers them
         // all.
         if let Some(user) = self.remembered(name, &key) {
-            return allowed(user, peer);
+            return self.allowed(name, user, peer);
         }
         let user = self.directory.load().user(name).cloned();
         let (hashing, password) = (self.hashing.clone(), password.to_owned());
@@ -132,7 +132,7 @@ impl Authenticator {
             cache.lock().insert(key, Arc::clone(&user), Instant::now());
             Ok(user)
         });
-        allowed(verification.await.unwrap_or(Err(AuthError::Unavailable))?, peer)
+        self.allowed(name, verification.await.unwrap_or(Err(AuthError::Unavailable))?, peer)
     }
 
     /// The user called `name`, who was already authenticated by a client certificate.
@@ -141,7 +141,7 @@ impl Authenticator {
     /// [`AuthError`], if there is no such user or the user may not log in from `peer`.
     pub fn trust(&self, name: &str, peer: IpAddr) -> Result<Arc<User>, AuthError> {
         let user = self.directory.load().user(name).cloned().ok_or(AuthError::Refused)?;
-        allowed(user, peer)
+        self.allowed(name, user, peer)
     }
 
     /// The user as defined now, if the login is in the cache and the password has not changed
@@ -151,10 +151,10 @@ impl Authenticator {
         let user = self.directory.load().user(name).cloned()?;
         (user.password_hash == verified.password_hash).then_some(user)
     }
-}
 
-fn allowed(user: Arc<User>, peer: IpAddr) -> Result<Arc<User>, AuthError> {
-    allowed_from(user.loopback_only, peer).map(|()| user)
+    fn allowed(&self, name: &str, user: Arc<User>, peer: IpAddr) -> Result<Arc<User>, AuthError> {
+        allowed_from(self.directory.load().is_loopback_only(name, &user), peer).map(|()| user)
+    }
 }
 
 /// Refuses other machines if `loopback_only`.

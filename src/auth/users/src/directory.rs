@@ -1,6 +1,6 @@
 //! Users, permissions and limits as they are now.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
 use isthmus_broker::ExchangeKinds;
@@ -10,7 +10,10 @@ use rpds::{HashTrieMapSync, HashTrieSetSync};
 use crate::exchanges::Exchanges;
 use crate::iam::{self, Identity, Role};
 use crate::wildcards::Wildcards;
-use crate::{FormError, Limits, Permission, StoredAccessKey, TopicPermission, User};
+use crate::{
+    FormError, GUEST, LOCAL_ADMIN, Limits, PasswordHash, Permission, StoredAccessKey,
+    TopicPermission, User,
+};
 
 /// A virtual host, and a user or a role.
 type VhostAndUser = (Arc<str>, Arc<str>);
@@ -31,6 +34,7 @@ pub struct Directory {
     pub(crate) checks_forwarding: bool,
     /// Whether [`Behaviour::OauthRoutingKeys`] is enabled.
     pub(crate) scopes_need_keys: bool,
+    allows_remote_guest: bool,
     pub(crate) exchanges: Exchanges,
     pub(crate) wildcards: Wildcards,
     pub(crate) blocked_devices: HashTrieSetSync<Arc<str>>,
@@ -43,7 +47,22 @@ pub type SharedDirectory = Arc<ArcSwap<Directory>>;
 /// compiled once.
 type LastPermission = Option<(Arc<Table>, Arc<Permission>)>;
 
+static LOCAL_USER: LazyLock<Arc<User>> = LazyLock::new(|| {
+    let tags = vec!["administrator".to_owned()];
+    Arc::new(User { password_hash: PasswordHash::None, tags, loopback_only: false })
+});
+
+static ALL_PERMISSIONS: LazyLock<Arc<Permission>> = LazyLock::new(|| {
+    Arc::new(Permission::read(&Permission::table(".*", ".*", ".*")).expect("valid patterns"))
+});
+
 impl Directory {
+    /// An empty directory. With `allows_remote_guest`, it and its successors ignore guest's
+    /// `loopback_only`.
+    pub fn empty(allows_remote_guest: bool) -> Directory {
+        Directory { allows_remote_guest, ..Directory::default() }
+    }
+
     /// The directory of `settings`. A setting that cannot be read has no effect; it is passed to
     /// `unreadable`.
     pub fn new<'s>(
@@ -62,7 +81,8 @@ impl Directory {
     /// Makes this directory a successor of `before`.
     #[must_use]
     pub fn succeeding(self, before: &Directory) -> Directory {
-        Directory { exchanges: before.exchanges.clone(), ..self }
+        let allows_remote_guest = before.allows_remote_guest;
+        Directory { exchanges: before.exchanges.clone(), allows_remote_guest, ..self }
     }
 
     /// This directory with `changes`: settings and their new values, `None` for those that were
@@ -248,8 +268,26 @@ impl Directory {
         self.users.get(name)
     }
 
+    /// As [`Directory::user`], including [`LOCAL_ADMIN`]. For owners of objects, never for logins.
+    pub fn owner(&self, name: &str) -> Option<&Arc<User>> {
+        if self.is_local_admin(name) { Some(&LOCAL_USER) } else { self.user(name) }
+    }
+
+    /// Earlier releases allowed users of this name, and such a user must not gain permissions.
+    fn is_local_admin(&self, name: &str) -> bool {
+        name == LOCAL_ADMIN && self.user(name).is_none()
+    }
+
+    /// Whether `user`, who is called `name`, may log in only from this machine.
+    pub fn is_loopback_only(&self, name: &str, user: &User) -> bool {
+        user.loopback_only && !(self.allows_remote_guest && name == GUEST)
+    }
+
     /// What `user` may do in `vhost`; `None` if the user has no access to it.
     pub fn permission(&self, user: &Arc<str>, vhost: &Arc<str>) -> Option<&Arc<Permission>> {
+        if self.is_local_admin(user) {
+            return Some(&ALL_PERMISSIONS);
+        }
         self.permissions.get(&(Arc::clone(vhost), Arc::clone(user)))
     }
 

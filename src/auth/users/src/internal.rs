@@ -9,7 +9,7 @@ use isthmus_contract::Credentials;
 use parking_lot::Mutex;
 
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
-use crate::{Access, AuthError, Authenticator, LoginClass, SharedDirectory};
+use crate::{Access, AuthError, Authenticator, GUEST, LoginClass, SharedDirectory};
 
 /// Which part of a client's certificate names the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -155,6 +155,9 @@ impl Internal {
     }
 }
 
+const REMOTE_GUEST: &str =
+    "; create another user, or set ISTHMUS__AUTH__REMOTE_GUEST=true to allow this login";
+
 fn refusal(error: AuthError) -> Refusal {
     let kind = match error {
         AuthError::Refused => RefusalKind::Unknown,
@@ -182,7 +185,13 @@ impl Backend for Internal {
         let (peer, user) = (peer.address.ip(), self.user(&name));
         Box::pin(async move {
             let verified = authenticator.log_in(&name, password.0.as_bytes(), peer, class).await;
-            verified.map(|_| user).map_err(refusal)
+            verified.map(|_| user).map_err(|error| {
+                let mut refusal = refusal(error);
+                if error == AuthError::LoopbackOnly && name == GUEST {
+                    refusal.why += REMOTE_GUEST;
+                }
+                refusal
+            })
         })
     }
 }
@@ -206,7 +215,7 @@ impl LoggedIn for DirectoryUser {
     }
 
     fn tags(&self) -> Vec<String> {
-        self.directory.load().user(&self.name).map(|user| user.tags.clone()).unwrap_or_default()
+        self.directory.load().owner(&self.name).map(|user| user.tags.clone()).unwrap_or_default()
     }
 
     fn is_internal(&self) -> bool {

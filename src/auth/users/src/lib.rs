@@ -55,7 +55,9 @@ pub use may::{Question, Rule, Verdict};
 pub use oauth2::OAuth2;
 pub use password::{HashCost, HashError, HashMemory, Hashing, PasswordHash};
 pub use password_file::{FilePassword, LineError, PasswordFile};
-pub use user::{FormError, GUEST, Limits, Patterns, Permission, TopicPermission, User};
+pub use user::{
+    FormError, GUEST, LOCAL_ADMIN, Limits, Patterns, Permission, TopicPermission, User,
+};
 
 /// Why a login is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,7 @@ use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
 
 use crate::backend::{Backend, Refusal, RefusalKind, refused, unavailable};
-use crate::{Devices, LoginClass};
+use crate::{Devices, LOCAL_ADMIN, LoginClass};
 
 /// Authenticates clients: asks each backend in order until one accepts. That backend also decides
 /// what the user may do.
@@ -97,6 +97,10 @@ async fn ask_all(
     let mut may_be_anonymous = !matches!(credentials, Credentials::Password { .. });
     for backend in backends.iter().filter(|_| *credentials != Credentials::Anonymous) {
         let Refusal { why, kind } = match backend.log_in(credentials, peer, class).await {
+            // The audit log must not attribute its changes to the local credential.
+            Ok(user) if **user.name() == *LOCAL_ADMIN && !user.is_internal() => {
+                Refusal::unknown("the name is reserved")
+            }
             Ok(user) => return Ok(user),
             Err(refusal) => refusal,
         };

@@ -39,6 +39,10 @@ pub(crate) fn entry(name: &str, value: impl Into<String>) -> (String, Value) {
 /// log in only from this machine unless `loopback_only` is set to false.
 pub const GUEST: &str = "guest";
 
+/// The built-in administrator of the local credential. It has all permissions and can own objects,
+/// but it is not stored, so it cannot log in or be deleted.
+pub const LOCAL_ADMIN: &str = "(local-admin)";
+
 /// A user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {

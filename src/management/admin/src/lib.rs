@@ -23,6 +23,7 @@ mod process;
 mod resources;
 mod traffic;
 
+pub use api::caller::LocalRequest;
 pub use api::{Api, ApiError, openapi};
 pub use axum::Router;
 pub use console::Console;
@@ -37,6 +38,7 @@ pub use mirror::{BridgeEnd, BridgeSource};
 pub use resources::audit_log::{AUDIT_LOG_TARGETS, AuditRetention};
 pub use resources::bridges::{BridgeAction, Bridges};
 pub use resources::cluster::nodes::OtherNodes;
+pub use resources::definitions::file::{DefinitionsFile, FileOptions, FileRole};
 pub use resources::diagnostics::bundle::with_support_bundle;
 pub use resources::diagnostics::log_level::{LogFilter, LogLevelOperation, LogLevelResult};
 pub use resources::encryption::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};

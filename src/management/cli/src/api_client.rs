@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use crate::LocalCredential;
 use crate::subject::{Subject, not_found};
 
 /// The variable that can have the password.
@@ -123,7 +124,10 @@ impl ApiError {
                 *what = format!("request for {}", object.name);
             }
             match *status {
-                401 => reason.push_str("; check the password, and --user, which defaults to guest"),
+                401 => reason.push_str(
+                    "; check the password, and --user, which defaults to guest. On the broker's \
+                     machine, its own account and root need no login with its --config",
+                ),
                 403 if reason.starts_with("Not a") => reason.push_str(
                     "; an administrator can add the tag with `isthmus users update --tags`",
                 ),
@@ -203,6 +207,7 @@ pub struct ApiClient {
     client: BlockingClient,
     base: String,
     authorization: String,
+    local_secret: Option<String>,
 }
 
 impl ApiClient {
@@ -222,7 +227,23 @@ impl ApiClient {
             client: http_client(url, files)?,
             base: url.trim_end_matches('/').to_owned(),
             authorization: format!("Basic {credentials}"),
+            local_secret: None,
         })
+    }
+
+    /// The API of the node on this machine. The login applies while its cluster has older nodes.
+    pub(crate) fn local(
+        credential: LocalCredential,
+        user: &str,
+        password: &str,
+    ) -> Result<ApiClient, ApiError> {
+        let api = ApiClient::new(&credential.base(), TlsFiles::default(), user, password)?;
+        Ok(ApiClient { local_secret: Some(credential.secret), ..api })
+    }
+
+    /// Whether requests have the local credential.
+    pub(crate) fn is_local(&self) -> bool {
+        self.local_secret.is_some()
     }
 
     /// Asks for `path`, which begins with a slash; `what` is said if the broker refuses. The answer
@@ -328,7 +349,9 @@ impl ApiClient {
         path: &str,
         body: Option<Vec<u8>>,
     ) -> Result<Request<Bytes>, isthmus_outbound::Error> {
-        Request::builder()
+        let local = self.local_secret.iter();
+        local
+            .fold(Request::builder(), |request, it| request.header(LocalCredential::HEADER, it))
             .method(method)
             .uri(self.url(path))
             .header("authorization", &self.authorization)

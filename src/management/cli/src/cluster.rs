@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::Address;
 use crate::Host;
+use crate::LocalCredential;
 use crate::api_client::{ApiError, Reply, connection_advice, http_client};
 use crate::table::cell;
 use crate::units::seconds_in;
@@ -141,11 +142,14 @@ pub enum ClusterCliError {
 /// # Errors
 /// [`ClusterCliError`]
 pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
-    let url = args.address.url(host).ok_or(ClusterCliError::NoUrl)?;
+    let url = args.address.url(host);
+    let local = host.local_credential(url.as_deref());
+    let base = local.map(|local| local.base()).or(url.clone()).ok_or(ClusterCliError::NoUrl)?;
     let node = Node {
-        client: http_client(&url, args.address.tls_files())?,
-        base: url.trim_end_matches('/').to_owned(),
-        token: host.cluster_token().to_owned(),
+        client: http_client(&base, args.address.tls_files())?,
+        base: base.trim_end_matches('/').to_owned(),
+        url,
+        host,
     };
     match &args.command {
         ClusterCommand::Status { json } => {
@@ -189,13 +193,15 @@ pub fn run(args: &ClusterArgs, host: &dyn Host) -> Result<(), ClusterCliError> {
 }
 
 /// The node that is asked.
-struct Node {
+struct Node<'h> {
     client: BlockingClient,
     base: String,
-    token: String,
+    /// As given or configured.
+    url: Option<String>,
+    host: &'h dyn Host,
 }
 
-impl Node {
+impl Node<'_> {
     /// What the node knows. Only the leader knows how far each member is behind, so the members are
     /// as it sees them, if it answers.
     fn status(&self) -> Result<Reply<ClusterState>, ClusterCliError> {
@@ -256,10 +262,16 @@ impl Node {
     }
 
     fn request(&self, path: &str, body: Option<Value>) -> Result<Value, ClusterCliError> {
-        let url = format!("{}/api/cluster{path}", self.base);
+        // Read each time, because a promotion restarts the node.
+        let local = self.host.local_credential(self.url.as_deref());
+        let base = local.as_ref().map_or_else(|| self.base.clone(), LocalCredential::base);
+        let url = format!("{base}/api/cluster{path}");
         let unreached = |what: String| ClusterCliError::Unreached { url: self.base.clone(), what };
-        let authorization = format!("Bearer {}", self.token);
-        let request = Request::builder().uri(url).header("authorization", authorization);
+        let authorization = format!("Bearer {}", self.host.cluster_token());
+        let mut request = Request::builder().uri(url).header("authorization", authorization);
+        if let Some(local) = local {
+            request = request.header(LocalCredential::HEADER, local.secret);
+        }
         let request = match body {
             None => request.body(Bytes::new()),
             Some(body) => request

@@ -33,7 +33,7 @@ enum AccessKeysCommand {
     /// Create an access key and print its ID and secret. The secret is shown only once
     #[command(alias = "add")]
     Create {
-        /// The key's owner; defaults to the current user
+        /// The key's owner; defaults to the current user, or to guest without a login
         #[arg(value_name = "NAME")]
         owner: Option<String>,
         /// Import an existing key with this ID; its secret is read from --secret-file
@@ -106,7 +106,10 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
         Some(AccessKeysCommand::Show { id }) => broker.describe(&path(id))?,
         Some(AccessKeysCommand::Create { owner, id, secret_file }) => {
             let secret = secret_file.as_ref().map(password_from_file).transpose()?;
-            let body = CreateAccessKey { user: owner.clone(), id: id.clone(), secret };
+            // The local administrator cannot log in, so it has no keys.
+            let user =
+                owner.clone().or_else(|| broker.api.is_local().then(|| crate::GUEST.to_owned()));
+            let body = CreateAccessKey { user, id: id.clone(), secret };
             let key = broker.post_for::<CreatedAccessKey>("/api/access-keys", &body)?;
             if broker.json {
                 say(&format!("{:#}", key.json));

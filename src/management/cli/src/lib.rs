@@ -22,6 +22,7 @@ mod federation;
 mod iam;
 mod json_file;
 mod keys;
+mod local_credential;
 mod log_level;
 mod messages;
 mod migrate;
@@ -58,7 +59,8 @@ use serde_json::json;
 
 pub use self::address::Address;
 pub use self::contexts::{Context, Contexts};
-pub use self::migrate::setting_keys;
+pub use self::local_credential::LocalCredential;
+pub use self::migrate::{plan_report, setting_keys};
 use crate::api_client::{
     ApiClient, ApiError, PASSWORD_VARIABLE, Reply, password_from_file, password_from_terminal,
 };
@@ -71,8 +73,8 @@ pub const GUEST: &str = "guest";
 pub struct Target {
     #[command(flatten)]
     address: Address,
-    /// The user, by default guest; the password is read from ISTHMUS_PASSWORD or --password-file,
-    /// or prompted for
+    /// The user, by default the node's local credential, or else guest; the password is read from
+    /// ISTHMUS_PASSWORD or --password-file, or prompted for
     // Not `user`: that is the argument of some commands.
     #[arg(id = "as", long = "user", value_name = "NAME", env = "ISTHMUS_USER", global = true)]
     user: Option<String>,
@@ -88,6 +90,13 @@ impl Target {
     fn user(&self) -> &str {
         let in_url = self.address.url.as_ref().and_then(|url| url.user.as_deref());
         self.user.as_deref().or(in_url).unwrap_or(GUEST)
+    }
+
+    fn has_login(&self) -> bool {
+        self.user.is_some()
+            || self.password_file.is_some()
+            || self.address.url.as_ref().is_some_and(|url| url.user.is_some())
+            || std::env::var_os(PASSWORD_VARIABLE).is_some()
     }
 
     /// The password in the URL, unless it belongs to another user than `--user`.
@@ -324,8 +333,23 @@ impl Broker {
         host: &dyn Host,
         password: &str,
     ) -> Result<Broker, ManageError> {
-        let url = target.address.url(host).ok_or(ManageError::NoUrl)?;
-        let api = ApiClient::new(&url, target.address.tls_files(), target.user(), password)?;
+        Broker::with_login(target, host, target.user(), password)
+    }
+
+    /// Unless `target` has a login, the local credential takes precedence over this one.
+    fn with_login(
+        target: &Target,
+        host: &dyn Host,
+        user: &str,
+        password: &str,
+    ) -> Result<Broker, ManageError> {
+        let url = target.address.url(host);
+        let local = host.local_credential(url.as_deref()).filter(|_| !target.has_login());
+        let api = match (local, url) {
+            (Some(local), _) => ApiClient::local(local, user, password)?,
+            (None, Some(url)) => ApiClient::new(&url, target.address.tls_files(), user, password)?,
+            (None, None) => return Err(ManageError::NoUrl),
+        };
         Ok(Broker { api, json: target.json })
     }
 
@@ -391,6 +415,9 @@ impl Broker {
 pub trait Host {
     /// The URL of the management API on this machine; `None` if its listener is off.
     fn local_url(&self) -> Option<String>;
+
+    /// The credential of the node on this machine, if it [is for](LocalCredential::is_for) `url`.
+    fn local_credential(&self, url: Option<&str>) -> Option<LocalCredential>;
 
     /// The token that the members of the cluster share.
     fn cluster_token(&self) -> &str;

@@ -4,10 +4,12 @@ use clap::{Args, Subcommand};
 use isthmus_api::cluster::{ClusterName, SetClusterName};
 use isthmus_api::common::Object;
 use isthmus_api::users::TagList;
+use isthmus_api::users::User;
 use isthmus_api::vhosts::{PutVhost, Vhost};
 
 use super::table::{cell, table};
 use super::{Broker, ManageError, Target, say};
+use crate::GUEST;
 use crate::api_client::segment;
 use crate::confirm::{Confirm, counted};
 
@@ -120,7 +122,7 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
                 default_queue_type: default_queue_type.clone(),
                 protected_from_deletion: None,
             };
-            broker.put(&path(name), &body)?;
+            put(broker, name, &body)?;
             say(&format!("virtual host {name} {}", if is_update { "updated" } else { "declared" }));
         }
         Some(VhostsCommand::Delete { name, confirm }) => {
@@ -155,5 +157,21 @@ pub(super) fn cluster_name(broker: &Broker, args: &ClusterNameArgs) -> Result<()
     }
     let cluster = broker.get::<ClusterName>("/api/cluster-name")?;
     say(&if broker.json { format!("{:#}", cluster.json) } else { cell(&cluster.name) });
+    Ok(())
+}
+
+/// Creates or updates a virtual host. Without a login, guest counts as its creator and gets all
+/// permissions, because scripts then connect as guest.
+pub(super) fn put(broker: &Broker, name: &str, body: &PutVhost) -> Result<(), ManageError> {
+    let path = format!("/api/vhosts/{}", segment(name));
+    let is_guests = broker.api.is_local()
+        && broker.require(&path).is_err()
+        && (broker.get::<User>(&format!("/api/users/{GUEST}")))
+            .is_ok_and(|guest| guest.tags.iter().any(|tag| tag == "administrator"));
+    broker.put(&path, body)?;
+    if is_guests {
+        let all = serde_json::json!({ "configure": ".*", "write": ".*", "read": ".*" });
+        broker.put(&format!("/api/permissions/{}/{GUEST}", segment(name)), &all)?;
+    }
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::objects::{
     behaviour, binding, exchange, parameter, permission, policy, query, user, vhost,
 };
 use crate::ownership::RESERVED_ACTION;
-use crate::plan::{Change, Job, Plan, Stage};
+use crate::plan::{Change, Job, Link, Plan, Stage};
 use crate::{AwsSections, Document, LeftOut, LeftOutCode, RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
@@ -45,6 +45,8 @@ pub(crate) struct Existing {
     /// Names that new users cannot have, with the reasons.
     pub(crate) reserved_users: HashMap<String, String>,
     pub(crate) has_format_4: bool,
+    /// Whether bridges and upstreams without an owner are started.
+    pub(crate) starts_links: bool,
 }
 
 /// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
@@ -71,6 +73,7 @@ pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing)
         users: HashSet::new(),
         further: Vec::new(),
         properties: Vec::new(),
+        links: Vec::new(),
         aws: AwsSections::default(),
         left_out: Vec::new(),
     };
@@ -89,6 +92,7 @@ struct Checker {
     further: Stage,
     /// Changes of the properties of virtual hosts, which must exist then.
     properties: Stage,
+    links: Vec<Link>,
     aws: AwsSections,
     left_out: Vec<LeftOut>,
 }
@@ -182,6 +186,7 @@ impl Checker {
         self.section(&mut document, "table_schemas", Checker::aws_entry::<7>);
         self.section(&mut document, "delivery_streams", Checker::aws_entry::<8>);
         self.unknown_sections(document);
+        plan.links = self.links;
         plan.aws = self.aws;
         plan.left_out = self.left_out;
         plan
@@ -350,6 +355,14 @@ impl Checker {
         Err(refused(section, entry, &error))
     }
 
+    /// As [`Checker::must_exist`], but the local administrator can own objects too.
+    fn must_be_owner(&self, section: &str, entry: &Value, user: &str) -> Result<(), LeftOut> {
+        match self.existing.directory.owner(user) {
+            Some(_) => Ok(()),
+            None => self.must_exist(section, entry, user),
+        }
+    }
+
     /// A setting of users or virtual hosts, if it is valid.
     fn setting(
         section: &str,
@@ -501,15 +514,20 @@ impl Checker {
                     return Err(LeftOut::new(SECTION, entry, LeftOutCode::Invalid, why, CORRECT));
                 }
                 let key = SettingKey::parameter(vhost, component, name);
-                // An unchanged bridge or upstream keeps its owner, and goes on running.
-                let before =
-                    self.existing.parameters.get(&key).map(|table| parameter::value_of(table));
-                let has_owner =
+                let before = self.existing.parameters.get(&key);
+                let is_same = before.is_some_and(|table| parameter::value_of(table) == value);
+                let is_link =
                     component == parameter::BRIDGE_COMPONENT || parameter::is_federation(component);
-                if (has_owner || is_query) && before.as_ref() == Some(&value) {
+                let is_edit = is_link && before.is_some_and(|it| parameter::owner(it).is_some());
+                if is_edit && !is_same || is_link && !is_edit && self.existing.starts_links {
+                    self.links.push(Link { key: key.clone(), entry: entry.clone(), is_edit });
+                } else if !is_same {
+                    self.left_out.extend(unsupported::parameter(component, entry));
+                }
+                // Storing the value would remove the owner, and so pause what is running.
+                if is_edit || is_same && (is_link || is_query) {
                     return Ok(None);
                 }
-                self.left_out.extend(unsupported::parameter(component, entry));
                 let value = Some(Arc::new(parameter::table(value)));
                 Ok(Some(Change::Manage(ManageOp::Set { key, value })))
             }
@@ -598,7 +616,7 @@ impl Checker {
 
     fn sns_application(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         if let Some(user) = entry["owner"]["user"].as_str() {
-            self.must_exist("platform_applications", entry, user)?;
+            self.must_be_owner("platform_applications", entry, user)?;
         }
         self.aws_entry::<2>(entry)
     }
@@ -610,8 +628,12 @@ impl Checker {
             let action = r#"set "subscriber": {"user": NAME} and import the definitions again"#;
             LeftOut::new(SECTION, entry, LeftOutCode::Invalid, "it has no subscriber", action)
         })?;
-        self.must_exist(SECTION, entry, user)?;
-        self.must_exist(SECTION, entry, subscriber["role"]["assumed_by"].as_str().unwrap_or(user))?;
+        self.must_be_owner(SECTION, entry, user)?;
+        self.must_be_owner(
+            SECTION,
+            entry,
+            subscriber["role"]["assumed_by"].as_str().unwrap_or(user),
+        )?;
         self.aws[1].push(entry.clone());
         Ok(None)
     }

@@ -6,7 +6,7 @@ use isthmus_auth::{Hashing, SharedDirectory};
 use isthmus_broker::{Author, Broker, Client, Leader, Unrestricted};
 use tokio::sync::Mutex;
 
-use crate::{AwsDefinitions, Error};
+use crate::{AwsDefinitions, Error, Links};
 
 /// The definitions of a running broker. All operations need this node to be the leader.
 #[derive(Clone)]
@@ -22,6 +22,10 @@ pub struct Definitions {
     pub settings_lock: Arc<Mutex<()>>,
     /// Handles the sections of the AWS services. Without it, exports lack them, and their import fails.
     pub aws: Option<Arc<dyn AwsDefinitions>>,
+    /// Without it, an import fails if it would start or edit a bridge or an upstream.
+    pub links: Option<Arc<dyn Links>>,
+    /// Whether new bridges and upstreams run. Otherwise they are imported paused.
+    pub starts_links: bool,
     /// Whom the audit log names for changes; `None` for the broker itself.
     pub author: Option<Author>,
 }

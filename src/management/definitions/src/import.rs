@@ -2,25 +2,15 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_contract::{Command, ManageOp};
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
-use sha2::{Digest, Sha256};
+use isthmus_model::SettingKind;
 
 use crate::check::{Existing, check};
 use crate::definitions::blocking;
 use crate::ownership::Orphans;
 use crate::plan::{Change, Job, Stage};
 use crate::{Definitions, Document, Error, LeftOut, Plan, apply, aws};
-
-/// The parameter that remembers which document was imported at a start.
-const IMPORTED: &str = "definitions.file";
-
-/// How long an import at a start waits for the newest format of the log, without which parameters
-/// and properties of virtual hosts cannot be stored. Clients wait longer for a new leader.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Definitions {
     /// Checks `document` against the broker, and changes nothing. With `vhost`, all objects go to
@@ -58,8 +48,17 @@ impl Definitions {
     /// If the broker stops or no longer leads. Importing the document again completes the import.
     pub fn apply(&self, plan: Plan) -> BoxFuture<'_, Result<Vec<LeftOut>, Error>> {
         Box::pin(async move {
-            let Plan { mut settings, topology, aws, mut left_out, guard, user, disowned, disables } =
-                plan;
+            let Plan {
+                mut settings,
+                topology,
+                links,
+                aws,
+                mut left_out,
+                guard,
+                user,
+                disowned,
+                disables,
+            } = plan;
             // Logged first, because an import can be interrupted after it has changed a flag.
             for flag in disables {
                 tracing::warn!(
@@ -72,13 +71,14 @@ impl Definitions {
             let mut policies: Stage =
                 settings.iter_mut().flat_map(|stage| stage.extract_if(.., is_policy)).collect();
             left_out.extend(apply::apply(self, settings).await?);
-            if let Some(user) = user {
-                policies = self.permitted(&*user, policies, &mut left_out).await;
+            if let Some(user) = &user {
+                policies = self.permitted(&**user, policies, &mut left_out).await;
             }
             left_out.extend(apply::apply(self, vec![policies]).await?);
             drop(guard);
             left_out.extend(apply::apply(self, topology).await?);
             left_out.extend(aws::import(self, &aws).await?);
+            left_out.extend(self.define_links(links, user).await?);
             Ok(left_out)
         })
     }
@@ -93,33 +93,6 @@ impl Definitions {
         vhost: Option<String>,
     ) -> Result<Vec<LeftOut>, Error> {
         self.apply(self.plan(document, vhost).await?).await
-    }
-
-    /// Imports the document in `file`. Does nothing and returns `None` if the previous call
-    /// imported the same file, so that what operators have changed since then stays.
-    ///
-    /// # Errors
-    /// As [`Document::parse`] and [`Definitions::import`].
-    pub fn import_once<'a>(
-        &'a self,
-        file: &'a [u8],
-    ) -> BoxFuture<'a, Result<Option<Vec<LeftOut>>, Error>> {
-        Box::pin(async move {
-            let key = || SettingKey::global(SettingKind::Parameter, IMPORTED);
-            let last = self.inspect(move |leader| leader.ledger().settings().get(&key()).cloned());
-            let last = last.await?;
-            let digest = Value::String(format!("{:x}", Sha256::digest(file)));
-            if last.is_some_and(|last| last.get("sha256") == Some(&digest)) {
-                return Ok(None);
-            }
-            // It is not imported again, so nothing should be left out that can be stored in a moment.
-            self.broker.wait_for_newest_format(FORMAT_TIMEOUT).await;
-            let left_out = self.import(Document::parse(file)?, None).await?;
-            let value = Some(Arc::new(Table(vec![("sha256".to_owned(), digest)])));
-            let op = ManageOp::Set { key: key(), value };
-            self.operator().await?.ask(|token| Command::Manage { token, op }).await?;
-            Ok(Some(left_out))
-        })
     }
 
     async fn existing(&self, reserved_users: HashMap<String, String>) -> Result<Existing, Error> {
@@ -145,6 +118,7 @@ impl Definitions {
             hashing,
             reserved_users,
             has_format_4: self.broker.format().in_use >= isthmus_broker::FORMAT_4,
+            starts_links: self.starts_links,
         })
     }
 }

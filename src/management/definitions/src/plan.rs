@@ -30,6 +30,14 @@ pub(crate) enum Change {
     Shards(SettingKey, ShardMap),
 }
 
+/// A bridge, upstream or upstream set that runs after the import.
+pub(crate) struct Link {
+    pub(crate) key: SettingKey,
+    pub(crate) entry: Value,
+    /// Whether it replaces one that has an owner.
+    pub(crate) is_edit: bool,
+}
+
 /// Changes that do not depend on each other, only on earlier stages.
 pub(crate) type Stage = Vec<Job>;
 
@@ -42,6 +50,8 @@ pub struct Plan {
     pub(crate) settings: Vec<Stage>,
     /// Exchanges, queues and bindings.
     pub(crate) topology: Vec<Stage>,
+    /// Defined last, because they declare the queues that they do not find.
+    pub(crate) links: Vec<Link>,
     /// The sections that the AWS services check further.
     pub(crate) aws: AwsSections,
     pub(crate) left_out: Vec<LeftOut>,
@@ -67,7 +77,9 @@ impl Plan {
         let jobs = self.settings.iter().chain(&self.topology).flatten();
         let aws = aws::SECTIONS.into_iter().zip(&self.aws);
         let aws = aws.flat_map(|(name, entries)| entries.iter().map(move |one| (name, one)));
-        jobs.map(|job| (job.section, &job.entry)).chain(aws)
+        let edits = self.links.iter().filter(|link| link.is_edit);
+        let edits = edits.map(|link| ("parameters", &link.entry));
+        jobs.map(|job| (job.section, &job.entry)).chain(aws).chain(edits)
     }
 
     /// What will not be imported. The broker may refuse more, for example a queue that exists with

@@ -27,6 +27,7 @@ pub fn preview(
     let existing = Existing {
         reserved_users: Default::default(),
         has_format_4: true,
+        starts_links: false,
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),
         directory: Arc::new(Directory::default()),

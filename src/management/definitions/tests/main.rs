@@ -30,6 +30,8 @@ fn start() -> Definitions {
         hashing: Hashing::new(COST).unwrap(),
         settings_lock: Arc::default(),
         aws: None,
+        links: None,
+        starts_links: false,
         author: None,
     }
 }
@@ -100,17 +102,6 @@ async fn one_vhost_is_copied_to_another() {
     assert!(exported.section("users").is_empty());
     assert_eq!(target.import(exported, Some("/".to_owned())).await.unwrap(), []);
     assert_eq!(names(&target.export_vhost("/").await.unwrap(), "queues"), ["jobs"]);
-}
-
-#[tokio::test]
-async fn a_file_is_imported_again_only_if_it_has_changed() {
-    let target = start();
-    let file = |name: &str| json!({ "queues": [{ "vhost": "/", "name": name }] }).to_string();
-    for (name, is_imported) in [("a", true), ("a", false), ("b", true)] {
-        let left_out = target.import_once(file(name).as_bytes()).await.unwrap();
-        assert_eq!(left_out, is_imported.then(Vec::new), "{name}");
-    }
-    assert!(matches!(target.import_once(b"[]").await, Err(Error::Invalid(_))));
 }
 
 #[test]

@@ -29,6 +29,31 @@ pub trait Disk {
     fn is_file(&self, path: &Path) -> bool;
     /// The entries of a directory, sorted.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
+    /// Whether the plan replaces the broker of these files, instead of planning a copy of them.
+    fn is_live(&self) -> bool {
+        false
+    }
+}
+
+/// The disk of a broker that starts from the plan.
+pub struct LiveDisk<D>(pub D);
+
+impl<D: Disk> Disk for LiveDisk<D> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.0.read(path)
+    }
+
+    fn is_file(&self, path: &Path) -> bool {
+        self.0.is_file(path)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        self.0.list(directory)
+    }
+
+    fn is_live(&self) -> bool {
+        true
+    }
 }
 
 /// This machine's file system.
@@ -131,7 +156,7 @@ impl SourceFile {
 pub struct Files<'a> {
     /// Where the files are.
     pub disk: &'a dyn Disk,
-    /// Values for placeholders, from `--var`. The planner's own environment is never used.
+    /// Values for placeholders: those of `--var`, or the environment of a broker that starts.
     pub variables: BTreeMap<String, String>,
 }
 
@@ -154,12 +179,12 @@ impl Files<'_> {
 
     /// Finds a file that `from` names.
     pub fn find(&self, named: &str, from: &SourceFile) -> Option<PathBuf> {
-        candidates(named, from).find(|path| self.disk.is_file(path))
+        candidates(named, from, self.disk).find(|path| self.disk.is_file(path))
     }
 
     /// Finds a directory that `from` names.
     pub fn find_directory(&self, named: &str, from: &SourceFile) -> Option<PathBuf> {
-        candidates(named, from).find(|path| self.disk.list(path).is_ok())
+        candidates(named, from, self.disk).find(|path| self.disk.list(path).is_ok())
     }
 }
 
@@ -172,10 +197,10 @@ fn is_installed(file: &Path) -> bool {
 
 /// Each tail of the path, beside `from`. The path itself counts only for an installed configuration:
 /// in a copy, it would name the files of the planning machine's own broker.
-fn candidates(named: &str, from: &SourceFile) -> impl Iterator<Item = PathBuf> {
+fn candidates(named: &str, from: &SourceFile, disk: &dyn Disk) -> impl Iterator<Item = PathBuf> {
     let directory = from.path.parent().unwrap_or(Path::new("")).to_owned();
     let parts: Vec<&str> = named.split(['/', '\\']).filter(|part| !part.is_empty()).collect();
     let tails = (0..parts.len()).map(move |start| directory.join(parts[start..].join("/")));
-    let is_exact = Path::new(named).is_absolute() && is_installed(&from.path);
+    let is_exact = Path::new(named).is_absolute() && (disk.is_live() || is_installed(&from.path));
     is_exact.then(|| PathBuf::from(named)).into_iter().chain(tails)
 }

@@ -16,12 +16,14 @@ mod mosquitto;
 mod plan;
 pub mod rabbitmq;
 mod source;
+mod start;
 pub mod to_aws;
 mod wider;
 
 pub use api::Api;
 pub use error::Error;
-pub use files::{Disk, Files, LocalDisk, MemoryDisk, SourceFile};
-pub use plan::{Item, Origin, Outcome, Plan};
+pub use files::{Disk, Files, LiveDisk, LocalDisk, MemoryDisk, SourceFile};
+pub use plan::{ForStart, Item, Origin, Outcome, Plan};
 pub use source::{Kind, plan_path};
+pub use start::DefaultUser;
 pub use wider::WiderAccess;

@@ -1,10 +1,12 @@
 //! The result of planning.
 
+use std::collections::HashMap;
 use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::Kind;
 use crate::wider::{WiderAccess, Withheld};
 
 /// What becomes of an item.
@@ -67,6 +69,10 @@ pub struct Item {
     /// The source's restriction that Isthmus cannot enforce.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wider_access: Option<WiderAccess>,
+    /// Whether a broker can start although the item is manual or unsupported, because it neither
+    /// affects messages nor widens access.
+    #[serde(skip)]
+    pub is_advisory: bool,
     /// What [`Plan::withhold_wider_access`] removes.
     #[serde(skip)]
     pub(crate) withheld: Option<Withheld>,
@@ -83,9 +89,38 @@ pub struct Plan {
     pub settings: toml::Table,
     /// The content of `definitions.json`.
     pub definitions: Map<String, Value>,
+    /// The kind of the files, if the source is not a running broker.
+    pub kind: Option<Kind>,
+    /// What only a broker that starts from the plan needs.
+    pub for_start: ForStart,
+}
+
+/// See [`Plan::prepare_start`].
+#[derive(Clone, Default)]
+pub struct ForStart {
+    /// The passwords that the source has in plain text, by their hashes in the definitions.
+    pub(crate) passwords: HashMap<String, String>,
+    /// The user that the source creates only at its first start.
+    pub(crate) default_user: Option<String>,
+}
+
+impl fmt::Debug for ForStart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ForStart").finish_non_exhaustive()
+    }
 }
 
 impl Plan {
+    /// Adds a manual item that does not keep a broker from starting.
+    pub(crate) fn advise(
+        &mut self,
+        origin: Origin,
+        subject: impl Into<String>,
+        detail: impl Into<String>,
+    ) {
+        self.note(Outcome::Manual, origin, subject, detail).is_advisory = true;
+    }
+
     /// Adds an item.
     pub fn note(
         &mut self,
@@ -102,6 +137,7 @@ impl Plan {
             origin,
             vendor_default: false,
             wider_access: None,
+            is_advisory: false,
             withheld: None,
         })
     }

@@ -101,6 +101,7 @@ impl Kind {
             Kind::ElasticMq => elasticmq::plan(found, files),
             Kind::Mosquitto => mosquitto::plan(found, files),
         }?;
+        plan.kind = Some(self);
         plan.note_console_websockets(&found[0].origin());
         for file in found.iter().filter(|file| file.text.trim().is_empty()) {
             let detail = "is empty; check that it was copied completely";
@@ -227,8 +228,9 @@ fn note_unread(plan: &mut Plan, entry: &Entry) {
                 .to_owned(),
         ),
     };
-    plan.note(outcome, origin, format!("file {name}"), detail).vendor_default =
-        is_vendors && outcome == Outcome::Changed;
+    let item = plan.note(outcome, origin, format!("file {name}"), detail);
+    // Nothing that was planned refers to it.
+    (item.is_advisory, item.vendor_default) = (true, is_vendors && outcome == Outcome::Changed);
 }
 
 /// Remembers which files were read.
@@ -250,5 +252,9 @@ impl Disk for Recording<'_> {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
         self.disk.list(directory)
+    }
+
+    fn is_live(&self) -> bool {
+        self.disk.is_live()
     }
 }

@@ -3,8 +3,8 @@
 //! Every node answers. Requests that only the leader can handle have been passed to it before (see
 //! [`super::http`]).
 //!
-//! Requests need the cluster's token (`Authorization: Bearer …`). If there is no token, they are
-//! allowed from this machine only.
+//! Requests need the local credential, or the cluster's token (`Authorization: Bearer …`). If there
+//! is no token, they are allowed from this machine only.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -16,7 +16,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use isthmus_admin::Api;
+use isthmus_admin::{Api, LocalRequest};
 use isthmus_api::cluster::{
     ClusterDrain, ClusterMember, ClusterMemberRole, ClusterRecovery, ClusterRefusal, ClusterState,
     ClusterView, JoinCluster, PromoteReplica, RecoverCluster, RemoveMember, ReplicaPromotion,
@@ -32,6 +32,7 @@ use super::forming::Forming;
 use super::replica::{check_clock, check_promotion};
 use super::survivor::check_recovery;
 use super::takeover;
+use crate::local_credential::is_same;
 
 /// How long handing over leadership may take.
 const HAND_OVER: Duration = Duration::from_secs(5);
@@ -46,7 +47,7 @@ const REPLICA_SILENT_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Operations {
     tokens: Vec<Secret>,
     forming: Arc<Forming>,
-    api: Arc<Api>,
+    pub(super) api: Arc<Api>,
     broker: OnceLock<Broker>,
     clients: OnceLock<Clients>,
 }
@@ -181,6 +182,9 @@ async fn authorize(
         |given: &str| tokens.iter().any(|it| is_same(given.as_bytes(), it.reveal().as_bytes()));
     let given = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let given = given.and_then(|value| value.strip_prefix("Bearer "));
+    if request.extensions().get::<LocalRequest>().is_some() {
+        return next.run(request).await;
+    }
     if tokens.is_empty() {
         if !peer.address.ip().to_canonical().is_loopback() {
             return Refusal::Elsewhere.into_response();
@@ -189,11 +193,6 @@ async fn authorize(
         return Refusal::Token.into_response();
     }
     next.run(request).await
-}
-
-/// Compares in constant time, which does not reveal how much of a token was guessed.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
 async fn status(State(operations): State<Arc<Operations>>) -> Json<ClusterState> {

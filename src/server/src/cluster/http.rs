@@ -13,14 +13,19 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router, middleware};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use isthmus_admin::LocalRequest;
 use isthmus_api::common::ErrorResponse;
 use isthmus_broker::Peer;
 use isthmus_broker::cluster::peer::PeerStream;
 
+use super::Clients;
 use super::api::Operations;
 
 /// The name under which requests are passed through.
 pub(crate) const LISTENER: &str = "http";
+
+/// The same for requests with this node's local credential. Clients cannot choose a name.
+pub(crate) const LOCAL_LISTENER: &str = "http-local";
 
 /// Has `router` pass requests to the leader that only it can answer.
 pub(crate) fn passing(router: Router, operations: Arc<Operations>) -> Router {
@@ -64,12 +69,14 @@ async fn pass(
 ) -> Response {
     let clients = operations.clients().filter(|_| is_for_leader(request.uri().path()));
     let Some(clients) = clients else { return next.run(request).await };
+    let is_local = request.extensions().get::<LocalRequest>().is_some();
+    let name = if is_local && operations.api.has_local_admin() { LOCAL_LISTENER } else { LISTENER };
     if request.uri().path().starts_with("/api/cluster/") {
-        return answer(clients.leader(LISTENER, &peer).await, request, next).await;
+        return answer(clients.leader(name, &peer).await, request, next).await;
     }
     // A node that has just started may lack users and queues. Later requests do not wait, so that
     // the console stays responsive without a leader.
-    let leader = clients.leader_after_start(LISTENER, &peer).await;
+    let leader = clients.leader_after_start(name, &peer).await;
     // Only its audit log entry needs the leader, and it is most useful when there is none.
     if request.uri().path() == "/api/log-level" {
         let leader = leader.filter(|leader| leader.is_ok() && clients.refusal().is_none());
@@ -91,6 +98,17 @@ async fn answer(
         None => next.run(request).await,
         Some(Ok(leader)) => forward(leader, request).await.unwrap_or_else(|error| failed(&error)),
         Some(Err(error)) => failed(&error),
+    }
+}
+
+impl Clients {
+    /// Sends a request of this node itself to the leader; `None` if no other node leads.
+    pub(crate) async fn ask_leader(&self, request: Request) -> Option<io::Result<Response>> {
+        let peer = Peer::plain(([127, 0, 0, 1], 0).into());
+        Some(match self.leader(LOCAL_LISTENER, &peer).await? {
+            Ok(leader) => forward(leader, request).await,
+            Err(error) => Err(error),
+        })
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) use self::api::{Operations, router};
 pub(crate) use self::certificates::Certificates;
 pub(crate) use self::clients::{Clients, Serve, Taken};
 use self::forming::Forming;
-pub(crate) use self::http::{LISTENER as HTTP, passing};
+pub(crate) use self::http::{LISTENER as HTTP, LOCAL_LISTENER as LOCAL_HTTP, passing};
 pub(crate) use self::logins::LoginsOf;
 use self::logins::{Leadership, Logins};
 use self::others::Others;

@@ -28,7 +28,7 @@ pub(crate) fn digests(config: &Config) -> BTreeMap<String, u32> {
         amqp: default_vhost event_exchange_vhost relaxed_quorum_redeclaration anonymous_user
             anycast_prefixes multicast_prefixes;
         audit_log: retention bytes_max;
-        auth: backends anonymous_fallback subscription_permissions certificate_user
+        auth: backends remote_guest anonymous_fallback subscription_permissions certificate_user
             any_device_client_id;
         aws: accounts anonymous_user require_encryption organization vpc_endpoints;
         cluster: election_timeout;

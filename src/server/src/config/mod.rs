@@ -1,8 +1,8 @@
 //! The configuration: its sections and defaults, and loading it from all its sources.
 //! Each setting is declared once, with [`settings!`].
 //!
-//! Sources overlay each other key by key: the defaults here, an image's, the file, the environment
-//! (`ISTHMUS__LISTENERS__AMQP`), then the command line (`--set`, `--data-dir`). Loading is in
+//! Sources overlay each other key by key: the defaults here, an image's, a plan, the file, the
+//! environment (`ISTHMUS__LISTENERS__AMQP`), then the command line (`--set`, `--data-dir`). Loading is in
 //! three steps: [`sources`] turns each source into key paths with their values and origins,
 //! [`keys`] reads each value into its field and checks its range, and [`Config::check`] checks what
 //! concerns several keys. Every step reports all the problems it finds.
@@ -20,7 +20,7 @@ pub(crate) mod documents;
 mod elsewhere;
 pub(crate) mod encryption;
 mod ephemeral;
-mod image;
+pub(crate) mod image;
 mod keys;
 mod listen;
 mod mesh;
@@ -32,6 +32,7 @@ mod per_listener;
 mod proxies;
 mod redacted;
 pub(crate) mod secret_file;
+mod source;
 mod sources;
 mod sql;
 mod stream;
@@ -93,6 +94,7 @@ settings! {
         audit_log: AuditLog = section;
         auth: Auth = section;
         definitions: Definitions = section;
+        source: source::Source = section;
         limits: Limits = section;
         alarms: Alarms = section;
         amqp: Amqp = section;
@@ -122,6 +124,10 @@ settings! {
         is_ephemeral: bool;
         /// From the environment. It has no keys, because only the first start uses it.
         default_user: DefaultUser;
+        /// What is planned from `source.path`, beside the settings.
+        start: Option<crate::source::Start>;
+        /// See [`image`].
+        unused_volume: Option<PathBuf>;
         /// The changed settings without secrets, for support bundles.
         redacted: serde_json::Map<String, serde_json::Value>;
     }
@@ -240,6 +246,9 @@ settings! {
         /// and ISTHMUS_DEFAULT_PASS in the environment create another user instead: see
         /// docs/guides/containers.md.
         guest: bool = true;
+        /// Lets guest log in from other machines, as in RabbitMQ's container image. Its default
+        /// password is public, so use this only in a trusted network.
+        remote_guest: bool = false;
         /// Accepts any credentials at the listeners in listeners.anonymous_users: a client with an
         /// unknown user or a wrong password becomes the anonymous user. Never for the management API.
         anonymous_fallback: bool = false;
@@ -320,6 +329,10 @@ settings! {
         /// SNS topics and subscriptions. It is imported at the first start, and at the next start
         /// after it has changed. Changes made through the API in between are kept. Empty for none.
         file: PathBuf = "";
+        /// Whether the shovels and federation upstreams of that file, or of source.path, run. Otherwise
+        /// they are imported paused, because the old broker may still run them. Changing this imports
+        /// the definitions again.
+        start_bridges: bool = false;
     }
 }
 
@@ -465,6 +478,28 @@ impl Config {
     ///
     /// Every problem found, in the order of the sources.
     pub(crate) fn load(sources: &Sources, protocols: Protocols) -> Result<Self, Vec<Problem>> {
+        // Commands do not plan the source, whose settings the others may depend on.
+        let has_source = |config: &Config| {
+            crate::source::is_named(config) || crate::source::is_remembered(config.data_dir())
+        };
+        Self::load_if(sources, protocols, &|config| !has_source(config))
+    }
+
+    /// As [`Config::load`], but each key is checked only by itself.
+    pub(crate) fn load_partial(sources: &Sources) -> Result<Self, Vec<Problem>> {
+        Self::load_if(sources, Protocols::default(), &|_| false)
+    }
+
+    /// As [`Config::load`], for a start.
+    pub(crate) fn load_whole(sources: &Sources) -> Result<Self, Vec<Problem>> {
+        Self::load_if(sources, Protocols::default(), &|_| true)
+    }
+
+    fn load_if(
+        sources: &Sources,
+        protocols: Protocols,
+        is_whole: &dyn Fn(&Config) -> bool,
+    ) -> Result<Self, Vec<Problem>> {
         let keys = Keys::new(protocols);
         let (entries, mut problems) = sources.read(&keys);
         let mut config =
@@ -478,7 +513,7 @@ impl Config {
             }
         }
         config.redacted = redacted::settings(&keys, &entries);
-        config.keep_earlier_data_dir(sources, &entries);
+        config.choose_image_data_dir(sources, &entries);
         config.tls.find_mounted();
         if config.cluster.is_node_by_host_name
             && let Some(entry) = entries.iter().rfind(|entry| entry.key == "cluster.node")
@@ -490,7 +525,7 @@ impl Config {
         if let Some(directory) = &sources.ephemeral_dir {
             problems.extend(config.use_temporary_data(directory, sources, &entries));
         }
-        if problems.is_empty() {
+        if problems.is_empty() && is_whole(&config) {
             config.check(&entries, &mut problems);
         }
         if problems.is_empty() { Ok(config) } else { Err(problems) }

@@ -17,8 +17,10 @@ const ENVIRONMENT_PREFIX: &str = "ISTHMUS__";
 const DEFAULTS_VARIABLE: &str = "ISTHMUS_CONFIG_DEFAULTS";
 
 /// Everything a configuration is loaded from, beside the defaults.
-#[derive(Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Sources {
+    /// Another broker's configuration, and the settings that are planned from it.
+    pub(crate) plan: Option<(PathBuf, String)>,
     /// The configuration file, if one was named.
     pub(crate) file: Option<PathBuf>,
     /// The environment.
@@ -42,6 +44,8 @@ pub(crate) enum Origin {
     Environment(String),
     /// An option of the command line.
     Option(&'static str),
+    /// Another broker's configuration as a whole.
+    Source,
 }
 
 impl fmt::Display for Origin {
@@ -52,6 +56,7 @@ impl fmt::Display for Origin {
             Self::File(path, None) => write!(f, "{}", path.display()),
             Self::Environment(name) => f.write_str(name),
             Self::Option(name) => f.write_str(name),
+            Self::Source => f.write_str("source"),
         }
     }
 }
@@ -98,7 +103,12 @@ impl Entry {
 impl Sources {
     /// The file with the defaults of an image, if there is one.
     pub(super) fn defaults_file(&self) -> Option<&Path> {
-        let (_, path) = self.environment.iter().find(|(name, _)| name == DEFAULTS_VARIABLE)?;
+        self.path_in(DEFAULTS_VARIABLE)
+    }
+
+    /// The value of a variable, unless it is empty.
+    pub(super) fn path_in(&self, variable: &str) -> Option<&Path> {
+        let (_, path) = self.environment.iter().find(|(name, _)| name == variable)?;
         (!path.is_empty()).then(|| Path::new(path))
     }
 
@@ -107,9 +117,19 @@ impl Sources {
     pub(super) fn read(&self, keys: &Keys) -> (Vec<Entry>, Vec<Problem>) {
         let mut entries = Vec::new();
         let mut problems = Vec::new();
-        for path in self.defaults_file().into_iter().chain(self.file.as_deref()) {
-            read_file(path, keys, &mut entries, &mut problems);
+        let mut read = |path: &Path, text| read_file(path, text, keys, &mut entries, &mut problems);
+        if let Some(path) = self.defaults_file() {
+            read(path, None);
         }
+        let files = match &self.plan {
+            // The image's listeners would open what the source keeps closed.
+            Some((path, settings)) => {
+                read(path, Some(settings));
+                [self.own_file().map(Path::to_owned), None]
+            }
+            None => [self.file.clone(), self.image_listeners()],
+        };
+        files.iter().flatten().for_each(|path| read(path, None));
         self.read_environment(keys, &mut entries, &mut problems);
         self.read_options(&mut entries, &mut problems);
         (entries, problems)
@@ -201,18 +221,26 @@ impl Sources {
     }
 }
 
-fn read_file(path: &Path, keys: &Keys, entries: &mut Vec<Entry>, problems: &mut Vec<Problem>) {
+/// `planned` stands for the content of a file that is not TOML.
+fn read_file(
+    path: &Path,
+    planned: Option<&String>,
+    keys: &Keys,
+    entries: &mut Vec<Entry>,
+    problems: &mut Vec<Problem>,
+) {
     let mut fail = |line, message| {
         let origin = Origin::File(path.to_owned(), line);
         problems.push(Problem { origin, key: String::new(), message });
     };
-    let text = match std::fs::read_to_string(path) {
+    let text = match planned.cloned().map_or_else(|| std::fs::read_to_string(path), Ok) {
         Ok(text) => text,
         Err(error) => return fail(None, format!("cannot be read: {error}")),
     };
     match DeTable::parse(&text) {
         Ok(table) => {
-            let mut walk = Walk { path, text: &text, keys, entries, problems };
+            let mut walk =
+                Walk { path, text: &text, has_lines: planned.is_none(), keys, entries, problems };
             walk.table(table.get_ref(), "");
         }
         Err(error) => {
@@ -229,6 +257,8 @@ fn read_file(path: &Path, keys: &Keys, entries: &mut Vec<Entry>, problems: &mut 
 struct Walk<'a> {
     path: &'a Path,
     text: &'a str,
+    /// Whether the lines of `text` are those of `path`.
+    has_lines: bool,
     keys: &'a Keys,
     entries: &'a mut Vec<Entry>,
     problems: &'a mut Vec<Problem>,
@@ -244,7 +274,7 @@ impl Walk<'_> {
         for (name, value) in items {
             let key = format!("{prefix}{}", name.get_ref());
             let line = line_of(self.text, name.span().start);
-            let origin = Origin::File(self.path.to_owned(), Some(line));
+            let origin = Origin::File(self.path.to_owned(), self.has_lines.then_some(line));
             match value.get_ref() {
                 DeValue::Table(inner) if self.keys.is_section(&key) => {
                     self.table(inner, &format!("{key}."));

@@ -8,6 +8,7 @@ use isthmus_broker::{Broker, Client};
 use isthmus_contract::model::{CommandError, SettingKey, SettingKind, Table};
 use isthmus_contract::{Command, ManageOp};
 
+use super::Rights;
 use crate::config::{Backend, Config};
 use crate::definitions;
 use crate::users::Users;
@@ -52,6 +53,7 @@ pub(crate) async fn create(
     if is_done || !directory.has_no_users() {
         if let Some((user, _)) = &config.default_user.login
             && directory.user(user).is_none()
+            && config.default_user.rights.is_none()
         {
             tracing::warn!(user, "the default user is only created in a new data directory");
         }
@@ -76,14 +78,17 @@ pub(crate) async fn create(
     if exists.await == Some(false) {
         manage(&operator, ManageOp::DeclareVhost { name: default }).await?;
     }
-    let user = User {
-        password_hash: users.hashing.hash(password.as_bytes())?,
-        tags: vec!["administrator".to_owned()],
-        loopback_only: name == GUEST,
-    };
+    let Rights { tags, permissions: [configure, write, read], loopback_only } =
+        config.default_user.rights.clone().unwrap_or_else(|| Rights {
+            tags: vec!["administrator".to_owned()],
+            permissions: [".*"; 3].map(str::to_owned),
+            loopback_only: name == GUEST && password == GUEST,
+        });
+    let user =
+        User { password_hash: users.hashing.hash(password.as_bytes())?, tags, loopback_only };
     for vhost in config.default_user.vhost.iter().chain([&config.amqp.default_vhost]) {
         let key = SettingKey::of_vhost(SettingKind::Permission, vhost, name);
-        set(&operator, key, Permission::table(".*", ".*", ".*")).await?;
+        set(&operator, key, Permission::table(&configure, &write, &read)).await?;
     }
     if let Some((id, secret)) = &config.default_user.access_key {
         open_key_ring(broker, &operator, users.access_keys.ring()).await?;
@@ -120,7 +125,7 @@ fn login(config: &Config) -> Option<(&str, &str)> {
 
 fn warn_of_no_users(config: &Config) {
     // Definitions are imported after this, and may bring users.
-    if config.definitions.file.as_os_str().is_empty() {
+    if config.definitions.file.as_os_str().is_empty() && config.start.is_none() {
         tracing::warn!(
             "there are no internal users, and auth.guest creates none: import some with \
              definitions.file"
@@ -133,10 +138,18 @@ fn log_created(config: &Config) {
         None => tracing::info!(
             "created the user guest with the password guest, for logins from this machine"
         ),
-        Some((user, _)) if user == GUEST => tracing::warn!(
-            "the default user is guest, who cannot log in from other machines or through a \
-             container's published ports; choose another name"
-        ),
+        Some((user, password))
+            if user == GUEST && password.reveal() == GUEST && !config.auth.remote_guest =>
+        {
+            tracing::warn!(
+                "the default user is guest, who cannot log in from other machines or through a \
+                 container's published ports; choose another password, or set \
+                 ISTHMUS__AUTH__REMOTE_GUEST=true"
+            );
+        }
+        Some((user, password)) if password.reveal() == GUEST => {
+            tracing::warn!(user, "created the default user with the public password guest");
+        }
         Some((user, _)) => {
             let vhost = config.default_user.vhost.as_deref();
             let access_key = config.default_user.access_key.as_ref().map(|(id, _)| id.as_str());

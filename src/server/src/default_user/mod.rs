@@ -1,14 +1,17 @@
 //! The default user: the administrator that a new broker starts with. It is `guest`, unless the
-//! environment names another.
+//! environment or another broker's configuration names another.
 
 mod create;
 #[cfg(test)]
 mod tests;
 mod variables;
 
+use isthmus_auth::GUEST;
 use isthmus_ldap::Secret;
+use isthmus_migrate::Kind;
 
 pub(crate) use self::create::{CreateError, create};
+pub(crate) use self::variables::rabbitmq_variables;
 use self::variables::{ACCESS_KEYS, Environment, LOGINS, VHOSTS, Variable};
 use crate::config::{Backend, Config};
 use crate::data_dir::has_started;
@@ -29,6 +32,17 @@ pub(crate) struct DefaultUser {
     vhost: Option<String>,
     /// Id and secret.
     access_key: Option<(String, Secret)>,
+    /// `None` for an administrator with all permissions.
+    rights: Option<Rights>,
+}
+
+/// What RabbitMQ's configuration gives its default user.
+#[derive(Clone, Debug, PartialEq)]
+struct Rights {
+    tags: Vec<String>,
+    /// Configure, write and read.
+    permissions: [String; 3],
+    loopback_only: bool,
 }
 
 impl DefaultUser {
@@ -38,10 +52,14 @@ impl DefaultUser {
     /// If they are incomplete, conflicting or invalid. A node with data only warns: the variables
     /// no longer apply to it, and their secret files may be gone.
     pub(crate) fn read(config: &Config, environment: &Environment) -> Result<Self, String> {
-        for warning in variables::unsupported(environment) {
+        let is_planned = config.start.as_ref().is_some_and(|it| it.kind == Some(Kind::RabbitMq));
+        let own = if is_planned { &variables::without_planned(environment) } else { environment };
+        for warning in variables::unsupported(own) {
             tracing::warn!("{warning}");
         }
-        match Self::parse(config, environment) {
+        // The plan has fallen back to guest if one of its variables could not be read.
+        let parsed = variables::login(environment).and_then(|_| Self::parse(config, own));
+        match parsed.and_then(|own| own.or_planned(config)) {
             Err(error) if has_started(config.data_dir()) => {
                 tracing::warn!(error, "ignoring the variables of the default user");
                 Ok(Self::default())
@@ -52,12 +70,12 @@ impl DefaultUser {
 
     /// The name and password, if the environment has both.
     pub(crate) fn credentials(environment: &Environment) -> Option<(String, String)> {
-        let (user, password) = variables::pair(environment, &LOGINS).ok()??;
+        let (user, password) = variables::login(environment).ok()??;
         Some((user.value, password.value))
     }
 
     fn parse(config: &Config, environment: &Environment) -> Result<Self, String> {
-        let login = variables::pair(environment, &LOGINS)?;
+        let login = variables::login(environment)?;
         let vhost = variables::one_of(environment, VHOSTS)?;
         let access_key = variables::pair(environment, &ACCESS_KEYS)?;
         if let Some((user, password)) = &login {
@@ -82,7 +100,32 @@ impl DefaultUser {
             login: login.map(hidden),
             vhost: vhost.map(|vhost| vhost.value),
             access_key: access_key.map(hidden),
+            rights: None,
         })
+    }
+
+    /// A user in the environment takes the place of the source's guest, but not of another user,
+    /// which applications need.
+    fn or_planned(self, config: &Config) -> Result<Self, String> {
+        let Some(planned) = config.start.as_ref().and_then(|it| it.default_user.clone()) else {
+            return Ok(self);
+        };
+        let isthmus_migrate::DefaultUser { name, password, tags, permissions, loopback_only } =
+            planned;
+        let is_guest = name == GUEST && password == GUEST;
+        let login = Some((name, Secret::new(password)));
+        match &self.login {
+            Some(_) if is_guest => Ok(self),
+            Some(_) if self.login != login => Err(format!(
+                "{} and the source's default user differ; set only one of them",
+                LOGINS[0].0
+            )),
+            _ => Ok(Self {
+                login,
+                rights: Some(Rights { tags, permissions, loopback_only }),
+                ..self
+            }),
+        }
     }
 }
 

@@ -3,6 +3,9 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use isthmus_auth::GUEST;
+use isthmus_migrate::rabbitmq;
+
 use crate::config::secret_file;
 
 /// The environment of the process.
@@ -19,6 +22,9 @@ pub(super) const LOGINS: [(&str, &str); 5] = [
 
 pub(super) const VHOSTS: [&str; 3] =
     ["ISTHMUS_DEFAULT_VHOST", "RABBITMQ_DEFAULT_VHOST", "RABBITMQ_VHOST"];
+
+/// Those of the official RabbitMQ image.
+const OF_RABBITMQ: [&str; 3] = [LOGINS[1].0, LOGINS[1].1, VHOSTS[1]];
 
 /// Not `AWS_ACCESS_KEY_ID`: that is the broker's own identity towards AWS.
 pub(super) const ACCESS_KEYS: [(&str, &str); 1] =
@@ -100,6 +106,36 @@ pub(super) fn unsupported(environment: &Environment) -> Vec<String> {
     let mut warnings: Vec<String> = warnings.collect();
     warnings.sort();
     warnings
+}
+
+/// The values of RabbitMQ's variables for the default user, also of those in files.
+pub(crate) fn rabbitmq_variables(environment: &Environment) -> Vec<(String, String)> {
+    let value = |name: &str| Some((name.to_owned(), one_of(environment, [name]).ok()??.value));
+    OF_RABBITMQ.into_iter().filter_map(value).collect()
+}
+
+/// `environment` without the variables that a plan from RabbitMQ has followed.
+pub(super) fn without_planned(environment: &Environment) -> Vec<(OsString, OsString)> {
+    let is_planned = |name: &str| {
+        rabbitmq::VARIABLES.contains(&name)
+            || OF_RABBITMQ.contains(&name.trim_end_matches(secret_file::SUFFIX))
+    };
+    environment.iter().filter(|(name, _)| !name.to_str().is_some_and(is_planned)).cloned().collect()
+}
+
+/// The user and password. As in RabbitMQ, either of its variables defaults to guest.
+///
+/// # Errors
+/// As [`pair`].
+pub(super) fn login(environment: &Environment) -> Result<Option<(Variable, Variable)>, String> {
+    let guest = |name: &str| Variable { name: name.to_owned(), value: GUEST.to_owned() };
+    let (user, password) = LOGINS[1];
+    let users = one_of(environment, LOGINS.map(|(user, _)| user))?;
+    match (users, one_of(environment, LOGINS.map(|(_, password)| password))?) {
+        (Some(only), None) if only.name.starts_with(user) => Ok(Some((only, guest(password)))),
+        (None, Some(only)) if only.name.starts_with(password) => Ok(Some((guest(user), only))),
+        _ => pair(environment, &LOGINS),
+    }
 }
 
 /// A value, and the variable that gave it.

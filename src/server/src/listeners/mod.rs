@@ -272,12 +272,15 @@ pub(crate) fn serve_for_peers(
     broker: &Broker,
     connections: &Connections,
     router: &Router,
+    local_router: Router,
 ) -> Serve {
     let (broker, connections, router) = (broker.clone(), connections.clone(), router.clone());
     Arc::new(move |listener, advertised, stream, peer, closing| {
         let (served, done) = oneshot::channel::<()>();
-        let (broker, router) = (broker.clone(), router.clone());
-        let is_http = listener == cluster::HTTP;
+        let is_local = listener == cluster::LOCAL_HTTP;
+        let (broker, router) =
+            (broker.clone(), if is_local { &local_router } else { &router }.clone());
+        let is_http = is_local || listener == cluster::HTTP;
         let is_known = is_http || any::is_served(&broker, listener);
         let listener = listener.to_owned();
         let (refusals, address) = (Arc::clone(broker.inner().refusals()), peer.address);

@@ -27,7 +27,7 @@ pub(super) struct Preparation {
     pub(super) config: Arc<Config>,
     pub(super) users: Users,
     pub(super) api: Arc<Api>,
-    pub(super) definitions: Definitions,
+    pub(super) definitions: Arc<Definitions>,
     /// True from the end of the preparation until the end of the term.
     pub(super) serves: watch::Sender<bool>,
 }

@@ -17,6 +17,7 @@ use crate::cluster::{self, Certificates, Clients, Operations, Peers};
 use crate::config::{Config, agreement};
 use crate::connections::Connections;
 use crate::listeners::HttpServer;
+use crate::local_credential::Issued;
 use crate::protocols::IDLE_CONNECTIONS;
 use crate::tls::Tls;
 use crate::traces::{Outbox, Traces};
@@ -25,6 +26,7 @@ use crate::users::Users;
 /// The HTTP server and what its routes share with the rest.
 pub(super) struct Management {
     pub(super) server: HttpServer,
+    pub(super) credential: Option<Issued>,
     pub(super) api: Arc<Api>,
     pub(super) router: Router,
     stats: Arc<Stats>,
@@ -75,6 +77,12 @@ impl Management {
         if let Some(single_sign_on) = &users.single_sign_on {
             api.set_single_sign_on(Arc::clone(single_sign_on));
         }
+        if let Some(start) = &config.start {
+            api.add_to_backups(crate::source::RECORD_FILE, start.record.to_bytes());
+        }
+        if let Some(volume) = &config.unused_volume {
+            api.set_unused_volume(volume.clone());
+        }
         api.set_metrics(stats.clone());
         api.set_log_filter(Box::new(crate::log_filter::ProcessFilter));
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
@@ -96,9 +104,19 @@ impl Management {
         // every client is.
         let websockets = Gate::new(Detection::at_http(config), connections);
         let router = router.merge(any::router(websockets.clone()));
-        let server = HttpServer::start(http, https, tls, &router, config);
+        // A node must start on a full disk too.
+        let credential = Issued::new(config, &http, &router).inspect_err(|error| {
+            tracing::warn!(
+                %error,
+                "cannot write the local credential into the data directory; commands need a login \
+                 until the next start"
+            );
+        });
+        let credential = credential.ok();
+        let own = credential.as_ref().map_or_else(|| router.clone(), |it| it.verifying(&router));
+        let server = HttpServer::start(http, https, tls, &own, config);
         api.set_http_refusals(Arc::clone(&server.refusals));
-        Management { server, api, router, stats, operations, websockets }
+        Management { server, credential, api, router, stats, operations, websockets }
     }
 
     /// The broker has started: from now on it can be managed.

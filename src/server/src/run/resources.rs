@@ -5,8 +5,8 @@ use std::sync::Arc;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
-use super::RunError;
 use super::unlocking::{Locked, Unlocked};
+use super::{RunError, system};
 use crate::broker::BrokerError;
 use crate::cloudwatch::Target;
 use crate::cluster::prepare_standalone;
@@ -69,6 +69,8 @@ impl Resources {
             let prepare = move || prepare_standalone(&config, &storage);
             tokio::task::spawn_blocking(prepare).await.map_err(BrokerError::from)??;
         }
+        crate::source::remember(config)
+            .map_err(system("recording the source in the data directory"))?;
         ring_secret::create_missing(config).map_err(UsersError::from)?;
         let users = Users::new(config)?;
         Ok(Resources {

@@ -26,9 +26,10 @@ use crate::cloudwatch::Exporter;
 use crate::cluster::{self, Clients, Peers};
 use crate::config::{Config, HTTP};
 use crate::connections::Connections;
-use crate::definitions::Definitions;
+use crate::definitions::{self, Definitions};
 use crate::encryption::Monitor;
 use crate::listeners::{Accepting, ClientListeners, Listening, Proxies, serve_for_peers};
+use crate::local_credential;
 use crate::sys_topics;
 use crate::systemd::ServiceManager;
 use crate::tls::Tls;
@@ -216,6 +217,9 @@ impl Server {
             peers.stop().await;
         }
         self.management.server.stop().await;
+        if let Some(credential) = self.management.credential {
+            credential.stop().await;
+        }
     }
 
     /// Makes what a new broker begins with, starts bridges and links, and says where clients are
@@ -237,7 +241,9 @@ impl Server {
         };
         let broker = self.broker.inner();
         let (serves, served) = watch::channel(false);
-        let serve = serve_for_peers(&self.broker, &self.connections, &self.management.router);
+        let Management { api, router, .. } = &self.management;
+        let local = local_credential::verified(&definitions::with_route(router, api));
+        let serve = serve_for_peers(&self.broker, &self.connections, router, local);
         Arc::clone(&self.bridges).start(&mut self.leader_services, served.clone());
         Arc::clone(&self.federation).start(&mut self.leader_services, served.clone());
         crate::queries::start(&self.config, parts, &mut self.leader_services, served.clone());
@@ -248,6 +254,15 @@ impl Server {
         let clients = Clients::of_member(broker, served, dialer, hold, standby, peers.is_replica());
         isthmus_tasks::endless("cluster-watch", cluster::follow(Arc::clone(peers), broker.clone()))
             .spawn_in(&mut self.background);
+        let definitions = Arc::new(definitions);
+        if !peers.is_replica() {
+            let sending = Arc::clone(&definitions).send_to_leader(
+                clients.clone(),
+                Arc::clone(api),
+                broker.clone(),
+            );
+            isthmus_tasks::reported("definitions-file", sending).spawn_in(&mut self.background);
+        }
         self.leader_services.start(Preparation {
             broker: self.broker.clone(),
             config: Arc::clone(&self.config),

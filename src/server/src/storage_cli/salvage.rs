@@ -19,6 +19,7 @@ use super::{StorageError, open_locked};
 use crate::config::Config;
 use crate::protocols::Protocols;
 use crate::ring_secret::OWN_FILE;
+use crate::source::RECORD_FILE;
 
 #[derive(Debug, Args)]
 pub(crate) struct SalvageArgs {
@@ -97,11 +98,11 @@ fn stage(args: &SalvageArgs) -> io::Result<StagedDirectory> {
 }
 
 fn write(source: &SharedStorage, dir: &Path, staged: StagedDirectory) -> io::Result<Salvaged> {
-    let (secret, copy) = (dir.join(OWN_FILE), staged.path().join(OWN_FILE));
-    if secret.exists() {
-        fs::copy(secret, &copy)
+    for name in [OWN_FILE, RECORD_FILE].into_iter().filter(|name| dir.join(name).exists()) {
+        let copy = staged.path().join(name);
+        fs::copy(dir.join(name), &copy)
             .and_then(|_| fs::File::open(&copy)?.sync_all())
-            .map_err(|error| io::Error::other(format!("cannot copy {OWN_FILE}: {error}")))?;
+            .map_err(|error| io::Error::other(format!("cannot copy {name}: {error}")))?;
     }
     let target = Arc::new(RealStorage::open(staged.path())?);
     let salvaged = salvage(&**source, target, Protocols::default().encodings());

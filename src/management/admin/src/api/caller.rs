@@ -11,7 +11,8 @@ use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_broker::{Authenticate, Client, Peer, Refusal, RefusalKind, User};
+use isthmus_auth::{Internal, LOCAL_ADMIN};
+use isthmus_broker::{Authenticate, Client, FORMAT_5, Peer, Refusal, RefusalKind, User};
 use isthmus_contract::{Credentials, Secret};
 use isthmus_model::CommandError;
 use tokio::sync::Semaphore;
@@ -45,6 +46,17 @@ impl Tag {
             Tag::Monitoring => "monitoring",
             Tag::Administrator => "administrator",
         }
+    }
+}
+
+/// The extension of a request whose local credential a node has verified.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalRequest;
+
+impl Api {
+    /// Whether every node knows the local administrator, and would keep running what it owns.
+    pub fn has_local_admin(&self) -> bool {
+        self.broker().is_ok_and(|broker| broker.format().in_use > FORMAT_5)
     }
 }
 
@@ -275,6 +287,9 @@ impl Caller {
         }
         // The listeners add the peer to each request.
         let peer = parts.extensions.get::<Peer>().cloned().ok_or(ApiError::Unauthorized)?;
+        if parts.extensions.get::<LocalRequest>().is_some() && api.has_local_admin() {
+            return Caller::new(Internal::without_login(&api.directory, LOCAL_ADMIN), &peer);
+        }
         if let Some(given) = parts.headers.get(header::AUTHORIZATION) {
             let credentials = given.to_str().ok().and_then(credentials);
             let credentials = credentials.ok_or(ApiError::Unauthorized)?;

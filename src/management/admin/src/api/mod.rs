@@ -115,6 +115,12 @@ pub struct Shared {
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
     pub(crate) changing: Arc<Mutex<()>>,
+    /// Held while a definitions file is imported.
+    pub(crate) importing_file: Mutex<()>,
+    /// A mounted volume that the container's data is not on.
+    pub(crate) unused_volume: OnceLock<std::path::PathBuf>,
+    /// A file that every backup gets, with its content.
+    pub(crate) backup_extra: OnceLock<(&'static str, Vec<u8>)>,
     /// Held while all names are compared with the pattern of a policy that is not there yet.
     pub(crate) matching: Arc<Mutex<()>>,
     /// Work that goes on after its request was answered.
@@ -165,6 +171,9 @@ impl Api {
             searching: Arc::default(),
             jms_vhost: OnceLock::new(),
             changing: Arc::default(),
+            importing_file: Mutex::default(),
+            unused_volume: OnceLock::new(),
+            backup_extra: OnceLock::new(),
             matching: Arc::default(),
             jobs: jobs::Jobs::default(),
             findings: findings::Watch::default(),

@@ -32,11 +32,24 @@ struct Current {
     cookies: Mutex<Vec<HeaderValue>>,
 }
 
+impl Current {
+    fn new() -> Arc<Current> {
+        static LAST: AtomicU64 = AtomicU64::new(0);
+        Arc::new(Current { id: LAST.fetch_add(1, Ordering::Relaxed) + 1, ..Current::default() })
+    }
+}
+
+/// Runs the import of a file as one request of `user`, so that the audit log records it.
+pub(crate) async fn of_file<T>(user: &str, work: impl Future<Output = T>) -> T {
+    let (current, address) = (Current::new(), ([127, 0, 0, 1], 0).into());
+    let author = Author { user: user.into(), address, protocol: "file", request: current.id };
+    current.author.set(author).ok();
+    CURRENT.scope(current, work).await
+}
+
 /// Serves a request with what this module offers to its handler.
 pub(super) async fn serve(request: Request, next: Next) -> Response {
-    static LAST: AtomicU64 = AtomicU64::new(0);
-    let id = LAST.fetch_add(1, Ordering::Relaxed) + 1;
-    let current = Arc::new(Current { id, ..Current::default() });
+    let current = Current::new();
     let is_of_console = request.headers().contains_key(CONSOLE);
     let mut response = CURRENT.scope(Arc::clone(&current), next.run(request)).await;
     let headers = response.headers_mut();

@@ -6,7 +6,7 @@ pub(crate) mod bridges;
 pub(crate) mod cluster;
 mod compatibility;
 pub(crate) mod connections;
-mod definitions;
+pub(crate) mod definitions;
 pub(crate) mod diagnostics;
 pub(crate) mod encryption;
 pub(crate) mod exchanges;

@@ -16,7 +16,7 @@ const SERVING_WITHIN: Duration = Duration::from_secs(600);
 
 const PAUSED: &str = "bridges and outgoing deliveries are paused until `isthmus resume-outgoing`";
 
-impl Node {
+impl Node<'_> {
     /// Stops all clients, and waits until the running replicas have everything.
     pub(super) fn drain(&self, timeout: Duration) -> Result<(), ClusterCliError> {
         self.post("/drain", &Object::new())?;

@@ -141,7 +141,7 @@ fn create_users(broker: &Broker, password: &str) -> Outcome {
         default_queue_type: None,
         protected_from_deletion: None,
     };
-    broker.put(&vhost_path(), &vhost)?;
+    crate::vhosts::put(broker, VHOST, &vhost)?;
     let login = PutUser {
         password: Some(password.to_owned()),
         tags: Some(vec![TAG.to_owned()]),

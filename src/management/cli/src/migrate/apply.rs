@@ -62,7 +62,10 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, host: &dyn Host) -> Result<
     };
     let broker = Broker::new(target, host)?;
     require_isthmus(&broker)?;
-    let operator = broker.get::<CurrentUser>("/api/whoami")?.body.name;
+    let operator = match broker.api.is_local() {
+        true => crate::GUEST.to_owned(),
+        false => broker.get::<CurrentUser>("/api/whoami")?.body.name,
+    };
     let before = broker.get::<IgnoredAny>(PATH)?.json;
     aws::check_accounts(&broker, &plan, &before)?;
     let selection = existing::select(&plan.definitions, &before, &operator, args.overwrite);

@@ -86,3 +86,8 @@ pub fn setting_keys(table: &toml::Table) -> Vec<String> {
     };
     table.iter().flat_map(paths).collect()
 }
+
+/// The report that `migrate plan` prints.
+pub fn plan_report(plan: &isthmus_migrate::Plan, source: &str) -> String {
+    report::text(plan, source, false)
+}

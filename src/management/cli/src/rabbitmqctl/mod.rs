@@ -20,10 +20,11 @@ use isthmus_api::overview::RABBITMQ_VERSION;
 
 use self::failure::{Code, Failure, unsupported};
 use self::output::Output;
-use crate::api_client::{PASSWORD_VARIABLE, segment};
+use crate::api_client::segment;
 use crate::{Address, Broker, Host, ManageError, Target, complain, say};
 
-/// RabbitMQ's commands for an Isthmus broker. They log in with ISTHMUS_USER and ISTHMUS_PASSWORD
+/// RabbitMQ's commands for an Isthmus broker. On its machine they need no login; elsewhere, set
+/// ISTHMUS_USER and ISTHMUS_PASSWORD
 #[derive(Parser)]
 #[command(name = "rabbitmqctl", args_override_self = true)]
 struct Cli {
@@ -122,18 +123,15 @@ fn run(cli: Cli, host: &dyn Host, local: LocalNode) -> Result<(), Failure> {
         Command::Setting(_) | Command::Access(_) => u32::MAX,
         _ => 60,
     });
-    let url = address.url(host).ok_or(ManageError::NoUrl)?;
+    let url = address.url(host).or_else(|| Some(host.local_credential(None)?.base()));
+    let url = url.ok_or(ManageError::NoUrl)?;
     let is_local = address.url.is_none();
-    let mut target =
+    let target =
         Target { address, user: std::env::var("ISTHMUS_USER").ok(), password_file, json: false };
-    let has_login = target.user.is_some()
-        || target.password_file.is_some()
-        || std::env::var_os(PASSWORD_VARIABLE).is_some();
     let broker = match (&command, local.default_login) {
         (Command::Probe(_) | Command::Other(_), _) => Broker::with_password(&target, host, ""),
-        (_, Some((user, password))) if is_local && !has_login => {
-            target.user = Some(user);
-            Broker::with_password(&target, host, &password)
+        (_, Some((user, password))) if is_local && !target.has_login() => {
+            Broker::with_login(&target, host, &user, &password)
         }
         _ => Broker::new(&target, host),
     }?;

@@ -68,6 +68,11 @@ pub fn table(value: Value) -> Table {
     Table(vec![(VALUE.to_owned(), convert::value(value))])
 }
 
+/// The owner of a stored bridge, upstream or upstream set. Without one, it is paused.
+pub fn owner(table: &Table) -> Option<&str> {
+    table.get(OWNER).or_else(|| table.get(EXTERNAL_OWNER))?.as_str()
+}
+
 /// The value of a stored parameter.
 pub fn value_of(table: &Table) -> Value {
     table.get(VALUE).map_or(Value::Null, convert::json)

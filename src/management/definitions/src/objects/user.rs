@@ -1,7 +1,7 @@
 //! Users.
 
 use isthmus_api::users::{self as api, PutUser};
-use isthmus_auth::{GUEST, Hashing, PasswordHash, User};
+use isthmus_auth::{GUEST, Hashing, LOCAL_ADMIN, PasswordHash, User};
 use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table};
 
@@ -55,6 +55,9 @@ pub fn definition(
     body: PutUser,
 ) -> Result<User, Error> {
     check_name(name)?;
+    if name == LOCAL_ADMIN && before.is_none() {
+        return Err(Error::Invalid(format!("{name} is reserved for the local credential")));
+    }
     let stored = stored_hash(&body).map_err(Error::Invalid)?;
     let password_hash = match (body.password, stored) {
         (Some(_), Some(_)) => {

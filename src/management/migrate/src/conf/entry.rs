@@ -43,6 +43,11 @@ impl Entry {
         }
     }
 
+    /// An entry whose value has no placeholders, whatever it looks like.
+    pub(crate) fn literal(key: &str, value: &str, origin: Origin) -> Entry {
+        Entry { problem: None, ..Entry::new(key, value, origin, Syntax::Bracketed) }
+    }
+
     /// The value, unless it is unknown.
     pub(crate) fn text(&self) -> Option<&str> {
         self.problem.is_none().then_some(&self.value)

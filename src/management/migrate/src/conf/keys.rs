@@ -12,6 +12,8 @@ pub(crate) struct Keys {
     known: Vec<(String, &'static Group)>,
     /// `KEY=VALUE` as in the vendor's defaults and templates.
     defaults: &'static [&'static str],
+    /// See [`Keys::with_advisory`].
+    advisory: Vec<String>,
 }
 
 /// The candidate that `word` is probably a misspelling of.
@@ -48,7 +50,12 @@ impl Keys {
         let of = |group: &'static Group| {
             group.2.split_whitespace().flat_map(expand).map(move |key| (key, group))
         };
-        Keys { known: groups.iter().flat_map(of).collect(), defaults }
+        Keys { known: groups.iter().flat_map(of).collect(), defaults, advisory: Vec::new() }
+    }
+
+    /// Names the beginnings of the keys whose items [are advisory](crate::Item::is_advisory).
+    pub(crate) fn with_advisory(self, keys: &str) -> Keys {
+        Keys { advisory: keys.split_whitespace().flat_map(expand).collect(), ..self }
     }
 
     pub(crate) fn group(&self, key: &str) -> Option<&'static Group> {
@@ -94,8 +101,9 @@ impl Keys {
                 (None, None, None) => (Outcome::Manual, UNKNOWN.to_owned()),
             };
             let is_default = self.defaults.contains(&&*format!("{}={}", entry.key, entry.value));
-            plan.note(outcome, entry.origin.clone(), &entry.subject, detail).vendor_default =
-                is_default && outcome <= Outcome::Changed;
+            let item = plan.note(outcome, entry.origin.clone(), &entry.subject, detail);
+            item.vendor_default = is_default && outcome <= Outcome::Changed;
+            item.is_advisory = self.advisory.iter().any(|start| entry.key.starts_with(start));
         }
     }
 }

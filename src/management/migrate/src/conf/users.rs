@@ -2,7 +2,7 @@
 
 use isthmus_auth::{HashCost, Hashing};
 
-use crate::{Origin, Outcome, Plan};
+use crate::{Origin, Plan};
 
 /// The broker's default cost, with its highest limit on the length.
 const COST: HashCost = HashCost {
@@ -33,6 +33,6 @@ pub(crate) fn turn_guest_off(plan: &mut Plan, origin: Origin, has_administrator:
     if !has_administrator {
         let detail = "the plan has no administrator, and guest is turned off; set \
                       ISTHMUS_DEFAULT_USER and ISTHMUS_DEFAULT_PASS for the first start";
-        plan.note(Outcome::Manual, origin, "administrator", detail);
+        plan.advise(origin, "administrator", detail);
     }
 }

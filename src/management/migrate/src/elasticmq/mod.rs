@@ -37,12 +37,12 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     for file in found {
         if !documents.iter().any(|document| document.paths.contains(&file.path)) {
             let detail = format!("{} does not include it; plan it separately", main.name());
-            plan.note(Outcome::Manual, file.origin(), format!("file {}", file.name()), detail);
+            plan.advise(file.origin(), format!("file {}", file.name()), detail);
         }
     }
     let detail = "ElasticMQ accepts any credentials, and Isthmus does not. On its machine, use the \
                   key test with the secret test; elsewhere, a key from `isthmus access-keys create`";
-    plan.note(Outcome::Manual, main.origin(), "clients' credentials", detail);
+    plan.advise(main.origin(), "clients' credentials", detail);
     Ok(plan)
 }
 

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 
 use serde_json::{Map, json};
 
-use crate::{Outcome, Plan, SourceFile};
+use crate::{Plan, SourceFile};
 
 /// Neither broker has virtual hosts, so everything goes into the default one.
 pub(crate) const VHOST: &str = "/";
@@ -49,7 +49,7 @@ pub(crate) fn finish(mut plan: Plan, main: &SourceFile, found: &[SourceFile]) ->
     plan.items.sort_by_cached_key(|item| (files.get(&item.origin.file).copied(), item.origin.line));
     for other in found.iter().filter(|file| !files.contains_key(&file.origin().file)) {
         let detail = format!("Only {} was planned. Plan this file separately.", main.name());
-        plan.note(Outcome::Manual, other.origin(), "another broker's configuration", detail);
+        plan.advise(other.origin(), "another broker's configuration", detail);
     }
     plan
 }

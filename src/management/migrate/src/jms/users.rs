@@ -117,6 +117,9 @@ fn define_user(plan: &mut Plan, user: &User) {
             Ok(hash) => {
                 definition["password_hash"] = hash.text().into();
                 definition["hashing_algorithm"] = hash.algorithm().into();
+                if let FilePassword::Plain(text) = password {
+                    plan.for_start.passwords.insert(hash.text(), text.clone());
+                }
                 (Outcome::Same, "It keeps its password, which is stored as a hash.".to_owned())
             }
             Err(why) => without_password(&why),

@@ -22,7 +22,7 @@ struct Remote {
     is_private: bool,
 }
 
-pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
+pub(super) fn plan(entries: &[Entry], is_live: bool, plan: &mut Plan) {
     for section in entries.chunk_by(|_, next| next.key != "connection") {
         let [head, options @ ..] = section else { continue };
         let Some(name) = head.text().filter(|_| head.key == "connection") else { continue };
@@ -36,7 +36,10 @@ pub(super) fn plan(entries: &[Entry], plan: &mut Plan) {
         };
         let detail = "becomes paused bridges, one for each topic and direction; when Mosquitto no \
                       longer runs it, start them with `isthmus bridges resume NAME`";
-        head.say(Outcome::Manual, detail);
+        match is_live {
+            true => head.say(Outcome::Changed, conf::LIVE_BRIDGES),
+            false => head.say(Outcome::Manual, detail),
+        }
         for (topic, number) in options.iter().filter(|entry| entry.key == "topic").zip(1..) {
             plan_topic(topic, &format!("{name}-{number}"), &remote, plan);
         }

@@ -57,10 +57,25 @@ pub(super) fn read(
             reader.read(file, true)?;
         } else if !reader.seen.contains(&file.path) {
             let detail = format!("is not planned, because {} does not include it", main.name());
-            reader.plan.note(Outcome::Manual, file.origin(), file.name(), detail);
+            reader.plan.advise(file.origin(), file.name(), detail);
         }
     }
     Ok(reader.config)
+}
+
+/// Mosquitto reads only the first word of a number or a boolean, but the whole line of a name.
+fn without_comment<'v>(key: &str, value: &'v str) -> &'v str {
+    let is_name =
+        ["password", "username", "clientid", "topic"].iter().any(|end| key.ends_with(end));
+    match value.split_once(char::is_whitespace) {
+        Some((word, rest))
+            if rest.trim_start().starts_with('#')
+                && (word.parse::<bool>().is_ok() || !is_name && word.parse::<i64>().is_ok()) =>
+        {
+            word
+        }
+        _ => value,
+    }
 }
 
 impl Reader<'_> {
@@ -84,7 +99,8 @@ impl Reader<'_> {
                 continue;
             }
             let (key, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-            let mut entry = Entry::new(key, value.trim(), origin, Syntax::Shell);
+            let mut entry =
+                Entry::new(key, without_comment(key, value.trim()), origin, Syntax::Shell);
             entry.problem = blocks.problem().or(entry.problem);
             if let Some(prefix) = ["plugin_opt", "auth_opt"].iter().find(|p| key.starts_with(**p)) {
                 entry.key = (*prefix).to_owned();

@@ -5,7 +5,12 @@ use std::sync::LazyLock;
 use crate::Outcome::{Changed, Manual, Same, Unsupported};
 use crate::conf::{Group, Keys};
 
-pub(super) static KEYS: LazyLock<Keys> = LazyLock::new(|| Keys::new(GROUPS, DEFAULTS));
+pub(super) static KEYS: LazyLock<Keys> =
+    LazyLock::new(|| Keys::new(GROUPS, DEFAULTS).with_advisory(ADVISORY));
+
+/// Limits, monitoring and static files.
+const ADVISORY: &str = "memory_limit max_connections global_max_clients http_dir notification \
+                        enable_control_api";
 
 const DEFAULTS: &[&str] = &[
     "allow_anonymous=false",

@@ -11,9 +11,12 @@ mod patterns;
 mod security;
 mod users;
 
+use std::path::Path;
+
 use serde_json::json;
 
-use crate::{Error, Files, Plan, SourceFile};
+use crate::conf::{Entry, last};
+use crate::{Error, Files, Origin, Plan, SourceFile};
 
 /// The virtual host of all users and bridges.
 const VHOST: &str = "/";
@@ -36,7 +39,8 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     let config = file::read(found, files, &mut plan)?;
     let listeners = listeners::plan(&config, &mut plan);
     limits::plan(&config.entries, &mut plan);
-    bridges::plan(&config.entries, &mut plan);
+    bridges::plan(&config.entries, files.disk.is_live(), &mut plan);
+    note_database(&config, files, &mut plan);
     // The items of the files that it names follow those of the configuration.
     let first_of_users = plan.items.len();
     users::plan(&config, &listeners, files, &mut plan)?;
@@ -44,4 +48,19 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     keys::KEYS.report(&config.entries, &mut plan);
     plan.items.extend(of_users);
     Ok(plan)
+}
+
+/// A broker that takes Mosquitto's place does not read its database.
+fn note_database(config: &file::Config, files: &Files<'_>, plan: &mut Plan) {
+    if !files.disk.is_live() {
+        return;
+    }
+    let text = |key| last(&config.entries, key).and_then(Entry::text);
+    let path = Path::new(text("persistence_location").unwrap_or_default())
+        .join(text("persistence_file").unwrap_or("mosquitto.db"));
+    if files.disk.is_file(&path) {
+        let detail = "its sessions and messages are not read, and need a move: run `isthmus migrate \
+                      import` with this file, then delete it";
+        plan.advise(Origin::whole(path.display()), "Mosquitto's data", detail);
+    }
 }

@@ -204,7 +204,9 @@ fn plan_user(
         Ok(Granted::Same) if has_password => (Outcome::Same, "keeps its password and its topics"),
         Ok(Granted::Same) => (Outcome::Same, "logs in with its certificate, and keeps its topics"),
     };
-    plan.note(outcome, origin.clone(), subject, detail);
+    // Mosquitto has no password for it either.
+    plan.note(outcome, origin.clone(), subject, detail).is_advisory =
+        granted.is_ok() && !is_refused && !has_password;
 }
 
 /// Gives certificates that no file names the `pattern` rules, through a template.

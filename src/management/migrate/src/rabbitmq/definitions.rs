@@ -40,6 +40,8 @@ pub(super) struct Object {
     pub(super) value: Value,
     pub(super) origin: Origin,
     pub(super) notes: Vec<(Outcome, String)>,
+    /// How many of the first notes are about fields that RabbitMQ ignores too.
+    pub(super) unknown_fields: usize,
     /// The parts of a permission that allow more than in RabbitMQ.
     pub(super) wider: Vec<(WiderAccess, Exclusion)>,
     pub(super) is_dropped: bool,
@@ -53,6 +55,7 @@ impl Object {
             value,
             origin,
             notes: Vec::new(),
+            unknown_fields: 0,
             wider: Vec::new(),
             is_dropped: false,
             vendor_default: false,
@@ -172,6 +175,7 @@ pub(super) fn split(mut document: Objects, plan: &mut Plan) -> Vec<Object> {
                 given.insert("vhost".to_owned(), own.as_ref().map_or("/", |(_, name)| name).into());
             }
             let object = objects.push_mut(Object::new(section, value, origin));
+            object.unknown_fields = unknown.len();
             for name in unknown {
                 object.note(
                     Outcome::Manual,
@@ -196,8 +200,7 @@ pub(super) fn split(mut document: Objects, plan: &mut Plan) -> Vec<Object> {
             continue;
         }
         let hint = hint(&name, SECTIONS.iter().map(|(name, ..)| *name));
-        plan.note(
-            Outcome::Manual,
+        plan.advise(
             origin,
             &name,
             format!("is not imported: it is no list of objects that RabbitMQ knows{hint}"),

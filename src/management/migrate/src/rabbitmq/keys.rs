@@ -7,7 +7,15 @@ use crate::Outcome::{Changed, Manual, Same, Unsupported, Unverified};
 use crate::Plan;
 use crate::conf::{Group, Keys};
 
-pub(super) static KEYS: LazyLock<Keys> = LazyLock::new(|| Keys::new(GROUPS, DEFAULTS));
+pub(super) static KEYS: LazyLock<Keys> =
+    LazyLock::new(|| Keys::new(GROUPS, DEFAULTS).with_advisory(ADVISORY));
+
+/// Timeouts, limits, monitoring and the console's options.
+const ADVISORY: &str = "consumer_timeout disk_free_limit channel_max_per_node consumer_max_per_channel \
+                        ranch_connection_max {,web_mqtt.,web_stomp.}max_connections vhost_max \
+                        cluster_{queue,exchange}_limit credential_validator trace_vhosts \
+                        rabbitmq_tracing log. management.{path_prefix,cors,uaa,enable_uaa} \
+                        management.oauth_{enabled,client,provider,scopes,initiated,resource,metadata}";
 
 /// The beginnings of the keys whose effect tests compare with RabbitMQ's, or that only name files.
 const VERIFIED: &str = "listeners.tcp mqtt.listeners.tcp stomp.listeners.tcp management.tcp quorum_queue \

@@ -47,7 +47,8 @@ pub(super) fn plan<'a>(source: &'a Source, plan: &mut Plan) -> Listeners<'a> {
     if !source.is_complete {
         let detail = "listeners accept only local clients, because settings that may restrict \
                       logins are missing; plan the folder with all of rabbitmq.conf, or edit [listeners]";
-        plan.note(Outcome::Manual, source.origin.clone(), "rabbitmq.conf", detail);
+        // A missing include has its own item.
+        plan.advise(source.origin.clone(), "rabbitmq.conf", detail);
     }
     let needs_certificate = |wanted: &Wanted<'_>| {
         wanted.tls.as_ref().is_some_and(|tls| client_auth(source, tls) == ClientAuth::Required)

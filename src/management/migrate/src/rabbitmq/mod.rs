@@ -5,6 +5,7 @@ mod backends;
 mod definitions;
 mod erlang;
 mod file;
+mod installed;
 mod keys;
 mod ldap;
 mod listeners;
@@ -18,7 +19,9 @@ mod shovels;
 mod source;
 mod users;
 
+pub use installed::{VARIABLES, is_customised, plan_installed};
 pub use running::plan_running;
+pub use users::REMOTE_GUEST;
 
 use self::source::Source;
 use crate::{Error, Files, Plan, SourceFile, WiderAccess};

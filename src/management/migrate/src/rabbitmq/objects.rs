@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use isthmus_definitions::{Document, LeftOut, LeftOutCode, preview};
+use isthmus_definitions::{Document, LeftOut, LeftOutCode, paused_kind, preview};
 use serde_json::{Map, Value, json};
 
 use super::definitions::{Object, SECTIONS};
@@ -10,6 +10,7 @@ use super::settings::EVENT_EXCHANGE;
 use super::source::{Source, is_name};
 use super::{permissions, queues};
 use crate::Outcome::{self, Changed, Manual, Same, Unsupported, Unverified};
+use crate::conf::LIVE_BRIDGES;
 use crate::wider::Withheld;
 use crate::{Error, Plan};
 
@@ -46,8 +47,10 @@ pub(super) fn plan(
             );
         }
         let subject = object.subject();
-        plan.note(outcome, object.origin, subject, detail).vendor_default =
-            object.vendor_default && outcome <= Changed;
+        let item = plan.note(outcome, object.origin, subject, detail);
+        item.vendor_default = object.vendor_default && outcome <= Changed;
+        item.is_advisory = !object.is_dropped
+            && object.notes[object.unknown_fields..].iter().all(|(outcome, _)| *outcome < Manual);
         if !object.is_dropped {
             plan.define(object.section, object.value);
         }
@@ -226,7 +229,10 @@ fn check(objects: &mut [Object], source: &Source) -> Result<(), Error> {
             .as_object()
             .and_then(|fields| by_object.get(&identity(object.section, fields)));
         for left_out in found.into_iter().flatten() {
-            adapt(object, left_out);
+            match paused_kind(left_out) {
+                Some(_) if source.is_live => object.note(Changed, LIVE_BRIDGES),
+                _ => adapt(object, left_out),
+            }
         }
     }
     Ok(())

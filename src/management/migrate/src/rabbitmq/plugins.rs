@@ -70,8 +70,10 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) {
                     (Unsupported, "unknown plugin; Isthmus cannot load plugins".to_owned())
                 }
             };
-        plan.note(outcome, origin.clone(), format!("plugin {name}"), detail).vendor_default =
-            ["management", "management_agent", "web_dispatch"].contains(&short);
+        let item = plan.note(outcome, origin.clone(), format!("plugin {name}"), detail);
+        item.vendor_default = ["management", "management_agent", "web_dispatch"].contains(&short);
+        // They do nothing until settings or objects use them, which have their own items.
+        item.is_advisory = short.starts_with("peer_discovery_") || short == "tracing";
     }
 }
 

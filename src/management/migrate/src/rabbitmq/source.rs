@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::definitions::{self, Object};
 use super::keys::KEYS;
-use super::{advanced, file};
+use super::{advanced, file, installed};
 use crate::conf::{Entry, last};
 use crate::{Error, Files, Origin, Outcome, Plan, SourceFile};
 
@@ -67,6 +67,8 @@ pub(super) struct Source {
     pub(super) is_complete: bool,
     /// Whether definitions take the place of the default user.
     pub(super) has_definitions: bool,
+    /// Whether a broker starts from the plan.
+    pub(super) is_live: bool,
     seen: HashSet<PathBuf>,
 }
 
@@ -79,6 +81,7 @@ impl Source {
             objects: Vec::new(),
             is_complete: true,
             has_definitions: false,
+            is_live: false,
             seen: HashSet::new(),
         }
     }
@@ -151,15 +154,33 @@ impl Source {
         });
         all.extend(main.map(|main| companions(main, files)).transpose()?.into_iter().flatten());
         all.sort_by_key(|(format, file)| (*format, !is_main(file)));
+        let is_complete = main.is_some() || all.iter().any(|(format, _)| *format == Format::Conf);
+        let source = Source::read_all(&all, is_complete, files, plan)?;
+        for file in found.iter().filter(|file| !source.seen.contains(&file.path)) {
+            let detail = "is not planned, because RabbitMQ does not read it; plan it separately if you need it";
+            plan.advise(file.origin(), file.name(), detail);
+        }
+        Ok(source)
+    }
+
+    /// Reads files that are sorted by their format, and the definitions that they name.
+    pub(super) fn read_all(
+        all: &[(Format, SourceFile)],
+        is_complete: bool,
+        files: &Files<'_>,
+        plan: &mut Plan,
+    ) -> Result<Source, Error> {
         let (_, first) =
             all.first().ok_or_else(|| Error::new(Origin::whole("rabbitmq.conf"), "not found"))?;
-        let mut source = Source::new(first.origin());
-        source.is_complete =
-            main.is_some() || all.iter().any(|(format, _)| *format == Format::Conf);
+        let is_live = files.disk.is_live();
+        let mut source = Source { is_complete, is_live, ..Source::new(first.origin()) };
         let (settings, exports) =
             all.split_at(all.partition_point(|(format, _)| *format < Format::Definitions));
         for (format, file) in settings {
             source.read_file(*format, file, files, plan, 0)?;
+        }
+        if is_live {
+            installed::follow_variables(&mut source, files, plan)?;
         }
         let mut paths = Vec::new();
         for entry in DEFINITIONS.into_iter().filter_map(|key| source.get(key)) {
@@ -175,11 +196,11 @@ impl Source {
         for path in paths {
             source.read_file(Format::Definitions, &files.read(&path)?, files, plan, 0)?;
         }
-        for file in found.iter().filter(|file| !source.seen.contains(&file.path)) {
-            let detail = "is not planned, because RabbitMQ does not read it; plan it separately if you need it";
-            plan.note(Outcome::Manual, file.origin(), file.name(), detail);
-        }
         Ok(source)
+    }
+
+    pub(super) fn has_read(&self, path: &Path) -> bool {
+        self.seen.contains(path)
     }
 
     fn read_file(
@@ -288,7 +309,7 @@ pub(super) fn is_name(name: &str) -> bool {
     (1..=255).contains(&name.len()) && !name.contains(char::is_control)
 }
 
-fn listed(directory: &Path, suffix: &str, files: &Files<'_>) -> Vec<PathBuf> {
+pub(super) fn listed(directory: &Path, suffix: &str, files: &Files<'_>) -> Vec<PathBuf> {
     let mut paths = files.list_files(directory).unwrap_or_default();
     paths.retain(|path| path.to_string_lossy().ends_with(suffix));
     paths

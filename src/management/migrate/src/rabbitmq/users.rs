@@ -11,6 +11,9 @@ use super::source::Source;
 use crate::conf::{self, Entry, Listeners};
 use crate::{Outcome, Plan};
 
+/// The subject of the item that says why guest is restricted.
+pub const REMOTE_GUEST: &str = "remote logins of guest";
+
 const NO_INTERNAL: &str =
     "is imported without its password, because the internal backend is not enabled";
 
@@ -22,9 +25,10 @@ pub(super) fn plan(
     plan: &mut Plan,
 ) {
     let loopback = loopback_users(source);
-    let keeps_guest = default_user(source, !loopback.get(GUEST).copied().unwrap_or(false), objects);
+    let is_guest_remote = !loopback.get(GUEST).copied().unwrap_or(false);
+    let keeps_guest = default_user(source, is_guest_remote, objects, plan);
     for user in objects.iter_mut().filter(|object| object.is("users")) {
-        hash_password(user);
+        hash_password(user, plan);
         let is_local =
             loopback.get(user.text("name")) == Some(&true) || user.value["loopback_only"] == true;
         user.value["loopback_only"] = is_local.into();
@@ -33,7 +37,7 @@ pub(super) fn plan(
             user.note(Outcome::Changed, NO_INTERNAL);
         } else if user.text("name") == GUEST && is_local {
             user.note(Outcome::Same, "can log in only from the broker's machine");
-        } else if user.text("name") == GUEST {
+        } else if user.text("name") == GUEST && !source.is_live {
             user.note(
                 Outcome::Manual,
                 "can log in from other machines, as before; change its password",
@@ -44,6 +48,13 @@ pub(super) fn plan(
     for protocol in ["mqtt", "stomp"] {
         anonymous(source, protocol, listeners, objects, plan);
     }
+    // After the anonymous users are copied, because the source has asked for those.
+    for user in objects.iter_mut().filter(|user| source.is_live && is_public_login(user)) {
+        user.value["loopback_only"] = true.into();
+        let detail = "can log in only from the broker's machine, because its password is public; \
+                      to allow other machines as before, set ISTHMUS__AUTH__REMOTE_GUEST=true";
+        plan.advise(user.origin.clone(), REMOTE_GUEST, detail);
+    }
     if !keeps_guest || !has_internal_logins {
         let is_administrator =
             |o: &Object| o.is("users") && o.value["tags"].to_string().contains("administrator");
@@ -53,6 +64,14 @@ pub(super) fn plan(
             has_external || has_internal_logins && objects.iter().any(is_administrator);
         conf::turn_guest_off(plan, source.origin.clone(), has_administrator);
     }
+}
+
+/// Whether other machines can log in as guest with the password guest.
+fn is_public_login(user: &Object) -> bool {
+    user.is("users")
+        && user.text("name") == GUEST
+        && user.value["loopback_only"] != true
+        && has_password(user, GUEST)
 }
 
 /// Whether users are restricted to local clients, by name.
@@ -70,7 +89,12 @@ fn loopback_users(source: &Source) -> HashMap<String, bool> {
 }
 
 /// Adds the user of RabbitMQ's first start. Returns whether Isthmus's own `guest` is just like it.
-fn default_user(source: &Source, is_guest_remote: bool, objects: &mut Vec<Object>) -> bool {
+fn default_user(
+    source: &Source,
+    is_guest_remote: bool,
+    objects: &mut Vec<Object>,
+    plan: &mut Plan,
+) -> bool {
     // A missing file may replace the well-known password.
     if source.has_definitions || !source.is_complete && source.get("default_pass").is_none() {
         return false;
@@ -107,6 +131,7 @@ fn default_user(source: &Source, is_guest_remote: bool, objects: &mut Vec<Object
             .map(|key| text(key, ".*").unwrap_or_default());
     let origin = own[0].map_or(&source.origin, |(_, entry)| &entry.origin);
     let vhost = source.default_vhost();
+    plan.for_start.default_user = Some(name.to_owned());
     let user = json!({ "name": name, "password": password, "tags": tags });
     let permission = json!({ "user": name, "vhost": vhost, "configure": configure, "write": write, "read": read });
     objects.extend(
@@ -116,14 +141,16 @@ fn default_user(source: &Source, is_guest_remote: bool, objects: &mut Vec<Object
     false
 }
 
-fn hash_password(user: &mut Object) {
+fn hash_password(user: &mut Object, plan: &mut Plan) {
     let Some(password) = user.remove("password") else { return };
     // As in RabbitMQ, a hash takes precedence.
     if !user.text("password_hash").is_empty() || password == "" {
         return;
     }
-    match password.as_str().and_then(|password| conf::hashing()?.hash(password.as_bytes()).ok()) {
-        Some(hash) => {
+    let password = password.as_str();
+    match password.zip(password.and_then(|text| conf::hashing()?.hash(text.as_bytes()).ok())) {
+        Some((password, hash)) => {
+            plan.for_start.passwords.insert(hash.text(), password.to_owned());
             user.value["password_hash"] = hash.text().into();
             user.value["hashing_algorithm"] = hash.algorithm().into();
         }

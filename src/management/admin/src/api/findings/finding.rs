@@ -119,6 +119,7 @@ kinds! {
     EncryptionMixed "encryption_mixed" Warning,
     EncryptionRequested "encryption_requested" Warning,
     EncryptionInProgress "encryption_in_progress" Note,
+    DataNotOnVolume "data_not_on_volume" Warning,
     GuestFromElsewhere "guest_from_elsewhere" Warning,
     OnlyGuest "only_guest" Note,
 }

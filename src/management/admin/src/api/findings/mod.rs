@@ -216,6 +216,7 @@ impl Api {
         found.extend(cluster::clock::check(self.broker()?));
         found.extend(cluster::damage_findings::check(self));
         found.extend(cluster::security_findings::check(self));
+        found.extend(cluster::volume_findings::check(self));
         found.extend(cluster::report_findings::check(self, &node_report)?);
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));

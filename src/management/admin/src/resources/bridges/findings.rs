@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use isthmus_api::bridges::{BridgeSourceType, BridgeState, BridgeStatus};
+use isthmus_api::bridges::{BridgeSourceType, BridgeState, BridgeStatus, BridgeType};
 
 use crate::api::findings::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use crate::api::findings::trend::Growth;
@@ -79,6 +79,18 @@ impl Track {
         if let Some(since) = self.failing_since {
             let is_long = now.duration_since(since) >= URGENT_AFTER;
             return Some(failure(bridge, about).graded(Severity::Urgent, is_long));
+        }
+        // No backlog shows what it misses: its source may be remote, or an exchange.
+        if bridge.state.is_paused() && bridge.owner.is_none() && bridge.kind == BridgeType::Dynamic
+        {
+            return Some(Finding::new(
+                Kind::BridgePaused,
+                about,
+                format!("Bridge {name} is paused"),
+                "It was imported and has not been started, so it forwards nothing.",
+                "Resume it when no other broker runs it. To run the bridges of a definitions \
+                 file, set definitions.start_bridges.",
+            ));
         }
         if bridge.state.is_paused() {
             let finding = Finding::new(

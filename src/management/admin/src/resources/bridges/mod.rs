@@ -256,19 +256,19 @@ fn shovel(bridge: BridgeStatus) -> ShovelStatus {
         | BridgeState::Unroutable
         | BridgeState::Full => ("terminated", "running"),
         BridgeState::Throttled => ("running", "flow"),
-        BridgeState::Stalled
-        | BridgeState::Blocked
-        | BridgeState::Paused
-        | BridgeState::Drained => ("running", "blocked"),
+        BridgeState::Stalled | BridgeState::Blocked => ("running", "blocked"),
+        BridgeState::Paused | BridgeState::Drained => ("terminated", "blocked"),
         BridgeState::Running | BridgeState::Idle | BridgeState::Draining => ("running", "running"),
     };
+    let paused =
+        bridge.state.is_paused().then(|| "paused; run `isthmus bridges resume`".to_owned());
     let remaining = bridge.remaining.map_or(ShovelRemaining::Unlimited, ShovelRemaining::Messages);
     ShovelStatus {
         name: bridge.name,
         vhost: bridge.vhost,
         node: bridge.node,
         kind: bridge.kind,
-        reason: bridge.reason,
+        reason: bridge.reason.or(paused),
         ends: bridge.ends,
         state,
         blocked_status,

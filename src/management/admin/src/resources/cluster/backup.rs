@@ -1,6 +1,8 @@
 //! Backups: a consistent copy of the running broker in a local directory.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
 use axum::Json;
@@ -13,6 +15,13 @@ use isthmus_broker::{Backup, BackupError, BackupOptions, RestorePause};
 use crate::api::body::Body;
 use crate::api::caller::{Caller, Tag};
 use crate::api::{Api, ApiError, ApiState};
+
+impl Api {
+    /// Adds a file to every backup. Only the first call has an effect.
+    pub fn add_to_backups(&self, name: &'static str, content: Vec<u8>) {
+        self.backup_extra.set((name, content)).ok();
+    }
+}
 
 /// Makes a backup and describes it.
 pub(super) async fn post(
@@ -81,6 +90,12 @@ async fn write(
             ApiError::Failed(error.to_string())
         }
     })?;
+    if let Some((name, content)) = api.backup_extra.get() {
+        let path = staged.path().join(name);
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        let written = file.and_then(|mut file| file.write_all(content).and(file.sync_all()));
+        written.map_err(failed)?;
+    }
     staged.complete().map_err(failed)?;
     Ok(backup)
 }

@@ -14,6 +14,7 @@ pub(crate) mod nodes;
 pub(crate) mod progress_findings;
 pub(crate) mod report_findings;
 pub(crate) mod security_findings;
+pub(crate) mod volume_findings;
 
 use crate::api::routes::{Route, table};
 

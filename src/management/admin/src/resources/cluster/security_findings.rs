@@ -12,9 +12,8 @@ impl Api {
 }
 
 pub(crate) fn check(api: &Api) -> Option<Finding> {
-    let (about, is_local) =
-        (About::User("guest"), api.directory.load().user("guest")?.loopback_only);
-    if !is_local {
+    let (about, directory) = (About::User("guest"), api.directory.load());
+    if !directory.is_loopback_only("guest", directory.user("guest")?) {
         return Some(Finding::new(
             Kind::GuestFromElsewhere,
             about,

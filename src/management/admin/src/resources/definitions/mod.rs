@@ -1,6 +1,8 @@
 //! The routes that export and import definitions.
 
+pub(crate) mod file;
 mod form;
+mod links;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +41,8 @@ impl Api {
             hashing: self.hashing.clone(),
             settings_lock: Arc::clone(&self.changing),
             aws: self.aws_definitions.get().cloned(),
+            links: links::of(self),
+            starts_links: false,
             author: request::author(),
         })
     }

@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_broker::Settings;
 use isthmus_definitions::objects::parameter::{
-    EXTERNAL_OWNER, OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE,
+    EXTERNAL_OWNER, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT, VALUE, owner,
 };
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
@@ -41,10 +41,6 @@ pub(super) fn all(settings: &Settings) -> impl Iterator<Item = Upstream<'_>> {
         let (component, name) = key.component_and_name()?;
         (component == UPSTREAM_COMPONENT).then(|| Upstream { vhost: &key.vhost, name, table })
     })
-}
-
-fn owner(table: &Table) -> Option<&str> {
-    table.get(OWNER).or_else(|| table.get(EXTERNAL_OWNER))?.as_str()
 }
 
 /// Refuses a caller who is trusted less than the owner.

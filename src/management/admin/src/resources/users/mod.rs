@@ -295,7 +295,7 @@ async fn delete(
 
 /// Removes a user with permissions, limits, access keys, IAM policies and the roles that act as the
 /// user, and closes the user's connections.
-async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
+pub(crate) async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
     let _guard = api.changing.lock().await;
     if api.directory.load().user(name).is_none() {
         return Err(ApiError::NotFound);

@@ -1,0 +1,214 @@
+//! Starting from another broker's configuration (ADR 53). It is planned in memory at every start: its
+//! settings become a layer of the configuration, and its definitions are imported like a file.
+
+mod choice;
+mod record;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fmt, fs, io};
+
+use bytes::Bytes;
+use isthmus_admin::FileRole;
+use isthmus_cli::{complain, plan_report};
+use isthmus_migrate::{self as migrate, Files, Item, Kind, LiveDisk, LocalDisk, Plan, rabbitmq};
+
+pub(crate) use self::record::FILE as RECORD_FILE;
+use self::record::Record;
+use crate::config::image::SUBDIRECTORY;
+use crate::config::{Config, Origin, Problem, Sources};
+use crate::{default_user, plan_check};
+
+/// How many open items a refusal names, and how many a start logs.
+const NAMED_MAX: usize = 5;
+const LOGGED_MAX: usize = 100;
+
+/// What a start takes from the plan, beside its settings.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Start {
+    pub(crate) record: Record,
+    pub(crate) kind: Option<Kind>,
+    /// As JSON.
+    pub(crate) definitions: Bytes,
+    pub(crate) role: FileRole,
+    pub(crate) default_user: Option<migrate::DefaultUser>,
+    /// What differs from the source and needs attention.
+    open_items: Vec<Item>,
+}
+
+impl fmt::Debug for Start {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Start").field("record", &self.record).finish_non_exhaustive()
+    }
+}
+
+/// Whether the data directory was last started from a source.
+pub(crate) fn is_remembered(data_dir: &Path) -> bool {
+    data_dir.join(RECORD_FILE).exists()
+}
+
+/// Whether `source.path` names a source.
+pub(crate) fn is_named(config: &Config) -> bool {
+    !["", choice::NONE].map(Path::new).contains(&&*config.source.path)
+}
+
+/// Loads the configuration for a start. Prints the plan's report if the start is refused.
+///
+/// # Errors
+/// The problems of the configuration, or why the source cannot be run.
+pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
+    let refused = |message| vec![Problem { origin: Origin::Source, key: String::new(), message }];
+    let own = Config::load_partial(sources)?;
+    let files = Files { disk: &LiveDisk(LocalDisk), variables: variables(sources) };
+    let Some(record) = choice::choose(&own, sources, &files).map_err(refused)? else {
+        return Config::load_whole(sources);
+    };
+    let mut plan = plan(&record, &own, sources, &files).map_err(refused)?;
+    check(&plan, &record, &own).map_err(refused)?;
+    let default_user = plan.prepare_start();
+    plan.settings.remove("data_dir");
+    // The image takes the old broker's place, so nothing else runs its bridges.
+    if record.is_automatic {
+        plan.set("definitions.start_bridges", true);
+    }
+    let layer = Some((record.path.clone(), plan.settings.to_string()));
+    let config = Config::load_whole(&Sources { plan: layer, ..sources.clone() })?;
+    let is_mirrored = plan.kind.is_some_and(Kind::mirrors_files);
+    plan.items.retain(|item| item.is_open() || item.widens_access());
+    let start = Start {
+        record,
+        kind: plan.kind,
+        definitions: serde_json::Value::from(plan.definitions).to_string().into(),
+        role: if is_mirrored { FileRole::MirroredSource } else { FileRole::Source },
+        default_user,
+        open_items: plan.items,
+    };
+    Ok(Config { start: Some(start), ..config })
+}
+
+/// The environment, with the values of the default user's `_FILE` variables.
+fn variables(sources: &Sources) -> BTreeMap<String, String> {
+    let text = sources
+        .environment
+        .iter()
+        .filter_map(|(name, value)| Some((name.to_str()?.to_owned(), value.to_str()?.to_owned())));
+    text.chain(default_user::rabbitmq_variables(&sources.environment)).collect()
+}
+
+fn plan(
+    Record { path, .. }: &Record,
+    config: &Config,
+    sources: &Sources,
+    files: &Files<'_>,
+) -> Result<Plan, String> {
+    let is_installed =
+        sources.image_root().is_some_and(|root| root.join(choice::RABBITMQ) == *path);
+    let plan = match is_installed {
+        true => rabbitmq::plan_installed(path, files),
+        false => migrate::plan_path(path, config.source.kind.parse().ok(), files),
+    };
+    let mut plan = plan.map_err(|error| error.to_string().replace(char::is_control, " "))?;
+    plan_check::verify(&mut plan, &path.display().to_string()).map_err(|it| it.to_string())?;
+    Ok(plan)
+}
+
+/// Refuses a plan that would allow more than the source, or handle messages differently.
+fn check(plan: &Plan, record: &Record, config: &Config) -> Result<(), String> {
+    let subjects = |is_it: &dyn Fn(&Item) -> bool| {
+        let all: Vec<String> = plan
+            .items
+            .iter()
+            .filter(|it| is_it(it))
+            .map(|it| format!("{:?}", it.subject))
+            .collect();
+        let more = if all.len() > NAMED_MAX { " and more" } else { "" };
+        (!all.is_empty()).then(|| all[..all.len().min(NAMED_MAX)].join(", ") + more)
+    };
+    let wider = subjects(&|item| item.widens_access() && !config.source.accept_wider_access);
+    let manual =
+        subjects(&|item| item.is_open() && !item.is_advisory && !config.source.accept_manual_items);
+    let reasons = [
+        wider.map(|subjects| {
+            format!(
+                "Access would be wider than at the source: {subjects}. Change the source, or set \
+                 ISTHMUS__SOURCE__ACCEPT_WIDER_ACCESS=true."
+            )
+        }),
+        manual.map(|subjects| {
+            format!(
+                "These items may affect messages: {subjects}. Fix them as the report says \
+                 (placeholders are read from the environment), or set \
+                 ISTHMUS__SOURCE__ACCEPT_MANUAL_ITEMS=true."
+            )
+        }),
+    ];
+    let reasons: Vec<String> = reasons.into_iter().flatten().collect();
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let path = record.path.display().to_string();
+    complain(&plan_report(plan, &path));
+    Err(format!("cannot start from {path}. {}", reasons.join(" ")))
+}
+
+/// Logs what an operator must know about the source, and about one that is not used.
+pub(crate) fn log(config: &Config, sources: &Sources) {
+    if let Some(Start { record, open_items, .. }) = &config.start {
+        let source = record.path.display();
+        tracing::info!(%source, "starting from another broker's configuration; `isthmus migrate plan` lists the differences");
+        // The variable has settled this one.
+        let is_settled =
+            |item: &&Item| config.auth.remote_guest && item.subject == rabbitmq::REMOTE_GUEST;
+        for item in open_items.iter().filter(|item| !is_settled(item)).take(LOGGED_MAX) {
+            let (subject, origin) = (item.subject.escape_debug(), &item.origin);
+            tracing::warn!(%origin, "{subject}: {}", item.detail);
+        }
+    } else if let Some(root) = sources.image_root()
+        && config.source.path != Path::new(choice::NONE)
+    {
+        let files = Files { disk: &LocalDisk, variables: BTreeMap::new() };
+        for path in choice::mounted(root, &files) {
+            tracing::warn!(
+                path = %path.display(),
+                "this configuration is not used, because the broker has its own configuration file \
+                 or data; to use it, set ISTHMUS__SOURCE__PATH"
+            );
+        }
+    }
+    if let Some(volume) = &config.unused_volume {
+        tracing::warn!(
+            volume = %volume.display(),
+            user = rustix::process::geteuid().as_raw(),
+            "the data is not on this volume, and is lost when the container is removed; make the \
+             volume writable for this user and recreate the container, or mount a volume at {}",
+            config.data_dir().display()
+        );
+    }
+    log_rabbitmq_data(config, sources);
+}
+
+fn log_rabbitmq_data(config: &Config, sources: &Sources) {
+    let is_rabbitmq = config.start.as_ref().is_some_and(|it| it.kind == Some(Kind::RabbitMq));
+    let Some(root) = sources.image_root().or(is_rabbitmq.then_some(Path::new("/"))) else { return };
+    let variables = variables(sources);
+    let named = ["RABBITMQ_MNESIA_DIR", "RABBITMQ_MNESIA_BASE"].map(|name| variables.get(name));
+    let usual = root.join("var/lib/rabbitmq/mnesia");
+    let path = named.into_iter().flatten().next().map_or(&*usual, Path::new);
+    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+    if entries.any(|entry| ![SUBDIRECTORY, "lost+found"].iter().any(|it| entry.file_name() == *it))
+    {
+        tracing::warn!(
+            path = %path.display(),
+            "RabbitMQ's data is not read, and its messages need a move: start RabbitMQ on it, and \
+             use `isthmus migrate move`; see docs/guides/moving-messages.md"
+        );
+    }
+}
+
+/// Makes the data directory remember the source of this start, or that there is none.
+///
+/// # Errors
+/// If it cannot be written.
+pub(crate) fn remember(config: &Config) -> io::Result<()> {
+    Record::store(config.start.as_ref().map(|start| &start.record), config.data_dir())
+}

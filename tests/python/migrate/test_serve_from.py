@@ -1,0 +1,297 @@
+"""Starting from another broker's configuration, with `--from` and in the image."""
+
+import base64
+import hashlib
+import json
+import shutil
+import socket
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import pika
+import pytest
+
+from broker import LISTENERS, Broker, DidNotStart, binary
+from helpers import eventually, get_all
+from node_cli import must, on_node
+from ports import Ports
+
+ROOT = Path(__file__).resolve().parents[3]
+FREE_HTTP = {"listeners.http": "127.0.0.1:0"}
+
+pytestmark = pytest.mark.single_node("takes its listeners and data directory from the source")
+
+
+class Planned(Broker):
+    """Has no settings but the given ones."""
+
+    def __init__(self, data_dir, source, settings=None):
+        super().__init__(data_dir)
+        self.source, self.settings = source, FREE_HTTP | (settings or {})
+
+    def command(self):
+        return super().command() + (["--from", str(self.source)] if self.source else [])
+
+
+@pytest.fixture
+def ports():
+    with Ports() as ports:
+        yield ports.take(3)
+
+
+def write(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(content if isinstance(content, str) else json.dumps(content))
+    return folder
+
+
+def channel(port, user, password, vhost="/"):
+    parameters = pika.ConnectionParameters("127.0.0.1", port, vhost, pika.PlainCredentials(user, password))
+    return pika.BlockingConnection(parameters).channel()
+
+
+def mqtt_accepts(port, user, password):
+    def field(text):
+        return len(text).to_bytes(2, "big") + text.encode()
+    body = field("MQTT") + b"\x04\xc2\x00\x3c" + field("probe") + field(user) + field(password)
+    with socket.create_connection(("127.0.0.1", port), 20) as client:
+        client.sendall(bytes([0x10, len(body)]) + body)
+        return client.recv(4) == b"\x20\x02\x00\x00"
+
+
+def proxied_login(broker, user, password):
+    """A proxy's header makes a request count as remote."""
+    url = json.loads((broker.data_dir / "admin.secret").read_text())["url"]
+    login = base64.b64encode(f"{user}:{password}".encode()).decode()
+    headers = {"authorization": f"Basic {login}", "x-forwarded-for": "127.0.0.1"}
+    try:
+        return urllib.request.urlopen(urllib.request.Request(f"{url}/api/whoami", headers=headers)).status
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def users(broker):
+    return {user["name"] for user in json.loads(must(broker, "users", "list", "--json"))}
+
+
+def test_rabbitmq_is_planned_at_every_start_but_its_default_user_is_created_once(tmp_path, ports, monkeypatch):
+    monkeypatch.setenv("APP_PASSWORD", "from the environment")
+    conf = "listeners.tcp.default = 127.0.0.1:{}\ndefault_user = app\ndefault_pass = $(APP_PASSWORD)\n"
+    source = write(tmp_path / "etc", {"rabbitmq.conf": conf.format(ports[0]) + "consumer_timeout = 60000"})
+    with Planned(tmp_path / "data", source) as broker:
+        assert broker.ports.keys() == {"amqp", "http"}
+        assert "consumer_timeout: there is no default timeout" in broker.log()
+        channel(ports[0], "app", "from the environment").connection.close()
+        assert users(broker) == {"app"}
+        must(broker, "users", "delete", "app", "--yes")
+
+        write(source, {"rabbitmq.conf": conf.format(ports[1]) + "cluster_name = edited"})
+        broker.restart()
+        assert broker.ports["amqp"] == ports[1] and users(broker) == set()
+
+
+def test_the_data_directory_and_its_backups_need_their_source(tmp_path, ports):
+    source = write(tmp_path / "etc", {"rabbitmq.conf": f"listeners.tcp.default = 127.0.0.1:{ports[0]}"})
+    with Planned(tmp_path / "data", source) as broker:
+        must(broker, "backup", tmp_path / "backup")
+    for data in ("data", "backup"):
+        with pytest.raises(DidNotStart, match=f"last started from {source}.*--from none"):
+            Broker(tmp_path / data).start()
+    with Broker(tmp_path / "data", {"source.path": "none"}), pytest.raises(DidNotStart, match="No such file"):
+        Planned(tmp_path / "other", tmp_path / "missing").start()
+    with Broker(tmp_path / "data") as broker:
+        assert users(broker) == {"guest"}
+
+
+@pytest.mark.parametrize(("line", "reason", "setting"), [
+    ("cluster_formation.classic_config.nodes.1 = rabbit@one", "may affect messages", "accept_manual_items"),
+    ("ssl_options.depth = 1", "Access would be wider", "accept_wider_access"),
+])
+def test_a_start_is_refused_with_the_report(tmp_path, ports, certificates, line, reason, setting):
+    tls = {"certfile": "server.pem", "keyfile": "server.key", "cacertfile": "ca.pem"}
+    lines = [f"listeners.tcp.1 = 127.0.0.1:{ports[0]}", f"listeners.ssl.1 = 127.0.0.1:{ports[1]}", line,
+             "ssl_options.verify = verify_peer", *(f"ssl_options.{key} = {certificates / name}" for key, name in tls.items())]
+    source = write(tmp_path / "etc", {"rabbitmq.conf": "\n".join(lines)})
+    with pytest.raises(DidNotStart, match=f"(?s)Items: .*{reason}.*{setting.upper()}"):
+        Planned(tmp_path / "data", source).start()
+    assert not (tmp_path / "data").exists()
+    with Planned(tmp_path / "data", source, {f"source.{setting}": "true"}) as broker:
+        assert broker.ports["amqps"] == ports[1]
+
+
+def mosquitto_passwords(*names):
+    """Each password is "secret"."""
+    salt = b"twelve bytes"
+    digest = hashlib.pbkdf2_hmac("sha512", b"secret", salt, 101)
+    return "".join(f"{name}:$7$101${base64.b64encode(salt).decode()}${base64.b64encode(digest).decode()}\n"
+                   for name in names)
+
+
+def test_what_disappears_from_mosquittos_files_is_removed(tmp_path, ports):
+    bridge = "connection cloud\naddress 127.0.0.1:1\ntopic commands/# in 1\ntopic readings/# out 1\n"
+    conf = f"listener {ports[0]} 127.0.0.1\nallow_anonymous false # devices log in\npassword_file {tmp_path}/secrets/passwd\n"
+    source = write(tmp_path, {"etc/mosquitto.conf": conf + bridge, "secrets/passwd": mosquitto_passwords("kept", "stolen")})
+
+    def bridges():
+        return {one["name"]: one for one in json.loads(must(broker, "bridges", "list", "--json"))}
+
+    with Planned(tmp_path / "data", source / "etc", {"definitions.start_bridges": "true"}) as broker:
+        assert mqtt_accepts(ports[0], "stolen", "secret") and not mqtt_accepts(ports[0], "kept", "wrong")
+        must(broker, "add_user", "operator", "secret", program="rabbitmqctl")
+        eventually(lambda: on_node(broker, "publish", "--exchange", "amq.topic", "readings.1", "21.5")[0] == 0)
+
+        write(source, {"etc/mosquitto.conf": conf, "secrets/passwd": mosquitto_passwords("kept")})
+        broker.restart()
+        assert users(broker) == {"kept", "operator"}
+        assert mqtt_accepts(ports[0], "kept", "secret") and not mqtt_accepts(ports[0], "stolen", "secret")
+        # It stays until its backlog is forwarded.
+        eventually(lambda: {name: one.get("backlog", 0) + one["in_flight"] for name, one in bridges().items()}
+                   == {"cloud-2-out": 1})
+
+
+ACTIVEMQ = """<beans xmlns="http://www.springframework.org/schema/beans">
+<broker xmlns="http://activemq.apache.org/schema/core" brokerName="main">
+  <destinations><queue physicalName="orders"/></destinations>
+  <plugins><simpleAuthenticationPlugin><users>
+    <authenticationUser username="app" password="secret" groups="users"/>
+  </users></simpleAuthenticationPlugin></plugins>
+  <transportConnectors><transportConnector name="openwire" uri="tcp://127.0.0.1:PORT"/></transportConnectors>
+</broker></beans>"""
+ARTEMIS = """<configuration xmlns="urn:activemq"><core xmlns="urn:activemq:core">
+  <security-enabled>false</security-enabled>
+  <acceptors><acceptor name="amqp">tcp://127.0.0.1:PORT?protocols=AMQP</acceptor></acceptors>
+  <addresses><address name="orders"><anycast><queue name="orders"/></anycast></address></addresses>
+</core></configuration>"""
+ELASTICMQ = 'rest-sqs { bind-port = PORT, bind-hostname = "127.0.0.1" }\nqueues { orders {} }'
+
+
+@pytest.mark.parametrize(("name", "text"), [
+    ("activemq.xml", ACTIVEMQ), ("broker.xml", ARTEMIS), ("elasticmq.conf", ELASTICMQ),
+], ids=["activemq", "artemis", "elasticmq"])
+def test_other_kinds_start_and_are_imported_once(tmp_path, ports, name, text):
+    source = write(tmp_path / "etc", {name: text.replace("PORT", str(ports[0]))})
+    with Planned(tmp_path / "data", source / name) as broker:
+        assert ports[0] in broker.ports.values()
+        must(broker, "queues", "delete", "orders", "--yes")
+        assert "definitions imported" not in broker.restart().log()
+        assert "orders" not in must(broker, "queues", "list")
+
+
+class Image(Broker):
+    """The image's files below `root`, with its volumes as Docker mounts them."""
+
+    def __init__(self, root, ports):
+        super().__init__(root / "var/lib/isthmus")
+        self.root, self.settings = root, {}
+        defaults = f'data_dir = "{self.data_dir}"\nstorage.segment_bytes = "4 MiB"'
+        listeners = "[listeners]\n" + "".join(f'{name} = "127.0.0.1:0"\n' for name in LISTENERS)
+        write(root, {"usr/share/isthmus/defaults.toml": defaults, "etc/isthmus/isthmus.toml": defaults,
+                     "usr/share/isthmus/listeners.toml": listeners,
+                     "etc/rabbitmq/conf.d/10-defaults.conf": (ROOT / "packaging/container/10-defaults.conf").read_text()})
+        self.conf = f"listeners.tcp.default = 127.0.0.1:{ports[0]}\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {ports[1]}\n"
+        self.extra_env = {"ISTHMUS_IMAGE_ROOT": str(root), "ISTHMUS_CONFIG": f"{root}/etc/isthmus/isthmus.toml",
+                          "ISTHMUS_CONFIG_DEFAULTS": f"{root}/usr/share/isthmus/defaults.toml"}
+        self.mount()
+
+    def mount(self, *volumes):
+        lines = [f"1 0 8:1 /volumes/{'a1' * 32}/_data {self.root}/var/lib/isthmus rw - ext4 disk rw"]
+        for volume in volumes:
+            (self.root / volume).mkdir(parents=True, exist_ok=True)
+            lines.append(f"2 0 8:1 /volumes/shop_broker/_data {self.root / volume} rw - ext4 disk rw")
+        write(self.root, {"proc/self/mountinfo": "\n".join(lines)})
+
+    def configure(self, conf="", **files):
+        write(self.root / "etc/rabbitmq", {"rabbitmq.conf": self.conf + conf, "enabled_plugins": "[rabbitmq_management]."} | files)
+
+    def command(self):
+        return [str(binary()), "serve"]
+
+    def run(self, *words, **options):
+        return must(self, *words, **options, **self.extra_env)
+
+
+@pytest.fixture
+def image(tmp_path, ports):
+    image = Image(tmp_path, ports)
+    yield image
+    if image.process and image.process.poll() is None:
+        image.kill()
+
+
+def test_the_image_provisions_from_mounted_files(image, ports):
+    shovel = {"src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"}
+    definitions = {
+        "vhosts": [{"name": "/"}], "users": [{"name": "app", "password": "secret", "tags": ""}],
+        "permissions": [{"user": "app", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
+        "queues": [{"vhost": "/", "name": name, "durable": True, "arguments": {}} for name in ("in", "out")],
+        "parameters": [{"vhost": "/", "component": "shovel", "name": "move", "value": shovel}],
+    }
+    image.configure(**{"shop.json": definitions})
+    image.extra_env |= {"RABBITMQ_DEFAULT_USER": "unused", "RABBITMQ_DEFAULT_PASS": "unused",
+                        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": '+S 2 -rabbit load_definitions "shop.json"'}
+    image.start()
+    assert image.ports == {"amqp": ports[0], "http": ports[1]}
+    assert "has no effect" not in image.log()
+    image.run("health")
+    assert image.run("-s", "list_users", program="rabbitmqctl").split() == ["app", "[]"]
+    app = channel(ports[0], "app", "secret")
+    app.basic_publish("", "in", b"order")
+    eventually(lambda: get_all(app, "out"))
+
+    image.stop()
+    del image.extra_env["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"]
+    shutil.rmtree(image.root / "etc/rabbitmq")
+    with pytest.raises(DidNotStart, match="ISTHMUS__SOURCE__PATH=none"):
+        image.start()
+
+
+@pytest.mark.parametrize("is_configured", [False, True])
+def test_remote_guest_needs_the_variable_that_the_log_names(image, is_configured):
+    if is_configured:
+        image.configure("loopback_users.guest = false")
+    image.start()
+    assert proxied_login(image, "guest", "guest") == 401
+    eventually(lambda: any("login refused" in line and "ISTHMUS__AUTH__REMOTE_GUEST=true" in line for line in image.output))
+    image.extra_env["ISTHMUS__AUTH__REMOTE_GUEST"] = "true"
+    assert proxied_login(image.restart(), "guest", "guest") == 200
+    del image.extra_env["ISTHMUS__AUTH__REMOTE_GUEST"]
+    assert proxied_login(image.restart(), "guest", "guest") == 401
+
+
+@pytest.mark.parametrize("is_configured", [False, True])
+def test_a_password_alone_is_guests(image, is_configured):
+    if is_configured:
+        image.configure("default_pass = overridden", **{"definitions.json": {"users": [{"name": "unread", "password": "x"}]}})
+    image.extra_env["RABBITMQ_DEFAULT_PASS"] = "${not a placeholder}"
+    image.start()
+    assert proxied_login(image, "guest", "${not a placeholder}") == 200
+    assert "unread" not in image.run("users", "list")
+    assert ("no setting names it" in image.log()) == is_configured
+
+
+def test_mounted_files_do_not_change_a_broker_with_data_or_its_own_configuration(image):
+    image.start()
+    image.configure()
+    assert "mqtt" in image.restart().ports and "this configuration is not used" in image.log()
+    image.stop()
+    shutil.rmtree(image.data_dir)
+    write(image.root, {"etc/isthmus/isthmus.toml": 'log.format = "text"'})
+    assert "mqtt" in image.start().ports and "this configuration is not used" in image.log()
+
+
+def test_the_data_goes_to_the_old_brokers_volume(image):
+    image.mount("var/lib/rabbitmq")
+    write(image.root, {"var/lib/rabbitmq/mnesia/rabbit@shop/cluster_nodes.config": ""})
+    image.start()
+    assert "its messages need a move" in image.log()
+    assert (image.root / "var/lib/rabbitmq/isthmus/FORMAT").exists() and not image.data_dir.exists()
+
+
+def test_a_volume_that_holds_no_data_is_reported(image):
+    image.start()
+    image.mount("mosquitto/data")
+    image.restart()
+    assert "lost when the container is removed" in image.log()
+    eventually(lambda: "lost when the container is removed" in image.run("status"), 30)
