@@ -170,13 +170,13 @@ ELASTICMQ = 'rest-sqs { bind-port = PORT, bind-hostname = "127.0.0.1" }\nqueues 
 @pytest.mark.parametrize(("name", "text"), [
     ("activemq.xml", ACTIVEMQ), ("broker.xml", ARTEMIS), ("elasticmq.conf", ELASTICMQ),
 ], ids=["activemq", "artemis", "elasticmq"])
-def test_other_kinds_start_and_are_imported_once(tmp_path, ports, name, text):
+def test_other_kinds_start_and_declare_only_their_queues_again(tmp_path, ports, name, text):
     source = write(tmp_path / "etc", {name: text.replace("PORT", str(ports[0]))})
     with Planned(tmp_path / "data", source / name) as broker:
         assert ports[0] in broker.ports.values()
         must(broker, "queues", "delete", "orders", "--yes")
         assert "definitions imported" not in broker.restart().log()
-        assert "orders" not in must(broker, "queues", "list")
+        eventually(lambda: "orders" in must(broker, "queues", "list"))
 
 
 class Image(Broker):

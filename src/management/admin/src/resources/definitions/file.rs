@@ -89,8 +89,8 @@ impl DefinitionsFile {
 }
 
 impl Api {
-    /// Imports `file`, and returns what was left out. Returns `None` and changes nothing if the last
-    /// import had the same content, or a file that was read later.
+    /// Imports `file`, and returns what was left out. Returns `None` if the last import had the same
+    /// content, or a file that was read later.
     ///
     /// # Errors
     /// If it is not JSON, or the broker stops or no longer leads. Repeating the call completes it.
@@ -106,7 +106,13 @@ impl Api {
             // A time in the future comes from a wrong clock, and must not block later imports.
             let newer = read_ms + 1..=unix_ms(SystemTime::now());
             let last_read_ms = last(READ_MS).and_then(Value::as_i64).map(i64::unsigned_abs);
-            if file.is_imported(&settings) || last_read_ms.is_some_and(|ms| newer.contains(&ms)) {
+            if file.is_imported(&settings) {
+                if file.options.role != FileRole::File {
+                    self.definitions()?.import(topology(&Document::parse(&file.json)?), None).await?;
+                }
+                return Ok(None);
+            }
+            if last_read_ms.is_some_and(|ms| newer.contains(&ms)) {
                 return Ok(None);
             }
             // It is not imported again, so nothing should be left out that can be stored in a moment.
@@ -181,6 +187,15 @@ impl Api {
         }
         Ok(())
     }
+}
+
+/// What other brokers declare at every start, because it may be transient or expire.
+fn topology(document: &Document) -> Document {
+    let mut topology = Document::default();
+    for section in ["exchanges", "queues", "bindings"] {
+        topology.set(section, document.section(section));
+    }
+    topology
 }
 
 /// Whether it is a bridge that was started, and has its source at this broker.
