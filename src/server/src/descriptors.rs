@@ -12,7 +12,7 @@ use isthmus_broker::cluster::peer::{BoxedStream, Listen, TcpListen};
 use rustix::process::{Resource, getrlimit};
 use tokio::time::{Instant, sleep};
 
-use crate::config::HTTP;
+use crate::config::{HTTP, PROMETHEUS};
 
 /// The largest reserve, in descriptors.
 pub(crate) const RESERVE_MAX: u64 = 1024;
@@ -48,7 +48,7 @@ pub(crate) fn admits(listener: &str, socket: &impl AsRawFd) -> bool {
     let limit = limit();
     let eighths_left_free = match listener {
         PEERS => 5,
-        _ if listener == HTTP.plain.name || listener == HTTP.tls.name => 3,
+        _ if HTTP.has(listener) || PROMETHEUS.has(listener) => 3,
         _ => 8,
     };
     u64::from(socket.as_raw_fd().unsigned_abs()) < limit - reserve(limit) * eighths_left_free / 8

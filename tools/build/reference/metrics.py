@@ -44,7 +44,8 @@ Every node serves these at `/metrics`, without a login. Other pages explain the 
 [reasons for discarding a message](../reliability.md#discarded-messages)."""
 OBJECTS = """\
 The leader serves each family at `/metrics/detailed?family=NAME`, to users with the tag \
-`monitoring`. `/metrics/per-object` has all families except `federation_link_metrics`, with the \
+`monitoring` and on the [Prometheus listener](../guides/monitoring.md#the-prometheus-listener). \
+`/metrics/per-object` has all families except `federation_link_metrics`, with the \
 prefix `rabbitmq_` instead of `rabbitmq_detailed_`."""
 
 

@@ -20,7 +20,7 @@ pub(crate) struct Listener {
 
 impl Listener {
     pub(crate) fn is_tls(&self) -> bool {
-        self.protocol.ends_with("/ssl") || self.protocol == "https"
+        self.protocol.ends_with("/ssl") || self.protocol.starts_with("https")
     }
 }
 
@@ -121,9 +121,11 @@ impl Status {
         connections_max: u64,
     ) {
         let listeners = listeners.flat_map(|(name, is_tls, addresses)| {
-            let protocol = match name.strip_suffix('s').filter(|_| is_tls) {
-                Some("http") | None => name.to_owned(),
-                Some(plain) => format!("{plain}/ssl"),
+            let protocol = match (name, name.strip_suffix('s').filter(|_| is_tls)) {
+                ("prometheus", _) => "http/prometheus".to_owned(),
+                ("prometheus_tls", _) => "https/prometheus".to_owned(),
+                (_, Some("http") | None) => name.to_owned(),
+                (_, Some(plain)) => format!("{plain}/ssl"),
             };
             let parsed = addresses.split(',').filter_map(|address| address.parse().ok());
             parsed.map(move |address| Listener { protocol: protocol.clone(), address })

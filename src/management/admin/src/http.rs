@@ -20,10 +20,10 @@ use isthmus_api::health::HealthReport;
 use isthmus_broker::Peer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::api::{self, Api};
+use crate::api::{self, Api, ApiError};
 use crate::console::{self, Console};
 use crate::health::Status;
-use crate::metrics::{Format, Metrics, Scrapes};
+use crate::metrics::{Format, Metrics, Page, Scrapes};
 use crate::names;
 use crate::origin;
 
@@ -59,6 +59,32 @@ impl Admin {
         let scrapes = Scrapes::new(Arc::clone(&status), metrics);
         Self { status, scrapes, api: None }
     }
+
+    pub(crate) fn with_api(self, api: Option<Arc<Api>>) -> Self {
+        Self { api, ..self }
+    }
+
+    /// A page with the node's metrics under Isthmus's names.
+    pub(crate) async fn own_metrics(&self, format: Format) -> Result<Page, ApiError> {
+        let mut page = Page::new(format);
+        self.scrapes.write_own(&mut page).await?;
+        if let Some(api) = &self.api {
+            let encryption = api.recent_encryption().await;
+            api.write_health(&mut page);
+            api.write_audit_log(&mut page);
+            api.write_encryption(encryption.as_deref(), &mut page);
+        }
+        Ok(page)
+    }
+
+    /// The node's metrics, and the totals of all objects.
+    pub(crate) async fn totals(&self, format: Format) -> Result<Response, ApiError> {
+        let mut page = self.own_metrics(format).await?;
+        let identity = self.api.as_ref().map(|api| api.identity()).unwrap_or_default();
+        self.scrapes.write_aggregated(&mut page, &identity).await?;
+        let headers = [(header::CONTENT_TYPE, format.content_type()), (header::VARY, "accept")];
+        Ok((headers, page.finish()).into_response())
+    }
 }
 
 /// The routes.
@@ -70,7 +96,7 @@ impl Admin {
 ///   `/metrics/detailed` with statistics of single queues.
 /// - `/` and `/console/…`: the web console.
 pub fn router(admin: Admin, console: Console, api: Option<Arc<Api>>) -> Router {
-    let admin = Admin { api: api.clone(), ..admin };
+    let admin = admin.with_api(api.clone());
     let routes = Router::new()
         .route("/health/live", get(live))
         .route("/health/ready", get(ready))
@@ -98,28 +124,8 @@ async fn ready(State(admin): State<Admin>) -> Response {
     }
 }
 
-async fn scrape(State(admin): State<Admin>, headers: HeaderMap) -> Response {
-    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    let format = Format::accepted(accept);
-    let identity = admin.api.as_ref().map(|api| api.identity()).unwrap_or_default();
-    let encryption = match &admin.api {
-        Some(api) => api.recent_encryption().await,
-        None => None,
-    };
-    let more = |page: &mut _| {
-        if let Some(api) = &admin.api {
-            api.write_health(page);
-            api.write_audit_log(page);
-            api.write_encryption(encryption.as_deref(), page);
-        }
-    };
-    match admin.scrapes.page(format, &identity, more).await {
-        Some(text) => {
-            let headers = [(header::CONTENT_TYPE, format.content_type()), (header::VARY, "accept")];
-            (headers, text).into_response()
-        }
-        None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
+async fn scrape(State(admin): State<Admin>, headers: HeaderMap) -> Result<Response, ApiError> {
+    admin.totals(Format::requested(&headers)).await
 }
 
 fn json(status: StatusCode, report: &HealthReport) -> Response {

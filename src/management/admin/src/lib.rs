@@ -20,6 +20,7 @@ mod names;
 mod origin;
 mod pace;
 mod process;
+mod prometheus;
 mod resources;
 mod traffic;
 
@@ -35,6 +36,7 @@ pub use metrics::{
     Traces,
 };
 pub use mirror::{BridgeEnd, BridgeSource};
+pub use prometheus::{PrometheusOptions, prometheus_router};
 pub use resources::audit_log::{AUDIT_LOG_TARGETS, AuditRetention};
 pub use resources::bridges::{BridgeAction, Bridges};
 pub use resources::cluster::nodes::OtherNodes;

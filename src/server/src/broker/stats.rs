@@ -24,6 +24,8 @@ impl Broker {
         let (received_bytes_total, sent_bytes_total) = self.broker.traffic_bytes();
         let logins = self.broker.logins().by_protocol();
         Snapshot {
+            connections_served: self.broker.connection_count() as u64,
+            connections_served_total: self.broker.connections_opened(),
             received_bytes_total,
             sent_bytes_total,
             logins_succeeded_total: logins.iter().map(|(_, count)| count.succeeded).sum(),

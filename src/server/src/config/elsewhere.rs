@@ -2,7 +2,7 @@
 
 /// Keys and sections of `rabbitmq.conf` and the like, each with what to use instead. A section
 /// stands for everything in it.
-const ELSEWHERE: [(&str, &str); 52] = [
+const ELSEWHERE: [(&str, &str); 54] = [
     ("auth_backends", "`auth.backends`"),
     ("auth_cache", "`auth.http.cache` or `auth.ldap.cache`"),
     ("auth_http", "[auth.http]"),
@@ -53,7 +53,9 @@ const ELSEWHERE: [(&str, &str); 52] = [
     ("mqtt.listeners", "`listeners.mqtt`, like \"0.0.0.0:1883\""),
     ("persistence", "`data_dir`"),
     ("port", "`listeners.amqp`, like \"0.0.0.0:5672\""),
-    ("prometheus", "`listeners.http`, which serves /metrics"),
+    ("prometheus.return_per_object_metrics", "`prometheus.per_object_metrics`"),
+    ("prometheus.ssl", "`listeners.prometheus_tls`, like \"0.0.0.0:15691\""),
+    ("prometheus.tcp", "`listeners.prometheus`, like \"0.0.0.0:15692\""),
     ("ssl_options", "[tls] with `certificate`, `key`, `client_ca` and `client_auth`"),
     ("stomp.listeners", "`listeners.stomp`, like \"0.0.0.0:61613\""),
     ("stream.frame_max", "`stream.frame_bytes_max`"),
@@ -65,10 +67,11 @@ const ELSEWHERE: [(&str, &str); 52] = [
 ];
 
 /// Sections that have a listener, with its key and its usual port.
-const SERVED: [(&str, &str, u16); 5] = [
+const SERVED: [(&str, &str, u16); 6] = [
     ("amqp", "amqp", 5672),
     ("http", "http", 15672),
     ("mqtt", "mqtt", 1883),
+    ("prometheus", "prometheus", 15692),
     ("stomp", "stomp", 61613),
     ("stream", "stream", 5552),
 ];

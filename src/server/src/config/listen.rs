@@ -31,6 +31,13 @@ pub(crate) const HTTP: ListenerPair = ListenerPair::new(
     "The web console, /api, /metrics, /health, and WebSockets at /ws",
 );
 
+/// The listeners that serve only metrics. They are off by default.
+pub(crate) const PROMETHEUS: ListenerPair = ListenerPair::new(
+    ("prometheus", 15692),
+    ("prometheus_tls", 15691),
+    "Only metrics, like RabbitMQ's port 15692; see [prometheus]",
+);
+
 /// A listener with its configured addresses.
 #[derive(Clone, Debug)]
 pub(crate) struct Configured {
@@ -82,7 +89,7 @@ settings! {
         /// certificate, so these proxies can act as any user. See docs/guides/device-tls.md.
         proxy_certificates: PerListener<bool> = {}, custom(|config, value| {
             PerListener::read(value, &config.listeners, |name| {
-                !config.listeners.is_tls(name) && name != HTTP.plain.name && name != AWS.plain.name
+                !config.listeners.is_tls(name) && ![HTTP, AWS, PROMETHEUS].iter().any(|it| it.has(name))
             })
         });
         /// The user of MQTT, STOMP, OpenWire and AMQP 1.0 clients that send no credentials, by
@@ -90,7 +97,7 @@ settings! {
         /// listeners reject them.
         anonymous_users: PerListener<Arc<str>> = {}, custom(|config, value| {
             // The AWS listeners have `aws.anonymous_user`.
-            PerListener::read(value, &config.listeners, |name| !crate::aws::is_listener(name))
+            PerListener::read(value, &config.listeners, |name| !AWS.has(name) && !PROMETHEUS.has(name))
         });
         /// Whose behaviour STOMP clients get, by listener: { stomp = "activemq" }. The default is
         /// "rabbitmq". See docs/reference/stomp.md.
@@ -143,9 +150,16 @@ fn per_tls_listener<T: Setting>(
     PerListener::read(value, &config.listeners, |name| config.listeners.is_tls(name))
 }
 
-/// The listeners of `protocols`, and `any`, `http` and `aws`.
+/// The listeners of `protocols`, and `any`, `http`, `aws` and `prometheus`.
 fn pairs(protocols: Protocols) -> impl Iterator<Item = ListenerPair> {
-    protocols.listeners().into_iter().chain([ANY, HTTP, AWS])
+    protocols.listeners().into_iter().chain([ANY, HTTP, AWS, PROMETHEUS])
+}
+
+fn default_addrs(listener: Listener) -> ListenAddrs {
+    match PROMETHEUS.has(listener.name) {
+        true => ListenAddrs::default(),
+        false => ListenAddrs::loopback(listener.default_port),
+    }
 }
 
 fn at_default_ports(protocols: Protocols) -> Vec<Configured> {
@@ -153,7 +167,7 @@ fn at_default_ports(protocols: Protocols) -> Vec<Configured> {
     let configured = |(listener, is_tls): (Listener, bool)| Configured {
         listener,
         is_tls,
-        addrs: ListenAddrs::loopback(listener.default_port),
+        addrs: default_addrs(listener),
         is_explicit: false,
     };
     all.map(configured).collect()
@@ -163,7 +177,10 @@ fn at_default_ports(protocols: Protocols) -> Vec<Configured> {
 pub(super) fn address_keys(protocols: Protocols) -> Vec<Key> {
     let key = |listener: Listener, description| Key {
         path: format!("{}.{}", Listeners::NAME, listener.name),
-        default: format!("\"{}\"", ListenAddrs::loopback(listener.default_port).0[0]),
+        default: match default_addrs(listener).0.first() {
+            Some(addr) => format!("\"{addr}\""),
+            None => "\"off\"".to_owned(),
+        },
         range: String::new(),
         description,
         section_description: doc_text(Listeners::DESCRIPTION),
@@ -203,7 +220,7 @@ impl Listeners {
     }
 
     pub(super) fn use_free_ports(&mut self) {
-        for each in &mut self.all {
+        for each in self.all.iter_mut().filter(|each| !each.addrs.0.is_empty()) {
             each.addrs = ListenAddrs::loopback(0);
         }
     }

@@ -29,6 +29,7 @@ mod oidc;
 mod openwire;
 mod outgoing;
 mod per_listener;
+mod prometheus;
 mod proxies;
 mod redacted;
 pub(crate) mod secret_file;
@@ -46,6 +47,7 @@ mod volume;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -65,7 +67,9 @@ pub(crate) use isthmus_api::units::{ByteSize, TimeSpan};
 use keys::Keys;
 #[cfg(test)]
 pub(crate) use listen::Networks;
-pub(crate) use listen::{ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, ServerNames};
+pub(crate) use listen::{
+    ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, PROMETHEUS, ServerNames,
+};
 pub(crate) use mqtt::Mqtt;
 pub(crate) use outgoing::OutgoingError;
 pub(crate) use sources::{Origin, Problem, Sources};
@@ -109,6 +113,7 @@ settings! {
         openwire: openwire::OpenWire = section;
         storage: Storage = section;
         encryption: encryption::Encryption = section;
+        prometheus: prometheus::Prometheus = section;
         traces: Traces = section;
         shutdown: Shutdown = section;
         cluster: Cluster = section;
@@ -643,6 +648,14 @@ impl Config {
     pub(crate) fn open_listeners(&self) -> impl Iterator<Item = (&'static str, &ListenAddrs)> {
         let open = self.listeners.iter().filter(|each| self.tls.is_on() || !each.is_tls);
         open.map(|each| (each.listener.name, &each.addrs))
+    }
+
+    /// The keys of the settings that are on, of those that take the place of RabbitMQ's plugins.
+    pub(crate) fn plugin_settings(&self) -> BTreeSet<String> {
+        let open = self.open_listeners().filter(|(_, addrs)| !addrs.0.is_empty());
+        let has_events = !self.amqp.event_exchange_vhost.is_empty();
+        let events = has_events.then(|| "amqp.event_exchange_vhost".to_owned());
+        open.map(|(name, _)| format!("listeners.{name}")).chain(events).collect()
     }
 
     /// `vhost`, or the virtual host of AMQP clients that name none if it is empty.

@@ -1,9 +1,10 @@
-//! The listeners `http` and `https`.
+//! The listeners `http`, `https`, `prometheus` and `prometheus_tls`.
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use isthmus_admin::Router;
 use isthmus_broker::{Closing, Peer, RefusalLog, Stream};
 use tokio::net::TcpListener;
@@ -13,9 +14,10 @@ use super::idle::{IdleConnection, IdleConnections};
 use super::{Proxies, accept_into, handshake};
 use crate::config::{Config, HTTP};
 use crate::connections::Connections;
+use crate::protocols::ListenerPair;
 use crate::tls::Tls;
 
-/// HTTP connections open at once, at each of the two listeners.
+/// HTTP connections open at once, at each listener.
 pub(crate) const HTTP_CONNECTIONS_MAX: u32 = 1024;
 
 /// When fewer places than this are free, each new connection evicts the one that has been idle for
@@ -25,16 +27,15 @@ const HTTP_PLACES_FREE: usize = 256;
 /// How long HTTP connections may take to finish a response once everything else has stopped.
 const HTTP_DRAIN: Duration = Duration::from_secs(1);
 
-/// The HTTP listeners and their connections. `http` and `https` have a limit each.
+/// The HTTP listeners and their connections. Each listener has its own limit.
 pub(crate) struct HttpServer {
     accepting: JoinSet<()>,
-    connections: Connections,
-    secure_connections: Connections,
+    connections: Vec<Connections>,
     pub(crate) refusals: Arc<RefusalLog>,
 }
 
 impl HttpServer {
-    /// Serves `router` at both listeners.
+    /// Serves `router` at `http` and `https`.
     pub(crate) fn start(
         listeners: Vec<TcpListener>,
         secure: Vec<TcpListener>,
@@ -42,25 +43,39 @@ impl HttpServer {
         router: &Router,
         config: &Config,
     ) -> Self {
+        // It has its own log of refusals: HTTP is served before there is a broker.
+        let mut server =
+            Self { accepting: JoinSet::new(), connections: Vec::new(), refusals: Arc::default() };
+        server.add(HTTP, (listeners, secure), tls, router, config);
+        server
+    }
+
+    /// Serves `router` at both listeners of `pair`.
+    pub(crate) fn add(
+        &mut self,
+        pair: ListenerPair,
+        (listeners, secure): (Vec<TcpListener>, Vec<TcpListener>),
+        tls: Option<&Tls>,
+        router: &Router,
+        config: &Config,
+    ) {
+        let Self { accepting, refusals, .. } = self;
         let proxies = &Proxies::new(config);
         // For WebSockets only: the management API always asks for credentials.
         let admission = |name| config.listeners.admission(name);
-        // One of its own: HTTP is served before there is a broker.
-        let refusals = Arc::new(RefusalLog::default());
         let connections = Connections::new(connections_max());
         let secure_connections = Connections::new(connections_max());
-        let mut accepting = JoinSet::new();
         let idle = IdleConnections::default();
         for listener in listeners {
             let (router, open, idle) = (router.clone(), connections.clone(), idle.clone());
-            let admit = admission(HTTP.plain.name);
+            let admit = admission(pair.plain.name);
             accept_into(
-                &mut accepting,
-                "http",
+                accepting,
+                pair.plain.name,
                 listener,
                 &connections,
                 proxies,
-                &refusals,
+                refusals,
                 move |stream, peer, closing| {
                     let connection = make_room(&open, &idle);
                     let peer = admit(peer);
@@ -74,21 +89,22 @@ impl HttpServer {
         for listener in secure {
             let Some(tls) = tls.cloned() else { break };
             let (router, open, idle) = (router.clone(), secure_connections.clone(), idle.clone());
-            let (log, admit) = (Arc::clone(&refusals), admission(HTTP.tls.name));
+            let (log, admit) = (Arc::clone(refusals), admission(pair.tls.name));
             accept_into(
-                &mut accepting,
-                "https",
+                accepting,
+                pair.tls.name,
                 listener,
                 &secure_connections,
                 proxies,
-                &refusals,
+                refusals,
                 move |stream, peer, closing| {
                     let connection = make_room(&open, &idle);
                     let (tls, router, log) = (tls.clone(), router.clone(), Arc::clone(&log));
                     let place = Some(Arc::clone(&connection));
                     let admit = admit.clone();
                     until_evicted(connection, async move {
-                        let secured = handshake(&tls, "https", stream, peer.address, &log).await;
+                        let secured =
+                            handshake(&tls, pair.tls.name, stream, peer.address, &log).await;
                         if let Some((stream, peer)) = secured {
                             let peer = admit(peer);
                             serve(Stream::new(stream), peer, router, place, closing).await;
@@ -97,13 +113,13 @@ impl HttpServer {
                 },
             );
         }
-        Self { accepting, connections, secure_connections, refusals }
+        self.connections.extend([connections, secure_connections]);
     }
 
     /// Stops accepting, and gives open requests a moment to be answered.
     pub(crate) async fn stop(mut self) {
         self.accepting.shutdown().await;
-        tokio::join!(self.connections.drain(HTTP_DRAIN), self.secure_connections.drain(HTTP_DRAIN));
+        join_all(self.connections.iter().map(|open| open.drain(HTTP_DRAIN))).await;
     }
 }
 

@@ -27,7 +27,9 @@ pub(crate) use proxies::Proxies;
 use crate::any;
 use crate::broker::Broker;
 use crate::cluster::{self, Clients, Serve, Taken};
-use crate::config::{ANY, Config, Configured, HTTP, ListenAddrs, Listeners, ServerNames};
+use crate::config::{
+    ANY, Config, Configured, HTTP, ListenAddrs, Listeners, PROMETHEUS, ServerNames,
+};
 use crate::connections::{Connections, Next, NotAccepted};
 use crate::net::{ListenError, Reserved, accept_loop, local_addrs};
 use crate::protocols::{STREAM, Served};
@@ -48,7 +50,7 @@ impl ClientListeners {
     /// [`ListenError`], naming the first address that cannot be taken.
     pub(crate) async fn bind(config: &Config) -> Result<Self, ListenError> {
         let mut all = Vec::new();
-        let is_http = |name| name == HTTP.plain.name || name == HTTP.tls.name;
+        let is_http = |name| HTTP.has(name) || PROMETHEUS.has(name);
         for each in config.listeners.iter().filter(|each| !is_http(each.listener.name)) {
             let off = ListenAddrs::default();
             let addrs = if each.is_tls && !config.tls.is_on() { &off } else { &each.addrs };

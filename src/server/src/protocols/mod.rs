@@ -93,8 +93,13 @@ impl ListenerPair {
         }
     }
 
+    /// Whether one of the two is called `name`.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        name == self.plain.name || name == self.tls.name
+    }
+
     /// Unless the listeners are configured, a port that is in use is only logged. Every new
-    /// listener must be optional, so that older configurations still start.
+    /// listener must be optional or off by default, so that older configurations still start.
     pub(crate) const fn optional(mut self) -> Self {
         (self.plain.is_optional, self.tls.is_optional) = (true, true);
         self

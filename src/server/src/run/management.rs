@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use isthmus_admin::{Admin, Api, Metrics, Router, Snapshot, Status};
+use isthmus_admin::{Admin, Api, Metrics, PrometheusOptions, Router, Snapshot, Status};
 use isthmus_broker::cluster::peer::{Expiry, NodeReport};
 use tokio::net::TcpListener;
 
@@ -14,7 +14,7 @@ use crate::any::{self, Detection, Gate};
 use crate::broker::Broker;
 use crate::cloudwatch::Target;
 use crate::cluster::{self, Certificates, Clients, Operations, Peers};
-use crate::config::{Config, agreement};
+use crate::config::{Config, PROMETHEUS, agreement};
 use crate::connections::Connections;
 use crate::listeners::HttpServer;
 use crate::local_credential::Issued;
@@ -29,6 +29,7 @@ pub(super) struct Management {
     pub(super) credential: Option<Issued>,
     pub(super) api: Arc<Api>,
     pub(super) router: Router,
+    admin: Admin,
     stats: Arc<Stats>,
     /// `None` for a node that is in no cluster.
     operations: Option<Arc<Operations>>,
@@ -87,7 +88,8 @@ impl Management {
         api.set_log_filter(Box::new(crate::log_filter::ProcessFilter));
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
-        let router = isthmus_admin::router(admin, super::console::files(), Some(Arc::clone(&api)));
+        let router =
+            isthmus_admin::router(admin.clone(), super::console::files(), Some(Arc::clone(&api)));
         let operations = peers.map(|peers| {
             let tokens = config.cluster.tokens().cloned().collect();
             Arc::new(Operations::new(tokens, Arc::clone(peers.forming()), Arc::clone(&api)))
@@ -116,7 +118,24 @@ impl Management {
         let own = credential.as_ref().map_or_else(|| router.clone(), |it| it.verifying(&router));
         let server = HttpServer::start(http, https, tls, &own, config);
         api.set_http_refusals(Arc::clone(&server.refusals));
-        Management { server, credential, api, router, stats, operations, websockets }
+        Management { server, credential, api, router, admin, stats, operations, websockets }
+    }
+
+    /// Serves the metrics at their own listeners.
+    pub(super) fn serve_prometheus(
+        &mut self,
+        config: &Config,
+        listeners: (Vec<TcpListener>, Vec<TcpListener>),
+        tls: Option<&Tls>,
+    ) {
+        let options = PrometheusOptions {
+            path: &config.prometheus.path,
+            is_per_object: config.prometheus.per_object_metrics,
+            needs_login: config.prometheus.authentication,
+        };
+        let router =
+            isthmus_admin::prometheus_router(self.admin.clone(), Arc::clone(&self.api), options);
+        self.server.add(PROMETHEUS, listeners, tls, &router, config);
     }
 
     /// The broker has started: from now on it can be managed.

@@ -10,7 +10,7 @@ use super::{RunError, system};
 use crate::broker::BrokerError;
 use crate::cloudwatch::Target;
 use crate::cluster::prepare_standalone;
-use crate::config::{Config, HTTP, ListenAddrs};
+use crate::config::{Config, HTTP, ListenAddrs, PROMETHEUS};
 use crate::definitions::Definitions;
 use crate::listeners::{ClientListeners, HTTP_CONNECTIONS_MAX};
 use crate::net::Reserved;
@@ -40,6 +40,8 @@ pub(super) struct Resources {
     /// These listen already.
     pub(super) http: Vec<TcpListener>,
     pub(super) https: Vec<TcpListener>,
+    /// Without and with TLS.
+    pub(super) prometheus: (Vec<TcpListener>, Vec<TcpListener>),
 }
 
 impl Resources {
@@ -64,6 +66,11 @@ impl Resources {
         let http = listen(config, HTTP.plain.name).await?;
         let https = listen(config, HTTP.tls.name).await?;
         let data_dir = data_dir.unlock(config, manager, (&http, &https, tls.as_ref())).await?;
+        // After unlocking, so that a scrape is refused instead of waiting for the key service.
+        let prometheus = (
+            listen(config, PROMETHEUS.plain.name).await?,
+            listen(config, PROMETHEUS.tls.name).await?,
+        );
         if !config.cluster.is_on() {
             let (config, storage) = (Arc::clone(config), Arc::clone(&data_dir.storage));
             let prepare = move || prepare_standalone(&config, &storage);
@@ -83,6 +90,7 @@ impl Resources {
             client_listeners,
             http,
             https,
+            prometheus,
         })
     }
 }
@@ -113,7 +121,10 @@ fn raise_descriptor_limit(connections_max: u32) {
 /// Warns of listeners that accept passwords in plain text from other machines.
 fn warn_of_plain_text(config: &Config) {
     // Requests to AWS' endpoints are signed, and have no password.
-    let has_passwords = |name| !crate::aws::is_listener(name);
+    let has_passwords = |name| {
+        !crate::aws::is_listener(name)
+            && (config.prometheus.authentication || !PROMETHEUS.has(name))
+    };
     let plain = config.listeners.iter().filter(|each| !each.is_tls);
     for each in plain.filter(|each| has_passwords(each.listener.name)) {
         for addr in &each.addrs.0 {

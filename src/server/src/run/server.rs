@@ -24,7 +24,7 @@ use crate::alarms::Alarms;
 use crate::broker::Broker;
 use crate::cloudwatch::Exporter;
 use crate::cluster::{self, Clients, Peers};
-use crate::config::{Config, HTTP};
+use crate::config::{Config, HTTP, PROMETHEUS};
 use crate::connections::Connections;
 use crate::definitions::{self, Definitions};
 use crate::encryption::Monitor;
@@ -91,6 +91,8 @@ impl Server {
         let mut listening = Listening::default();
         listening.add(HTTP.plain.name, &http);
         listening.add(HTTP.tls.name, &https);
+        listening.add(PROMETHEUS.plain.name, &resources.prometheus.0);
+        listening.add(PROMETHEUS.tls.name, &resources.prometheus.1);
 
         let alarms = Alarms::new(&config);
         let peers = listen_for_peers(&config, &data_dir.storage).await?;
@@ -102,7 +104,8 @@ impl Server {
             cloudwatch: resources.cloudwatch.clone(),
         };
         let http = (http, https, tls.as_ref());
-        let management = Management::start(&config, reported, &users, peers.as_deref(), http);
+        let mut management = Management::start(&config, reported, &users, peers.as_deref(), http);
+        management.serve_prometheus(&config, resources.prometheus, tls.as_ref());
 
         if let Some(peers) = &peers {
             form(peers, manager).await?;

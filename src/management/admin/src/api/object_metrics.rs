@@ -2,9 +2,9 @@
 //! names and groups, and our own groups for backlogs, streams, SNS, Kinesis, Firehose
 //! and bridges.
 //!
-//! Unlike `/metrics` they need a login, because they show names. The statistics come from the mirror, and
-//! the page is written while it is sent, so that 100,000 queues cost neither the core's time nor much
-//! memory.
+//! They show names, so on the management API's listeners they need a login. The statistics come from
+//! the mirror, and the page is written while it is sent, so that 100,000 queues cost neither the
+//! core's time nor much memory.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -82,37 +82,57 @@ pub(crate) struct Row {
     pub(crate) kind: &'static str,
 }
 
+/// The query of `/metrics/detailed`.
+pub(crate) type Selection = Vec<(String, String)>;
+
 /// They are not in the table of routes, which describes what is under `/api`.
 pub(super) fn router() -> Router<Arc<Api>> {
     Router::new()
-        .route("/metrics/per-object", get(per_object))
-        .route("/metrics/detailed", get(detailed))
+        .route("/metrics/per-object", get(get_per_object))
+        .route("/metrics/detailed", get(get_detailed))
 }
 
-/// RabbitMQ's node metrics, and all metrics of all objects except those of single federation links.
-async fn per_object(
+async fn get_per_object(
     State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    page(
-        &api,
-        &caller,
-        &headers,
-        Endpoint::PerObject,
-        |group| group != federation::metrics::LINK_GROUP,
-        |_| true,
-    )
-    .await
+    caller.must_be(Tag::Monitoring)?;
+    per_object(&api, Format::requested(&headers)).await
+}
+
+async fn get_detailed(
+    State(api): ApiState,
+    caller: Caller,
+    headers: HeaderMap,
+    Query(selection): Query<Selection>,
+) -> Result<Response, ApiError> {
+    caller.must_be(Tag::Monitoring)?;
+    detailed(&api, Format::requested(&headers), selection).await
+}
+
+pub(crate) async fn per_object(api: &Arc<Api>, format: Format) -> Result<Response, ApiError> {
+    all(api, Page::new(format)).await
+}
+
+/// Continues `head` with RabbitMQ's node metrics, and all metrics of all objects except those of
+/// single federation links.
+pub(crate) async fn all(api: &Arc<Api>, mut head: Page) -> Result<Response, ApiError> {
+    write_identity(&mut head, &api.identity(), api.status.version(), "per-object");
+    if let Some(metrics) = api.metrics.get().cloned() {
+        let (now, usage) =
+            spawn_blocking(move || (metrics.snapshot(), ProcessUsage::read())).await?;
+        write_node(&mut head, &now, &usage, &api.status);
+    }
+    page(api, head, "rabbitmq_", &|group| group != federation::metrics::LINK_GROUP, &|_| true).await
 }
 
 /// Those groups and virtual hosts that the query names (`family`, `vhost`), each once or more. Without
 /// a group it is none, and without a virtual host all.
-async fn detailed(
-    State(api): ApiState,
-    caller: Caller,
-    headers: HeaderMap,
-    Query(query): Query<Vec<(String, String)>>,
+pub(crate) async fn detailed(
+    api: &Arc<Api>,
+    format: Format,
+    query: Selection,
 ) -> Result<Response, ApiError> {
     let of = |key: &str| {
         let values = query.iter().filter(|(name, _)| name == key);
@@ -125,48 +145,28 @@ async fn detailed(
             || group == "queue_consumer_count" && groups.iter().any(|g| g == "queue_metrics")
     };
     let sees = |vhost: &str| vhosts.is_empty() || vhosts.iter().any(|wanted| wanted == vhost);
-    page(&api, &caller, &headers, Endpoint::Detailed, is_wanted, sees).await
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Endpoint {
-    PerObject,
-    Detailed,
+    let mut head = Page::new(format);
+    write_identity(&mut head, &api.identity(), api.status.version(), "detailed");
+    page(api, head, "rabbitmq_detailed_", &is_wanted, &sees).await
 }
 
 async fn page(
     api: &Arc<Api>,
-    caller: &Caller,
-    headers: &HeaderMap,
-    endpoint: Endpoint,
-    is_wanted: impl Fn(&str) -> bool + Sync,
-    sees: impl Fn(&str) -> bool + Sync,
+    mut head: Page,
+    prefix: &str,
+    is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    sees: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Response, ApiError> {
-    caller.must_be(Tag::Monitoring)?;
-    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    let format = Format::accepted(accept);
-    let mut head = Page::new(format);
-    let (prefix, label) = match endpoint {
-        Endpoint::PerObject => ("rabbitmq_", "per-object"),
-        Endpoint::Detailed => ("rabbitmq_detailed_", "detailed"),
-    };
-    write_identity(&mut head, &api.identity(), api.status.version(), label);
-    if endpoint == Endpoint::PerObject
-        && let Some(metrics) = api.metrics.get().cloned()
-    {
-        let (now, usage) =
-            spawn_blocking(move || (metrics.snapshot(), ProcessUsage::read())).await?;
-        write_node(&mut head, &now, &usage, &api.status);
-    }
+    let format = head.format();
     if is_wanted("bridge_metrics") {
-        let bridges = bridges::metrics::of_vhosts(api, &sees).await;
+        let bridges = bridges::metrics::of_vhosts(api, sees).await;
         bridges::metrics::write(&mut head, &bridges);
     }
     if is_wanted("query_metrics") {
-        let all = queries::of_vhosts(api, &sees).await.unwrap_or_default();
+        let all = queries::of_vhosts(api, sees).await.unwrap_or_default();
         queries::metrics::write(&mut head, &all);
     }
-    let (shown, rows) = rows(api, caller, &sees).await?;
+    let (shown, rows) = rows(api, sees).await?;
     let mut own = Vec::new();
     if is_wanted(queues::backlog_metrics::GROUP) {
         own.push(queues::backlog_metrics::pieces(api, format, &rows).await?);
@@ -174,7 +174,7 @@ async fn page(
     if is_wanted(streams::metrics::GROUP) {
         own.push(streams::metrics::pieces(api, format, &rows).await?);
     }
-    let wants = [kinesis::metrics::GROUP, firehose::metrics::GROUP].map(&is_wanted);
+    let wants = [kinesis::metrics::GROUP, firehose::metrics::GROUP].map(is_wanted);
     if wants.contains(&true) {
         let Usage { mut shards, mut deliveries } = api.stream_usage(None).await?;
         let ids: IdSet<_> = rows.iter().filter(|row| row.is_stream).map(|row| row.id).collect();
@@ -183,14 +183,14 @@ async fn page(
         own.push(kinesis::metrics::pieces(format, shards));
         own.push(firehose::metrics::pieces(format, deliveries));
     }
-    let wants = [federation::metrics::GROUP, federation::metrics::LINK_GROUP].map(&is_wanted);
+    let wants = [federation::metrics::GROUP, federation::metrics::LINK_GROUP].map(is_wanted);
     own.push(Box::new(std::iter::once(
         federation::metrics::text(api, format, &shown, wants).await?,
     )));
     if is_wanted(sns::metrics::GROUP) {
         own.push(sns::metrics::pieces(api, format, shown).await?);
     }
-    let mut pieces = queues::metrics::pieces(api, format, prefix, rows, &is_wanted).await?;
+    let mut pieces = queues::metrics::pieces(api, format, prefix, rows, is_wanted).await?;
     pieces.extend(own);
     let end = std::iter::once_with(move || Page::new(format).finish());
     let text = std::iter::once(head.take()).chain(pieces.into_iter().flatten()).chain(end);
@@ -198,15 +198,15 @@ async fn page(
     Ok(([(header::CONTENT_TYPE, format.content_type())], body).into_response())
 }
 
-/// The caller's virtual hosts for which `sees` is true, and their queues. A node that does not lead
-/// has none.
+/// The virtual hosts for which `sees` is true, and their queues. A node that is starting or does not
+/// lead has none.
 async fn rows(
     api: &Arc<Api>,
-    caller: &Caller,
     sees: impl Fn(&str) -> bool,
 ) -> Result<(Vec<Arc<str>>, Vec<Row>), ApiError> {
-    let Some(known) = api.mirror.queues(api.broker()?).await else { return Ok(Default::default()) };
-    let mut shown = vhosts::seen_by(caller, api).await?;
+    let Ok(broker) = api.broker() else { return Ok(Default::default()) };
+    let Some(known) = api.mirror.queues(broker).await else { return Ok(Default::default()) };
+    let mut shown = vhosts::names(api).await?;
     shown.retain(|vhost| sees(vhost));
     let view = api.view().await?;
     spawn_blocking(move || {

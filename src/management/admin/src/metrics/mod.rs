@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 
 pub(crate) use self::rabbitmq::{identity as write_identity, write as write_node};
 pub(crate) use self::text::{Format, Page, Type};
+use crate::api::ApiError;
 use crate::health::Status;
 use crate::process::ProcessUsage;
 
@@ -42,6 +43,10 @@ pub struct Snapshot {
     pub connections_opened_total: u64,
     /// Client connections refused because too many were open.
     pub connections_refused_total: u64,
+    /// Client connections that this node serves itself, so without those that it forwards.
+    pub connections_served: u64,
+    /// All that it has served.
+    pub connections_served_total: u64,
     /// Bytes read from clients.
     pub received_bytes_total: u64,
     /// Bytes written to clients.
@@ -319,30 +324,32 @@ impl Scrapes {
         Scrapes { status, metrics, latest: Arc::default() }
     }
 
-    /// The page `/metrics`, with what `more` adds; `None` if gathering has failed.
-    pub(crate) async fn page(
-        &self,
-        format: Format,
-        identity: &Identity,
-        more: impl FnOnce(&mut Page),
-    ) -> Option<String> {
-        let gathered = self.gather().await?;
-        let mut page = Page::new(format);
-        let Gathered { snapshot, usage } = &*gathered;
-        own::write(&mut page, snapshot, usage, &self.status);
-        more(&mut page);
-        write_identity(&mut page, identity, self.status.version(), "aggregated");
-        rabbitmq::write(&mut page, snapshot, usage, &self.status);
-        rabbitmq::queue_totals(&mut page, snapshot);
-        Some(page.finish())
+    /// Writes the node's metrics under Isthmus's names.
+    pub(crate) async fn write_own(&self, page: &mut Page) -> Result<(), ApiError> {
+        let Gathered { snapshot, usage } = &*self.gather().await?;
+        own::write(page, snapshot, usage, &self.status);
+        Ok(())
     }
 
-    async fn gather(&self) -> Option<Arc<Gathered>> {
+    /// Writes the node's metrics and the totals of all queues under RabbitMQ's names.
+    pub(crate) async fn write_aggregated(
+        &self,
+        page: &mut Page,
+        identity: &Identity,
+    ) -> Result<(), ApiError> {
+        let Gathered { snapshot, usage } = &*self.gather().await?;
+        write_identity(page, identity, self.status.version(), "aggregated");
+        rabbitmq::write(page, snapshot, usage, &self.status);
+        rabbitmq::queue_totals(page, snapshot);
+        Ok(())
+    }
+
+    async fn gather(&self) -> Result<Arc<Gathered>, ApiError> {
         let mut latest = Arc::clone(&self.latest).lock_owned().await;
         if let Some((at, gathered)) = &*latest
             && at.elapsed() < SHARED
         {
-            return Some(Arc::clone(gathered));
+            return Ok(Arc::clone(gathered));
         }
         let metrics = Arc::clone(&self.metrics);
         // Blocks: it reads files and asks the broker. The lock moves into the task, because a client
@@ -353,6 +360,6 @@ impl Scrapes {
             *latest = Some((Instant::now(), Arc::clone(&gathered)));
             gathered
         });
-        gathering.await.ok()
+        gathering.await.map_err(|_| ApiError::Failed("cannot gather the metrics".to_owned()))
     }
 }

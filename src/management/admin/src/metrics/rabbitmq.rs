@@ -72,10 +72,11 @@ pub(crate) fn identity(page: &mut Page, identity: &Identity, version: &str, endp
 }
 
 fn totals(page: &mut Page, now: &Snapshot) {
-    let closed = now.connections_opened_total.saturating_sub(now.connections);
+    // Dashboards add up all nodes, so a forwarded client counts only on the leader.
+    let closed = now.connections_served_total.saturating_sub(now.connections_served);
     let channels_closed = now.channels_opened_total.saturating_sub(now.channels);
     for (name, help, total) in [
-        ("connections_opened", "Connections opened", now.connections_opened_total),
+        ("connections_opened", "Connections opened", now.connections_served_total),
         ("connections_closed", "Connections closed", closed),
         ("channels_opened", "Channels opened", now.channels_opened_total),
         ("channels_closed", "Channels closed", channels_closed),
@@ -93,7 +94,7 @@ fn totals(page: &mut Page, now: &Snapshot) {
     }
     let unacked = now.messages_unacked;
     for (name, help, value) in [
-        ("connections", "Connections open", now.connections),
+        ("connections", "Connections open", now.connections_served),
         ("channels", "Channels open", now.channels),
         ("global_publishers", "Channels on which something was published", now.publishers),
         ("channel_messages_unconfirmed", "Messages not yet confirmed", now.messages_unconfirmed),

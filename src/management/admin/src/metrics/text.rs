@@ -2,6 +2,8 @@
 
 use std::fmt::{Display, Write};
 
+use axum::http::{HeaderMap, header};
+
 use super::Histogram;
 
 /// The format of a page.
@@ -14,8 +16,12 @@ pub(crate) enum Format {
 }
 
 impl Format {
+    pub(crate) fn requested(headers: &HeaderMap) -> Format {
+        Format::accepted(headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()))
+    }
+
     /// The format that a request's `Accept` header prefers; OpenMetrics if it does not say.
-    pub(crate) fn accepted(accept: Option<&str>) -> Format {
+    fn accepted(accept: Option<&str>) -> Format {
         let Some(accept) = accept else { return Format::OpenMetrics };
         let [mut open, mut text] = [0.0_f32; 2];
         for range in accept.split(',') {
@@ -69,6 +75,10 @@ pub(crate) struct Page {
 impl Page {
     pub(crate) fn new(format: Format) -> Page {
         Page { text: String::new(), format }
+    }
+
+    pub(crate) fn format(&self) -> Format {
+        self.format
     }
 
     /// Begins a metric; its samples follow. The name of a counter ends in `_total`.

@@ -105,6 +105,9 @@ fn protocol_name(asked: &str) -> String {
         || asked.ends_with("tls")
         || asked.starts_with("https")
         || ["amqps", "mqtts", "stomps", "streams", "awss"].contains(&asked.as_str());
+    if asked.contains("prometheus") {
+        return if is_tls { "https/prometheus" } else { "http/prometheus" }.to_owned();
+    }
     let is_web = asked.contains("web") || asked.starts_with("http");
     let is_management = ["management", "management_ui", "ui"].contains(&asked.as_str());
     match (is_web || is_management, is_tls) {
@@ -227,6 +230,7 @@ mod tests {
             ("http/web-stomp", "http"),
             ("https/web-stomp", "https"),
             ("management", "http"),
+            ("http/prometheus", "http/prometheus"),
             ("gopher", "gopher"),
         ] {
             assert_eq!(protocol_name(asked), expected);

@@ -252,12 +252,8 @@ pub(crate) fn exchange_types() -> Vec<ExchangeTypeInfo> {
 
 /// What RabbitMQ would have in a plugin, by the listeners that are open.
 fn plugins(api: &Api) -> Vec<&'static str> {
-    let mut plugins = vec![
-        "rabbitmq_federation",
-        "rabbitmq_federation_management",
-        "rabbitmq_management",
-        "rabbitmq_prometheus",
-    ];
+    let mut plugins =
+        vec!["rabbitmq_federation", "rabbitmq_federation_management", "rabbitmq_management"];
     let listeners = api.status.listeners();
     let is_open =
         |protocol: &str| listeners.iter().any(|listener| listener.protocol.starts_with(protocol));
@@ -266,6 +262,9 @@ fn plugins(api: &Api) -> Vec<&'static str> {
     }
     if is_open("stomp") || is_open("any") {
         plugins.extend(["rabbitmq_stomp", "rabbitmq_web_stomp"]);
+    }
+    if is_open("http/prometheus") || is_open("https/prometheus") {
+        plugins.push("rabbitmq_prometheus");
     }
     if is_open("stream") {
         plugins.extend(["rabbitmq_stream", "rabbitmq_stream_management"]);

@@ -13,14 +13,16 @@ const SERVES = {
   amqp: ['AMQP 0-9-1', 'AMQP 1.0'],
   aws: ['SQS', 'SNS'],
   http: ['Console and API', 'WebSockets'],
+  'http/prometheus': ['Metrics'],
 }
 
 /** The listener's key in the configuration. @param {Api.Listener} listener */
-const nameOf = ({ protocol }) => protocol.replace('/ssl', 's')
+const nameOf = ({ protocol }) =>
+  protocol.replace('/ssl', 's').replace('http/', '').replace('https/prometheus', 'prometheus_tls')
 
 /** @param {Api.Listener} listener */
 function protocols({ protocol }) {
-  const plain = protocol === 'https' ? 'http' : protocol.replace('/ssl', '')
+  const plain = protocol.replace('https', 'http').replace('/ssl', '')
   return badges(...(SERVES[plain] ?? [plain]).map((name) => protocolBadge(name)))
 }
 
