@@ -26,6 +26,44 @@ const TLS: &str = "listeners.tcp = none\nlisteners.ssl.default = 5671\nssl_optio
                    ssl_options.keyfile = k\nssl_options.cacertfile = ca\n";
 
 #[test]
+fn prometheus_keys_become_its_listeners_and_settings() {
+    let with_plugins =
+        |text, plugins| plan(&[("rabbitmq.conf", text), ("enabled_plugins", plugins)]);
+    let listeners = |plan: &Plan| {
+        json!([setting(plan, "listeners.prometheus"), setting(plan, "listeners.prometheus_tls")])
+    };
+    let default = with_plugins("", "[rabbitmq_shovel_prometheus].");
+    assert_eq!(listeners(&default), json!(["0.0.0.0:15692", null]));
+    let disabled = with_plugins("prometheus.tcp.port = 1", "[rabbitmq_management].");
+    assert_eq!(listeners(&disabled), json!([null, null]));
+    assert_eq!(item(&disabled, "prometheus.tcp.port").outcome, Outcome::Changed);
+
+    const FILES: &str = "prometheus.ssl.certfile = c\nprometheus.ssl.keyfile = k\n";
+    for (text, expected) in [
+        ("tcp.ip = 127.0.0.1\nprometheus.tcp.port = 9", json!(["127.0.0.1:9", "0.0.0.0:15691"])),
+        ("tcp.listener = 10.0.0.1:9", json!(["10.0.0.1:9", "0.0.0.0:15691"])),
+        ("ssl.port = 8", json!(["0.0.0.0:15692", "0.0.0.0:8"])),
+        ("ssl.port = 8\nprometheus.tcp.listener = none", json!([null, "0.0.0.0:8"])),
+    ] {
+        assert_eq!(listeners(&conf(&format!("{FILES}prometheus.{text}"))), expected, "{text}");
+    }
+    let closed = "[{rabbitmq_prometheus, [{tcp_config, []}]}].";
+    let closed = plan(&[("rabbitmq.conf", FILES), ("advanced.config", closed)]);
+    assert_eq!(listeners(&closed), json!([null, "0.0.0.0:15691"]));
+
+    let options = conf(
+        "prometheus.path = /stats\nprometheus.return_per_object_metrics = true\n\
+         prometheus.authentication.enabled = $(UNSET)\n\
+         prometheus.filter_aggregated_queue_metrics_pattern = ^a",
+    );
+    assert_eq!(setting(&options, "prometheus.path"), "/stats");
+    assert_eq!(setting(&options, "prometheus.per_object_metrics"), true);
+    assert_eq!(setting(&options, "prometheus.authentication"), true);
+    let filter = item(&options, "prometheus.filter_aggregated_queue_metrics_pattern");
+    assert_eq!(filter.outcome, Outcome::Unsupported);
+}
+
+#[test]
 fn later_files_override_earlier_ones() {
     let files = [
         (
@@ -246,7 +284,8 @@ impl Api for Hosted {
     fn get(&self, path: &str) -> Result<Option<Value>, Error> {
         Ok(Some(match path {
             "/api/overview" => json!({ "rabbitmq_version": "3.13.7", "node": "n",
-                "listeners": [{ "node": "n", "protocol": "amqp/ssl", "ip_address": "::", "port": 5671 }] }),
+                "listeners": [{ "node": "n", "protocol": "amqp/ssl", "ip_address": "::", "port": 5671 },
+                    { "node": "n", "protocol": "http/prometheus", "ip_address": "::", "port": 15692 }] }),
             "/api/definitions" => json!({
                 "users": [{ "name": "monitoring-AWS-OWNED-DO-NOT-DELETE" }, { "name": "app" }],
                 "policies": [{ "vhost": "/", "name": "AWS-DEFAULT-POLICY-CLUSTER-MULTI-AZ" }],
@@ -265,6 +304,9 @@ fn amazon_mq_keeps_its_own_objects_and_opens_no_plain_listener() {
     assert!(defined(&plan, "policies").is_empty() && defined(&plan, "parameters").is_empty());
     assert_eq!(setting(&plan, "listeners.amqp"), "off");
     assert_eq!(item(&plan, "listener amqp/ssl 5671").outcome, Outcome::Manual);
+    // The API does not show whether scrapes need a login.
+    assert_eq!(setting(&plan, "listeners.prometheus"), "127.0.0.1:15692");
+    assert_eq!(setting(&plan, "prometheus.authentication"), true);
     assert!(item(&plan, "/api/queues").detail.contains("403"));
 }
 

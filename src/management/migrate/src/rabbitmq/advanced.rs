@@ -149,6 +149,9 @@ impl Reader<'_> {
                 self.push(&below("user_dn"), dn, term);
                 self.flatten(&below("password"), password);
             }
+            ("prometheus.tcp", Kind::List(options), _) if options.is_empty() => {
+                self.push(&below("listener"), "none", term);
+            }
             ("stomp.default_user.login", ..) => self.value("stomp.default_user", term),
             ("stomp.default_user.passcode", ..) => self.flatten("stomp.default_pass", term),
             ("auth_oauth2.cacertfile", ..) => self.value("auth_oauth2.https.cacertfile", term),

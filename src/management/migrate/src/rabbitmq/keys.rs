@@ -78,9 +78,10 @@ const GROUPS: &[Group] = &[
         Changed,
         "is not used, because its listener is not opened or does not need it",
         "{,mqtt.,stomp.,stream.}listeners.{tcp,ssl}{,.*} \
-         {management,web_mqtt,web_stomp}.{tcp,ssl}.{port,ip,listener} web_stomp.port \
+         {management,web_mqtt,web_stomp,prometheus}.{tcp,ssl}.{port,ip,listener} web_stomp.port \
+         prometheus.{path,return_per_object_metrics,authentication.enabled} \
          management.listener.{port,ip,ssl,ssl_opts} ssl_options \
-         {ssl_options,management.ssl,management.listener.ssl_opts,web_mqtt.ssl,web_stomp.ssl}.\
+         {ssl_options,management.ssl,management.listener.ssl_opts,web_mqtt.ssl,web_stomp.ssl,prometheus.ssl}.\
          {verify,fail_if_no_peer_cert,cacertfile,certfile,keyfile,crl_check,versions.*} \
          ssl_cert_login_{from,san_type,san_index} {mqtt,stomp,stream}.ssl_cert_login",
     ),
@@ -145,15 +146,15 @@ const GROUPS: &[Group] = &[
         "{,mqtt.,stomp.,stream.}tcp_listen_options{,.*} reverse_dns_lookups \
          {,mqtt.,stomp.,stream.,web_mqtt.,web_stomp.}num_acceptors.{tcp,ssl} \
          {web_mqtt,web_stomp}.{cowboy_opts.*,ws_opts.*,cowboy_ws_opts.*,ws_path,tcp.backlog,ssl.backlog} \
-         management.{tcp,ssl}.{compress,max_keepalive,backlog,cowboy_opts.*} \
-         management.{tcp,ssl}.{idle,inactivity,request,shutdown}_timeout \
+         {management,prometheus}.{tcp,ssl}.{compress,max_keepalive,backlog,cowboy_opts.*} \
+         {management,prometheus}.{tcp,ssl}.{idle,inactivity,request,shutdown}_timeout \
          management.listener.{server,cowboy_opts}.* management.http.max_body_size \
          {mqtt,stomp}.login_timeout auth_ldap.{connection_pool_size,idle_timeout}",
     ),
     Group(
         Changed,
         "Isthmus uses its own cipher suites and TLS options",
-        "{ssl_options,management.ssl,management.listener.ssl_opts,web_mqtt.ssl,web_stomp.ssl}.\
+        "{ssl_options,management.ssl,management.listener.ssl_opts,web_mqtt.ssl,web_stomp.ssl,prometheus.ssl}.\
          {ciphers.*,depth,dh,dhfile,honor_cipher_order,honor_ecc_order,reuse_sessions,log_alert,\
          log_level,secure_renegotiate,client_renegotiation,bypass_pem_cache} ssl_allow_poodle_attack",
     ),
@@ -170,9 +171,9 @@ const GROUPS: &[Group] = &[
          management.db_cache_multiplier",
     ),
     Group(
-        Changed,
-        "metrics are at /metrics on the management port; update the scrape target",
-        "prometheus.*",
+        Unsupported,
+        "the totals include every queue",
+        "prometheus.filter_aggregated_queue_metrics_pattern",
     ),
     Group(
         Changed,
@@ -222,7 +223,7 @@ const GROUPS: &[Group] = &[
     Group(
         Manual,
         "Isthmus reads unencrypted PEM files; set tls.certificate and tls.key to such files",
-        "{ssl_options,management.ssl,management.listener.ssl_opts,web_mqtt.ssl,web_stomp.ssl}.\
+        "{ssl_options,management.ssl,management.listener.ssl_opts,web_mqtt.ssl,web_stomp.ssl,prometheus.ssl}.\
          {password,cert,key.*,cacerts.*}",
     ),
     Group(

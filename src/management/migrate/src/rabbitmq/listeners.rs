@@ -1,6 +1,7 @@
 //! Listeners and TLS.
 
 use super::plugins::is_enabled;
+use super::prometheus;
 use super::source::Source;
 use crate::conf::{self, ClientAuth, Entry, Listeners, Tls};
 use crate::wider::{WiderAccess, Withheld};
@@ -63,6 +64,9 @@ pub(super) fn plan<'a>(source: &'a Source, plan: &mut Plan) -> Listeners<'a> {
         let admits = |name: &&str| listeners.admits_remote(name, needs_certificate(&wanted));
         let is_guarded = source.is_complete && !["amqp", "amqps"].iter().any(admits);
         open(source, &wanted, is_guarded.then_some(SERVES_AMQP), &mut listeners, plan);
+    }
+    for wanted in of_prometheus(source) {
+        open(source, &wanted, None, &mut listeners, plan);
     }
     listeners.write(plan);
     certificate_logins(source, &listeners, plan);
@@ -142,6 +146,44 @@ fn of_web<'a>(
     // With another listener, the management plugin has no default one.
     if get("tcp.listener").is_none() && (has("tcp") || all.is_empty() || *plugin != "management") {
         all.push(wanted("tcp", None, default_port));
+    }
+    all
+}
+
+/// Its plain-text listener stays open beside the one with TLS, unless `tcp.listener` is `none`.
+fn of_prometheus(source: &Source) -> Vec<Wanted<'_>> {
+    let mut all = of_web(source, &("prometheus", prometheus::LISTENERS, "15692"));
+    if !is_enabled(source, "prometheus") {
+        return all;
+    }
+    let [plain, secure] = prometheus::LISTENERS;
+    if source.get("prometheus.ssl.port").is_none() && !source.below("prometheus.ssl").is_empty() {
+        let ip = source.get("prometheus.ssl.ip");
+        let host = ip.map_or(Some("0.0.0.0"), Entry::text);
+        all.push(Wanted {
+            name: secure,
+            address: host.and_then(|host| conf::address(host, "15691")),
+            has_ipv6: false,
+            tls: Some("prometheus.ssl".to_owned()),
+            entries: ip.into_iter().collect(),
+        });
+    }
+    match source.get("prometheus.tcp.listener") {
+        Some(entry) if entry.text() == Some("none") => {
+            entry.say(Outcome::Same, format!("listeners.{plain} is off"));
+        }
+        Some(entry) => {
+            let parts = entry.text().and_then(|text| text.rsplit_once(':'));
+            let address = parts.and_then(|(host, port)| conf::address(host, port));
+            all.push(Wanted {
+                name: plain,
+                address,
+                has_ipv6: false,
+                tls: None,
+                entries: vec![entry],
+            });
+        }
+        None => {}
     }
     all
 }

@@ -12,6 +12,7 @@ mod listeners;
 mod objects;
 mod permissions;
 mod plugins;
+mod prometheus;
 mod queues;
 mod running;
 mod settings;
@@ -20,6 +21,7 @@ mod source;
 mod users;
 
 pub use installed::{VARIABLES, is_customised, plan_installed};
+pub use plugins::{built_in_plugins, describe_plugin};
 pub use running::plan_running;
 pub use users::REMOTE_GUEST;
 
@@ -43,6 +45,7 @@ fn translate(mut source: Source, plan: &mut Plan) -> Result<(), Error> {
     plugins::plan(&source, plan);
     settings::plan(&source, plan);
     let listeners = listeners::plan(&source, plan);
+    prometheus::plan(&source, &listeners, plan);
     let has_internal_logins = backends::plan(&source, plan);
     users::plan(&source, &listeners, has_internal_logins, &mut objects, plan);
     objects::add_implied(&mut objects, &source);

@@ -5,8 +5,10 @@ use crate::Outcome::{self, Changed, Manual, Unsupported, Unverified};
 use crate::Plan;
 use crate::conf::nearest;
 
+const NOT_NEEDED: &str = "Isthmus does not need it";
+
 /// Names without `rabbitmq_`.
-const PLUGINS: [(Outcome, &str, &str); 11] = [
+const PLUGINS: [(Outcome, &str, &str); 12] = [
     (
         Changed,
         "is built in, but some reason codes and converted properties differ",
@@ -29,10 +31,15 @@ const PLUGINS: [(Outcome, &str, &str); 11] = [
     (Changed, "is built in, but a key may go to a different queue", "consistent_hash_exchange"),
     (
         Changed,
-        "metrics are at /metrics on the management port; update the scrape target",
-        "prometheus shovel_prometheus federation_prometheus",
+        "is built in, but has no Erlang metrics, and only totals for connections, channels and exchanges",
+        "prometheus",
     ),
-    (Changed, "Isthmus does not need it", "top web_mqtt_examples web_stomp_examples"),
+    (
+        Changed,
+        "is built in, but most of its metrics have other names; see the reference of metrics",
+        "shovel_prometheus federation_prometheus",
+    ),
+    (Changed, NOT_NEEDED, "top web_mqtt_examples web_stomp_examples"),
     (
         Manual,
         "list the nodes in cluster.nodes",
@@ -56,20 +63,31 @@ const PLUGINS: [(Outcome, &str, &str); 11] = [
     ),
 ];
 
+/// The plugins whose features Isthmus has.
+pub fn built_in_plugins() -> impl Iterator<Item = String> {
+    let groups =
+        PLUGINS.iter().filter(|(outcome, detail, _)| *outcome <= Changed && *detail != NOT_NEEDED);
+    groups.flat_map(|(.., names)| names.split(' ')).map(|name| format!("rabbitmq_{name}"))
+}
+
+/// What Isthmus has in place of a plugin.
+#[must_use]
+pub fn describe_plugin(name: &str) -> (Outcome, String) {
+    let short = name.strip_prefix("rabbitmq_").unwrap_or(name);
+    let group = PLUGINS.iter().find(|(.., names)| names.split(' ').any(|known| known == short));
+    match (group, nearest(short, PLUGINS.iter().flat_map(|group| group.2.split(' ')))) {
+        (Some((outcome, detail, _)), _) => (*outcome, (*detail).to_owned()),
+        (None, Some(nearest)) => {
+            (Manual, format!("unknown plugin; did you mean rabbitmq_{nearest}?"))
+        }
+        (None, None) => (Unsupported, "unknown plugin; Isthmus cannot load plugins".to_owned()),
+    }
+}
+
 pub(super) fn plan(source: &Source, plan: &mut Plan) {
     for (origin, name) in source.plugins.iter().flatten() {
         let short = name.strip_prefix("rabbitmq_").unwrap_or(name);
-        let group = PLUGINS.iter().find(|(.., names)| names.split(' ').any(|known| known == short));
-        let (outcome, detail) =
-            match (group, nearest(short, PLUGINS.iter().flat_map(|group| group.2.split(' ')))) {
-                (Some((outcome, detail, _)), _) => (*outcome, (*detail).to_owned()),
-                (None, Some(nearest)) => {
-                    (Manual, format!("unknown plugin; did you mean rabbitmq_{nearest}?"))
-                }
-                (None, None) => {
-                    (Unsupported, "unknown plugin; Isthmus cannot load plugins".to_owned())
-                }
-            };
+        let (outcome, detail) = describe_plugin(name);
         let item = plan.note(outcome, origin.clone(), format!("plugin {name}"), detail);
         item.vendor_default = ["management", "management_agent", "web_dispatch"].contains(&short);
         // They do nothing until settings or objects use them, which have their own items.
@@ -86,6 +104,7 @@ pub(super) fn is_enabled(source: &Source, name: &str) -> bool {
     plugins.iter().filter_map(|(_, plugin)| plugin.strip_prefix("rabbitmq_")).any(|plugin| {
         plugin == name
             || plugin.strip_prefix("web_") == Some(name)
+            || name == "prometheus" && plugin.ends_with("_prometheus")
             || plugin
                 .strip_suffix("_management")
                 .is_some_and(|base| [base, "management"].contains(&name))

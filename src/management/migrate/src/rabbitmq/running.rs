@@ -6,13 +6,13 @@ use serde_json::Value;
 
 use super::plugins::is_enabled;
 use super::source::Source;
-use super::{definitions, translate};
+use super::{definitions, prometheus, translate};
 use crate::conf::placeholders::Syntax;
 use crate::conf::{Entry, Objects};
 use crate::{Api, Error, Origin, Outcome, Plan};
 
 /// Protocols in `/api/overview`, and the keys of their listeners.
-const LISTENERS: [(&str, &str); 7] = [
+const LISTENERS: [(&str, &str); 8] = [
     ("amqp", "listeners.tcp"),
     ("mqtt", "mqtt.listeners.tcp"),
     ("stomp", "stomp.listeners.tcp"),
@@ -20,6 +20,7 @@ const LISTENERS: [(&str, &str); 7] = [
     ("http", "management.tcp"),
     ("http/web-mqtt", "web_mqtt.tcp"),
     ("http/web-stomp", "web_stomp.tcp"),
+    ("http/prometheus", "prometheus.tcp"),
 ];
 
 const EXCHANGE_TYPES: &str = "direct fanout topic headers x-delayed-message x-message-deduplication \
@@ -130,6 +131,14 @@ fn listeners(overview: &Value, source: &mut Source, plan: &mut Plan) {
                 add(format!("{key}.{number}"), &format!("{ip}:{port}"));
             }
         }
+    }
+    if own()
+        .any(|listener| listener["protocol"].as_str().is_some_and(|it| it.ends_with("/prometheus")))
+    {
+        let mut entry =
+            Entry::new(prometheus::AUTHENTICATION, "", origin.clone(), Syntax::Bracketed);
+        entry.problem = Some("the API does not show it".to_owned());
+        source.entries.push(entry);
     }
     for listener in own() {
         let protocol = listener["protocol"].as_str().unwrap_or_default();
