@@ -134,7 +134,7 @@ soak-clients: sql tools
 	$(APT) chromium && $(RELEASES)
 	$(PYTEST_ON_HOST) -m 'clients and soak' --timeout=3600
 soak-deploy: sql
-	$(APT) buildah curl man-db mosquitto-clients python3 systemd uidmap && $(RELEASES) b81cc1e0
+	$(APT) ansible buildah curl man-db mosquitto-clients puppet-agent puppet-module-puppetlabs-rabbitmq python3 systemd uidmap && $(RELEASES) b81cc1e0
 	PATH=$$($(CONDA) $(DEPLOY_TOOLS) | sed 's|$$|/bin:|' | tr -d '\n')$$PATH; $(PYTEST) deploy -m 'soak_only and not image' --timeout=600
 	$(call PYTEST_IN,$(AS_ROOT) $(call UNSHARE,--net --mount)) deploy -m 'soak_only and image' --timeout=900
 soak-differential:

@@ -136,7 +136,7 @@ def debian_package(
         install(source, top / "usr/bin" / program)
     # Not on the PATH: RabbitMQ's package may be installed too during a migration.
     (top / "usr/lib/isthmus/bin").mkdir(parents=True)
-    for tool in ("rabbitmqctl", "rabbitmq-diagnostics"):
+    for tool in ("rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins"):
         (top / "usr/lib/isthmus/bin" / tool).symlink_to("../../../bin/isthmus")
     install(ROOT / "packaging/deb/copyright", manual / "copyright")
     install(ROOT / "config/production.toml", top / "etc/isthmus/isthmus.toml")

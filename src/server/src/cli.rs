@@ -231,7 +231,8 @@ fn run_rabbitmqctl() -> ExitCode {
     match Config::load(&sources, Protocols::default()) {
         Ok(config) => {
             let default_login = DefaultUser::credentials(&sources.environment);
-            rabbitmqctl::main(&config, LocalNode { name: run::node_name(&config), default_login })
+            let (name, settings) = (run::node_name(&config), config.plugin_settings());
+            rabbitmqctl::main(&config, LocalNode { name, settings, default_login })
         }
         Err(problems) => exit_code(Err(summary(&problems))),
     }

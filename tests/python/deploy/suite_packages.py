@@ -148,7 +148,7 @@ def test_backups_work_with_the_mounts_of_the_unit(packages, network, tmp_path):
 
     def unpack(root):
         subprocess.run(["dpkg-deb", "--extract", next(packages.glob("*.deb")), root], check=True)
-        for tool in ("rabbitmqctl", "rabbitmq-diagnostics"):
+        for tool in ("rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins"):
             assert not (root / "usr/bin" / tool).exists(), "RabbitMQ's package has this name"
             usage = subprocess.check_output([root / "usr/lib/isthmus/bin" / tool, "help"])
             assert b"await_startup" in usage

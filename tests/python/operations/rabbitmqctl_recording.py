@@ -83,7 +83,7 @@ class Tools:
 def main() -> None:
     namespace.enter()
     with tempfile.TemporaryDirectory() as directory:
-        server = RabbitMq(directory, plugins=("rabbitmq_federation",)).start()
+        server = RabbitMq(directory, plugins=("rabbitmq_federation", "rabbitmq_shovel")).start()
         try:
             programs, port = Path(installed("rabbitmqctl")).parent, server.amqp_port
             tools = Tools(programs, server.environment(), Path(directory), server.name, port)

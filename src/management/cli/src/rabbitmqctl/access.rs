@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::failure::{Code, Failure, found};
 use super::{Context, non_empty, path};
 use crate::api_client::{ApiClient, ApiError, password_from_terminal};
-use crate::complain;
+use crate::{complain, say};
 
 #[derive(Subcommand)]
 #[command(rename_all = "snake_case")]
@@ -31,6 +31,8 @@ pub(super) enum Command {
     ClearPassword { user: String },
     /// Check a user's password
     AuthenticateUser { user: String, password: Option<String> },
+    /// Evaluate the one expression with which Puppet checks a password
+    Eval { expression: String },
     /// Replace a user's tags
     SetUserTags { user: String, tags: Vec<String> },
     /// Set a user's permissions in a virtual host
@@ -82,8 +84,13 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
         }
         Command::AuthenticateUser { user, password } => {
             output.banner(&format!("Authenticating user \"{user}\""));
-            return authenticate(cx, &user, &given_or_read(password)?);
+            if !is_password_of(cx, &user, &given_or_read(password)?)? {
+                return Err(Code::Data.with(format!("failed to authenticate user \"{user}\"")));
+            }
+            output.passed("Success");
+            return Ok(());
         }
+        Command::Eval { expression } => return eval(cx, &expression),
         Command::SetUserTags { user, tags } => {
             output.banner(&format!("Setting tags for user \"{user}\" to [{}]", tags.join(", ")));
             existing(cx, &user)?;
@@ -158,20 +165,36 @@ fn given_or_read(password: Option<String>) -> Result<String, Failure> {
         .ok_or_else(|| Code::Data.with("give the password as an argument or on standard input"))
 }
 
-fn authenticate(cx: &Context, user: &str, password: &str) -> Result<(), Failure> {
+/// Puppet inserts the user and the password into a fixed text, and escapes only quotes.
+fn eval(cx: &Context, expression: &str) -> Result<(), Failure> {
+    let arguments = expression
+        .strip_prefix("rabbit_access_control:check_user_pass_login(list_to_binary(\"")
+        .and_then(|rest| rest.strip_suffix("\"))."))
+        .and_then(|rest| rest.split_once("\"), list_to_binary(\""));
+    let (user, password) = arguments.ok_or_else(|| {
+        Code::Usage.with("Isthmus does not run Erlang: eval supports only Puppet's password check")
+    })?;
+    say(&match is_password_of(cx, user, &password.replace("\\\"", "\""))? {
+        true => format!("{{ok,{{user,<<\"{user}\">>}}}}"),
+        false => format!(
+            "{{refused,<<\"{user}\">>,\"user '~ts' - invalid credentials\",[<<\"{user}\">>]}}"
+        ),
+    });
+    Ok(())
+}
+
+fn is_password_of(cx: &Context, user: &str, password: &str) -> Result<bool, Failure> {
     if user.contains(':') {
         return Err(Code::Usage.with("HTTP cannot authenticate a user name with a colon"));
     }
     let api = ApiClient::new(&cx.url, cx.address.tls_files(), user, password)?;
     match api.ask("login", "GET", "/api/whoami", None) {
-        Ok(_) => {}
+        Ok(_) => Ok(true),
         // Tags are checked after the password.
-        Err(ApiError::Refused { reason, .. }) if reason.starts_with("Not a management user") => {}
-        Err(ApiError::Refused { status: 401, .. }) => {
-            return Err(Code::Data.with(format!("failed to authenticate user \"{user}\"")));
+        Err(ApiError::Refused { reason, .. }) if reason.starts_with("Not a management user") => {
+            Ok(true)
         }
-        Err(error) => return Err(error.into()),
+        Err(ApiError::Refused { status: 401, .. }) => Ok(false),
+        Err(error) => Err(error.into()),
     }
-    cx.output.passed("Success");
-    Ok(())
 }

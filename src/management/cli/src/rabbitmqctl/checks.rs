@@ -1,10 +1,13 @@
 //! Health checks.
 
 use std::net::TcpStream;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use isthmus_api::health::HealthReport;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 use serde_json::Value;
 
 use super::failure::{Code, Failure};
@@ -15,13 +18,23 @@ use crate::api_client::{ApiError, Reply, refused};
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 // The checks that need no login.
-#[derive(Clone, Copy, Subcommand)]
+#[derive(Subcommand)]
 #[command(rename_all = "snake_case")]
 pub(super) enum Probe {
     /// Check that the process responds
     Ping,
     /// Wait until the node serves clients
     AwaitStartup,
+    /// Wait until the node serves clients, and fail if its process ends
+    Wait {
+        /// Not read, because Isthmus writes no such file
+        #[arg(required_unless_present = "pid", conflicts_with = "pid")]
+        pid_file: Option<PathBuf>,
+        #[arg(short = 'P', long, value_parser = clap::value_parser!(i32).range(1..))]
+        pid: Option<i32>,
+    },
+    /// Say whether the node serves clients; fails only if the process does not respond
+    IsRunning,
     /// Check that the node serves clients
     #[command(alias = "node_health_check")]
     CheckRunning,
@@ -61,9 +74,12 @@ pub(super) enum Check {
     /// Check that the cluster has a majority without this node
     #[command(name = "check_if_node_is_quorum_critical")]
     QuorumCritical,
+    /// Wait until this many nodes are running
+    #[command(name = "await_online_nodes")]
+    OnlineNodes { count: usize },
 }
 
-pub(super) fn probe(cx: &Context, probe: Probe) -> Result<(), Failure> {
+pub(super) fn probe(cx: &Context, probe: &Probe) -> Result<(), Failure> {
     let Context { node, output, .. } = cx;
     match probe {
         Probe::Ping => {
@@ -71,15 +87,16 @@ pub(super) fn probe(cx: &Context, probe: Probe) -> Result<(), Failure> {
             health(cx, "/health/live")?;
             output.passed("Ping succeeded");
         }
-        Probe::AwaitStartup => {
-            let (start, timeout) = (Instant::now(), Duration::from_secs(cx.timeout_s.into()));
-            while let Err(failure) = health(cx, "/health/ready") {
-                // Ahead of the general time limit, which cannot give the reason.
-                if start.elapsed() + 4 * RETRY_INTERVAL >= timeout {
-                    return Err(failure);
-                }
-                std::thread::sleep(RETRY_INTERVAL);
-            }
+        Probe::AwaitStartup => retry(cx, || health(cx, "/health/ready").map(drop))?,
+        Probe::Wait { pid, .. } => wait(cx, pid.and_then(Pid::from_raw))?,
+        Probe::IsRunning => {
+            output.banner(&format!("Asking node {node} for its status"));
+            health(cx, "/health/live")?;
+            let state = match is_ready(cx) {
+                true => "is fully booted and running",
+                false => "is not running or has not fully booted yet",
+            };
+            output.passed(&format!("RabbitMQ on node {node} {state}"));
         }
         Probe::CheckRunning => {
             output.banner(&format!("Checking if RabbitMQ is running on node {node}"));
@@ -99,7 +116,38 @@ pub(super) fn probe(cx: &Context, probe: Probe) -> Result<(), Failure> {
     Ok(())
 }
 
-fn health(cx: &Context, path: &str) -> Result<HealthReport, Failure> {
+/// Repeats `attempt` until it succeeds or the time is up.
+fn retry<T>(cx: &Context, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let (start, timeout) = (Instant::now(), Duration::from_secs(cx.timeout_s.into()));
+    loop {
+        let result = attempt();
+        // Ahead of the general time limit, which cannot give the reason.
+        if result.is_ok() || start.elapsed() + 4 * RETRY_INTERVAL >= timeout {
+            return result;
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+fn wait(cx: &Context, pid: Option<Pid>) -> Result<(), Failure> {
+    let Context { node, output, .. } = cx;
+    output
+        .info(&format!("Waiting for applications 'rabbit_and_plugins' to start on node '{node}'"));
+    let has_ended = || pid.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH));
+    let attempt =
+        || if has_ended() { Ok(false) } else { health(cx, "/health/ready").map(|_| true) };
+    if !retry(cx, attempt).map_err(|last| Code::Timeout.with(last.message))? {
+        return Err(Code::Unavailable.with("the process is not running"));
+    }
+    output.info(&format!("Applications 'rabbit_and_plugins' are running on node '{node}'"));
+    Ok(())
+}
+
+pub(super) fn is_ready(cx: &Context) -> bool {
+    health(cx, "/health/ready").is_ok()
+}
+
+pub(super) fn health(cx: &Context, path: &str) -> Result<HealthReport, Failure> {
     let (status, json) = cx.broker.api.answer("GET", path, None)?;
     let report = Reply::<HealthReport>::decode(path, json)?.body;
     if status == 200 {
@@ -150,12 +198,27 @@ pub(super) fn check(cx: &Context, check: Check) -> Result<(), Failure> {
             &format!("Checking if node {node} is critical for quorum of any queues/streams"),
             &format!("Node {node} reported no queues/streams with minimum quorum"),
         ),
+        Check::OnlineNodes { count } => {
+            cx.output.info(&format!(
+                "Will wait for at least {count} nodes to join the cluster of {node}. Timeout: {} seconds.",
+                cx.timeout_s
+            ));
+            retry(cx, || {
+                health(cx, "/health/ready")?;
+                let nodes = cx.broker.get::<Vec<Value>>("/api/nodes")?.body;
+                match nodes.iter().filter(|node| node["running"] == true).count() {
+                    running if running >= count => Ok(()),
+                    running => Err(Code::Unavailable.with(format!("nodes running: {running}"))),
+                }
+            })
+            .map_err(|last| Code::Software.with(last.message))
+        }
         Check::PortConnectivity { address } => connect(cx, address.as_ref().unwrap_or(&cx.host)),
     }
 }
 
 /// The response of a health check of the API, if the check fails.
-fn failure_of(cx: &Context, names: &[&str]) -> Result<Option<Value>, Failure> {
+pub(super) fn failure_of(cx: &Context, names: &[&str]) -> Result<Option<Value>, Failure> {
     match cx.broker.api.answer("GET", &path("health/checks", names), None)? {
         (200, Value::Null) => Err(ApiError::NotJson(cx.url.clone()).into()),
         (200, _) => Ok(None),

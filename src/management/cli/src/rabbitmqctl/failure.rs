@@ -56,8 +56,7 @@ pub(super) fn no_vhost(vhost: &str) -> Failure {
 }
 
 /// Words in the names of unsupported commands, with the alternative. The first match applies.
-const ALTERNATIVES: [(&[&str], &str); 13] = [
-    (&["wait"], "use `rabbitmqctl await_startup`"),
+const ALTERNATIVES: [(&[&str], &str); 12] = [
     (&["cluster", "nodes", "boot"], "use `isthmus cluster`"),
     (&["stop", "start", "shutdown"], "use the service manager; SIGTERM stops the broker"),
     (&["reset"], "stop the broker and delete its data directory"),

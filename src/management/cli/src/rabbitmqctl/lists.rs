@@ -87,6 +87,9 @@ pub(super) enum Command {
     /// List feature flags
     #[command(name = "list_feature_flags")]
     FeatureFlags(Chosen),
+    /// List the shovels of all virtual hosts
+    #[command(name = "shovel_status")]
+    Shovels,
 }
 
 #[derive(Default, Args)]
@@ -125,6 +128,29 @@ const CONSUMERS: Columns = Columns(
     "activity_status",
 );
 const FEATURE_FLAGS: Columns = Columns("name state", "stability provided_by desc doc_url");
+const SHOVELS: Columns = Columns(
+    "name pending type state source destination vhost last_changed termination_reason \
+     destination_protocol source_protocol source_queue destination_queue remaining \
+     remaining_unacked forwarded",
+    "",
+);
+
+/// A shovel of the API, with the names of its columns.
+fn shovel(mut shovel: Value) -> Value {
+    for (column, field) in [
+        ("source", "src_uri"),
+        ("source_protocol", "src_protocol"),
+        ("source_queue", "src_queue"),
+        ("destination", "dest_uri"),
+        ("destination_protocol", "dest_protocol"),
+        ("destination_queue", "dest_queue"),
+        ("last_changed", "timestamp"),
+        ("termination_reason", "reason"),
+    ] {
+        shovel[column] = shovel[field].clone();
+    }
+    shovel
+}
 
 /// The value of a column in an object of the API. Names replace Erlang's process IDs.
 fn cell(object: &Value, column: &str) -> Value {
@@ -202,6 +228,10 @@ pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
         Command::Channels(chosen) => global("channels", "channels", CHANNELS, &chosen),
         Command::FeatureFlags(chosen) => {
             global("feature flags", "feature-flags", FEATURE_FLAGS, &chosen)
+        }
+        Command::Shovels => {
+            let fetch = || Ok(get("/api/shovels")?.into_iter().map(shovel).collect());
+            list(output, &format!("Shovel status on node {}", cx.node), SHOVELS, all, fetch)
         }
         Command::GlobalParameters => {
             global("global runtime parameters", "global-parameters", Columns("name value", ""), all)

@@ -1,14 +1,18 @@
-//! `rabbitmqctl` and `rabbitmq-diagnostics`: RabbitMQ's commands, mapped onto the management API.
-//! Scripts parse their output and exit codes, so these are RabbitMQ 4.2's.
+//! `rabbitmqctl`, `rabbitmq-diagnostics` and `rabbitmq-plugins`: RabbitMQ's commands, mapped onto the
+//! management API. Scripts parse their output and exit codes, so these are RabbitMQ 4.2's.
 
 mod access;
 mod checks;
+mod cluster;
 mod failure;
 mod lists;
+mod objects;
 mod output;
+mod plugins;
 mod settings;
 mod status;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -55,6 +59,9 @@ struct Cli {
 enum Command {
     /// Show the node's version, alarms, resources and listeners
     Status,
+    /// Show the cluster's name, nodes and alarms
+    #[command(name = "cluster_status")]
+    ClusterStatus,
     /// Show the RabbitMQ version that the management API reports
     #[command(long_flag = "version")]
     Version,
@@ -68,6 +75,10 @@ enum Command {
     Setting(settings::Command),
     #[command(flatten)]
     List(lists::Command),
+    #[command(flatten)]
+    Object(objects::Command),
+    #[command(flatten)]
+    Plugins(plugins::Command),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -76,6 +87,9 @@ enum Command {
 pub struct LocalNode {
     /// Its name, `NAME@HOST`.
     pub name: String,
+    /// The keys of the listeners that its configuration opens, and `amqp.event_exchange_vhost` if
+    /// that is set.
+    pub settings: BTreeSet<String>,
     /// The user and password that a container's environment creates in place of `guest`.
     pub default_login: Option<(String, String)>,
 }
@@ -88,6 +102,8 @@ struct Context {
     /// The host in the URL.
     host: String,
     node: String,
+    /// [`LocalNode::settings`], unless a URL selects the broker.
+    local_settings: Option<BTreeSet<String>>,
     vhost: String,
     timeout_s: u32,
     output: Output,
@@ -96,7 +112,9 @@ struct Context {
 /// Whether the program was started under the name of one of RabbitMQ's tools.
 pub fn is_invoked() -> bool {
     let program = std::env::args_os().next().unwrap_or_default();
-    ["rabbitmqctl", "rabbitmq-diagnostics"].iter().any(|name| Path::new(&program).ends_with(name))
+    ["rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins"]
+        .iter()
+        .any(|name| Path::new(&program).ends_with(name))
 }
 
 /// Runs the command in the arguments of the process.
@@ -118,9 +136,10 @@ pub fn main(host: &dyn Host, local: LocalNode) -> ExitCode {
 fn run(cli: Cli, host: &dyn Host, local: LocalNode) -> Result<(), Failure> {
     let Cli { address, password_file, node: expected, vhost, timeout, output, command, .. } = cli;
     let timeout_s = timeout.unwrap_or(match &command {
-        Command::Probe(checks::Probe::AwaitStartup) => 300,
+        Command::Probe(checks::Probe::AwaitStartup | checks::Probe::Wait { .. })
+        | Command::Check(checks::Check::OnlineNodes { .. }) => 300,
         // An import or a deletion can take any time.
-        Command::Setting(_) | Command::Access(_) => u32::MAX,
+        Command::Setting(_) | Command::Access(_) | Command::Object(_) => u32::MAX,
         _ => 60,
     });
     let url = address.url(host).or_else(|| Some(host.local_credential(None)?.base()));
@@ -138,8 +157,18 @@ fn run(cli: Cli, host: &dyn Host, local: LocalNode) -> Result<(), Failure> {
     let uri = url.parse::<Uri>().unwrap_or_default();
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let node = if is_local { local.name } else { format!("isthmus@{host}") };
-    let context =
-        Context { broker, address: target.address, url, host, node, vhost, timeout_s, output };
+    let local_settings = is_local.then_some(local.settings);
+    let context = Context {
+        broker,
+        address: target.address,
+        url,
+        host,
+        node,
+        local_settings,
+        vhost,
+        timeout_s,
+        output,
+    };
     if let Some(expected) = expected.filter(|expected| !context.is_node(expected)) {
         return Err(Code::Usage.with(format!(
             "--node {expected} is not the node at {}: select a broker with --url or ISTHMUS_URL",
@@ -160,12 +189,15 @@ impl Context {
     fn execute(&self, command: Command) -> Result<(), Failure> {
         match command {
             Command::Status => status::show(self),
+            Command::ClusterStatus => cluster::show(self),
             Command::Version => unreachable!("it needs no broker"),
-            Command::Probe(probe) => checks::probe(self, probe),
+            Command::Probe(probe) => checks::probe(self, &probe),
             Command::Check(check) => checks::check(self, check),
             Command::Access(command) => access::run(self, command),
             Command::Setting(command) => settings::run(self, command),
             Command::List(command) => lists::run(self, command),
+            Command::Object(command) => objects::run(self, command),
+            Command::Plugins(command) => plugins::run(self, command),
             Command::Other(words) => Err(unsupported(words.first().map_or("", String::as_str))),
         }
     }

@@ -21,19 +21,6 @@ fn read(cx: &Context) -> Result<Value, Failure> {
     let named = |name: &Value| nodes.iter().find(|node| node["name"] == *name);
     let node = named(&json!(cx.node)).or_else(|| named(&overview["node"]));
     let node = node.ok_or_else(|| Code::Unavailable.with("the node reports no status"))?;
-    let alarms = [("mem_alarm", "memory"), ("disk_free_alarm", "disk")]
-        .into_iter()
-        .filter(|(field, _)| node[field] == true);
-    let alarms = alarms.map(|(_, resource)| json!({ "node": node["name"], "resource": resource }));
-    let listeners =
-        items(&overview["listeners"]).filter(|each| each["node"] == node["name"]).map(|each| {
-            json!({
-                "node": each["node"],
-                "interface": each["ip_address"],
-                "port": each["port"],
-                "protocol": each["protocol"],
-            })
-        });
     Ok(json!({
         "node": node["name"],
         "product_name": overview["product_name"],
@@ -41,7 +28,7 @@ fn read(cx: &Context) -> Result<Value, Failure> {
         "rabbitmq_version": overview["rabbitmq_version"],
         "uptime": node["uptime"].as_u64().map(|ms| ms / 1000),
         "is_under_maintenance": node["being_drained"],
-        "alarms": Value::from_iter(alarms),
+        "alarms": Value::from_iter(alarms(node)),
         "memory": { "total": { "rss": node["mem_used"] } },
         "vm_memory_high_watermark_limit": node["mem_limit"],
         "disk_free": node["disk_free"],
@@ -51,11 +38,34 @@ fn read(cx: &Context) -> Result<Value, Failure> {
             "queue_count": overview["object_totals"]["queues"],
             "virtual_host_count": cx.broker.get::<Vec<Value>>("/api/vhosts")?.len(),
         },
-        "listeners": Value::from_iter(listeners),
+        "listeners": listeners(&overview, &node["name"]),
     }))
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn alarms(node: &Value) -> impl Iterator<Item = Value> {
+    let kinds = [("mem_alarm", "memory"), ("disk_free_alarm", "disk")].into_iter();
+    let raised = kinds.filter(|(field, _)| node[*field] == true);
+    raised.map(|(_, resource)| json!({ "node": node["name"], "resource": resource }))
+}
+
+pub(super) fn alarm_line(alarm: &Value) -> String {
+    let kind = if alarm["resource"] == "disk" { "Free disk space" } else { "Memory" };
+    format!("{kind} alarm on node {}", text(&alarm["node"]))
+}
+
+pub(super) fn listeners(overview: &Value, node: &Value) -> Value {
+    let own = items(&overview["listeners"]).filter(|each| each["node"] == *node);
+    Value::from_iter(own.map(|each| {
+        json!({
+            "node": each["node"],
+            "interface": each["ip_address"],
+            "port": each["port"],
+            "protocol": each["protocol"],
+        })
+    }))
+}
+
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
@@ -65,10 +75,6 @@ fn as_text(status: &Value) -> String {
         Some(bytes) => format!("{label}: {:.4} gb", bytes / 1e9),
         None => format!("{label}: unknown"),
     };
-    let alarms = items(&status["alarms"]).map(|alarm| {
-        let kind = if alarm["resource"] == "disk" { "Free disk space" } else { "Memory" };
-        format!("{kind} alarm on node {}", text(&alarm["node"]))
-    });
     let listeners = items(&status["listeners"]).map(|each| {
         let [interface, port, protocol] =
             ["interface", "port", "protocol"].map(|name| text(&each[name]));
@@ -91,14 +97,18 @@ fn as_text(status: &Value) -> String {
         line("Queue count", &status["totals"]["queue_count"]),
         line("Virtual host count", &status["totals"]["virtual_host_count"]),
     ];
-    let sections = [
+    sections([
         ("Runtime", runtime),
-        ("Alarms", alarms.collect()),
+        ("Alarms", items(&status["alarms"]).map(alarm_line).collect()),
         ("Memory", vec![size("Total memory used", &status["memory"]["total"]["rss"])]),
         ("Free Disk Space", disk),
         ("Totals", totals),
         ("Listeners", listeners.collect()),
-    ];
+    ])
+}
+
+/// Titles with their lines.
+pub(super) fn sections<const N: usize>(sections: [(&str, Vec<String>); N]) -> String {
     let sections = sections.into_iter().map(|(title, lines)| match lines.is_empty() {
         true => format!("{title}\n\n(none)"),
         false => format!("{title}\n\n{}", lines.join("\n")),
