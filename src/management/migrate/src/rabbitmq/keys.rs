@@ -14,7 +14,7 @@ pub(super) static KEYS: LazyLock<Keys> =
 const ADVISORY: &str = "consumer_timeout disk_free_limit channel_max_per_node consumer_max_per_channel \
                         ranch_connection_max {,web_mqtt.,web_stomp.}max_connections vhost_max \
                         cluster_{queue,exchange}_limit credential_validator trace_vhosts \
-                        rabbitmq_tracing log. management.{path_prefix,cors,uaa,enable_uaa} \
+                        rabbitmq_tracing prometheus. log. management.{path_prefix,cors,uaa,enable_uaa} \
                         management.oauth_{enabled,client,provider,scopes,initiated,resource,metadata}";
 
 /// The beginnings of the keys whose effect tests compare with RabbitMQ's, or that only name files.
