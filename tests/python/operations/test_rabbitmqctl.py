@@ -70,6 +70,8 @@ def test_logins_and_refusals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setenv("RABBITMQ_DEFAULT_PASS", "secret")
     with Broker(tmp_path / "data") as broker:
         tools = tools_of(broker, tmp_path)
+        # Without the local credential.
+        tools.environment["ISTHMUS__DATA_DIR"] = str(tmp_path / "elsewhere")
 
         def fails(arguments: str, status: int, advice: str, stdin: str = "") -> None:
             done = tools.run(f"rabbitmqctl {arguments}", stdin)
@@ -178,3 +180,22 @@ def test_plugins_follow_the_listeners(tmp_path: Path) -> None:
     }
     fails("enable --offline rabbitmq_prometheus rabbitmq_event_exchange", 0, "")
     assert "*" not in tools.run("rabbitmq-plugins list -q").stdout
+
+
+def test_usual_health_checks_need_no_user(tmp_path: Path) -> None:
+    with Broker(tmp_path / "data") as broker:
+        tools = tools_of(broker, tmp_path)
+        tools.environment["ISTHMUS__DATA_DIR"] = str(broker.data_dir)
+        api(broker, "queues/%2F/jobs", {"durable": True}, "PUT")
+        checks = """ping status check_port_connectivity check_running check_local_alarms
+            check_virtual_hosts is_running node_health_check await_startup list_queues
+            cluster_status shovel_status"""
+        for command in (
+            "rabbitmqctl delete_user guest",
+            *(f"rabbitmq-diagnostics -q {check}" for check in checks.split()),
+            "rabbitmqctl wait --pid 1",
+            "rabbitmq-plugins is_enabled rabbitmq_management",
+            "rabbitmqctl delete_queue jobs",
+        ):
+            done = tools.run(command)
+            assert (done.returncode, done.stderr) == (0, ""), done
