@@ -231,8 +231,12 @@ fn run_rabbitmqctl() -> ExitCode {
     match Config::load(&sources, Protocols::default()) {
         Ok(config) => {
             let default_login = DefaultUser::credentials(&sources.environment);
-            let (name, settings) = (run::node_name(&config), config.plugin_settings());
-            rabbitmqctl::main(&config, LocalNode { name, settings, default_login })
+            // Only these commands need the plan, which takes time.
+            let planned = rabbitmqctl::is_about_plugins().then(|| source::load(&sources).ok());
+            let settings = planned.flatten().as_ref().unwrap_or(&config).plugin_settings();
+            let (name, plugins_file) =
+                (run::node_name(&config), source::plugins_file(&config, &sources));
+            rabbitmqctl::main(&config, LocalNode { name, settings, plugins_file, default_login })
         }
         Err(problems) => exit_code(Err(summary(&problems))),
     }

@@ -1,5 +1,6 @@
 //! The providers of SMS and mobile push, as configured.
 
+use isthmus_auth::{GUEST, LOCAL_ADMIN};
 use isthmus_aws::MobileOptions;
 use isthmus_aws::notify::outbound::{Connector, Network};
 use isthmus_aws::notify::push::PushProviders;
@@ -23,7 +24,13 @@ pub(crate) fn options(
         sms,
         sms_per_minute: config.sms_per_minute as usize,
         push: Some(PushProviders { enabled, urls, connector }),
-        grants: config.grants.0.clone(),
+        // Commands without a login have guest's grants.
+        grants: config
+            .grants
+            .0
+            .iter()
+            .map(|it| it.clone().with_alias(GUEST, LOCAL_ADMIN))
+            .collect(),
     })
 }
 

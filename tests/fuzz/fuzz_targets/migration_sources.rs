@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use isthmus_migrate::{Files, Kind, MemoryDisk, plan_path};
+use isthmus_migrate::{Files, Kind, LiveDisk, MemoryDisk, plan_path, rabbitmq};
 use libfuzzer_sys::fuzz_target;
 
 fn names(kind: Kind) -> &'static [&'static str] {
@@ -44,5 +44,15 @@ fuzz_target!(|input: &[u8]| {
     let given = (*selector < 128).then_some(kind);
     if let Ok(plan) = plan_path(folder, given, &files) {
         assert!(plan.items.iter().all(|item| item.origin.line != Some(0)));
+    }
+    // As a container's start reads them, with the last file as the value of a variable.
+    if kind == Kind::RabbitMq {
+        let value = content.rsplit(|byte| *byte == 0).next().unwrap_or_default();
+        let name = rabbitmq::VARIABLES[content.len() % rabbitmq::VARIABLES.len()];
+        let variables = [(name.to_owned(), String::from_utf8_lossy(value).into_owned())].into();
+        let files = Files { disk: &LiveDisk(disk), variables };
+        if let Ok(mut plan) = rabbitmq::plan_installed(folder, &files) {
+            plan.prepare_start();
+        }
     }
 });

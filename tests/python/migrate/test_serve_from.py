@@ -271,6 +271,20 @@ def test_a_password_alone_is_guests(image, is_configured):
     assert ("no setting names it" in image.log()) == is_configured
 
 
+def test_plugins_that_a_script_enables_open_their_listeners(image, ports):
+    def plugins(*words):
+        return on_node(image, *words, program="rabbitmq-plugins", **image.extra_env)[0]
+
+    image.configure(f"stomp.listeners.tcp.1 = 127.0.0.1:{ports[2]}")
+    assert plugins("is_enabled", "--offline", "rabbitmq_stomp") == 69
+    assert plugins("enable", "rabbitmq_stomp", "rabbitmq_web_stomp_examples") == 0
+    assert plugins("enable", "rabbitmq_stump") == 70
+    assert image.start().ports["stomp"] == ports[2]
+    assert plugins("enable", "rabbitmq_stomp") == 0
+    assert plugins("disable", "rabbitmq_stomp") == 69
+    assert "stomp" not in image.restart().ports
+
+
 def test_mounted_files_do_not_change_a_broker_with_data_or_its_own_configuration(image):
     image.start()
     image.configure()

@@ -5,7 +5,7 @@ mod choice;
 mod record;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ pub(crate) use self::record::FILE as RECORD_FILE;
 use self::record::Record;
 use crate::config::image::SUBDIRECTORY;
 use crate::config::{Config, Origin, Problem, Sources};
+use crate::data_dir::has_started;
 use crate::{default_user, plan_check};
 
 /// How many open items a refusal names, and how many a start logs.
@@ -84,6 +85,21 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
         open_items: plan.items,
     };
     Ok(Config { start: Some(start), ..config })
+}
+
+/// RabbitMQ's `enabled_plugins` in the image, if the next start follows a change of it.
+pub(crate) fn plugins_file(config: &Config, sources: &Sources) -> Option<PathBuf> {
+    let folder = sources.image_root()?.join(choice::RABBITMQ);
+    let files = Files { disk: &LocalDisk, variables: variables(sources) };
+    let is_read = match choice::choose(config, sources, &files).ok()? {
+        Some(record) => record.path == folder,
+        None => {
+            config.source.path.as_os_str().is_empty()
+                && sources.own_file().is_none()
+                && !has_started(config.data_dir())
+        }
+    };
+    rabbitmq::plugins_file(&folder, &files).filter(|_| is_read)
 }
 
 /// The environment, with the values of the default user's `_FILE` variables.

@@ -30,6 +30,15 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Extends a grant for `user` to `alias`.
+    #[must_use]
+    pub fn with_alias(mut self, user: &str, alias: &str) -> Grant {
+        if is_among(&self.users, user) {
+            self.users.push(alias.to_owned());
+        }
+        self
+    }
+
     /// # Errors
     /// The first entry that can match nothing.
     pub fn check(&self) -> Result<(), String> {

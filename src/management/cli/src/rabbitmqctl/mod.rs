@@ -9,6 +9,7 @@ mod lists;
 mod objects;
 mod output;
 mod plugins;
+mod plugins_file;
 mod settings;
 mod status;
 
@@ -90,6 +91,8 @@ pub struct LocalNode {
     /// The keys of the listeners that its configuration opens, and `amqp.event_exchange_vhost` if
     /// that is set.
     pub settings: BTreeSet<String>,
+    /// RabbitMQ's `enabled_plugins`, if its next start reads that.
+    pub plugins_file: Option<PathBuf>,
     /// The user and password that a container's environment creates in place of `guest`.
     pub default_login: Option<(String, String)>,
 }
@@ -104,6 +107,8 @@ struct Context {
     node: String,
     /// [`LocalNode::settings`], unless a URL selects the broker.
     local_settings: Option<BTreeSet<String>>,
+    /// Likewise.
+    plugins_file: Option<PathBuf>,
     vhost: String,
     timeout_s: u32,
     output: Output,
@@ -115,6 +120,11 @@ pub fn is_invoked() -> bool {
     ["rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins"]
         .iter()
         .any(|name| Path::new(&program).ends_with(name))
+}
+
+/// Whether that tool is `rabbitmq-plugins`.
+pub fn is_about_plugins() -> bool {
+    std::env::args_os().next().is_some_and(|it| Path::new(&it).ends_with("rabbitmq-plugins"))
 }
 
 /// Runs the command in the arguments of the process.
@@ -165,6 +175,7 @@ fn run(cli: Cli, host: &dyn Host, local: LocalNode) -> Result<(), Failure> {
         host,
         node,
         local_settings,
+        plugins_file: local.plugins_file.filter(|_| is_local),
         vhost,
         timeout_s,
         output,

@@ -1,5 +1,5 @@
 //! `rabbitmq-plugins`. Isthmus loads no plugins: a built-in feature is enabled unless its listener
-//! or setting is off, and these commands cannot change that.
+//! or setting is off. These commands can change that only through [`plugins_file`].
 //!
 //! `enable` and `set` record their arguments in a global parameter, for `list -E`. Ansible disables
 //! what that lists and it does not want, and enables what is missing from it.
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::failure::{Code, Failure, found};
 use super::output::join;
-use super::{Context, checks};
+use super::{Context, checks, plugins_file};
 use crate::{complain, say};
 
 const RECORD: &str = "/api/global-parameters/enabled_plugins";
@@ -216,7 +216,43 @@ impl State {
     }
 }
 
+/// Changes `enabled_plugins` if the node starts from it. Returns whether that completes the command.
+fn update_file(cx: &Context, command: &Command) -> Result<bool, Failure> {
+    let (enabled, disabled, mode) = match command {
+        Command::Enable { plugins, all: false, mode } | Command::Set { plugins, mode } => {
+            (&plugins[..], &[][..], *mode)
+        }
+        Command::Disable { plugins, mode } => (&[][..], &plugins[..], *mode),
+        _ => return Ok(false),
+    };
+    let Some(path) = &cx.plugins_file else { return Ok(false) };
+    let state = State::read(cx, mode)?;
+    let is_effective = state.require_on(enabled).and(state.require_off(disabled)).is_ok();
+    // The file may be read-only.
+    if state.is_running && is_effective {
+        return Ok(false);
+    }
+    let is_set = matches!(command, Command::Set { .. });
+    let is_changed = plugins_file::update(path, enabled, &|it| is_set || disabled.contains(it))?;
+    let path = path.display();
+    if state.is_running && !mode.offline {
+        return Err(Code::Unavailable.with(format!(
+            "{path} is up to date, but the listeners change only at a restart, and features \
+             without a listener are always on"
+        )));
+    }
+    cx.output.info(&match is_changed {
+        true => format!("Updated {path}; changes will take effect at broker restart."),
+        false => "Plugin configuration unchanged.".to_owned(),
+    });
+    cx.output.changed(&cx.node);
+    Ok(true)
+}
+
 pub(super) fn run(cx: &Context, command: Command) -> Result<(), Failure> {
+    if update_file(cx, &command)? {
+        return Ok(());
+    }
     let Context { node, output, .. } = cx;
     let announce = |verb: &str, plugins: &[String]| {
         output.info(&format!("{verb} plugins on node {node}:\n{}", plugins.join("\n")));

@@ -83,6 +83,20 @@ pub fn plan_installed(folder: &Path, files: &Files<'_>) -> Result<Plan, Error> {
     Ok(plan)
 }
 
+/// The file with the enabled plugins, unless a variable lists them.
+pub fn plugins_file(folder: &Path, files: &Files<'_>) -> Option<PathBuf> {
+    let path = variable(files, PLUGINS_FILE).map(PathBuf::from);
+    variable(files, PLUGINS).is_none().then(|| path.unwrap_or(folder.join("enabled_plugins")))
+}
+
+/// The names in such a file.
+///
+/// # Errors
+/// If it is not a list.
+pub fn listed_plugins(file: &SourceFile) -> Result<Vec<String>, Error> {
+    Ok(advanced::members(file)?.iter().filter_map(|term| term.text().map(str::to_owned)).collect())
+}
+
 fn select(folder: &Path, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>, Error> {
     let path =
         |name, usual| variable(files, name).map_or_else(|| folder.join(usual), PathBuf::from);

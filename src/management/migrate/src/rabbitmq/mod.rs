@@ -20,7 +20,7 @@ mod shovels;
 mod source;
 mod users;
 
-pub use installed::{VARIABLES, is_customised, plan_installed};
+pub use installed::{VARIABLES, is_customised, listed_plugins, plan_installed, plugins_file};
 pub use plugins::{built_in_plugins, describe_plugin};
 pub use running::plan_running;
 pub use users::REMOTE_GUEST;

@@ -108,7 +108,9 @@ impl Api {
             let last_read_ms = last(READ_MS).and_then(Value::as_i64).map(i64::unsigned_abs);
             if file.is_imported(&settings) {
                 if file.options.role != FileRole::File {
-                    self.definitions()?.import(topology(&Document::parse(&file.json)?), None).await?;
+                    self.definitions()?
+                        .import(topology(&Document::parse(&file.json)?), None)
+                        .await?;
                 }
                 return Ok(None);
             }
