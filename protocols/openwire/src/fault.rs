@@ -84,7 +84,7 @@ impl From<&PublishException> for Fault {
                 .with(format!("{to} was deleted; the message was not stored")),
             PublishRefusal::NoExchange => Exception::InvalidDestination
                 .with(format!("there is no exchange '{}': declare it first", to.exchange)),
-            PublishRefusal::Full => Exception::ResourceAllocation
+            PublishRefusal::Full | PublishRefusal::Duplicate => Exception::ResourceAllocation
                 .with(format!("a queue of {to} is full: consume from it, or raise its limits")),
             PublishRefusal::TooLarge => Exception::Jms
                 .with(format!("the message exceeds the MaximumMessageSize of a queue of {to}")),

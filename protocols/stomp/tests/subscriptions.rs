@@ -355,11 +355,11 @@ fn acknowledgements_work_in_every_version_and_mode() {
         ("1.1", "client", "ACK\nsubscription:t\nmessage-id:7-1-2\n", "settle 1+2 Accept"),
         ("1.0", "client", "ACK\nmessage-id:7-1-2\n", "settle 1+2 Accept"),
         ("1.0", "client-individual", "ACK\nmessage-id:7-1-2\n", "settle 2+1 Accept"),
-        ("1.0", "client", "NACK\nmessage-id:7-1-2\n", "settle 1+2 Requeue"),
-        ("1.2", "client", "NACK\nid:7-1-2\n", "settle 1+2 Requeue"),
-        ("1.2", "client-individual", "NACK\nid:7-1-2\nrequeue:true\n", "settle 2+1 Requeue"),
+        ("1.0", "client", "NACK\nmessage-id:7-1-2\n", "settle 1+2 Nack"),
+        ("1.2", "client", "NACK\nid:7-1-2\n", "settle 1+2 Nack"),
+        ("1.2", "client-individual", "NACK\nid:7-1-2\nrequeue:true\n", "settle 2+1 Nack"),
         ("1.2", "client-individual", "NACK\nid:7-1-2\nrequeue:False\n", "settle 2+1 Reject"),
-        ("1.1", "client", "NACK\nsubscription:s\nmessage-id:7-1-1\n", "settle 1+1 Requeue"),
+        ("1.1", "client", "NACK\nsubscription:s\nmessage-id:7-1-1\n", "settle 1+1 Nack"),
     ] {
         let mut rig = subscribed(version, mode);
         assert_eq!(rig.send(&format!("{frame}\n\0")), "");
@@ -393,7 +393,7 @@ fn consecutive_acknowledgements_are_settled_together() {
     let said = rig.send(
         "ACK\nid:7-1-1\n\n\0ACK\nid:7-1-2\n\n\0NACK\nid:7-1-3\n\n\0ACK\nid:7-1-4\nreceipt:r\n\n\0",
     );
-    let settled = ["settle 1+2 Accept", "settle 3+1 Requeue", "settle 4+1 Accept"];
+    let settled = ["settle 1+2 Accept", "settle 3+1 Nack", "settle 4+1 Accept"];
     assert_eq!(rig.asked, settled);
     assert_eq!(said, "RECEIPT\nreceipt-id:r\n\n\0\n");
 }

@@ -92,6 +92,8 @@ pub struct BrokerOptions {
     pub retained_bytes_max: u64,
     /// Whether a quorum queue can be redeclared as a classic one.
     pub relaxes_redeclaration: bool,
+    /// Whether `x-message-deduplication` compares with the messages in a queue, instead of a cache.
+    pub deduplicates_while_queued: bool,
     /// Whether subscribers need permissions on the queues that the broker creates for them.
     pub checks_subscriptions: bool,
     /// Bytes of memory for all open and prepared transactions.

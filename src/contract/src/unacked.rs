@@ -262,6 +262,22 @@ impl Unacked {
         Ok(settlements)
     }
 
+    /// Settles the deliveries whose tags are not kept, oldest first.
+    pub fn settle_except(
+        &mut self,
+        is_kept: impl Fn(u64) -> bool,
+        outcome: Outcome,
+    ) -> Vec<Settlement> {
+        let tags = self.runs.iter().flat_map(|run| run.tag..run.tag + u64::from(run.len));
+        let mut settlements = Vec::new();
+        for tag in Vec::from_iter(tags.filter(|tag| !is_kept(*tag))) {
+            if let Ok(settlement) = self.settle_one(tag, outcome) {
+                push_merged(&mut settlements, settlement);
+            }
+        }
+        settlements
+    }
+
     /// Settles everything and forgets it. The latest comes first, so that messages return to their
     /// queue in their order: each goes in front of those that are back already.
     pub fn settle_all(&mut self, outcome: Outcome) -> Vec<Settlement> {

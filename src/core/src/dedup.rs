@@ -5,7 +5,8 @@
 //! the message, so that a failure loses both or neither. The ledger builds its windows from these
 //! facts alone, and applies no time or size limit itself.
 //!
-//! A window has a maximum number of keys. The oldest is forgotten first.
+//! A window has a maximum number of keys. The oldest is forgotten first. A queue can instead compare
+//! with the messages that it holds: see `dispatcher/queues/queued_keys.rs`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use blake2::digest::consts::U16;
 use blake2::{Blake2s, Digest};
 use isthmus_model::{ExchangeDef, ExchangeKind, QueueId, Table, Time, Value};
 
+use crate::policy::DedupKeys;
+
 /// The default size of a window, as in LavinMQ.
 pub const SIZE_DEFAULT: u32 = 128;
 
@@ -21,7 +24,7 @@ pub const SIZE_DEFAULT: u32 = 128;
 pub const SIZE_MAX: u32 = 1_000_000;
 
 /// The header that holds a message's key, unless the declaration names another.
-const HEADER_DEFAULT: &str = "x-deduplication-header";
+pub(crate) const HEADER_DEFAULT: &str = "x-deduplication-header";
 
 /// The argument of a declaration, and the header of a message, with the milliseconds for which a
 /// key is remembered.
@@ -198,6 +201,12 @@ impl DedupOptions {
                 .ok_or_else(|| format!("Invalid argument, '{HEADER_DEFAULT}' must be text"))?,
         };
         Ok(DedupOptions { size, ttl_ms: number(TTL)?, header: header.into() })
+    }
+
+    /// These options, overridden by a policy.
+    pub(crate) fn with(self, policy: DedupKeys) -> DedupOptions {
+        let (size, ttl_ms) = (policy.size.unwrap_or(self.size), policy.ttl_ms.or(self.ttl_ms));
+        DedupOptions { size, ttl_ms, ..self }
     }
 
     /// A message's key, and until when it is to be remembered if it comes at `now`; `None` for a

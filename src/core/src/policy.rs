@@ -9,6 +9,7 @@
 //! | `priority` | integer | 0 if not given |
 //! | `definition` | table | what holds for those that match |
 
+mod dedup_keys;
 mod delivery_keys;
 mod effective;
 mod federation_keys;
@@ -28,6 +29,7 @@ use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Valu
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
+pub use self::dedup_keys::DedupKeys;
 pub use self::delivery_keys::DeliveryKeys;
 pub(crate) use self::effective::VirtualTopics;
 pub use self::effective::{Changed, Effective, NamedPolicy, Policies};
@@ -45,7 +47,7 @@ const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
 
 /// Keys that say how RabbitMQ replicates and lays out queues. They are accepted without effect,
 /// so that definitions can be imported.
-const WITHOUT_EFFECT: [&str; 13] = [
+const WITHOUT_EFFECT: [&str; 14] = [
     "ha-params",
     "ha-promote-on-failure",
     "ha-promote-on-shutdown",
@@ -59,7 +61,11 @@ const WITHOUT_EFFECT: [&str; 13] = [
     "queue-mode",
     "queue-version",
     "target-group-size",
+    CACHE_PERSISTENCE,
 ];
+
+/// A cache is stored if its messages are.
+const CACHE_PERSISTENCE: &str = "x-cache-persistence";
 
 /// Keys that would change what queues and exchanges do, in ways that none here does.
 const NOT_IMPLEMENTED: [&str; 1] = ["shards-per-node"];
@@ -271,12 +277,23 @@ pub struct Definition {
     pub transient_messages: Option<TransientMessages>,
     /// Whether it has `ha-mode`.
     pub is_mirrored: bool,
+    /// Deduplication.
+    pub dedup: DedupKeys,
     /// Prefetch, priorities and the like.
     pub delivery: DeliveryKeys,
     /// `max-age`, `stream-max-segment-size-bytes` and `stream-filter-size-bytes`.
     pub stream: StreamOptions,
     /// Where its queues and exchanges federate from.
     pub upstreams: Option<Upstreams>,
+}
+
+impl Definition {
+    /// Whether it sets options that exchanges store.
+    fn has_exchange_keys(&self) -> bool {
+        self.alternate_exchange.is_some()
+            || self.dedup.size.is_some()
+            || self.dedup.ttl_ms.is_some()
+    }
 }
 
 /// A policy that was found to make sense.
@@ -291,6 +308,7 @@ pub struct Policy {
     needs_format_4: bool,
     /// The same for format 5.
     pub(crate) needs_format_5: bool,
+    needs_format_6: bool,
     /// Whether streams support all of its keys.
     fits_streams: bool,
     skipped_types: SkippedTypes,
@@ -337,6 +355,7 @@ impl Policy {
             without_effect: Vec::new(),
             needs_format_4: false,
             needs_format_5: false,
+            needs_format_6: false,
             is_of_operator: kind == SettingKind::OperatorPolicy,
             skipped_types: SkippedTypes::of(definition),
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
@@ -367,6 +386,15 @@ impl Policy {
     /// Whether it needs data format 4. Earlier releases would pass over the whole policy.
     pub(crate) fn needs_format_4(&self) -> bool {
         self.needs_format_4
+    }
+
+    /// The same for format 6.
+    pub(crate) fn needs_format_6(&self) -> bool {
+        let Definition { transient_messages, upstreams, .. } = &self.definition;
+        self.needs_format_6
+            || transient_messages.is_some()
+            || self.pattern.is_translated()
+            || matches!(upstreams, Some(Upstreams::Matching(pattern)) if pattern.is_translated())
     }
 
     /// Refuses a new policy with an invalid setting for streams. [`Policy::parse`] ignores such a
@@ -403,6 +431,8 @@ impl Policy {
             }
             let federates = d.read_federation_key(key, value)?;
             self.needs_format_4 |= is_jms || federates;
+            let deduplicates = d.dedup.read(key, value, self.apply_to)?;
+            self.needs_format_6 |= deduplicates || key == CACHE_PERSISTENCE;
             // RabbitMQ 4.2 does not have these keys, so the policy was not written for its rules.
             if is_jms || is_of_delivery || key.starts_with("delayed-retry-") {
                 self.skipped_types = SkippedTypes::default();
@@ -412,7 +442,7 @@ impl Policy {
                 continue;
             }
             match key {
-                _ if is_jms || is_of_delivery || federates => {}
+                _ if is_jms || is_of_delivery || federates || deduplicates => {}
                 "message-ttl" => d.message_ttl_ms = Some(number(key, value, 0, MS_MAX)?),
                 "expires" => d.expires_ms = Some(number(key, value, 1, MS_MAX)?),
                 "max-length" => d.length_max = Some(number(key, value, 0, u64::MAX)?),

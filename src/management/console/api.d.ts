@@ -866,8 +866,11 @@ export interface DeclareExchange {
   arguments?: Record<string, unknown>
   /** Delete it when its last binding is removed. */
   auto_delete?: boolean
-  /** It survives a restart. */
-  durable?: boolean
+  /**
+   * It survives a restart. With the flag rabbitmq-semantics, the default for a new exchange is
+   * false. Otherwise it is true.
+   */
+  durable?: boolean | null
   /** It accepts messages from other exchanges only. */
   internal?: boolean
   /** direct, fanout, topic, headers, or another type that /overview lists. */
@@ -880,8 +883,11 @@ export interface DeclareQueue {
   attributes?: Record<string, unknown>
   /** Delete it when its last consumer leaves. */
   auto_delete?: boolean
-  /** It survives a restart. */
-  durable?: boolean
+  /**
+   * It survives a restart. With the flag rabbitmq-semantics, the default for a new classic queue
+   * without SQS settings is false. Otherwise it is true.
+   */
+  durable?: boolean | null
   /** SQS tags. */
   tags?: Record<string, unknown>
 }

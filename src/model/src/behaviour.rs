@@ -97,6 +97,12 @@ behaviours! {
     QuorumPriorities("quorum-priorities", 5):
         "Quorum queues treat priorities 0 to 4 alike. Existing queues change at the next restart \
          or failover.";
+    RabbitmqSemantics("rabbitmq-semantics", 6):
+        "Quorum queues ignore a consumer's `exclusive` flag, and requeue nacked messages at the \
+         back if they have no delivery limit. The management API creates non-durable classic \
+         queues and exchanges if `durable` is omitted.",
+        first "add `\"durable\": true` to such API requests, and replace exclusive consumers of \
+         quorum queues with `x-single-active-consumer`.";
     ReservedUserNames("reserved-user-names", 5):
         "A deleted user's name is reserved while it has persistent sessions, JMS subscriptions or \
          XA transactions.";

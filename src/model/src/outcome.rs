@@ -9,9 +9,12 @@ pub enum Outcome {
     Accept,
     /// An operator discards it: it leaves the queue, and is not dead-lettered.
     Delete,
-    /// Not done: back to its place in the queue, delivery count raised (basic.nack with requeue,
-    /// released, visibility 0).
+    /// Not done: back to its place in the queue, delivery count raised (a closed channel,
+    /// visibility 0).
     Requeue,
+    /// As [`Outcome::Requeue`], at the consumer's request (basic.nack with requeue). A quorum queue
+    /// without a delivery limit puts the message at the back.
+    Nack,
     /// Refused: dead-lettered where the queue has a target, else dropped (basic.reject).
     Reject,
     /// As [`Outcome::Reject`], with [`jms::DEAD_LETTER_QUEUE`] as the fallback target.

@@ -115,6 +115,8 @@ pub enum PublishRefusal {
     Unroutable,
     /// A queue is full and refuses, or its exchange would keep more than it may.
     Full,
+    /// A queue holds a message with its deduplication key. Only AMQP 0-9-1 publishers are told.
+    Duplicate,
     /// Its body exceeds a queue's `MaximumMessageSize`.
     TooLarge,
     /// There is no such exchange.

@@ -61,7 +61,7 @@ def permit(site: Site, name: str, needs: list[Need], all_but: bool = False) -> N
 def prepare(site: Site, name: str) -> None:
     site.api("PUT", f"users/{name}", {"password": name, "tags": "policymaker"})
     for exchange, queue in (("in", "from"), ("out", "to")):
-        site.api("PUT", f"exchanges/%2F/{name}.{exchange}", {"type": "fanout"})
+        site.api("PUT", f"exchanges/%2F/{name}.{exchange}", {"type": "fanout", "durable": True})
         site.bind(f"{name}.{queue}", f"{name}.{exchange}", "")
 
 

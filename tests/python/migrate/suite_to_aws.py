@@ -181,7 +181,8 @@ def test_a_durable_subscription_moves(new: NewBroker, tmp_path: Path, protocol: 
             "permissions/%2F/shop",
             dict.fromkeys(("configure", "write", "read"), "^jms-"),
         )
-        api(new, "PUT", f"queues/%2F/{name}", {"arguments": {"x-jms-user": "shop"}})
+        body = {"durable": True, "arguments": {"x-jms-user": "shop"}}
+        api(new, "PUT", f"queues/%2F/{name}", body)
         binding = {"routing_key": "prices", "arguments": {"x-jms-selector": "size > 2"}}
         api(new, "POST", f"bindings/%2F/e/amq.topic/q/{name}", binding)
     channel = connect(new)

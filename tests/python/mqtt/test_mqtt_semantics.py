@@ -106,7 +106,7 @@ def test_other_routes_do_not_evict_a_qos_1_backlog(tmp_path: Path, kind: str) ->
         elif kind == "delayed":
             exchange, properties["headers"] = "later", {"x-delay": 1}
             delayed = {"type": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}}
-            api(broker, "PUT", "exchanges/%2F/later", delayed)
+            api(broker, "PUT", "exchanges/%2F/later", delayed | {"durable": True})
             api(broker, "POST", "bindings/%2F/e/later/e/amq.topic", {})
         elif kind == "dead-lettered":
             exchange = "amq.fanout"

@@ -129,7 +129,7 @@ def declare_until_killed(broker: Broker, prefix: str) -> None:
     def over_http() -> None:
         with suppress(OSError, HTTPException):
             for number in range(500):
-                ask(broker, "PUT", f"queues/%2F/{prefix}-http-{number}")
+                ask(broker, "PUT", f"queues/%2F/{prefix}-http-{number}", {"durable": True})
 
     with ThreadPoolExecutor() as pool:
         clients = [pool.submit(over_amqp), pool.submit(over_http)]
@@ -164,7 +164,7 @@ def test_a_deletion_in_steps_is_one_restorable_entry(own_isthmus: Broker, kind: 
     named = [{"vhost": "/", "name": "busy", "type": "direct", "durable": True}]
     binding = {"vhost": "/", "source": "busy", "destination": "busy", "destination_type": "queue"}
     bindings = [binding | {"routing_key": str(number)} for number in range(700)]
-    api(broker, "PUT", "queues/%2F/busy")
+    api(broker, "PUT", "queues/%2F/busy", {"durable": True})
     api(broker, "POST", "definitions", {"exchanges": named, "bindings": bindings})
     with connect(broker) as connection:
         getattr(connection.channel(), f"{kind}_delete")("busy")

@@ -68,7 +68,7 @@ def plant_secrets(broker: Broker) -> None:
     for path, body in {
         "users/app": {"password": SECRET, "tags": SECRET},
         "vhosts/v": {"description": SECRET, "tags": SECRET},
-        "queues/%2F/orders": {"arguments": table | {"x-max-length": 7}},
+        "queues/%2F/orders": {"durable": True, "arguments": table | {"x-max-length": 7}},
         "global-parameters/cluster_tags": {"value": table},
         "parameters/shovel/%2F/out": {"value": shovel},
         "parameters/federation-upstream/%2F/up": {"value": {"uri": AMQP_URL}},

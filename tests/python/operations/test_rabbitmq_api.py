@@ -147,7 +147,7 @@ def test_upstreams_are_validated_and_shown_as_in_rabbitmq(ports: Ports) -> None:
     assert (status, json.loads(text)["reason"]) == (400, "Validation failed: 'uri' is missing")
     uri = f"amqp://127.0.0.1:{ports['amqp']}/%2f"
     api(ports, "PUT", path, {"value": {"uri": uri}})
-    api(ports, "PUT", "exchanges/down/news", {"type": "topic"})
+    api(ports, "PUT", "exchanges/down/news", {"type": "topic", "durable": True})
     policy = {"pattern": "^news$", "definition": {"federation-upstream": "up"}}
     api(ports, "PUT", "policies/down/news", policy)
     eventually(lambda: [it["uri"] for it in api(ports, "GET", "federation-links/down")] == [uri])

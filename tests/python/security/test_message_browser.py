@@ -35,7 +35,8 @@ def create_user(broker: Broker, name: str, tags: str) -> str:
 def fill(broker: Broker) -> None:
     create_user(broker, "support", "management,message-browser")
     for name, kind in ("orders", "classic"), ("other", "classic"), ("events", "stream"):
-        api(broker, "PUT", f"queues/%2F/{name}", {"arguments": {"x-queue-type": kind}})
+        body = {"durable": True, "arguments": {"x-queue-type": kind}}
+        api(broker, "PUT", f"queues/%2F/{name}", body)
         publish(broker, "amq.default", name)
 
 

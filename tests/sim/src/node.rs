@@ -203,6 +203,7 @@ fn broker_options(
         scrub: ScrubOptions { bytes_per_second: 0, ..ScrubOptions::default() },
         page_bytes_max: 64 << 10,
         relaxes_redeclaration: false,
+        deduplicates_while_queued: false,
         checks_subscriptions: false,
         retained_bytes_max: 1 << 20,
         transaction_bytes_max: u64::MAX,

@@ -380,7 +380,9 @@ impl Amqp091Session {
             let vhost = &self.peer.vhost;
             match exception.refusal {
                 PublishRefusal::Unroutable => self.return_message(number, exception, record),
-                PublishRefusal::Full | PublishRefusal::TooLarge => refused.push(exception.record),
+                PublishRefusal::Full | PublishRefusal::Duplicate | PublishRefusal::TooLarge => {
+                    refused.push(exception.record)
+                }
                 PublishRefusal::NoExchange => {
                     let text = format!("no exchange '{exchange}' in vhost '{vhost}'");
                     return Err(Fault::new(ReplyCode::NotFound, text));

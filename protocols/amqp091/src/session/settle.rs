@@ -12,7 +12,7 @@ use super::transaction::Ack;
 use super::{Amqp091Session, Handled};
 
 fn refused(requeue: bool) -> Outcome {
-    if requeue { Outcome::Requeue } else { Outcome::Reject }
+    if requeue { Outcome::Nack } else { Outcome::Reject }
 }
 
 fn unknown(UnackedTag(tag): UnackedTag) -> Fault {
@@ -55,14 +55,17 @@ impl Amqp091Session {
         Ok(())
     }
 
-    /// basic.recover and basic.recover-async: everything unsettled goes back to its queue.
+    /// basic.recover and basic.recover-async: requeues every delivery that is not settled, nor
+    /// acknowledged in the open transaction.
     pub(super) fn recover(&mut self, number: u16, requeue: bool, answered: bool) -> Handled {
         if !requeue {
             return Err(Fault::new(ReplyCode::NotImplemented, "requeue=false"));
         }
         self.close_batch();
         if let Some(channel) = self.open_channel(number) {
-            let settlements = channel.unacked.settle_all(Outcome::Requeue);
+            let is_kept =
+                |tag| matches!(&channel.mode, Mode::Transaction(open) if open.covers(tag));
+            let settlements = channel.unacked.settle_except(is_kept, Outcome::Nack);
             if !settlements.is_empty() {
                 self.command(Command::Settle {
                     token: Token::SILENT,

@@ -32,14 +32,18 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
+    /// Whether it acknowledges or rejects this delivery.
+    pub(super) fn covers(&self, tag: u64) -> bool {
+        tag <= self.up_to || self.singles.contains(&tag)
+    }
+
     /// Notes an acknowledgement of something in `unacked`.
     ///
     /// # Errors
     /// If there is no such delivery, or it is acknowledged in this transaction already.
     pub(super) fn ack(&mut self, unacked: &Unacked, mut ack: Ack) -> Result<(), UnackedTag> {
-        let covered = ack.tag <= self.up_to || self.singles.contains(&ack.tag);
         let known = if !ack.multiple {
-            unacked.contains(ack.tag) && !covered
+            unacked.contains(ack.tag) && !self.covers(ack.tag)
         } else if ack.tag == 0 {
             // All of now, not of the commit.
             ack.tag = unacked.last_tag();
@@ -98,7 +102,6 @@ impl Amqp091Session {
         };
         let mut settlements = Vec::new();
         for ack in std::mem::take(transaction).acks {
-            // `basic.recover` may have returned the message to its queue meanwhile.
             if ack.multiple {
                 settlements.extend(unacked.settle_up_to(ack.tag, ack.outcome).unwrap_or_default());
             } else {

@@ -71,7 +71,7 @@ pub(super) fn refusal(exception: &PublishException) -> Fault {
     match exception.refusal {
         PublishRefusal::Unroutable => Fault::new(NOT_FOUND, format!("{to} no longer exists")),
         PublishRefusal::NoExchange => Fault::new(NOT_FOUND, format!("no exchange '{exchange}'")),
-        PublishRefusal::Full => Fault {
+        PublishRefusal::Full | PublishRefusal::Duplicate => Fault {
             info: Encoded::of(&Map(&[(Symbol("reason"), &Symbol("maxlen"))])),
             ..Fault::new(LIMIT_EXCEEDED, format!("a queue is full and refuses messages for {to}"))
         },

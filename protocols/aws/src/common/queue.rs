@@ -222,7 +222,7 @@ fn tags_among(attributes: &Table) -> Tags {
 /// The error for a message that a queue has refused.
 pub(crate) fn refusal(why: PublishRefusal) -> Error {
     match why {
-        PublishRefusal::Full => Error::new(
+        PublishRefusal::Full | PublishRefusal::Duplicate => Error::new(
             Code::RequestThrottled,
             "The queue is full. Try again once it has been read.",
         ),

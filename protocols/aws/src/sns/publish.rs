@@ -217,7 +217,7 @@ async fn store<'v>(
 
 fn refusal(why: PublishRefusal) -> Error {
     match why {
-        PublishRefusal::Full => Error::new(
+        PublishRefusal::Full | PublishRefusal::Duplicate => Error::new(
             Code::THROTTLED,
             "A queue that is bound to this topic is full; the other subscribers got the message.",
         ),

@@ -120,7 +120,7 @@ pub(super) fn reason_of(error: &CommandError) -> ReasonCode {
 
 fn reason_of_refusal(refusal: PublishRefusal) -> ReasonCode {
     match refusal {
-        PublishRefusal::Full => ReasonCode::QUOTA_EXCEEDED,
+        PublishRefusal::Full | PublishRefusal::Duplicate => ReasonCode::QUOTA_EXCEEDED,
         PublishRefusal::TooLarge => ReasonCode::PACKET_TOO_LARGE,
         PublishRefusal::Unroutable => ReasonCode::NO_MATCHING_SUBSCRIBERS,
         PublishRefusal::Forbidden => ReasonCode::NOT_AUTHORIZED,

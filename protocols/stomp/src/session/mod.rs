@@ -334,7 +334,7 @@ fn not_taken(exception: &PublishException) -> Fault {
             "Not found",
             format!("no queue takes messages for '{to}': SUBSCRIBE to /queue/{key} or declare it"),
         ),
-        PublishRefusal::Full => Fault::new(
+        PublishRefusal::Full | PublishRefusal::Duplicate => Fault::new(
             "Limit reached",
             format!(
                 "a queue for '{to}' is full and refuses messages: consume from it, or raise its limits"

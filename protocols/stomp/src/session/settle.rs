@@ -73,7 +73,7 @@ impl StompSession {
         };
         let outcome = match command {
             Command::Ack => Outcome::Accept,
-            _ if switch(headers, "requeue", true)? => Outcome::Requeue,
+            _ if switch(headers, "requeue", true)? => Outcome::Nack,
             _ => Outcome::Reject,
         };
         if !known.unacked.contains(tag) {

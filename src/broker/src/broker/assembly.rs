@@ -187,6 +187,7 @@ impl Assembly {
                 slow_outbox_bytes_max: options.slow_outbox_bytes_max(),
                 page_bytes_max: options.page_bytes_max,
                 relaxes_redeclaration: options.relaxes_redeclaration,
+                deduplicates_while_queued: options.deduplicates_while_queued,
                 retained_bytes_max: options.retained_bytes_max,
                 transaction_bytes_max: options.transaction_bytes_max,
                 cron_zone: options.cron_zone,

@@ -143,6 +143,7 @@ impl Setup {
             scrub: self.scrub,
             page_bytes_max: 4 << 10,
             relaxes_redeclaration: false,
+            deduplicates_while_queued: false,
             checks_subscriptions: false,
             retained_bytes_max: 1 << 20,
             transaction_bytes_max: u64::MAX,

@@ -68,7 +68,7 @@ impl Dispatcher {
         }
     }
 
-    fn serve_and_count(&mut self, ledger: &Ledger, id: QueueId) {
+    pub(super) fn serve_and_count(&mut self, ledger: &Ledger, id: QueueId) {
         self.turn.budget.add_served();
         let Some(queue) = self.queues.get(id) else { return };
         let is_federated = queue.federation().is_some();
@@ -89,6 +89,9 @@ impl Dispatcher {
         self.dead_letters().discard_awaiting_pages(ledger, id);
         if self.queues.get(id).is_some_and(|q| q.delays.is_some()) {
             return self.ingress().release_due(ledger, id);
+        }
+        if self.queues.is_reading_keys(id) {
+            self.queues.read_keys(&mut self.turn, ledger, id);
         }
         let Some(queue) = self.queues.get_mut(id) else { return };
         if queue.stream().is_some() {

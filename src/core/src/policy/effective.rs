@@ -29,8 +29,8 @@ use super::internal::MeshScopes;
 use super::names::{durable_queue, may_overlap};
 use super::retry::RETRY_MAX_MS;
 use super::{
-    ApplyTo, CONSUMER_TIMEOUT, Definition, DeliveryKeys, Policy, Retry, RetryType, UNLIMITED,
-    is_quorum, milliseconds,
+    ApplyTo, CONSUMER_TIMEOUT, DedupKeys, Definition, DeliveryKeys, Policy, Retry, RetryType,
+    UNLIMITED, is_quorum, milliseconds,
 };
 use crate::Settings;
 
@@ -157,6 +157,11 @@ impl Effective {
         });
         let own = set.or(StreamOptions::of(&def.arguments));
         if self.overrides_streams { limits.or(own) } else { limits.least(own) }
+    }
+
+    /// What its policy says about deduplication.
+    pub(crate) fn dedup(&self) -> DedupKeys {
+        self.definition().map(|definition| definition.dedup).unwrap_or_default()
     }
 
     /// What its policy says, without the operator policy.
@@ -379,18 +384,19 @@ impl Policies {
         let policy = value.and_then(|value| Policy::parse(key.kind, value).ok());
         let lists = self.vhosts.entry(Arc::clone(&key.vhost)).or_default();
         let list = &mut lists[usize::from(key.kind == SettingKind::OperatorPolicy)];
-        let (mut of_exchanges, mut names_alternate, mut of_virtual_topics) = (false, false, false);
+        let (mut of_exchanges, mut has_exchange_keys, mut of_virtual_topics) =
+            (false, false, false);
         list.retain(|other| {
             let same = other.name == key.name;
             of_exchanges |= same && other.policy.apply_to.includes_exchanges();
-            names_alternate |= other.policy.definition.alternate_exchange.is_some();
+            has_exchange_keys |= other.policy.definition.has_exchange_keys();
             of_virtual_topics |= other.policy.definition.virtual_topic_prefix.is_some();
             !same
         });
         let named = policy.map(|policy| {
             let named = Arc::new(NamedPolicy { name: Arc::clone(&key.name), policy });
             of_exchanges |= named.policy.apply_to.includes_exchanges();
-            names_alternate |= named.policy.definition.alternate_exchange.is_some();
+            has_exchange_keys |= named.policy.definition.has_exchange_keys();
             of_virtual_topics |= named.policy.definition.virtual_topic_prefix.is_some();
             let at = list.partition_point(|other| other.rank() < named.rank());
             list.insert(at, Arc::clone(&named));
@@ -409,7 +415,7 @@ impl Policies {
         Changed {
             key: key.clone(),
             now: named,
-            redirects: of_exchanges && names_alternate,
+            concerns_exchanges: of_exchanges && has_exchange_keys,
             of_virtual_topics,
         }
     }
@@ -502,8 +508,8 @@ impl Policies {
 pub struct Changed {
     key: SettingKey,
     now: Option<Arc<NamedPolicy>>,
-    /// Whether exchanges may have another alternate exchange than before.
-    pub redirects: bool,
+    /// Whether it may change the options of exchanges.
+    pub concerns_exchanges: bool,
     /// Whether a policy of its virtual host has or had `virtual-topic-prefix`.
     of_virtual_topics: bool,
 }

@@ -64,6 +64,7 @@ pub(crate) use holding::{HOLDING_PREFIX, NOT_IN_COLUMN, delay_ms, holding_queue,
 pub(crate) use vhost::check_client_queue_name;
 
 use crate::dedup::DedupOptions;
+use crate::policy::DedupKeys;
 
 pub use isthmus_model::internal::{SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX};
 
@@ -490,6 +491,13 @@ impl Topology {
     ) {
         if let Some(vhost) = self.vhosts.get_mut(vhost) {
             vhost.set_policy_alternate(exchange, alternate);
+        }
+    }
+
+    /// Overrides the cache options of an exchange that deduplicates.
+    pub(crate) fn set_policy_dedup(&mut self, vhost: &str, exchange: &str, policy: DedupKeys) {
+        if let Some(vhost) = self.vhosts.get_mut(vhost) {
+            vhost.set_policy_dedup(exchange, policy);
         }
     }
 

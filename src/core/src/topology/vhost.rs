@@ -17,6 +17,8 @@ use super::is_service_stream;
 use super::rule::has_filter;
 use super::targets::{Reached, Target};
 use super::{Declared, DeclaredQueue, Message, QueueEntry, Removed, ResourceKind, TopologyError};
+use crate::dedup::DedupOptions;
+use crate::policy::DedupKeys;
 
 /// The names that only the broker gives.
 const RESERVED_PREFIX: &str = "amq.";
@@ -130,6 +132,14 @@ impl VirtualHost {
             && !exchange.is_default()
         {
             exchange.policy_alternate = alternate.cloned();
+        }
+    }
+
+    pub(super) fn set_policy_dedup(&mut self, exchange: &str, policy: DedupKeys) {
+        if let Some(exchange) = self.exchanges.get_mut(exchange)
+            && let Ok(Some(declared)) = DedupOptions::of_exchange(&exchange.def)
+        {
+            exchange.dedup = Some(Arc::new(declared.with(policy)));
         }
     }
 

@@ -7,6 +7,7 @@
 mod coverage;
 mod literals;
 mod names;
+mod pcre;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,7 +52,11 @@ pub struct TooManySteps;
 
 /// A compiled pattern. It may match anywhere in a name unless it is anchored. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Pattern(Engine);
+pub struct Pattern {
+    engine: Engine,
+    /// The pattern as it was written, if the engine got a translation.
+    original: Option<Arc<str>>,
+}
 
 #[derive(Clone, Debug)]
 enum Engine {
@@ -80,10 +85,21 @@ impl Pattern {
     /// # Errors
     /// [`PatternError`]
     pub fn with_size_limit(pattern: &str, bytes_max: usize) -> Result<Pattern, PatternError> {
+        // A pattern that compiles as it is keeps its meaning.
+        let error = match Pattern::compile(pattern, bytes_max) {
+            Ok(engine) => return Ok(Pattern { engine, original: None }),
+            Err(error) => error,
+        };
+        let translated = Some(pcre::translate(pattern)).filter(|text| text != pattern);
+        let engine = translated.and_then(|text| Pattern::compile(&text, bytes_max).ok());
+        Ok(Pattern { engine: engine.ok_or(error)?, original: Some(pattern.into()) })
+    }
+
+    fn compile(pattern: &str, bytes_max: usize) -> Result<Engine, PatternError> {
         let linear =
             RegexBuilder::new(pattern).size_limit(bytes_max).dfa_size_limit(bytes_max).build();
         let error = match linear {
-            Ok(regex) => return Ok(Pattern(Engine::Linear(regex))),
+            Ok(regex) => return Ok(Engine::Linear(regex)),
             Err(regex::Error::Syntax(text)) => text,
             Err(error) => return Err(PatternError(error.to_string())),
         };
@@ -96,8 +112,7 @@ impl Pattern {
         match backtracking {
             Ok(regex) => {
                 let is_reported = AtomicBool::new(false);
-                let engine = Engine::Backtracking(Arc::new(Backtracking { regex, is_reported }));
-                Ok(Pattern(engine))
+                Ok(Engine::Backtracking(Arc::new(Backtracking { regex, is_reported })))
             }
             // The first engine points at the mistake, unless it only says what it cannot do.
             Err(other) if error.contains("not supported") => Err(PatternError(other.to_string())),
@@ -127,7 +142,7 @@ impl Pattern {
     /// Whether it has look-around, back-references or the like, which only backtracking can match: then
     /// one name can take about a millisecond, and otherwise next to no time.
     pub fn backtracks(&self) -> bool {
-        matches!(self.0, Engine::Backtracking(_))
+        matches!(self.engine, Engine::Backtracking(_))
     }
 
     /// Whether `pattern` is one without look-around, back-references and the like. Far cheaper than to
@@ -138,10 +153,16 @@ impl Pattern {
 
     /// The pattern as it was written.
     pub fn as_str(&self) -> &str {
-        match &self.0 {
-            Engine::Linear(regex) => regex.as_str(),
-            Engine::Backtracking(backtracking) => backtracking.regex.as_str(),
+        match (&self.original, &self.engine) {
+            (Some(original), _) => original,
+            (None, Engine::Linear(regex)) => regex.as_str(),
+            (None, Engine::Backtracking(backtracking)) => backtracking.regex.as_str(),
         }
+    }
+
+    /// Whether it has PCRE syntax that releases before data format 6 refuse.
+    pub fn is_translated(&self) -> bool {
+        self.original.is_some()
     }
 
     /// Whether `name` matches.
@@ -149,7 +170,7 @@ impl Pattern {
     /// # Errors
     /// [`TooManySteps`]
     pub fn try_match(&self, name: &str) -> Result<bool, TooManySteps> {
-        match &self.0 {
+        match &self.engine {
             Engine::Linear(regex) => Ok(regex.is_match(name)),
             Engine::Backtracking(_) if name.len() > NAME_BYTES_MAX => Err(TooManySteps),
             Engine::Backtracking(backtracking) => {
@@ -161,7 +182,7 @@ impl Pattern {
     /// Where the first match from the byte `start` on lies, and each of its groups. `None` if there
     /// is none, or if the pattern [backtracks](Pattern::backtracks).
     pub fn groups_from(&self, text: &str, start: usize) -> Option<Vec<Option<Range<usize>>>> {
-        let Engine::Linear(regex) = &self.0 else { return None };
+        let Engine::Linear(regex) = &self.engine else { return None };
         Some(regex.captures_at(text, start)?.iter().map(|group| Some(group?.range())).collect())
     }
 
@@ -177,7 +198,7 @@ impl Pattern {
     fn report(&self, name: &str) {
         /// Patterns that ran out of steps since the start.
         static REPORTED: AtomicU64 = AtomicU64::new(0);
-        let Engine::Backtracking(backtracking) = &self.0 else { return };
+        let Engine::Backtracking(backtracking) = &self.engine else { return };
         if backtracking.is_reported.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -218,6 +239,23 @@ mod tests {
         check("^(\\w+)\\.\\1$", &["a.a"], &["a.b"]);
         check("^(?>a+)b", &["aab"], &["aa"]);
         check("^(?i)Jobs$", &["jOBS"], &["jobs2"]);
+    }
+
+    #[test]
+    fn classes_and_quotes_follow_pcre() {
+        for pattern in [r"^[\w-.]+$", r"^[\w--.]+$", r"^(?!amq)[\pL-.]+$", r"^[\p{Ll}-.]+$"] {
+            check(pattern, &["a", "-", "a.b"], &["/", ",", "["]);
+            let compiled = Pattern::new(pattern).expect("a pattern");
+            assert_eq!((compiled.as_str(), compiled.is_translated()), (pattern, true));
+        }
+        check(r"^[\w-.-0]+$", &["a-./0"], &[","]);
+        check(r"^[^]\d-z]$", &["a"], &["]", "1", "-", "z"]);
+        check(r"^[\d-[:upper:]&&~a-c-]+$", &["1-A&~b"], &["d", ":"]);
+        check(r"^[a[b]+$", &["a[b"], &["]"]);
+        check(r"^\Qa.[b\E\[$", &["a.[b["], &["ax[b["]);
+        for invalid in [r"[.-\w]", r"[\w-.", r"[\w-.]\", r"[\w-.][a-", r"[\w-.]\p{"] {
+            assert!(Pattern::new(invalid).is_err(), "{invalid}");
+        }
     }
 
     #[test]

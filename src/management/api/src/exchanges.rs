@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::common::Object;
-use crate::lenient::{flag, object, yes};
+use crate::lenient::{flag, object, optional_flag};
 use crate::stats::RateDetails;
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -39,9 +39,10 @@ pub struct DeclareExchange {
     /// direct, fanout, topic, headers, or another type that /overview lists.
     #[serde(rename = "type", default = "direct")]
     pub kind: String,
-    /// It survives a restart.
-    #[serde(default = "yes", deserialize_with = "flag")]
-    pub durable: bool,
+    /// It survives a restart. With the flag rabbitmq-semantics, the default for a new exchange is
+    /// false. Otherwise it is true.
+    #[serde(default, deserialize_with = "optional_flag")]
+    pub durable: Option<bool>,
     /// Delete it when its last binding is removed.
     #[serde(default, deserialize_with = "flag")]
     pub auto_delete: bool,

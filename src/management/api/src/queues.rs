@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::common::Object;
 use crate::connections::{ConnectionRef, Consumer};
-use crate::lenient::{flag, object, yes};
+use crate::lenient::{flag, object, optional_flag};
 use crate::sqs::SqsQueue;
 use crate::stats::{MessageStats, QueueLengths};
 
@@ -155,9 +155,10 @@ pub struct QueueOwner {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = json!({ "durable": true, "arguments": { "x-max-length": 1000 } }))]
 pub struct DeclareQueue {
-    /// It survives a restart.
-    #[serde(default = "yes", deserialize_with = "flag")]
-    pub durable: bool,
+    /// It survives a restart. With the flag rabbitmq-semantics, the default for a new classic queue
+    /// without SQS settings is false. Otherwise it is true.
+    #[serde(default, deserialize_with = "optional_flag")]
+    pub durable: Option<bool>,
     /// Delete it when its last consumer leaves.
     #[serde(default, deserialize_with = "flag")]
     pub auto_delete: bool,
@@ -175,6 +176,6 @@ pub struct DeclareQueue {
 impl DeclareQueue {
     pub fn durable(arguments: Object) -> Self {
         let (attributes, tags) = (Object::new(), Object::new());
-        DeclareQueue { durable: true, auto_delete: false, arguments, attributes, tags }
+        DeclareQueue { durable: Some(true), auto_delete: false, arguments, attributes, tags }
     }
 }

@@ -117,7 +117,7 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
         Some(ExchangesCommand::Create { name, kind, auto_delete, internal, argument }) => {
             let body = DeclareExchange {
                 kind: kind.clone(),
-                durable: true,
+                durable: Some(true),
                 auto_delete: *auto_delete,
                 internal: *internal,
                 arguments: arguments(argument)?,

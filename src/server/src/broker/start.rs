@@ -158,6 +158,7 @@ pub(super) fn start(
         // Pages that are being read, and messages on their way to clients, come on top of this.
         page_bytes_max: cache_bytes / 4,
         relaxes_redeclaration: config.amqp.relaxed_quorum_redeclaration,
+        deduplicates_while_queued: config.amqp.deduplicate_while_queued,
         checks_subscriptions: config.auth.subscription_permissions,
         retained_bytes_max: config.limits.retained_bytes.0,
         transaction_bytes_max: memory_limit / 100 * TRANSACTION_MEMORY_PERCENT,

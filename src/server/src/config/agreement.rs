@@ -26,7 +26,7 @@ pub(crate) fn digests(config: &Config) -> BTreeMap<String, u32> {
     }
     let all = of! {
         amqp: default_vhost event_exchange_vhost relaxed_quorum_redeclaration anonymous_user
-            anycast_prefixes multicast_prefixes;
+            anycast_prefixes multicast_prefixes deduplicate_while_queued;
         audit_log: retention bytes_max;
         auth: backends anonymous_fallback subscription_permissions certificate_user
             any_device_client_id;

@@ -219,7 +219,7 @@ impl Spans {
         let Settlement { queue: id, first, len, epoch, outcome } = settlement;
         let name = match outcome {
             Outcome::Accept => "ack",
-            Outcome::Requeue | Outcome::Modify { .. } => "requeue",
+            Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => "requeue",
             Outcome::Reject | Outcome::DeadLetter(_) => "reject",
             Outcome::Delete => "delete",
         };
@@ -326,6 +326,7 @@ fn reason(refusal: PublishRefusal) -> &'static str {
     match refusal {
         PublishRefusal::Unroutable => "unroutable",
         PublishRefusal::Full => "queue_full",
+        PublishRefusal::Duplicate => "duplicate",
         PublishRefusal::TooLarge => "too_large",
         PublishRefusal::NoExchange => "no_exchange",
         PublishRefusal::InternalExchange => "internal_exchange",

@@ -22,7 +22,7 @@ const expectRefusals = (pattern) => assert.deepEqual(messages.splice(0).filter((
 test('a query is written from sample records, previewed and created', async () => {
   const { page, dialog } = s
   await s.api('PUT', 'queues/%2F/readings', { arguments: { 'x-queue-type': 'stream' } })
-  await s.api('PUT', 'queues/%2F/sums', {})
+  await s.api('PUT', 'queues/%2F/sums', { durable: true })
   await reading('10:00:10', 1)
   await reading('10:00:20', 2.5)
   await open(page, 'queries/new')

@@ -49,7 +49,7 @@ def cli(broker):
 
 
 def test_a_queue_is_created_with_attributes_tags_and_arguments(broker, sqs, name):
-    assert put(broker, f"{name}-dlq").status == 201
+    assert put(broker, f"{name}-dlq", durable=True).status == 201
     given = {"VisibilityTimeout": 99, "MessageRetentionPeriod": "3600",
              "RedrivePolicy": {"deadLetterTargetArn": f"{name}-dlq", "maxReceiveCount": 3},
              "Policy": json.loads(policy(allow("sqs:SendMessage", Principal={"AWS": FIRST})))}
@@ -102,7 +102,7 @@ def test_wrong_settings_change_nothing(broker, name, suffix, body, reason):
     assert refused.status == 400 and reason in refused.json["reason"]
     assert ask(broker, "GET", f"queues/%2F/{name}{suffix}").status == 404
     if not suffix:
-        put(broker, name)
+        put(broker, name, durable=True)
         assert put(broker, f"{name}/settings", **body).status == 400
         assert shown(broker, name)["attributes"] == {}
 
@@ -133,7 +133,7 @@ def test_a_fifo_name_of_another_protocol_is_reported_and_can_be_converted(broker
 
 def test_messages_are_sent_browsed_received_and_deleted(broker, sqs, name):
     name += ".fifo"
-    put(broker, name)
+    put(broker, name, durable=True)
     assert "MessageGroupId" in post(broker, name, "send", body="a").json["reason"]
     assert "unknown field" in post(broker, name, "send", body="a", group="g").json["reason"]
     attributes = {"text": "é", "n": 7, "bytes": {"type": "Binary", "value": "AP8="}}

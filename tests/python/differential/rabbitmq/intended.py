@@ -288,17 +288,6 @@ def quorum_restrictions(at: Moment) -> bool:
 
 
 @divergence
-def quorum_exclusive_consumer(at: Moment) -> bool:
-    queue, pair = at.step.get("queue"), at.results()
-    if not (at.does(do="subscribe") and queue in at.queues(QUORUM) and pair and pair[0] == "ok"):
-        return False
-    if at.does(exclusive=True) and queue in at.queues("single-active-consumer"):
-        return True
-    is_occupied = at.ours["queues"][queue]["consumers"] > 0
-    return is_occupied and bool(at.did(do="subscribe", queue=queue, exclusive=True))
-
-
-@divergence
 def forwarding_permissions(at: Moment) -> bool:
     forwards = at.step["do"] in ("queue", "exchange") or not at.step.get(
         "destination", "q"

@@ -22,7 +22,11 @@ management_agent.disable_metrics_collector = true
 log.file.level = critical
 """
 # What every plan from RabbitMQ sets.
-PLANNED = {"auth.subscription_permissions": "true", "mqtt.queue_qos0_messages": "true"}
+PLANNED = {
+    "amqp.deduplicate_while_queued": "true",
+    "auth.subscription_permissions": "true",
+    "mqtt.queue_qos0_messages": "true",
+}
 # No request waits for dead-lettering or for a quorum queue's log. This server in the node
 # echoes a byte once no other Erlang process has work to do.
 BARRIER = """

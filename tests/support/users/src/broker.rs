@@ -41,6 +41,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         scrub: ScrubOptions::default(),
         page_bytes_max: 1 << 20,
         relaxes_redeclaration: false,
+        deduplicates_while_queued: false,
         checks_subscriptions: false,
         retained_bytes_max: 1 << 20,
         transaction_bytes_max: u64::MAX,

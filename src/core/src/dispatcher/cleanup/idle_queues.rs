@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use isthmus_model::{Destination, QueueId};
+use isthmus_model::{Batch, Destination, QueueId};
 
 use crate::dispatcher::Dispatcher;
 use crate::topology::holding_queue;
@@ -45,16 +45,26 @@ impl Dispatcher {
     }
 
     fn targets_of_transactions(&self) -> BTreeSet<QueueId> {
-        let (mut targets, mut queues) = (BTreeSet::new(), Vec::new());
+        let mut targets = BTreeSet::new();
         for (vhost, batch) in self.transactions.batches(&self.sessions) {
-            let mut record = 0;
-            while (record as usize) < batch.records.len() {
-                let mut message = self.turn.routed(batch, record);
-                message.route(self.catalog.topology(), vhost, &mut queues);
-                targets.extend(queues.drain(..));
-                record += message.alike();
-            }
+            self.add_targets(vhost, batch, &mut targets);
         }
         targets
+    }
+
+    /// Adds the queues that bindings lead a batch to.
+    pub(crate) fn add_targets(
+        &self,
+        vhost: &str,
+        batch: &Batch,
+        targets: &mut impl Extend<QueueId>,
+    ) {
+        let (mut record, mut queues) = (0, Vec::new());
+        while (record as usize) < batch.records.len() {
+            let mut message = self.turn.routed(batch, record);
+            message.route(self.catalog.topology(), vhost, &mut queues);
+            targets.extend(queues.drain(..));
+            record += message.alike();
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 mod clients;
 mod consumers;
+mod prerequisites;
 mod super_streams;
 mod topology;
 mod vhosts;
@@ -193,6 +194,9 @@ impl Dispatcher {
         if self.waits_for_cleanup(id, &command) {
             return self.sessions.suspend(id, Request::Command(command), ResumeOn::NextTurn);
         }
+        if self.waits_for_keys(id, &command) {
+            return self.sessions.suspend(id, Request::Command(command), ResumeOn::PagesLoaded);
+        }
         self.catalog.ensure_policies_for(
             &self.turn,
             &mut self.queues,
@@ -200,6 +204,7 @@ impl Dispatcher {
             id,
             &command,
         );
+        self.apply_limits_for(ledger, id, &command);
         match command {
             // The connection handles these itself.
             Command::Authenticate { .. } | Command::Enter { .. } => {}

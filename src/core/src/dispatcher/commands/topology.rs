@@ -135,7 +135,7 @@ impl Dispatcher {
                 self.declarations().declare_generated_queue(ledger, vhost, &prefix, def)
             }
             TopologyChange::LookUpQueue { name } => {
-                self.declarations().look_up_queue(id, vhost, &name)
+                self.declarations().declare_passively(id, vhost, &name)
             }
             TopologyChange::LookUpSendTarget(def) => {
                 let found = self.declarations().look_up_queue(id, vhost, &def.name);

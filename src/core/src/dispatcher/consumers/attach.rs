@@ -5,14 +5,15 @@ use std::sync::Arc;
 use isthmus_model::advisory::is_subscription;
 use isthmus_model::federation::ConsumerRole;
 use isthmus_model::{
-    Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
+    Attach, AttachMode, Behaviour, CommandError, DetachReason, Event, QueueId, Sequence, SessionId,
+    Value, jms,
 };
 
 use super::ConsumerManager;
 use super::consumer::Consumer;
 use crate::dispatcher::advisories::{Change, Source};
 use crate::dispatcher::queues::Checkout;
-use crate::policy::{CONSUMER_TIMEOUT, milliseconds};
+use crate::policy::{CONSUMER_TIMEOUT, is_quorum, milliseconds};
 
 /// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
 const DECLINED_MAX: usize = 4096;
@@ -53,9 +54,14 @@ impl ConsumerManager<'_> {
                 attach.consumer
             )));
         }
+        // RabbitMQ's quorum queues ignore the flag. Other protocols need it for subscriptions.
+        let is_exclusive = attach.exclusive
+            && !(self.turn.is_enabled(Behaviour::RabbitmqSemantics)
+                && is_quorum(&queue.def)
+                && self.stats.traffic.is_amqp091(session.protocol));
         let one_at_a_time = queue.options().single_active_consumer;
-        let taken = queue.is_exclusive
-            || (attach.exclusive && (one_at_a_time || !queue.consumers.is_empty()));
+        let taken =
+            queue.is_exclusive || (is_exclusive && (one_at_a_time || !queue.consumers.is_empty()));
         if taken && !attach.look {
             return Err(CommandError::Refused(format!(
                 "queue '{}' in vhost '{}' in exclusive use",
@@ -127,7 +133,7 @@ impl ConsumerManager<'_> {
             queue.rare_mut().looks.push(key);
             self.queues.mark_used(self.turn, queue_id);
         } else {
-            queue.add_consumer(key, self.consumers[key].seniority(), attach.exclusive);
+            queue.add_consumer(key, self.consumers[key].seniority(), is_exclusive);
             if let Some(filter) = &attach.filter {
                 queue.rare_mut().selectors.insert(key, filter.clone());
             }

@@ -59,6 +59,8 @@ impl DeadLetters<'_> {
     pub(super) fn hold_dead_letter(&mut self, id: QueueId, run: &MessageRun, cause: Cause) {
         self.turn.budget.add_steps(2);
         let Some(queue) = self.queues.get_mut(id) else { return };
+        // Its consumers will not get it, so it must not keep new work out.
+        queue.release_keys(run.first, 1);
         let held = queue.rare_mut().held_dead_letters.get_or_insert_default();
         held.messages.push_back((run.first, run.body_bytes(), cause));
         held.bytes += run.body_bytes();

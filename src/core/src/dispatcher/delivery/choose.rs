@@ -207,10 +207,10 @@ impl Deliverer<'_> {
             self.queues.read_ahead_from(ledger, id, range.first);
             return ConsumerTurn::WaitsForPage;
         };
-        let redelivered = is_returned || run.first < below;
         let is_held = range.returned() && self.clients.is_held(id);
         let allowance = Allowance { messages: allowance.messages.min(turns), ..allowance };
         let Some(queue) = self.queues.get(id) else { return ConsumerTurn::HasSeenAll };
+        let redelivered = is_returned || run.first < below || queue.has_failed(&run);
         let consumer = &self.consumers[key];
         let owners = queue.owners().filter(|_| consumer.mode != AttachMode::Browse);
         // Looked for only when the scan meets a new group.

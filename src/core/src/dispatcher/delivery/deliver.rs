@@ -174,7 +174,7 @@ impl Deliverer<'_> {
         queue.ready_bytes -= bytes;
         self.stats.counters.delivered_bytes += bytes;
         self.stats.counters.delivered += u64::from(len);
-        let redelivered = range.returned() || run.first < below;
+        let redelivered = range.returned() || run.first < below || queue.has_failed(&run);
         if let Some(key) = consumer {
             let consumer = &self.consumers[key];
             count_delivery(&mut self.stats.counters, queue, consumer, u64::from(len), redelivered);

@@ -42,8 +42,9 @@ impl Deliverer<'_> {
                     *room = room.saturating_sub(cost);
                     self.stats.counters.delivered += u64::from(run.len);
                     self.stats.counters.delivered_bytes += run.body_bytes();
-                    // It was sent in this term and has never left its place.
-                    found.push(Found { run, redelivered: false });
+                    // It was sent in this term, and is among the new messages.
+                    let redelivered = self.queues.get(id).is_some_and(|it| it.has_failed(&run));
+                    found.push(Found { run, redelivered });
                 }
                 Taking::Expired => fair.advance(first + 1),
                 // A request causes one page to be read at most.

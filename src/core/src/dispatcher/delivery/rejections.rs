@@ -86,7 +86,7 @@ impl Deliverer<'_> {
         match self.queues.effective_outcome(self.turn, settlement.queue, settlement.outcome) {
             Outcome::Accept | Outcome::Delete => true,
             Outcome::Reject | Outcome::DeadLetter(_) => !self.queues.is_move(self.turn, settlement),
-            Outcome::Requeue | Outcome::Modify { .. } => !staying.keeps_returns,
+            Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => !staying.keeps_returns,
         }
     }
 

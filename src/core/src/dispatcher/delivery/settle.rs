@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use isthmus_model::jms::Failure;
 use isthmus_model::{
-    Command, DeathReason, DetachReason, DiscardReason, Outcome, QueueId, Reply, Sequence,
-    SessionId, Settlement, Time, Token, Value, attributes,
+    Behaviour, Command, DeathReason, DetachReason, DiscardReason, Outcome, QueueId, Reply,
+    Sequence, SessionId, Settlement, Time, Token, Value, attributes,
 };
 
 use super::Deliverer;
 use crate::Ledger;
-use crate::dispatcher::queues::{Checkout, Exit, Holder, Need, QueueEffect};
+use crate::dispatcher::queues::{Checkout, Exit, Holder, Need, QueueEffect, Requeue};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::stats::Warning;
 use crate::dispatcher::turn::check_leases;
-use crate::leases::{Lease, LeasedRun};
-use crate::policy::Retry;
+use crate::leases::LeasedRun;
+use crate::policy::{Retry, is_quorum};
 
 /// Messages that are rejected or requeued between two checks of the turn's budget.
 const SLICE: u32 = 1000;
@@ -167,13 +167,13 @@ impl Deliverer<'_> {
     }
 
     fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
-        if outcome == Outcome::Requeue
+        if matches!(outcome, Outcome::Requeue | Outcome::Nack)
             && c.holder.is_link
             && self.queues.get(id).is_some_and(|queue| queue.is_in_mesh())
         {
             // A broken link says nothing about the message, so the delivery limit must not drop it.
             self.turn.budget.add_steps(1);
-            return self.requeue_counted(ledger, id, c.first, c.len.into(), None);
+            return self.requeue_counted(ledger, id, c.first, c.len.into(), Requeue::InPlace);
         }
         let outcome = self.queues.effective_outcome(self.turn, id, outcome);
         if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
@@ -207,11 +207,14 @@ impl Deliverer<'_> {
                 let removal = Exit::Discarded(DiscardReason::Deleted).of(id, first, len);
                 self.queues.remove_messages(self.turn, self.stats, removal);
             }
-            Outcome::Requeue => self.requeue_failed(ledger, id, first, len),
+            Outcome::Nack if self.requeues_at_back(ledger, id) => {
+                self.requeue_counted(ledger, id, first, len, Requeue::AtBack);
+            }
+            Outcome::Requeue | Outcome::Nack => self.requeue_failed(ledger, id, first, len),
             Outcome::Modify { delivery_failed: true, .. }
                 if self.retries_only_poison(ledger, id) =>
             {
-                self.requeue_counted(ledger, id, first, len, None);
+                self.requeue_counted(ledger, id, first, len, Requeue::InPlace);
             }
             Outcome::Modify { delivery_failed: true, .. } => {
                 self.requeue_failed(ledger, id, first, len);
@@ -235,6 +238,19 @@ impl Deliverer<'_> {
             }
             Outcome::DeadLetter(failure) => self.settle_poison(ledger, id, first, len, failure),
         }
+    }
+
+    /// Whether nacked messages go to the back, as in RabbitMQ's quorum queues. Without a delivery
+    /// limit or a retry delay, a message that always fails would otherwise block the queue.
+    fn requeues_at_back(&self, ledger: &Ledger, id: QueueId) -> bool {
+        let Some(queue) = self.queues.get(id) else { return false };
+        self.turn.is_enabled(Behaviour::RabbitmqSemantics)
+            && is_quorum(&queue.def)
+            && queue.options().delivery_limit.is_none()
+            && self.retry_of(ledger, id).is_none_or(|retry| !retry.failed)
+            // Groups promise their order.
+            && queue.owners().is_none()
+            && queue.ready.groups().is_none()
     }
 
     /// Requeues messages with one more failed delivery, and drops or dead-letters those that exceed
@@ -263,7 +279,7 @@ impl Deliverer<'_> {
         let Some(queue) = self.queues.get(id) else { return };
         let has_limit = queue.options().delivery_limit.is_some() && !self.lacks_dead_letters(id);
         if !has_limit && retry.is_none() {
-            return self.requeue_counted(ledger, id, first, len, None);
+            return self.requeue_counted(ledger, id, first, len, Requeue::InPlace);
         }
         let mut at = first;
         while at < first + len {
@@ -294,7 +310,8 @@ impl Deliverer<'_> {
                     );
                 }
                 let lease = retry.map(|retry| retry.lease(self.turn.clock.log, failed));
-                self.requeue_counted(ledger, id, from, alike, lease);
+                let how = lease.map_or(Requeue::InPlace, Requeue::Hidden);
+                self.requeue_counted(ledger, id, from, alike, how);
                 continue;
             }
             if !queue.has_dead_letter_target() && !queue.retries_poison() {
@@ -319,21 +336,16 @@ impl Deliverer<'_> {
         id: QueueId,
         first: Sequence,
         len: u64,
-        lease: Option<Lease>,
+        how: Requeue,
     ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
         for (first, len, durable) in queue.by_durability(first, len) {
             if durable {
                 self.turn.log_failed(id, first, len);
-                if let Some(lease) = lease {
+                if let Requeue::Hidden(lease) = how {
                     self.turn.log_lease(id, LeasedRun { first, len, lease });
                 }
-                self.turn.proposals.after_next(QueueEffect::Requeue {
-                    queue: id,
-                    first,
-                    len,
-                    lease,
-                });
+                self.turn.proposals.after_next(QueueEffect::Requeue { queue: id, first, len, how });
                 if let Some(queue) = self.queues.get_mut(id) {
                     queue.rare_mut().returning += len;
                     if let Some(leased) = queue.leased_if_any() {
@@ -342,10 +354,7 @@ impl Deliverer<'_> {
                 }
             } else if let Some(queue) = self.queues.get_mut(id) {
                 queue.volatile_mut().count_failed(first, len);
-                match lease {
-                    None => queue.requeue(ledger, first, len),
-                    Some(lease) => queue.leased_mut().hidden.hide(LeasedRun { first, len, lease }),
-                }
+                queue.requeue_as(ledger, first, len, how);
                 self.queues.mark_dirty(id);
             }
         }
@@ -389,7 +398,13 @@ impl Deliverer<'_> {
         for checkout in &taken {
             if is_exempt {
                 self.turn.budget.add_steps(1);
-                self.requeue_counted(ledger, id, checkout.first, checkout.len.into(), None);
+                self.requeue_counted(
+                    ledger,
+                    id,
+                    checkout.first,
+                    checkout.len.into(),
+                    Requeue::InPlace,
+                );
             } else {
                 self.settle_checkout(ledger, id, checkout, Outcome::Requeue);
             }

@@ -35,8 +35,9 @@ impl Ingress<'_> {
         let mut last = None;
         targets.retain(|(id, mark)| {
             let Some(queue) = self.queues.get(*id) else { return false };
+            let may_refuse = queue.may_refuse() || queue.queued_keys().is_some();
             // A stream's timestamps must ascend.
-            if queue.stream().is_some() || queue.may_refuse() || last == Some(*id) {
+            if queue.stream().is_some() || may_refuse || last == Some(*id) {
                 routed.mark.clone_from(mark);
                 self.enqueue(*id, batch, record, len, routed);
                 return false;

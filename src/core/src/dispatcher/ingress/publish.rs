@@ -34,6 +34,8 @@ pub(crate) struct RoutedBatch {
     pub(crate) exceptions: Vec<PublishException>,
     /// Whether a duplicate was dropped.
     has_duplicates: bool,
+    /// Whether the publisher is told of duplicates of queued messages.
+    reports_duplicates: bool,
     /// Whether a recall or fan-out has messages for one of its queues that wait for a commit.
     follows_others: bool,
     /// What the broker writes beside the messages.
@@ -105,7 +107,12 @@ impl Ingress<'_> {
     ) {
         while let Some((batch, mut next)) = publish.rest.take() {
             let begun = self.routing.fan_outs.begun;
-            publish.exceptions.extend(self.publish_part(ledger, session, &batch, &mut next));
+            // Only RabbitMQ's clients expect a nack. Others would retry until the original has left.
+            let protocol = self.sessions.get(session).map_or(0, |session| session.protocol);
+            let reports = self.stats.traffic.is_amqp091(protocol);
+            publish
+                .exceptions
+                .extend(self.publish_part(ledger, session, &batch, &mut next, reports));
             publish.rest = (next < batch.records.len()).then_some((batch, next));
             if self.await_fan_outs(session, begun) {
                 let rest = Request::Publish(Box::new(publish));
@@ -141,7 +148,7 @@ impl Ingress<'_> {
     ) -> Vec<PublishException> {
         let (mut exceptions, mut next) = (Vec::new(), 0);
         while next < batch.records.len() {
-            exceptions.extend(self.publish_part(ledger, session, batch, &mut next));
+            exceptions.extend(self.publish_part(ledger, session, batch, &mut next, false));
         }
         exceptions
     }
@@ -153,11 +160,19 @@ impl Ingress<'_> {
         session: SessionId,
         batch: &Arc<Batch>,
         next: &mut usize,
+        reports_duplicates: bool,
     ) -> Vec<PublishException> {
         // A link is not the publisher of what it relays.
         let sender = batch.marks.relay().map_or(Sender::Session(session), |_| Sender::Unknown);
         let arrival = Arrival::of(batch);
-        let mut routed = RoutedBatch { next: *next, sender, arrival, ..RoutedBatch::default() };
+        let reports_duplicates = reports_duplicates && arrival == Arrival::Publish;
+        let mut routed = RoutedBatch {
+            next: *next,
+            sender,
+            arrival,
+            reports_duplicates,
+            ..RoutedBatch::default()
+        };
         let Ok(vhost) = self.sessions.vhost_of(session) else {
             // The client must not believe that anything was published.
             let (first, len) = (*next as u32, (batch.records.len() - *next) as u32);
@@ -360,7 +375,9 @@ impl Ingress<'_> {
             // The link sends them again, so nothing is discarded.
             return halt.set();
         }
-        let refused = routed.exceptions.iter().filter(|e| e.refusal != PublishRefusal::Unroutable);
+        let refused = routed.exceptions.iter().filter(|e| {
+            !matches!(e.refusal, PublishRefusal::Unroutable | PublishRefusal::Duplicate)
+        });
         self.stats.count_discards(DiscardReason::Refused, refused.count() as u64);
     }
 
@@ -514,6 +531,12 @@ impl Ingress<'_> {
                 }
                 Admission::Discarded(reason, len) => {
                     self.discard_arrivals(reason, len, routed);
+                    if reason == DiscardReason::Duplicate
+                        && routed.reports_duplicates
+                        && self.queues.get(id).is_some_and(|queue| queue.queued_keys().is_some())
+                    {
+                        routed.refuse(batch, at, len, PublishRefusal::Duplicate);
+                    }
                     len
                 }
                 Admission::Full => {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use isthmus_model::{Annotations, QueueId, Sequence};
 
-use super::{Queues, delay_lease};
+use super::{Queues, Requeue, delay_lease};
 use crate::dedup::DedupKey;
-use crate::leases::{Lease, LeasedRun};
+use crate::leases::LeasedRun;
 use crate::{Ledger, MessageRun};
 
 /// An effect that concerns one queue and nothing else.
@@ -15,7 +15,7 @@ pub(crate) enum QueueEffect {
     /// Durable messages of the entry become ready.
     Ready { queue: QueueId, first: Sequence, len: u64 },
     /// Messages whose failed delivery the entry counts are ready again, or once their lease ends.
-    Requeue { queue: QueueId, first: Sequence, len: u64, lease: Option<Lease> },
+    Requeue { queue: QueueId, first: Sequence, len: u64, how: Requeue },
     /// Durable messages of the entry are in their queue, and not visible yet.
     Hide { queue: QueueId, run: LeasedRun },
     /// The log knows the answers to messages with these keys.
@@ -26,8 +26,8 @@ pub(crate) enum QueueEffect {
     EnqueueVolatile { queue: QueueId, run: MessageRun },
     /// The same, hidden for the queue's delivery delay.
     EnqueueDelayed { queue: QueueId, run: MessageRun },
-    /// More messages may be delivered.
-    WatermarkRaised { queue: QueueId },
+    /// Serving can continue, for example up to a higher watermark.
+    Serve { queue: QueueId },
     /// The oldest messages of a stream are gone.
     Trimmed { queue: QueueId },
     /// The ledger has these annotations of a message.
@@ -44,9 +44,9 @@ impl Queues {
                     self.mark_dirty(queue);
                 }
             }
-            QueueEffect::Requeue { queue, first, len, lease } => {
+            QueueEffect::Requeue { queue, first, len, how } => {
                 if let Some(q) = self.table.get_mut(&queue) {
-                    q.take_back(ledger, first, len, lease);
+                    q.take_back(ledger, first, len, how);
                     self.mark_dirty(queue);
                 }
             }
@@ -68,7 +68,7 @@ impl Queues {
                     leased.forgetting -= 1;
                 }
             }
-            QueueEffect::WatermarkRaised { queue } => self.mark_dirty(queue),
+            QueueEffect::Serve { queue } => self.mark_dirty(queue),
             QueueEffect::Trimmed { queue } => {
                 if let Some(stream) = self.table.get_mut(&queue).and_then(|q| q.stream_mut()) {
                     stream.end_trim();

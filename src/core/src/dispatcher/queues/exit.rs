@@ -52,6 +52,7 @@ impl Queues {
         if let Some(groups) = queue.ready.groups_mut() {
             groups.gone(first, len);
         }
+        queue.release_keys(first, len);
         if is_logged {
             return;
         }

@@ -29,6 +29,7 @@ mod pages;
 mod pollers;
 mod priorities;
 mod queue;
+mod queued_keys;
 mod ranges;
 mod ready;
 mod skipped;
@@ -63,7 +64,7 @@ pub(crate) use self::hidden::{IN_DOUBT, TIMED_OUT};
 pub(crate) use self::keys::Keys;
 pub(crate) use self::leased::Attempt;
 pub(crate) use self::pages::Need;
-pub(crate) use self::queue::{Expiry, Queue};
+pub(crate) use self::queue::{Expiry, Queue, Requeue};
 pub(crate) use self::ranges::Ranges;
 pub(crate) use self::ready::Range;
 
@@ -76,6 +77,8 @@ pub(crate) struct Queues {
     timers: Timers,
     /// Queues whose first messages wait to be moved to other queues.
     movers: BTreeSet<QueueId>,
+    /// Queues that have not read all deduplication keys of their backlog.
+    reading_keys: BTreeSet<QueueId>,
     annotating: Annotating,
     pub(crate) pages: Pages,
 }
@@ -87,6 +90,7 @@ impl Queues {
             agenda: Agenda::default(),
             timers: Timers::default(),
             movers: BTreeSet::new(),
+            reading_keys: BTreeSet::new(),
             annotating: Annotating::default(),
             pages: Pages::new(page_bytes_max),
         }
@@ -123,6 +127,7 @@ impl Queues {
     }
 
     pub(crate) fn remove(&mut self, id: QueueId) -> Option<Box<Queue>> {
+        self.reading_keys.remove(&id);
         self.table.remove(&id)
     }
 

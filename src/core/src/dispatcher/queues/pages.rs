@@ -267,7 +267,9 @@ impl Queues {
             let may_move = match self.effective_outcome(turn, s.queue, s.outcome) {
                 Outcome::Reject => has_target,
                 Outcome::DeadLetter(_) => has_target || queue.has_jms_dead_letters(turn),
-                Outcome::Requeue | Outcome::Modify { delivery_failed: true, .. } => {
+                Outcome::Requeue
+                | Outcome::Nack
+                | Outcome::Modify { delivery_failed: true, .. } => {
                     (has_target || queue.retries_poison())
                         && queue.options().delivery_limit.is_some()
                 }

@@ -18,6 +18,7 @@ use super::idle::Idle;
 use super::keys::Keys;
 use super::leased::{Attempt, Leased};
 use super::priorities::{Priorities, by_priority};
+use super::queued_keys::QueuedKeys;
 use super::ready::Ready;
 use super::ttl::LoggedTtls;
 use super::turns::Turns;
@@ -47,7 +48,7 @@ pub(crate) struct Queue {
     pub(super) priorities: Option<Priorities>,
     /// Where transient messages are kept, if its type decides that.
     pub(super) transient_by_type: Option<TransientMessages>,
-    /// If it drops duplicates.
+    /// If it drops duplicates of recent messages.
     pub(crate) dedup: Option<Arc<DedupOptions>>,
     /// The sequence of the next message.
     pub(crate) next: Sequence,
@@ -100,6 +101,16 @@ struct PolicyEffects {
     policies: Effective,
     /// Its options, if they differ from what was declared.
     options: Option<QueueOptions>,
+}
+
+/// Where messages go after a failed delivery.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Requeue {
+    InPlace,
+    /// Behind all ready messages, whatever their priority.
+    AtBack,
+    /// In place, once the lease has ended.
+    Hidden(Lease),
 }
 
 /// When an expiring queue was used.
@@ -186,6 +197,8 @@ pub(crate) struct RareState {
     /// Whether new transient messages are logged because of its backlog.
     pub(super) spills: bool,
     pub(super) watermark: Option<Box<Watermark>>,
+    /// If it drops duplicates of the messages that it holds.
+    pub(super) queued_keys: Option<Box<QueuedKeys>>,
     /// If it is a stream.
     stream: Option<Box<Stream>>,
 }
@@ -216,8 +229,7 @@ impl Queue {
                     .map(|_| TransientMessages::Memory)
             },
             delays,
-            // Arguments that make no sense are refused before; an older log may hold some.
-            dedup: DedupOptions::of(&def.arguments).ok().flatten().map(Arc::new),
+            dedup: None,
             def,
             next: 1,
             volatile: None,
@@ -305,6 +317,11 @@ impl Queue {
     /// The same, to be changed.
     pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
         self.rare.as_mut()?.stream.as_deref_mut()
+    }
+
+    #[inline]
+    pub(super) fn queued_keys_mut(&mut self) -> Option<&mut QueuedKeys> {
+        self.rare.as_mut()?.queued_keys.as_deref_mut()
     }
 
     /// Whether it is a closed shard, which takes no more messages.
@@ -437,6 +454,14 @@ impl Queue {
             && is_free(options.bytes_max, bytes)
     }
 
+    /// Whether it may have ready messages that are dropped when it is served next.
+    pub(crate) fn has_unapplied_limits(&self) -> bool {
+        let options = self.options();
+        options.length_max.is_some_and(|max| self.ready.len() > max)
+            || options.bytes_max.is_some_and(|max| self.ready_bytes > max)
+            || self.can_expire && self.new_from != Sequence::MAX
+    }
+
     /// Messages that are ready or will be, and bytes of their bodies.
     pub(crate) fn waiting(&self) -> (u64, u64) {
         (self.ready.len() + self.pending, self.ready_bytes + self.pending_bytes)
@@ -559,24 +584,38 @@ impl Queue {
         });
     }
 
-    /// Called when a failed delivery is committed: makes the messages ready again, or hides them
-    /// under `lease`. Skips those that were deleted or hidden meanwhile.
-    pub(crate) fn take_back(
-        &mut self,
-        ledger: &Ledger,
-        first: Sequence,
-        len: u64,
-        lease: Option<Lease>,
-    ) {
+    /// Called when a failed delivery is committed: requeues the messages, except those that were
+    /// deleted or hidden meanwhile.
+    pub(crate) fn take_back(&mut self, ledger: &Ledger, first: Sequence, len: u64, how: Requeue) {
         self.rare_mut().returning -= len;
         let leased = self.leased_if_any();
         let back = leased.map_or_else(|| vec![(first, len)], |leased| leased.come_back(first, len));
         for (first, len) in back {
-            match lease {
-                None => self.requeue(ledger, first, len),
-                Some(lease) => self.leased_mut().hidden.hide(LeasedRun { first, len, lease }),
+            self.requeue_as(ledger, first, len, how);
+        }
+    }
+
+    /// Requeues messages whose failed delivery is counted.
+    pub(crate) fn requeue_as(&mut self, ledger: &Ledger, first: Sequence, len: u64, how: Requeue) {
+        match how {
+            Requeue::InPlace => self.requeue(ledger, first, len),
+            Requeue::AtBack => {
+                self.ready.append(0, first, len, false);
+                self.each_part(ledger, first, len, |queue, part| {
+                    queue.ready_bytes += part.body_bytes();
+                });
+            }
+            Requeue::Hidden(lease) => {
+                self.leased_mut().hidden.hide(LeasedRun { first, len, lease })
             }
         }
+    }
+
+    /// Whether ready messages were delivered before. After [`Requeue::AtBack`], they wait among the
+    /// new ones, and only their count tells.
+    #[inline]
+    pub(crate) fn has_failed(&self, run: &MessageRun) -> bool {
+        run.delivery_count > 0 && is_quorum(&self.def)
     }
 
     /// Delivered messages are ready again, at their old positions.

@@ -120,11 +120,17 @@ impl Ready {
 
     /// Adds new messages.
     pub(crate) fn push(&mut self, priority: u8, first: Sequence, len: u64) {
+        self.append(priority, first, len, true);
+    }
+
+    /// Adds messages behind all others of their priority.
+    #[inline]
+    pub(super) fn append(&mut self, priority: u8, first: Sequence, len: u64, are_new: bool) {
         if self.groups().is_some() {
             return self.requeue(priority, first, len);
         }
         if let Some(values) = self.last_values_mut() {
-            values.came(first, len, true);
+            values.came(first, len, are_new);
         }
         self.len += len;
         self.has_news = true;

@@ -52,6 +52,11 @@ impl Queues {
     /// A queue is used: if it expires when unused, its time begins anew.
     pub(crate) fn mark_used(&mut self, turn: &Turn, id: QueueId) {
         self.restart_idle_time(turn, id);
+        self.renew_expiry(turn, id);
+    }
+
+    /// Restarts only the time of `x-expires`.
+    pub(crate) fn renew_expiry(&mut self, turn: &Turn, id: QueueId) {
         let now = turn.clock.monotonic;
         let Some(queue) = self.table.get_mut(&id) else { return };
         let Some(expires_ms) = queue.options().expires_ms else { return };

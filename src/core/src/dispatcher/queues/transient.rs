@@ -72,10 +72,12 @@ impl Queue {
 
 impl Queues {
     /// The first sequence of accepted transient messages, or 0 to assign it when they become ready.
-    /// After a promotion, only their sequences keep them ahead of later persistent ones.
+    /// After a promotion, only their sequences keep them ahead of later persistent ones. A
+    /// deduplication key needs its message's sequence too.
     #[inline]
     pub(crate) fn early_sequence(&mut self, turn: &Turn, id: QueueId, len: u32) -> Sequence {
-        let queue = self.get_mut(id).filter(|queue| queue.keeps_transient(turn));
+        let queue =
+            self.get_mut(id).filter(|it| it.keeps_transient(turn) || it.queued_keys().is_some());
         queue.map_or(0, |queue| queue.assign_sequences(len))
     }
 

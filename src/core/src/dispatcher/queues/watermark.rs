@@ -90,7 +90,7 @@ impl Queue {
         turn.proposals.add(Fact::Watermark { queue, below }, FACT_BYTES);
         (watermark.proposed, watermark.entry) = (below, turn.proposals.next_number());
         if below > watermark.allowed {
-            turn.proposals.after_next(QueueEffect::WatermarkRaised { queue });
+            turn.proposals.after_next(QueueEffect::Serve { queue });
         } else {
             watermark.allowed = below;
         }

@@ -14,11 +14,11 @@ use super::dedup::{DedupEntry, dedup_entry};
 use super::forwarding::Copies;
 use super::rules::{DiskSpace, LengthLimit};
 use super::{Arrival, Route, Router};
-use crate::Placement;
-use crate::dedup::DedupScope;
+use crate::dedup::{DedupKey, DedupScope};
 use crate::dispatcher::queues::{Queue, delay_lease};
 use crate::filtering::Routed;
 use crate::leases::Lease;
+use crate::{MessageRun, Placement};
 
 /// What a queue does with the first messages of a run.
 pub(crate) enum Admission {
@@ -39,6 +39,8 @@ pub(crate) struct Admitted {
     /// The lease that hides them, if the queue delays them.
     pub(crate) delay: Option<Lease>,
     key: Option<DedupEntry>,
+    /// The key that the message holds while it is in the queue.
+    queued_key: Option<DedupKey>,
 }
 
 impl Router<'_> {
@@ -141,6 +143,15 @@ impl Router<'_> {
             }
             len = 1;
         }
+        let mut queued_key = None;
+        if let Some(keys) = queue.queued_keys() {
+            queued_key = keys.key_of(self.turn, batch, message);
+            let is_held = queued_key.is_some_and(|key| keys.is_held(&key, self.turn.clock.log));
+            if is_held && rules.deduplication {
+                return Admission::Discarded(DiscardReason::Duplicate, 1);
+            }
+            len = 1;
+        }
         let is_limited = match rules.length_limit {
             LengthLimit::Applies => true,
             LengthLimit::Exempt => false,
@@ -165,7 +176,7 @@ impl Router<'_> {
             .delay_ms()
             .filter(|_| rules.delay && self.turn.is_enabled(Behaviour::SqsQueueSettings));
         let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));
-        Admission::Admitted(Admitted { queue: id, record, len, delay, key })
+        Admission::Admitted(Admitted { queue: id, record, len, delay, key, queued_key })
     }
 
     /// Whether any of `queues` would refuse a message.
@@ -187,10 +198,14 @@ impl Router<'_> {
     /// the caller must bring about [`Queue::enqueue_volatile`].
     #[inline]
     #[expect(clippy::needless_pass_by_value, reason = "an admission is valid only once")]
-    pub(crate) fn accept(&mut self, batch: &Batch, admitted: Admitted) -> Option<Placement> {
+    pub(crate) fn accept(&mut self, batch: &Arc<Batch>, admitted: Admitted) -> Option<Placement> {
         self.remember(&admitted);
-        let Admitted { queue: id, record, len, .. } = admitted;
+        let Admitted { queue: id, record, len, queued_key, .. } = admitted;
         let queue = self.queues.get_mut(id)?;
+        if let Some(key) = queued_key {
+            let run = MessageRun { first: queue.next, ..self.turn.new_run(batch, record, 1) };
+            queue.hold_key(key, &run, 0);
+        }
         // A stream has no limit that pending messages count against.
         if queue.stream().is_none() {
             queue.reserve(len.into(), batch.body_bytes(record, len));

@@ -93,6 +93,11 @@ impl Traffic {
         &mut self.protocols[usize::from(index)]
     }
 
+    /// Whether the protocol with this index is AMQP 0-9-1, whose clients expect RabbitMQ's rules.
+    pub(crate) fn is_amqp091(&self, index: u8) -> bool {
+        self.protocols[usize::from(index)].protocol == "AMQP 0-9-1"
+    }
+
     /// Counts a link, and returns its protocol. `new` describes it if it is not in the table.
     #[inline]
     fn count(&mut self, link: Link, len: u64, new: impl FnOnce() -> LinkCount) -> u8 {

@@ -213,7 +213,7 @@ impl Ingress<'_> {
         &mut self,
         arrival: Arrival,
         id: QueueId,
-        batch: &Batch,
+        batch: &Arc<Batch>,
         record: u32,
         len: u32,
     ) -> Option<Placement> {

@@ -39,7 +39,7 @@ fn keyed(id: &str, body: &str) -> Message {
 }
 
 /// As [`keyed`], to a queue.
-fn keyed_to(queue: &str, id: &str, body: &str) -> Message {
+pub(super) fn keyed_to(queue: &str, id: &str, body: &str) -> Message {
     durable(queue, body).head(format!("x-deduplication-header={id}"))
 }
 

@@ -6,7 +6,7 @@ use isthmus_model::{Behaviour, ExchangeDef, ExchangeKind, QueueDef, SettingKind,
 use super::rig::*;
 
 /// The results with the flag and without it.
-fn on_and_off<T>(flag: Behaviour, test: impl Fn(&mut Rig) -> T) -> [T; 2] {
+pub(super) fn on_and_off<T>(flag: Behaviour, test: impl Fn(&mut Rig) -> T) -> [T; 2] {
     [true, false].map(|is_enabled| {
         let mut rig = Rig::new();
         if !is_enabled {

@@ -36,6 +36,8 @@ mod pages;
 mod policies;
 mod priority;
 mod publish;
+mod queued_keys;
+mod rabbitmq;
 mod restart;
 mod retained;
 mod rig;

@@ -136,6 +136,7 @@ impl Rig {
             retained_bytes_max: 100_000,
             transaction_bytes_max: u64::MAX,
             relaxes_redeclaration: false,
+            deduplicates_while_queued: false,
             cron_zone: Default::default(),
             name_seed: [7; 32],
             own_exchange: Some(OWN_EXCHANGE),
@@ -184,6 +185,18 @@ impl Rig {
     pub(super) fn slice_fan_outs(&mut self, copies: u32) {
         self.options.fan_out_slice = copies;
         self.crash();
+    }
+
+    /// A new term begins in which queues deduplicate as with RabbitMQ's plugin.
+    pub(super) fn deduplicate_while_queued(&mut self) {
+        self.options.deduplicates_while_queued = true;
+        self.crash();
+    }
+
+    /// Opens a session of an AMQP 0-9-1 client.
+    pub(super) fn open_amqp091(&mut self, name: &str) {
+        let session = self.open(name);
+        self.dispatcher.set_protocol(session, "AMQP 0-9-1");
     }
 
     /// A new term begins with these options.

@@ -225,6 +225,20 @@ impl Declarations<'_> {
         Ok(reply)
     }
 
+    /// As [`Declarations::look_up_queue`], and renews the queue's `x-expires`.
+    pub(crate) fn declare_passively(
+        &mut self,
+        id: SessionId,
+        vhost: &str,
+        name: &str,
+    ) -> Result<Reply, CommandError> {
+        let reply = self.look_up_queue(id, vhost, name)?;
+        if let Ok(queue) = self.catalog.topology.queue(vhost, name) {
+            self.queues.renew_expiry(self.turn, queue.id);
+        }
+        Ok(reply)
+    }
+
     /// How many messages and consumers a queue has.
     pub(crate) fn look_up_queue(
         &self,

@@ -77,6 +77,7 @@ impl TopologyEditor<'_> {
         self.stats.note_defined(&queue);
         self.stats.events.note_new_queue(&queue);
         self.queues.insert(queue);
+        self.queues.configure_deduplication(self.turn, id);
         self.queues.log_ttl(self.turn, id, None);
         self.queues.mark_used(self.turn, id);
     }

@@ -72,10 +72,10 @@ impl Change {
         }
     }
 
-    /// Whether exchanges may have another alternate exchange than before.
-    fn redirects(&self) -> bool {
+    /// Whether it may change the options of exchanges.
+    fn concerns_exchanges(&self) -> bool {
         match self {
-            Change::Policy(changed) => changed.redirects,
+            Change::Policy(changed) => changed.concerns_exchanges,
             Change::Mesh(_) => false,
             Change::Vhost(_) => true,
         }
@@ -89,7 +89,7 @@ pub(super) struct PolicyRound {
     changes: Vec<Change>,
     /// Queues that are still to be compared with them.
     queues: Vec<QueueId>,
-    /// Exchanges that may have another alternate, by virtual host and name.
+    /// Exchanges whose options may have changed, by virtual host and name.
     exchanges: Vec<(Arc<str>, Arc<str>)>,
     /// Changes since the round began.
     next: Vec<Change>,
@@ -141,6 +141,12 @@ impl Catalog {
         } else {
             self.policy_round.unmatched.insert(id);
         }
+    }
+
+    /// Whether this leader has yet to match some queues with the policies.
+    #[inline]
+    pub(crate) fn has_unmatched_queues(&self) -> bool {
+        !self.policy_round.unmatched.is_empty()
     }
 
     /// Applies the policies of a queue that is about to be used, if this leader has not done so yet.
@@ -254,8 +260,11 @@ impl Catalog {
 
     fn begin_policy_round(&mut self, queues: &Queues) {
         let changes = std::mem::take(&mut self.policy_round.next);
-        let mut vhosts: Vec<Arc<str>> =
-            changes.iter().filter(|c| c.redirects()).map(|c| Arc::clone(c.vhost())).collect();
+        let mut vhosts: Vec<Arc<str>> = changes
+            .iter()
+            .filter(|c| c.concerns_exchanges())
+            .map(|c| Arc::clone(c.vhost()))
+            .collect();
         vhosts.sort_unstable();
         vhosts.dedup();
         let names = vhosts.into_iter().flat_map(|vhost| {
@@ -294,6 +303,7 @@ impl Catalog {
             }
         }
         queues.restart_idle_time(turn, id);
+        queues.configure_deduplication(turn, id);
         // Messages beyond a new limit are dropped at once.
         queues.mark_dirty(id);
     }
@@ -307,6 +317,7 @@ impl Catalog {
     pub(super) fn apply_exchange_policy(&mut self, vhost: &str, name: &str) {
         let effective = self.policies.of_exchange(vhost, name);
         self.topology.set_policy_alternate(vhost, name, effective.alternate_exchange());
+        self.topology.set_policy_dedup(vhost, name, effective.dedup());
     }
 
     /// See [`crate::Dispatcher::exchange_policies`].

@@ -360,7 +360,7 @@ impl Coordinator<'_> {
         let Some(refused) = refused.first() else { return Ok(()) };
         let record = &refused.batch.records[refused.record as usize];
         let why = match refused.refusal {
-            PublishRefusal::Full => "a queue is full",
+            PublishRefusal::Full | PublishRefusal::Duplicate => "a queue is full",
             PublishRefusal::TooLarge => "the message exceeds a queue's MaximumMessageSize",
             PublishRefusal::NoExchange | PublishRefusal::Unroutable => "it does not exist",
             PublishRefusal::InternalExchange | PublishRefusal::Forbidden => "access is refused",

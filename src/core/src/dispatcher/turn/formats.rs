@@ -146,7 +146,7 @@ pub(crate) fn check_policy(
     policy: &Policy,
 ) -> Result<(), CommandError> {
     let format = match (policy.needs_format_5, policy.needs_format_4()) {
-        _ if policy.definition().transient_messages.is_some() => FORMAT_6,
+        _ if policy.needs_format_6() => FORMAT_6,
         (true, _) => FORMAT_5,
         (_, true) => FORMAT_4,
         _ => FORMAT_3,
@@ -199,23 +199,31 @@ pub(crate) fn check_permission(
     kind: SettingKind,
     permission: &Table,
 ) -> Result<(), CommandError> {
-    if ledger.format() >= FORMAT_3 || has_plain_patterns(kind, permission) {
+    let is_translated = |text: &str| {
+        !Pattern::is_plain(text) && Pattern::new(text).is_ok_and(|it| it.is_translated())
+    };
+    let what = if ledger.format() < FORMAT_6 && has_pattern(kind, permission, is_translated) {
+        "permissions with PCRE's syntax for character classes or quotes"
+    } else if ledger.format() < FORMAT_3
+        && has_pattern(kind, permission, |it| !Pattern::is_plain(it))
+    {
+        "permissions with look-around or back-references"
+    } else {
         return Ok(());
-    }
-    let what = "permissions with look-around or back-references";
+    };
     Err(CommandError::DefinitionNeedsUpgrade(format!("{what} cannot be stored yet: {NOT_YET}")))
 }
 
-fn has_plain_patterns(kind: SettingKind, permission: &Table) -> bool {
-    permission.0.iter().all(|(_, value)| match value {
+fn has_pattern(kind: SettingKind, permission: &Table, test: impl Fn(&str) -> bool) -> bool {
+    permission.0.iter().any(|(_, value)| match value {
         // The patterns for one exchange. What is filled in is escaped: a letter does as well.
         Value::Map(patterns) if kind == SettingKind::TopicPermission => {
-            patterns.0.iter().filter_map(|(_, pattern)| pattern.as_str()).all(|pattern| {
+            patterns.0.iter().filter_map(|(_, pattern)| pattern.as_str()).any(|pattern| {
                 let fill = |text: String, variable: &&str| text.replace(*variable, "x");
-                Pattern::is_plain(&VARIABLES.iter().fold(pattern.to_owned(), fill))
+                test(&VARIABLES.iter().fold(pattern.to_owned(), fill))
             })
         }
-        value => value.as_str().is_none_or(Pattern::is_plain),
+        value => value.as_str().is_some_and(&test),
     })
 }
 

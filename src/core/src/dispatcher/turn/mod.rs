@@ -209,6 +209,8 @@ pub struct DispatcherOptions {
     pub transaction_bytes_max: u64,
     /// Whether a quorum queue can be redeclared as a classic one.
     pub relaxes_redeclaration: bool,
+    /// Whether `x-message-deduplication` compares with the messages in a queue, instead of a cache.
+    pub deduplicates_while_queued: bool,
     /// The time zone of cron schedules.
     pub cron_zone: CronZone,
     /// The key that names are made with: random, so that clients cannot guess each other's.

@@ -189,7 +189,7 @@ fn create_queues(broker: &Broker, has_aws: bool) -> Outcome {
     for (name, kind) in [("shop", "topic"), ("dead-letters", "fanout")] {
         let exchange = DeclareExchange {
             kind: kind.to_owned(),
-            durable: true,
+            durable: Some(true),
             auto_delete: false,
             internal: false,
             arguments: Object::new(),

@@ -19,7 +19,8 @@ pub fn definition(name: Arc<str>, body: DeclareExchange) -> Result<ExchangeDef, 
     }
     let arguments = convert::table(body.arguments);
     let (kind, delayed) = declare::exchange_kind(&body.kind, &arguments)?;
-    let DeclareExchange { durable, auto_delete, internal, .. } = body;
+    let DeclareExchange { auto_delete, internal, .. } = body;
+    let durable = body.durable.unwrap_or(true);
     Ok(ExchangeDef { name, kind, delayed, durable, auto_delete, internal, arguments })
 }
 

@@ -155,7 +155,14 @@ fn classify(object: &mut Object) {
 
 fn note_without_effect(policy: &mut Object) {
     let keys = policy.value["definition"].as_object().into_iter().flat_map(Map::keys);
-    let prefixes = ["ha-", "queue-", "max-in-memory-", "initial-cluster-size", "target-group-size"];
+    let prefixes = [
+        "ha-",
+        "queue-",
+        "max-in-memory-",
+        "initial-cluster-size",
+        "target-group-size",
+        "x-cache-persistence",
+    ];
     let keys: Vec<&str> = keys
         .map(String::as_str)
         .filter(|key| *key != "ha-mode" && prefixes.iter().any(|p| key.starts_with(p)))

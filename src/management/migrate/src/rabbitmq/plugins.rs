@@ -5,8 +5,12 @@ use crate::Outcome::{self, Changed, Manual, Unsupported, Unverified};
 use crate::Plan;
 use crate::conf::nearest;
 
+/// How deduplication differs from the plugin's.
+pub(super) const DEDUPLICATION: &str = "deduplication is built in, but also applies to quorum queues \
+                                        and after a restart, and duplicates are not dead-lettered";
+
 /// Names without `rabbitmq_`.
-const PLUGINS: [(Outcome, &str, &str); 11] = [
+const PLUGINS: [(Outcome, &str, &str); 12] = [
     (
         Changed,
         "is built in, but some reason codes and converted properties differ",
@@ -23,9 +27,9 @@ const PLUGINS: [(Outcome, &str, &str); 11] = [
         "management management_agent web_dispatch stream stream_management shovel \
          shovel_management federation federation_management federation_common exchange_federation \
          queue_federation auth_backend_ldap auth_backend_http auth_backend_oauth2 auth_backend_cache \
-         auth_mechanism_ssl random_exchange jms_topic_exchange delayed_message_exchange \
-         message_deduplication",
+         auth_mechanism_ssl random_exchange jms_topic_exchange delayed_message_exchange",
     ),
+    (Changed, DEDUPLICATION, "message_deduplication"),
     (Changed, "is built in, but a key may go to a different queue", "consistent_hash_exchange"),
     (
         Changed,
@@ -57,6 +61,8 @@ const PLUGINS: [(Outcome, &str, &str); 11] = [
 ];
 
 pub(super) fn plan(source: &Source, plan: &mut Plan) {
+    // Applications declare queues too, so the definitions cannot show whether this is needed.
+    plan.set("amqp.deduplicate_while_queued", true);
     for (origin, name) in source.plugins.iter().flatten() {
         let short = name.strip_prefix("rabbitmq_").unwrap_or(name);
         let group = PLUGINS.iter().find(|(.., names)| names.split(' ').any(|known| known == short));

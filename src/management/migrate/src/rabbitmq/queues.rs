@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::definitions::Object;
-use crate::Outcome::{Changed, Manual, Unverified};
+use super::plugins::DEDUPLICATION;
+use crate::Outcome::{Changed, Manual};
 
 pub(super) fn classify(queue: &mut Object) {
     // Exports of 3.8 to 3.13 repeat the type, or have it only here.
@@ -16,8 +17,8 @@ pub(super) fn classify(queue: &mut Object) {
     }
     let arguments = queue.value["arguments"].clone();
     if arguments["x-queue-type"] == "quorum" {
-        let detail = "a requeued message keeps its position, priorities above 4 are strict, and \
-                      reject-publish applies at the exact limit";
+        let detail = "under a delivery limit a requeued message keeps its position, priorities \
+                      above 4 are strict, and reject-publish applies at the exact limit";
         queue.note(Changed, detail);
     } else if arguments["x-queue-type"] == "stream" {
         queue.note(Changed, "its retention is stricter; see the guide to streams");
@@ -26,7 +27,7 @@ pub(super) fn classify(queue: &mut Object) {
     } else if !arguments["x-max-length-bytes"].is_null() {
         queue.note(Changed, "only bodies count towards its size, also for AMQP 1.0 messages");
     } else if !arguments["x-message-deduplication"].is_null() {
-        queue.note(Unverified, "is imported");
+        queue.note(Changed, DEDUPLICATION);
     }
 }
 

@@ -208,7 +208,7 @@ pub(super) fn explain(
         (format!("exchange '{exchange}' in vhost '{vhost}'"), &message.routing_key);
     match refusal {
         PublishRefusal::Unroutable => Failure::unroutable(message),
-        PublishRefusal::Full => {
+        PublishRefusal::Full | PublishRefusal::Duplicate => {
             Failure::new(State::Full, format!("a queue for key '{key}' is full"))
         }
         PublishRefusal::TooLarge => Failure::refused(format!(

@@ -257,7 +257,7 @@ fn batch_of(relay: &Relay, halt: Option<&Halt>, messages: &[Message<'_>]) -> Arc
 fn explain(link: &Link, refusal: PublishRefusal, message: &Message<'_>) -> Failure {
     let (key, kind, name) = (&message.routing_key, link.plan.key.kind.name(), &link.plan.key.name);
     match refusal {
-        PublishRefusal::Full => Failure::new(
+        PublishRefusal::Full | PublishRefusal::Duplicate => Failure::new(
             State::Full,
             format!(
                 "a queue here for routing key '{key}' is full and refuses messages; empty it, or raise its limit"

@@ -165,7 +165,7 @@ pub(crate) fn explain(refused: &PublishException, is_undone: bool) -> Error {
         PublishRefusal::Full if is_undone => {
             return Error::Busy(format!("{target} is full; the query waits until it has room"));
         }
-        PublishRefusal::Full | PublishRefusal::Unroutable => {
+        PublishRefusal::Full | PublishRefusal::Duplicate | PublishRefusal::Unroutable => {
             "a target was deleted during a commit".to_owned()
         }
         PublishRefusal::TooLarge => {

@@ -79,7 +79,7 @@ test('a device is disconnected, and its session is deleted', async () => {
 test('search leads to every kind', async (context) => {
   const { page, api } = s
   await api('PUT', 'queues/%2F/needle-queue', { durable: true })
-  await api('PUT', 'exchanges/%2F/needle-exchange', { type: 'topic' })
+  await api('PUT', 'exchanges/%2F/needle-exchange', { type: 'topic', durable: true })
   await api('PUT', 'topics/%2F/needle-topic', {})
   await api('POST', 'topics/%2F/needle-topic/subscriptions', { protocol: 'sqs', endpoint: 'needle-queue' })
   await api('PUT', 'users/needle-user', { password: 'secret', tags: '' })

@@ -32,7 +32,7 @@ test('a file from PowerShell is previewed and imported, and what was skipped is 
 })
 
 test('the audit log is filtered, and restores a deleted exchange', async () => {
-  await s.api('PUT', 'exchanges/%2F/events', { type: 'topic' })
+  await s.api('PUT', 'exchanges/%2F/events', { type: 'topic', durable: true })
   await s.api('DELETE', 'exchanges/%2F/events')
   await open(s.page, 'activity')
   const rows = s.page.locator('tbody tr')

@@ -43,7 +43,7 @@ test('JSON round-trips, and strings stay strings', () => {
 
 test('a message is shown, published again and downloaded', async () => {
   const headers = `{"nested":{"ids":[${MIN},1.5]},"text":"${MAX}","trace":${ODD}}`
-  await api('PUT', 'queues/%2F/ids', '{}')
+  await api('PUT', 'queues/%2F/ids', '{"durable":true}')
   await api('POST', 'exchanges/%2F/amq.default/publish',
     `{"routing_key":"ids","payload":"{\\"invoice\\":${MAX}}","properties":{"timestamp":${ODD},"headers":${headers}}}`)
   await open(s.page, 'queues/%2F/ids?tab=messages')

@@ -175,7 +175,7 @@ test('a late answer to an earlier search does not stand for the later one', asyn
 })
 
 test('task: explain a stuck JMS queue', async (t) => {
-  await s.api('PUT', 'queues/%2F/stock', {})
+  await s.api('PUT', 'queues/%2F/stock', { durable: true })
   await publish('stock', 'one', { headers: { region: 'eu' } })
   const connection = rhea.create_container().connect({ host: '127.0.0.1', port: PORTS.amqp, username: 'guest',
     password: 'guest', reconnect: false })
@@ -194,7 +194,7 @@ test('task: explain a stuck JMS queue', async (t) => {
 
 test('markup in names, bodies and headers stays text, also in a copy', async () => {
   const address = `queues/%2F/${encodeURIComponent(MARKUP)}`
-  await s.api('PUT', address, {})
+  await s.api('PUT', address, { durable: true })
   await open(s.page, `${address}/messages`)
   await press('Send message')
   await type('Body', MARKUP)
@@ -218,7 +218,7 @@ test('markup in names, bodies and headers stays text, also in a copy', async () 
 })
 
 test('the list hides internal queues, and acts on several at once', async () => {
-  await s.api('PUT', 'queues/%2F/mqtt-subscription-sensorqos1', {})
+  await s.api('PUT', 'queues/%2F/mqtt-subscription-sensorqos1', { durable: true })
   await open(s.page, 'queues')
   await see('DLQ', row('pay-dlq.fifo'))
   assert.equal(await row('mqtt-subscription').count(), 0)

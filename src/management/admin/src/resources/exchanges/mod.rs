@@ -17,7 +17,7 @@ use isthmus_api::field;
 use isthmus_broker::ExchangeCounters;
 use isthmus_contract::Command;
 use isthmus_definitions::objects::{exchange, to_object};
-use isthmus_model::{ExchangeDef, TopologyChange};
+use isthmus_model::{Behaviour, ExchangeDef, TopologyChange};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -222,12 +222,18 @@ async fn put(
     Path((vhost, name)): Path<(String, String)>,
     body: Body<DeclareExchange>,
 ) -> Result<StatusCode, ApiError> {
-    let body = body.0?;
+    let mut body = body.0?;
     let client = caller.client(&api, &vhost).await?;
     let asked = name.clone();
-    let is_new = api
-        .inspect(move |leader| leader.dispatcher().topology().exchange(&vhost, &asked).is_err())
+    let existing = api
+        .inspect(move |leader| {
+            leader.dispatcher().topology().exchange(&vhost, &asked).ok().map(|def| def.durable)
+        })
         .await?;
+    let is_new = existing.is_none();
+    if body.durable.is_none() && api.settings().await?.is_enabled(Behaviour::RabbitmqSemantics) {
+        body.durable = Some(existing.unwrap_or(false));
+    }
     let change = TopologyChange::DeclareExchange(exchange::definition(name.into(), body)?);
     client.ask(|token| Command::Topology { token, change }).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })

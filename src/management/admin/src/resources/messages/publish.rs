@@ -74,7 +74,7 @@ pub(super) async fn post(
 /// Why a message was not taken.
 pub(crate) fn refused(refusal: PublishRefusal, vhost: &str, exchange: &str) -> ApiError {
     match refusal {
-        PublishRefusal::Full => {
+        PublishRefusal::Full | PublishRefusal::Duplicate => {
             let text = "rejected Unable to publish message. Check queue limits.";
             ApiError::Invalid(text.to_owned())
         }

@@ -307,7 +307,7 @@ impl Following {
                 }
                 let event = match settlement.outcome {
                     Outcome::Accept | Outcome::Delete => Kind::Ack,
-                    Outcome::Requeue | Outcome::Modify { .. } => Kind::Requeue,
+                    Outcome::Requeue | Outcome::Nack | Outcome::Modify { .. } => Kind::Requeue,
                     Outcome::Reject | Outcome::DeadLetter(_) => Kind::Reject,
                 };
                 let mut shown = self.show(traced, event, None, false);
@@ -485,6 +485,7 @@ fn reason(refusal: PublishRefusal) -> &'static str {
     match refusal {
         PublishRefusal::Unroutable => "no queue is bound for it",
         PublishRefusal::Full => "a queue is full",
+        PublishRefusal::Duplicate => "a queue holds a message with its deduplication key",
         PublishRefusal::TooLarge => "it exceeds a queue's MaximumMessageSize",
         PublishRefusal::NoExchange => "there is no such exchange",
         PublishRefusal::InternalExchange => "the exchange is internal",

@@ -24,7 +24,7 @@ use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_definitions::objects::to_object;
 use isthmus_model::{
-    IdMap, Lifetime, QueueId, Table, Time, TopologyChange, Value as ModelValue, now_ms,
+    Behaviour, IdMap, Lifetime, QueueId, Table, Time, TopologyChange, Value as ModelValue, now_ms,
 };
 use serde::Deserialize;
 
@@ -443,14 +443,28 @@ async fn put(
     body: Body<DeclareQueue>,
 ) -> Result<StatusCode, ApiError> {
     let DeclareQueue { durable, auto_delete, arguments, attributes, tags } = body.0?;
-    let queue = QueueBody { durable, auto_delete, arguments };
     let caller = caller.for_aws(&api, peer, &vhost).await?;
     let name: Arc<str> = name.into();
-    let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
-    let asked = Arc::clone(&name);
-    let is_new = api
-        .inspect(move |leader| leader.dispatcher().topology().queue(&vhost, &asked).is_err())
+    let asked = (vhost.clone(), Arc::clone(&name));
+    let existing = api
+        .inspect(move |leader| {
+            let queue = leader.dispatcher().topology().queue(&asked.0, &asked.1).ok();
+            queue.map(|queue| queue.def.lifetime == Lifetime::Durable)
+        })
         .await?;
+    let is_new = existing.is_none();
+    let has_sqs_settings = !attributes.is_empty() || !tags.is_empty();
+    let durable = match durable {
+        Some(durable) => durable,
+        None if api.settings().await?.is_enabled(Behaviour::RabbitmqSemantics) => {
+            // RabbitMQ's default is false. These kinds of queue must be durable.
+            let is_classic = arguments.get("x-queue-type").is_none_or(|kind| kind == "classic");
+            existing.unwrap_or(!is_classic || has_sqs_settings || name.ends_with(".fifo"))
+        }
+        None => true,
+    };
+    let queue = QueueBody { durable, auto_delete, arguments };
+    let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
     if condition.if_absent && !is_new {
         return Err(ApiError::Precondition(format!("A queue named '{name}' already exists")));
     }
@@ -462,7 +476,7 @@ async fn put(
     }
     // An existing queue keeps its type, whatever its name.
     let is_fifo = is_new && name.ends_with(".fifo") && !def.is_stream();
-    let needs_sqs = !attributes.is_empty() || !tags.is_empty() || is_fifo;
+    let needs_sqs = has_sqs_settings || is_fifo;
     let to_create = if needs_sqs && is_new {
         Some(def)
     } else {

@@ -62,6 +62,12 @@ export const GROUPS = [
     { name: 'delayed-retry-max', label: 'Maximum retry delay', type: 'time', isForOperators: true },
     { name: 'delayed-retry-multiplier', label: 'Backoff multiplier', type: 'fraction' },
   ] },
+  { title: 'Deduplication', scopes: ['queues', 'exchanges'], keys: [
+    { name: 'x-message-deduplication', label: 'Deduplicate queued messages', type: 'flag', only: 'queues',
+      hint: 'Compares the header x-deduplication-header.' },
+    { name: 'x-cache-size', label: 'Deduplication cache size', type: 'count', min: 1, hint: 'In keys.' },
+    { name: 'x-cache-ttl', label: 'Deduplication cache TTL', type: 'time' },
+  ] },
   { title: 'Unroutable messages', scopes: ['exchanges'], keys: [
     { name: 'alternate-exchange', label: 'Alternate exchange', type: 'exchange',
       hint: 'Receives the messages that match no binding.' },

@@ -89,7 +89,9 @@ pub(super) fn batch(exchange: &str, queue: Option<Arc<str>>, all: &[Decoded<'_>]
 
 pub(super) fn explain(refusal: PublishRefusal) -> &'static str {
     match refusal {
-        PublishRefusal::Full => "a queue is full, or the limit of retained messages is reached",
+        PublishRefusal::Full | PublishRefusal::Duplicate => {
+            "a queue is full, or the limit of retained messages is reached"
+        }
         PublishRefusal::TooLarge => "it is too large for a queue",
         PublishRefusal::Unroutable => "its queue was deleted",
         PublishRefusal::NoExchange

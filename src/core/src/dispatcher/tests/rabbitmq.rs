@@ -1,0 +1,109 @@
+//! Details of queues on which RabbitMQ's applications rely.
+
+use isthmus_model::{Attach, Behaviour, Outcome, QueueDef, QueueOptions};
+
+use super::flags::on_and_off;
+use super::rig::*;
+
+/// The order of a, b, c and d after a and b were returned. Redeliveries are in upper case.
+fn order_after(rig: &mut Rig, def: QueueDef, outcome: Outcome) -> String {
+    rig.declare("anna", def);
+    let urgent = durable("q", "a").priority(9);
+    rig.publish("anna", [urgent, durable("q", "b"), durable("q", "c")]);
+    rig.run();
+    rig.page_out(1000, 0, |_, _| false);
+    rig.attach("anna", prefetching(1, "q", 2));
+    rig.run();
+    let got = rig.got("anna");
+    rig.detach("anna", 1);
+    rig.settle("anna", outcome, &got);
+    rig.publish("anna", [durable("q", "d")]);
+    rig.attach("anna", consuming(2, "q"));
+    rig.run();
+    let shown = |got: Got| if got.redelivered { got.body.to_uppercase() } else { got.body };
+    rig.got("anna").into_iter().map(shown).collect()
+}
+
+#[test]
+fn only_a_nack_in_a_quorum_queue_without_a_limit_goes_to_the_back() {
+    let order = |def: QueueDef, outcome| {
+        on_and_off(Behaviour::RabbitmqSemantics, |rig| order_after(rig, def.clone(), outcome))
+    };
+    assert_eq!(order(quorum_queue("q"), Outcome::Nack), ["cABd", "ABcd"]);
+    assert_eq!(order(quorum_queue("q"), Outcome::Requeue), ["ABcd"; 2]);
+    assert_eq!(order(queue("q"), Outcome::Nack), ["ABcd"; 2]);
+    let limited = queue_with("q", |options| options.delivery_limit = Some(5));
+    let limited = QueueDef { arguments: quorum_queue("q").arguments, ..limited };
+    assert_eq!(order(limited, Outcome::Nack), ["ABcd"; 2]);
+}
+
+#[test]
+fn quorum_queues_ignore_the_exclusive_flag_of_amqp091_only() {
+    let shares = |def: QueueDef, client| {
+        on_and_off(Behaviour::RabbitmqSemantics, |rig| {
+            rig.open_amqp091("amqp");
+            rig.declare("anna", def.clone());
+            for consumer in [1, 2] {
+                rig.attach(client, Attach { exclusive: true, ..consuming(consumer, "q") });
+            }
+            !rig.last_answer(client).contains("exclusive use")
+        })
+    };
+    assert_eq!(shares(quorum_queue("q"), "amqp"), [true, false]);
+    assert_eq!(shares(quorum_queue("q"), "anna"), [false; 2]);
+    assert_eq!(shares(queue("q"), "amqp"), [false; 2]);
+}
+
+#[test]
+fn a_passive_declaration_renews_the_expiry() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    rig.declare("anna", queue_with("q", |options| options.expires_ms = Some(100)));
+    rig.advance_ms(99);
+    rig.look_up("anna", "q");
+    for (ms, exists) in [(99, true), (1, false)] {
+        rig.advance_ms(ms);
+        rig.run();
+        assert_eq!(rig.find_status("q").is_some(), exists);
+    }
+}
+
+#[test]
+fn a_request_behind_publishes_sees_the_queue_within_its_limits() {
+    type Limit = fn(&mut QueueOptions);
+    let limits: [(Limit, &str); 3] = [
+        (|options| options.length_max = Some(1), "c"),
+        (|options| options.bytes_max = Some(2), "b"),
+        (|options| options.message_ttl_ms = Some(0), ""),
+    ];
+    for (limit, first) in limits {
+        for is_durable in [true, false] {
+            let mut rig = Rig::new();
+            rig.open("anna");
+            rig.declare("anna", queue_with("q", limit));
+            rig.run();
+            let message = |body| if is_durable { durable("q", body) } else { transient("q", body) };
+            rig.publish("anna", ["a", "b", "c"].map(message));
+            rig.attach("anna", getting(1, "q"));
+            rig.run();
+            assert_eq!(bodies(&rig.got("anna")).concat(), first);
+        }
+    }
+}
+
+#[test]
+fn a_purge_behind_publishes_does_not_swallow_dead_letters() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    rig.declare("anna", queue("dead"));
+    let limit = |options: &mut QueueOptions| {
+        options.length_max = Some(1);
+        dead_letters_to(options, "dead");
+    };
+    rig.declare("anna", queue_with("q", limit));
+    rig.run();
+    rig.publish("anna", [transient("q", "a"), transient("q", "b")]);
+    rig.purge("anna", "q");
+    rig.run();
+    assert_eq!(rig.drain("dead"), ["a"]);
+}
