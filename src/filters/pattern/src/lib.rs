@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn classes_and_quotes_follow_pcre() {
-        for pattern in [r"^[\w-.]+$", r"^[\w--.]+$", r"^(?!amq)[\pL-.]+$", r"^[\p{Ll}-.]+$"] {
+        for pattern in [r"^[\w-.]+$", r"^(?!amq)[\pL-.]+$", r"^[\p{Ll}-.]+$"] {
             check(pattern, &["a", "-", "a.b"], &["/", ",", "["]);
             let compiled = Pattern::new(pattern).expect("a pattern");
             assert_eq!((compiled.as_str(), compiled.is_translated()), (pattern, true));

@@ -30,9 +30,10 @@ pub fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error
     }
 }
 
-/// A [`flag`] that may be absent.
+/// A [`flag`] that may be absent or null.
 pub(crate) fn optional_flag<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
-    flag(from).map(Some)
+    let value = Option::<Value>::deserialize(from)?;
+    value.map(flag).transpose().map_err(D::Error::custom)
 }
 
 /// Distinguishes null from an absent field.

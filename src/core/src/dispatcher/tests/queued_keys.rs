@@ -97,6 +97,7 @@ fn a_requeued_message_keeps_its_key() {
 fn an_expired_message_behind_the_head_holds_no_key() {
     let mut rig = rig_with(unique(queue("q")));
     rig.publish("anna", [job("head"), job("a").ttl_ms(10)]);
+    rig.run();
     rig.advance_ms(10);
     assert!(accepts(&mut rig, job("a")));
     settle_first(&mut rig, Outcome::Accept);

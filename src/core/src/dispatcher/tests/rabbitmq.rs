@@ -46,7 +46,8 @@ fn quorum_queues_ignore_the_exclusive_flag_of_amqp091_only() {
             for consumer in [1, 2] {
                 rig.attach(client, Attach { exclusive: true, ..consuming(consumer, "q") });
             }
-            !rig.last_answer(client).contains("exclusive use")
+            rig.run();
+            !rig.heard(client).iter().any(|answer| answer.starts_with("refused"))
         })
     };
     assert_eq!(shares(quorum_queue("q"), "amqp"), [true, false]);
@@ -59,6 +60,7 @@ fn a_passive_declaration_renews_the_expiry() {
     let mut rig = Rig::new();
     rig.open("anna");
     rig.declare("anna", queue_with("q", |options| options.expires_ms = Some(100)));
+    rig.run();
     rig.advance_ms(99);
     rig.look_up("anna", "q");
     for (ms, exists) in [(99, true), (1, false)] {

@@ -18,7 +18,7 @@ async fn pages_of_queues_are_parts_of_the_whole_list() {
     assert_eq!(world.put("vhosts/other", &Value::Null).await, 201);
     for number in 0..24 {
         let (vhost, name) = (["%2F", "other"][number % 2], format!("q{}", number * 7 % 24));
-        assert_eq!(world.put(&format!("queues/{vhost}/{name}"), &Value::Null).await, 201);
+        world.create_queue(&format!("queues/{vhost}/{name}")).await;
         // The mirror learns of some queues before they have messages, and of others after.
         if number % 2 == 0 {
             world.get("queues").await;

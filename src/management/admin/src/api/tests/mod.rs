@@ -224,6 +224,10 @@ impl World {
         self.ask(Method::PUT, path, body).await.status
     }
 
+    pub(crate) async fn create_queue(&self, path: &str) {
+        assert_eq!(self.put(path, &json!({ "durable": true })).await, 201);
+    }
+
     async fn add_user(&self, name: &str) {
         let user = json!({ "password_hash": "", "tags": "" });
         assert_eq!(self.put(&format!("users/{name}"), &user).await, 201);
@@ -307,7 +311,7 @@ async fn deleting_a_user_completes_if_the_client_disconnects() {
 #[tokio::test]
 async fn the_location_of_a_new_binding_leads_to_it() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q%2F1", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q%2F1").await;
     let between = "bindings/%2F/e/amq.topic/q/q%2F1";
     let keys = [
         ("", "~"),
@@ -342,7 +346,7 @@ async fn the_location_of_a_new_binding_leads_to_it() {
 #[tokio::test]
 async fn bindings_are_found_by_plain_key_unless_ambiguous() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     let between = "bindings/%2F/e/amq.topic/q/q";
     for key in ["a/b", "a%2Fb", "a.#"] {
         let binding = json!({ "routing_key": key });
@@ -392,7 +396,7 @@ async fn trailing_slashes_are_ignored() {
 async fn lists_support_pagination() {
     let world = World::start();
     for name in ["orders-1", "orders-2", "bills"] {
-        assert_eq!(world.put(&format!("queues/%2F/{name}"), &Value::Null).await, 201);
+        world.create_queue(&format!("queues/%2F/{name}")).await;
     }
     let _client = world.connect("anna").await;
     // As KEDA's scaler asks.

@@ -66,7 +66,7 @@ fn payloads(messages: &[Value]) -> Vec<&str> {
 #[tokio::test]
 async fn messages_can_be_published_looked_at_and_taken() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     assert_eq!(world.publish("nowhere", "lost").await, json!({ "routed": false }));
     for payload in ["1", "2", "3"] {
         assert_eq!(world.publish("q", payload).await, json!({ "routed": true }));
@@ -92,7 +92,7 @@ async fn messages_can_be_published_looked_at_and_taken() {
 #[tokio::test]
 async fn alarms_hold_publishers_back_who_use_the_api() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     let body = json!({ "routing_key": "q", "payload": "x", "properties": {} });
     let publish = "exchanges/%2F/amq.default/publish";
     world.api.status.set_alarms(false, true);
@@ -106,7 +106,7 @@ async fn alarms_hold_publishers_back_who_use_the_api() {
 #[tokio::test]
 async fn as_many_messages_are_got_as_are_asked_for() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     // More than the broker sends to a client that has not read anything.
     let large = "x".repeat(4000);
     for _ in 0..30 {
@@ -128,7 +128,7 @@ async fn lists_show_at_once_what_was_declared_deleted_and_published() {
     };
     assert_eq!(names("queues").await, [] as [Value; 0]);
     for name in ["b", "a", "c"] {
-        assert_eq!(world.put(&format!("queues/%2F/{name}"), &Value::Null).await, 201);
+        world.create_queue(&format!("queues/%2F/{name}")).await;
     }
     assert_eq!(names("queues/%2F").await, ["a", "b", "c"]);
     world.publish("b", "1").await;
@@ -197,7 +197,7 @@ async fn lists_are_chosen_by_figures_that_must_be_asked_for() {
 #[tokio::test]
 async fn figures_stay_right_when_a_client_disconnects() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     world.publish("q", "1").await;
     assert_eq!(world.get("vhosts").await.json[0]["messages"], 1);
     world.publish("q", "2").await;
@@ -210,7 +210,7 @@ async fn figures_stay_right_when_a_client_disconnects() {
 #[tokio::test]
 async fn rates_and_samples_follow_what_happens() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     let queue = world.get("queues/%2F/q").await.json;
     assert!(queue.get("message_stats").is_none(), "there were no messages: {queue}");
     for _ in 0..20 {
@@ -255,7 +255,7 @@ async fn rates_and_samples_follow_what_happens() {
 #[tokio::test]
 async fn answers_have_the_fields_that_tools_insist_on() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/q", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/q").await;
     let _client = world.connect("anna").await;
     for (path, fields) in [
         (
@@ -328,7 +328,7 @@ async fn health_checks_say_what_is_wrong() {
 #[tokio::test]
 async fn queues_show_what_nobody_gets_yet_and_their_attributes() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/jobs", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/jobs").await;
     world.publish("jobs", "first").await;
     let access = Box::new(isthmus_broker::Unrestricted);
     let client = world.api.broker().unwrap().client("/".into(), access).await.unwrap();

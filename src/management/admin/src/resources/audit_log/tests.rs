@@ -37,7 +37,7 @@ impl World {
 #[tokio::test]
 async fn changes_are_recorded_once_with_their_author() {
     let world = World::start();
-    assert_eq!(world.put("queues/%2F/jobs", &Value::Null).await, 201);
+    world.create_queue("queues/%2F/jobs").await;
     // Nothing changes by these.
     assert_eq!(world.put("queues/%2F/jobs", &Value::Null).await, 204);
     assert_eq!(world.put("queues/%2F/passing", &json!({ "durable": false })).await, 201);
@@ -66,9 +66,10 @@ async fn changes_are_recorded_once_with_their_author() {
 #[tokio::test]
 async fn deleted_definitions_are_brought_back_once() {
     let world = World::start();
-    let limited = json!({ "arguments": { "x-max-length": 7 } });
+    let limited = json!({ "durable": true, "arguments": { "x-max-length": 7 } });
     assert_eq!(world.put("queues/%2F/jobs", &limited).await, 201);
-    assert_eq!(world.put("exchanges/%2F/events", &json!({ "type": "topic" })).await, 201);
+    let topic = json!({ "type": "topic", "durable": true });
+    assert_eq!(world.put("exchanges/%2F/events", &topic).await, 201);
     let bind = json!({ "routing_key": "a.#" });
     let between = "bindings/%2F/e/events/q/jobs";
     assert_eq!(world.ask(Method::POST, between, &bind).await.status, 201);
@@ -134,7 +135,7 @@ async fn deleted_users_come_back_with_their_permissions() {
 async fn deleted_queues_come_back_with_their_type() {
     let world = World::start();
     assert_eq!(world.put("vhosts/v", &Value::Null).await, 201);
-    assert_eq!(world.put("queues/v/jobs", &Value::Null).await, 201);
+    world.create_queue("queues/v/jobs").await;
     assert_eq!(world.delete("queues/v/jobs").await, 204);
     let id = world.get("activity").await.json[0]["id"].clone();
     assert_eq!(world.put("vhosts/v", &json!({ "default_queue_type": "quorum" })).await, 204);

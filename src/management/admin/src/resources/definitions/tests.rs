@@ -201,9 +201,10 @@ async fn applications_get_quorum_queues_without_naming_the_type() {
 #[tokio::test]
 async fn existing_objects_stay_as_they_are() {
     let world = World::start();
-    let limited = json!({ "arguments": { "x-max-length": 1000 } });
+    let limited = json!({ "durable": true, "arguments": { "x-max-length": 1000 } });
     assert_eq!(world.put("queues/%2F/jobs", &limited).await, 201);
-    assert_eq!(world.put("exchanges/%2F/events", &json!({ "type": "topic" })).await, 201);
+    let topic = json!({ "type": "topic", "durable": true });
+    assert_eq!(world.put("exchanges/%2F/events", &topic).await, 201);
     let document = json!({
         "queues": [{ "name": "jobs", "vhost": "/" }, { "name": "new", "vhost": "/" }],
         "exchanges": [{ "name": "events", "vhost": "/", "type": "fanout" }],

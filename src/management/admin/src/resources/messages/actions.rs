@@ -437,7 +437,7 @@ mod tests {
     async fn with_messages(count: usize, others: &[(&str, Value)]) -> World {
         let world = World::start();
         for (name, arguments) in others {
-            let body = json!({ "arguments": arguments });
+            let body = json!({ "durable": true, "arguments": arguments });
             assert_eq!(world.put(&format!("queues/%2F/{name}"), &body).await, 201);
         }
         let bodies = (0..count).map(|n| format!("number {n}."));

@@ -537,7 +537,7 @@ mod tests {
     async fn events_are_chosen_by_queue_and_exchange() {
         let world = World::start();
         for queue in ["a", "b"] {
-            assert_eq!(world.put(&format!("queues/%2F/{queue}"), &Value::Null).await, 201);
+            world.create_queue(&format!("queues/%2F/{queue}")).await;
         }
         let publish = async |queue: &str| {
             let body = json!({ "routing_key": queue, "payload": queue, "properties": {} });

@@ -162,7 +162,7 @@ fn listed(all: impl Iterator<Item = (bool, PolicyMatch)>) -> PolicyMatches {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::api::tests::World;
@@ -171,7 +171,7 @@ mod tests {
     async fn preview_tells_which_policy_would_hold() {
         let world = World::start();
         for name in ["orders", "orders.eu", "bills"] {
-            assert_eq!(world.put(&format!("queues/%2F/{name}"), &Value::Null).await, 201);
+            world.create_queue(&format!("queues/%2F/{name}")).await;
         }
         let policy = |pattern: &str, priority: i64| json!({ "pattern": pattern, "priority": priority, "definition": { "max-length": 5 } });
         assert_eq!(world.put("policies/%2F/low", &policy("^orders$", 1)).await, 201);

@@ -154,7 +154,7 @@ mod tests {
     #[tokio::test]
     async fn answer_tells_the_queues_or_why_there_are_none() {
         let world = World::start();
-        assert_eq!(world.put("queues/%2F/eu", &Value::Null).await, 201);
+        world.create_queue("queues/%2F/eu").await;
         let bind = json!({ "routing_key": "eu.*" });
         let bound = world.ask(Method::POST, "bindings/%2F/e/amq.topic/q/eu", &bind).await;
         assert_eq!(bound.status, 201);
