@@ -30,6 +30,12 @@ pub fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error
     }
 }
 
+/// A [`flag`] that may be absent or null.
+pub(crate) fn optional_flag<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
+    let value = Option::<Value>::deserialize(from)?;
+    value.map(flag).transpose().map_err(D::Error::custom)
+}
+
 /// Distinguishes null from an absent field.
 pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,

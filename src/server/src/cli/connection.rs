@@ -16,6 +16,9 @@ pub(super) const OPTIONS: [&str; 7] =
 /// The top-level options that take a value.
 pub(super) const CONFIG_OPTIONS: [&str; 3] = ["config", "data-dir", "set"];
 
+/// The only other one, which belongs to `serve`.
+pub(super) const FROM: &str = "from";
+
 pub(super) fn option<'c>(command: &'c Command, long: &str) -> Option<&'c Arg> {
     command.get_arguments().find(|arg| arg.get_long() == Some(long))
 }
@@ -48,7 +51,8 @@ impl Line {
         while let Some(word) = rest.next_if(|word| word.as_encoded_bytes().starts_with(b"--")) {
             let text = word.to_string_lossy();
             let long = text["--".len()..].split('=').next().unwrap_or_default();
-            let takes_value = OPTIONS.contains(&long) || CONFIG_OPTIONS.contains(&long);
+            let takes_value =
+                OPTIONS.contains(&long) || CONFIG_OPTIONS.contains(&long) || long == FROM;
             let value = rest.next_if(|_| takes_value && !text.contains('='));
             let to =
                 if OPTIONS.contains(&long) || long == "json" { &mut moved } else { &mut words };

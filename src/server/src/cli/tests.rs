@@ -175,7 +175,10 @@ fn configuration_options_may_come_before_or_after_the_command() {
     assert!(parse(&mut tree, "").expect("parses").subcommand().is_none());
     assert!(parse(&mut tree, "--url x serve").is_err() && parse(&mut tree, "--url x").is_err());
     let with_value = tree.get_arguments().filter(|arg| arg.get_action().takes_values());
-    assert_eq!(Vec::from_iter(with_value.filter_map(Arg::get_long)), CONFIG_OPTIONS);
+    assert_eq!(
+        Vec::from_iter(with_value.filter_map(Arg::get_long)),
+        [&CONFIG_OPTIONS[..], &[super::connection::FROM]].concat()
+    );
 }
 
 #[test]
