@@ -12,7 +12,7 @@ pub(super) const DEDUPLICATION: &str = "deduplication is built in, but also appl
                                         and after a restart, and duplicates are not dead-lettered";
 
 /// Names without `rabbitmq_`.
-const PLUGINS: [(Outcome, &str, &str); 12] = [
+const PLUGINS: [(Outcome, &str, &str); 13] = [
     (
         Changed,
         "is built in, but some reason codes and converted properties differ",
