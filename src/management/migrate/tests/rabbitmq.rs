@@ -93,6 +93,23 @@ fn later_files_override_earlier_ones() {
 }
 
 #[test]
+fn plans_select_the_deduplication_of_the_plugin() {
+    let policy = json!({ "name": "unique", "vhost": "/", "pattern": "^[\\w-.]+$",
+                         "definition": { "x-message-deduplication": true } });
+    let definitions = json!({ "policies": [policy] }).to_string();
+    let plugins = "[rabbitmq_message_deduplication].";
+    let files = [
+        ("rabbitmq.conf", "heartbeat = 60"),
+        ("enabled_plugins", plugins),
+        ("definitions.json", &definitions),
+    ];
+    let plan = plan(&files);
+    assert_eq!(setting(&plan, "amqp.deduplicate_while_queued"), true);
+    assert_eq!(item(&plan, "plugin rabbitmq_message_deduplication").outcome, Outcome::Changed);
+    assert_eq!(names(&plan, "policies"), ["unique"]);
+}
+
+#[test]
 fn missing_settings_keep_listeners_local() {
     for line in ["include /missing.conf", "{{ extra_settings }}"] {
         assert_eq!(setting(&conf(line), "listeners.amqp"), "127.0.0.1:5672");

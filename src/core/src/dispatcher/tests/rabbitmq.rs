@@ -1,9 +1,12 @@
 //! Details of queues on which RabbitMQ's applications rely.
 
-use isthmus_model::{Attach, Behaviour, Outcome, QueueDef, QueueOptions};
+use isthmus_model::{Attach, Behaviour, Outcome, QueueDef, QueueOptions, SettingKind, Time, Value};
 
 use super::flags::on_and_off;
 use super::rig::*;
+use crate::dispatcher::turn::{check_permission, check_policy};
+use crate::policy::Policy;
+use crate::{FORMAT_5, FORMAT_6, Fact, Ledger, LogEntry};
 
 /// The order of a, b, c and d after a and b were returned. Redeliveries are in upper case.
 fn order_after(rig: &mut Rig, def: QueueDef, outcome: Outcome) -> String {
@@ -108,4 +111,32 @@ fn a_purge_behind_publishes_does_not_swallow_dead_letters() {
     rig.purge("anna", "q");
     rig.run();
     assert_eq!(rig.drain("dead"), ["a"]);
+}
+
+#[test]
+fn deduplication_keys_and_translated_patterns_need_format_6() {
+    let text = |text: &str| Value::String(text.into());
+    for format in [FORMAT_5, FORMAT_6] {
+        let mut ledger = Ledger::new();
+        ledger.apply(&LogEntry {
+            time: Time(0),
+            facts: vec![Fact::Format { format, members_since: None }],
+        });
+        for (pattern, key, value, needed) in [
+            (r"[\w.-]", "max-length", Value::Int(1), FORMAT_5),
+            (r"[\w-.]", "max-length", Value::Int(1), FORMAT_6),
+            ("q", "federation-upstream-pattern", text(r"[\w-.]"), FORMAT_6),
+            ("q", "x-message-deduplication", Value::Bool(false), FORMAT_6),
+            ("q", "x-cache-persistence", text("disk"), FORMAT_6),
+        ] {
+            let definition = Value::Map(table(&[(key, value)]));
+            let fields = table(&[("pattern", text(pattern)), ("definition", definition)]);
+            let policy = Policy::parse(SettingKind::Policy, &fields).unwrap();
+            let checked = check_policy(&ledger, SettingKind::Policy, &policy);
+            assert_eq!(checked.is_ok(), format >= needed, "{pattern} {key}");
+        }
+        let permission = table(&[("read", text(r"[\w-.]"))]);
+        let checked = check_permission(&ledger, SettingKind::Permission, &permission);
+        assert_eq!(checked.is_ok(), format == FORMAT_6);
+    }
 }

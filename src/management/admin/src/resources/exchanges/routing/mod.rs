@@ -148,7 +148,6 @@ mod tests {
     use axum::http::Method;
     use serde_json::json;
 
-    use super::*;
     use crate::api::tests::World;
 
     #[tokio::test]
