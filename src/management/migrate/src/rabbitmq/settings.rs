@@ -102,8 +102,8 @@ pub(super) fn plan(source: &Source, plan: &mut Plan) {
 /// What differs although no key is set.
 fn defaults(source: &Source, plan: &mut Plan) {
     plan.set("auth.subscription_permissions", true);
-    let detail = "there is no default consumer timeout, redeliveries have x-delivery-count, and a restart \
-                  marks all queued messages as redelivered; see the guide to the differences from RabbitMQ";
+    let detail = "there is no default consumer timeout, and redeliveries have x-delivery-count; see \
+                  the guide to the differences from RabbitMQ";
     plan.note(Outcome::Changed, source.origin.clone(), "all queues", detail);
     if is_enabled(source, "stomp") || is_enabled(source, "web_stomp") {
         let detail = "is not verified, so STOMP consumers must not trust it";
