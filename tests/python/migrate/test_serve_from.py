@@ -107,6 +107,7 @@ def test_the_data_directory_and_its_backups_need_their_source(tmp_path, ports):
 
 @pytest.mark.parametrize(("line", "reason", "setting"), [
     ("cluster_formation.classic_config.nodes.1 = rabbit@one", "may affect messages", "accept_manual_items"),
+    ("loopback_users.created-later = true", "may affect messages", "accept_manual_items"),
     ("ssl_options.depth = 1", "Access would be wider", "accept_wider_access"),
 ])
 def test_a_start_is_refused_with_the_report(tmp_path, ports, certificates, line, reason, setting):

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isthmus_auth::{Directory, HashCost, Hashing, SharedDirectory};
 use isthmus_broker::storage::SimStorage;
 use isthmus_broker::{Broker, BrokerOptions, Combining};
-use isthmus_definitions::{Definitions, Document, Error, LeftOut, LeftOutCode, preview};
+use isthmus_definitions::{Definitions, Document, LeftOut, LeftOutCode, preview};
 use isthmus_test_users::broker_options;
 use serde_json::{Value, json};
 

@@ -56,6 +56,10 @@ impl Plan {
         if self.items.iter().any(|item| item.wider_access == Some(WiderAccess::OauthRoutingKeys)) {
             self.define("behaviours", json!({ "name": "oauth-routing-keys", "enabled": true }));
         }
+        // It would remain when the source later requires logins. ElasticMQ's clients need its key.
+        if matches!(self.kind, Some(Kind::Mosquitto | Kind::ActiveMq | Kind::Artemis)) {
+            self.set("auth.guest", false);
+        }
         let name = self.for_start.default_user.take()?;
         let user = self.objects("users").extract_if(.., |user| user["name"] == *name).last()?;
         let permission =

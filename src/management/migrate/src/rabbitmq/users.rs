@@ -44,6 +44,15 @@ pub(super) fn plan(
             );
         }
     }
+    for (name, entry) in source.below("loopback_users").into_iter().filter(|_| source.is_live) {
+        let name = name.replace("\\.", ".");
+        let is_defined = objects.iter().any(|it| it.is("users") && it.text("name") == name);
+        if loopback[&name] && name != GUEST && !is_defined {
+            let detail = "applies only to users in the definitions; create this user with \
+                          loopback_only, and remove the line";
+            entry.say(Outcome::Manual, detail);
+        }
+    }
     permissions::narrow(objects, super::settings::event_vhost(source));
     for protocol in ["mqtt", "stomp"] {
         anonymous(source, protocol, listeners, objects, plan);
