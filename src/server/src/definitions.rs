@@ -33,6 +33,7 @@ struct File {
     json: Bytes,
     role: FileRole,
     starts_bridges: bool,
+    node: u16,
     read_at: Instant,
     is_done: AtomicBool,
 }
@@ -58,6 +59,7 @@ impl Definitions {
             json,
             role,
             starts_bridges: config.definitions.start_bridges,
+            node: u16::try_from(config.cluster.node).unwrap_or(u16::MAX),
             read_at: Instant::now(),
             is_done: AtomicBool::new(false),
         };
@@ -111,7 +113,12 @@ impl Definitions {
 impl File {
     fn request(&self) -> DefinitionsFile {
         let age_ms = self.read_at.elapsed().as_millis() as u64;
-        let options = FileOptions { role: self.role, starts_bridges: self.starts_bridges, age_ms };
+        let options = FileOptions {
+            role: self.role,
+            starts_bridges: self.starts_bridges,
+            node: self.node,
+            age_ms,
+        };
         DefinitionsFile { json: self.json.clone(), options }
     }
 

@@ -63,7 +63,7 @@ def test_guest_stays_local(monkeypatch, tmp_path):
     monkeypatch.setenv("RABBITMQ_DEFAULT_PASS", "guest")
     with Broker(tmp_path / "data") as broker:
         assert api(broker, "users/guest", ("guest", "guest"))[1]["loopback_only"] is True
-        assert "choose another name" in broker.log()
+        assert "choose another password" in broker.log()
 
 
 @pytest.mark.heavy

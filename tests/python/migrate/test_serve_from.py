@@ -55,10 +55,10 @@ def channel(port, user, password, vhost="/"):
 def mqtt_accepts(port, user, password):
     def field(text):
         return len(text).to_bytes(2, "big") + text.encode()
-    body = field("MQTT") + b"\x04\xc2\x00\x3c" + field("probe") + field(user) + field(password)
+    body = field("MQTT") + b"\x04\xc0\x00\x3c" + field(user) + field(user) + field(password)
     with socket.create_connection(("127.0.0.1", port), 20) as client:
         client.sendall(bytes([0x10, len(body)]) + body)
-        return client.recv(4) == b"\x20\x02\x00\x00"
+        return client.recv(4) in (b"\x20\x02\x00\x00", b"\x20\x02\x01\x00")
 
 
 def proxied_login(broker, user, password):
@@ -130,26 +130,53 @@ def mosquitto_passwords(*names):
                    for name in names)
 
 
-def test_what_disappears_from_mosquittos_files_is_removed(tmp_path, ports):
-    bridge = "connection cloud\naddress 127.0.0.1:1\ntopic commands/# in 1\ntopic readings/# out 1\n"
+def test_mosquittos_users_follow_its_password_file(tmp_path, ports):
     conf = f"listener {ports[0]} 127.0.0.1\nallow_anonymous false # devices log in\npassword_file {tmp_path}/secrets/passwd\n"
-    source = write(tmp_path, {"etc/mosquitto.conf": conf + bridge, "secrets/passwd": mosquitto_passwords("kept", "stolen")})
-
-    def bridges():
-        return {one["name"]: one for one in json.loads(must(broker, "bridges", "list", "--json"))}
-
-    with Planned(tmp_path / "data", source / "etc", {"definitions.start_bridges": "true"}) as broker:
-        assert mqtt_accepts(ports[0], "stolen", "secret") and not mqtt_accepts(ports[0], "kept", "wrong")
+    source = write(tmp_path, {"etc/mosquitto.conf": conf, "secrets/passwd": mosquitto_passwords("kept", "lost")})
+    with Planned(tmp_path / "data", source / "etc") as broker:
+        assert mqtt_accepts(ports[0], "lost", "secret") and not mqtt_accepts(ports[0], "kept", "wrong")
         must(broker, "add_user", "operator", "secret", program="rabbitmqctl")
-        eventually(lambda: on_node(broker, "publish", "--exchange", "amq.topic", "readings.1", "21.5")[0] == 0)
 
-        write(source, {"etc/mosquitto.conf": conf, "secrets/passwd": mosquitto_passwords("kept")})
+        write(source, {"secrets/passwd": mosquitto_passwords("kept")})
+        assert users(broker.restart()) == {"kept", "operator"}
+        assert mqtt_accepts(ports[0], "kept", "secret") and not mqtt_accepts(ports[0], "lost", "secret")
+
+        # Its persistent session must not reserve the name.
+        write(source, {"secrets/passwd": mosquitto_passwords("kept", "lost")})
         broker.restart()
-        assert users(broker) == {"kept", "operator"}
-        assert mqtt_accepts(ports[0], "kept", "secret") and not mqtt_accepts(ports[0], "stolen", "secret")
-        # It stays until its backlog is forwarded.
-        eventually(lambda: {name: one.get("backlog", 0) + one["in_flight"] for name, one in bridges().items()}
-                   == {"cloud-2-out": 1})
+        assert mqtt_accepts(ports[0], "lost", "secret")
+
+
+def test_edits_of_a_mosquitto_bridge_keep_its_backlog_and_end_its_old_filters(tmp_path, ports):
+    def configure(*topics):
+        lines = [f"listener {ports[0]} 127.0.0.1", "allow_anonymous true", "connection cloud", f"address 127.0.0.1:{ports[1]}",
+                 "remote_username guest", "remote_password guest", *(f"topic {topic}" for topic in topics)]
+        return write(tmp_path / "etc", {"mosquitto.conf": "\n".join(lines)})
+
+    def is_routed(key):
+        return on_node(edge, "publish", "--exchange", "amq.topic", key, key)[0] == 0
+
+    source = configure('temp/# out 1 "" site/', 'alarm/# out 1 "" urgent/')
+    with Broker(tmp_path / "cloud", {"listeners.mqtt": f"127.0.0.1:{ports[1]}"}) as cloud:
+        inbox = channel(cloud.ports["amqp"], "guest", "guest")
+        inbox.queue_declare("all", durable=True)
+        inbox.queue_bind("all", "amq.topic", "#")
+        cloud.stop()
+        with Planned(tmp_path / "edge", source, {"definitions.start_bridges": "true"}) as edge:
+            eventually(lambda: is_routed("temp.a"))
+            eventually(lambda: is_routed("alarm.a"))
+            configure('door/# out 1 "" doors/', 'temp/# out 1 "" site/')
+            edge.restart()
+            inbox, keys = channel(cloud.start().ports["amqp"], "guest", "guest"), set()
+
+            def has_arrived():
+                method = inbox.basic_get("all", auto_ack=True)[0]
+                keys.update([method.routing_key] if method else [])
+                return len(keys) == 2
+            eventually(has_arrived, 60)
+            assert keys == {"site.temp.a", "urgent.alarm.a"}
+            eventually(lambda: "alarm" not in must(edge, "bindings", "list"), 30)
+            assert len(json.loads(must(edge, "bridges", "list", "--json"))) == 2
 
 
 ACTIVEMQ = """<beans xmlns="http://www.springframework.org/schema/beans">
@@ -243,6 +270,11 @@ def test_the_image_provisions_from_mounted_files(image, ports):
 
     image.stop()
     del image.extra_env["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"]
+    # Docker mounts a directory in place of a missing host file.
+    (image.root / "etc/rabbitmq/rabbitmq.conf").unlink()
+    (image.root / "etc/rabbitmq/rabbitmq.conf").mkdir()
+    with pytest.raises(DidNotStart, match=r"rabbitmq\.conf: not a regular file"):
+        image.start()
     shutil.rmtree(image.root / "etc/rabbitmq")
     with pytest.raises(DidNotStart, match="ISTHMUS__SOURCE__PATH=none"):
         image.start()

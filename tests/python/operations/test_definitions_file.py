@@ -89,6 +89,16 @@ def test_an_edit_keeps_a_shovel_running_or_paused(write, tmp_path):
         eventually(lambda: [bridge["state"] for bridge in listed(broker, "bridges", "list")] == ["paused"])
 
 
+def test_an_edit_at_a_start_removes_the_old_binding(write, tmp_path):
+    edited = shovel("first")
+    edited["value"]["src-exchange-key"] = "invoice.#"
+    with Broker(tmp_path / "data", {"definitions.file": write(shovel("first")), "definitions.start_bridges": "true"}) as broker:
+        forwards_to(broker, "first")
+        write(edited)
+        broker.restart()
+        eventually(lambda: [one["routing_key"] for one in listed(broker, "bindings", "list") if one["source"]] == ["invoice.#"])
+
+
 def test_a_restored_backup_starts_no_shovel(write, tmp_path):
     with Broker(tmp_path / "data") as broker:
         must(broker, "backup", tmp_path / "backup")
@@ -96,6 +106,8 @@ def test_a_restored_backup_starts_no_shovel(write, tmp_path):
     settings = {"definitions.file": write(shovel("first")), "definitions.start_bridges": "true"}
     with Broker(tmp_path / "backup", settings) as restored:
         eventually(lambda: [bridge["state"] for bridge in listed(restored, "bridges", "list")] == ["paused"])
+        must(restored, "resume-outgoing")
+        forwards_to(restored.restart(), "first")
 
 
 def test_a_file_is_imported_and_audited_only_when_it_has_changed(write, tmp_path):
@@ -128,6 +140,11 @@ def test_a_standby_imports_at_its_start_and_no_leader_change_reverts_anything(wr
         assert cluster.leader() is not restarted
         for name in ("leaver", "joiner"):
             must(cluster.leader(), "users", "delete", name, "--yes")
+        # The edit has not reached this node yet.
+        outdated = cluster.standby(other_than=[restarted])
+        write(users=users("leaver"))
+        outdated.restart()
+        eventually(lambda: "definitions are not imported" in cluster.leader().log())
         for number in (2, 3, 1):
             cluster.wait_whole()
             if cluster.leader().number != number:

@@ -32,6 +32,7 @@ fn start() -> Definitions {
         aws: None,
         links: None,
         starts_links: false,
+        adopts_sessions: false,
         author: None,
     }
 }

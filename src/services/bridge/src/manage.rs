@@ -122,8 +122,13 @@ impl Bridges {
             if new != old {
                 store(operator, &key, new.as_ref()).await?;
             }
+            let existed = old.is_some();
+            let is_replaced = |old: &Plan| new.as_ref().is_none_or(|new| new.value != old.value);
+            if let Some(old) = old.filter(is_replaced) {
+                self.note_replaced(&key, old);
+            }
             self.reconcile(restarts.then_some(&key));
-            Ok(old.is_some())
+            Ok(existed)
         })
     }
 

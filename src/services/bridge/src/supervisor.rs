@@ -128,6 +128,8 @@ pub struct Bridges {
     serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
     slots: Mutex<Option<BTreeMap<Key, Slot>>>,
+    /// Definitions that were replaced or deleted before they had a slot, as by an import at a start.
+    replaced: Mutex<BTreeMap<Key, Plan>>,
 }
 
 impl Bridges {
@@ -157,6 +159,7 @@ impl Bridges {
             rehearsals: Rehearsals::default(),
             serves: OnceLock::new(),
             slots: Mutex::new(Some(BTreeMap::new())),
+            replaced: Mutex::default(),
         }
     }
 
@@ -183,6 +186,11 @@ impl Bridges {
         })
     }
 
+    /// Has the next reconciliation retire `old`, also if it has not run in this term.
+    pub(crate) fn note_replaced(&self, key: &Key, old: Plan) {
+        self.replaced.lock().entry(key.clone()).or_insert(old);
+    }
+
     /// Starts and stops workers until they match the definitions. `restarted` gets a new one anyway.
     pub(crate) fn reconcile(&self, restarted: Option<&Key>) {
         let mut slots = self.slots.lock();
@@ -192,6 +200,11 @@ impl Bridges {
         let serves = self.serves.get().is_some_and(|serves| *serves.borrow());
         if !serves || !*self.shared.broker.leads().borrow() {
             return;
+        }
+        for (key, plan) in std::mem::take(&mut *self.replaced.lock()) {
+            let meter = Arc::new(Meter::new(self.shared.env.clone()));
+            let (plan, stop, task) = (Some(plan), watch::Sender::new(true), JoinSet::new());
+            before.entry(key).or_insert(Slot { plan, trust: None, meter, stop, task });
         }
         for (key, mut plan) in self.shared.plans() {
             if self.shared.is_paused_by_restore(&plan) && plan.mode.moves_messages() {

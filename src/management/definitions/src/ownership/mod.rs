@@ -73,10 +73,10 @@ impl Definitions {
                 branches: ledger.branches().clone(),
             }
         });
-        let snapshot = snapshot.await?;
+        let (snapshot, adopts) = (snapshot.await?, self.adopts_sessions);
         blocking(move || {
             names.retain(|name| !snapshot.has_user(name));
-            let reserved = snapshot.reserved(&names);
+            let reserved = if adopts { HashMap::new() } else { snapshot.reserved(&names) };
             names.retain(|name| !reserved.contains_key(name));
             Orphans { reserved, disowned: snapshot.disowned(&names) }
         })

@@ -41,9 +41,21 @@ pub(super) fn plan(entries: &[Entry], is_live: bool, plan: &mut Plan) {
             false => head.say(Outcome::Manual, detail),
         }
         for (topic, number) in options.iter().filter(|entry| entry.key == "topic").zip(1..) {
-            plan_topic(topic, &format!("{name}-{number}"), &remote, plan);
+            let id = if is_live { stable_id(topic) } else { number.to_string() };
+            plan_topic(topic, &format!("{name}-{id}"), &remote, plan);
         }
     }
+}
+
+/// Queues and remote sessions follow a bridge's name, so it must not change when other lines do.
+/// It depends on the pattern and the prefixes, by FNV-1a, which is the same in every release.
+fn stable_id(topic: &Entry) -> String {
+    let words: Vec<&str> = topic.text().unwrap_or_default().split_whitespace().collect();
+    let word =
+        |at: usize| words.get(at).copied().filter(|word| *word != "\"\"").unwrap_or_default();
+    let text = [0, 3, 4].map(word).join(" ");
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    format!("{:012x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step) >> 16)
 }
 
 fn remote(name: &str, options: &[Entry], plan: &mut Plan) -> Result<Remote, &'static str> {

@@ -50,8 +50,8 @@ pub fn is_customised(folder: &Path, files: &Files<'_>) -> bool {
         let file = files.read(path);
         file.is_ok_and(|file| file.text.lines().next().is_some_and(|it| it.contains(IMAGE_DEFAULT)))
     };
-    let is_custom = |folder: &Path| match files.list_files(folder) {
-        Ok(paths) => !paths.iter().all(is_default),
+    let is_custom = |folder: &Path| match files.disk.list(folder) {
+        Ok(paths) => !paths.iter().all(|path| path.ends_with("conf.d") || is_default(path)),
         // The plan then reports it.
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     };
@@ -100,12 +100,12 @@ pub fn listed_plugins(file: &SourceFile) -> Result<Vec<String>, Error> {
 fn select(folder: &Path, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>, Error> {
     let path =
         |name, usual| variable(files, name).map_or_else(|| folder.join(usual), PathBuf::from);
-    // A missing file is no error, unless a variable names it. A broken link is one.
+    // A missing file is no error, unless a variable names it. A broken link is one, and so is the
+    // directory that Docker mounts for a missing host file.
     let read = |name, path: &Path| {
         let siblings = path.parent().and_then(|parent| files.list_files(parent).ok());
         let is_absent = !siblings.is_some_and(|all| all.iter().any(|other| other == path));
-        let is_missing =
-            files.disk.read(path).is_err_and(|it| it.kind() != ErrorKind::PermissionDenied);
+        let is_missing = files.disk.read(path).is_err_and(|it| it.kind() == ErrorKind::NotFound);
         let is_optional = variable(files, name).is_none() && is_absent && is_missing;
         (!is_optional).then(|| files.read(path)).transpose()
     };
@@ -114,7 +114,8 @@ fn select(folder: &Path, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>,
     let stem = path(CONFIG_FILE, "rabbitmq");
     let is_erlang = |path: &Path| path.extension().is_some_and(|it| it == "config");
     let mut mains = [stem.clone(), stem.with_added_extension("config")].into_iter();
-    let main = mains.find(|path| files.disk.is_file(path));
+    let main = mains
+        .find(|path| files.disk.is_file(path) || is_erlang(path) && files.disk.list(path).is_ok());
     let main = read(CONFIG_FILE, &main.unwrap_or_else(|| stem.with_added_extension("conf")))?;
     let (erlang, conf): (Vec<_>, Vec<_>) = main.into_iter().partition(|file| is_erlang(&file.path));
     if let Some(main) = conf.into_iter().next() {
@@ -129,7 +130,8 @@ fn select(folder: &Path, files: &Files<'_>) -> Result<Vec<(Format, SourceFile)>,
     {
         return Err(Error::new(Origin::whole(directory.display()), error.to_string()));
     }
-    for fragment in listed(directory, suffix, files) {
+    let fragments = files.disk.list(directory).unwrap_or_default().into_iter();
+    for fragment in fragments.filter(|path| path.to_string_lossy().ends_with(suffix)) {
         all.push((Format::Conf, files.read(&fragment)?));
     }
     // A main file in Erlang's format takes the place of the advanced one.

@@ -7,10 +7,11 @@ use axum::body::Bytes;
 use futures_util::future::BoxFuture;
 use isthmus_auth::{Internal, LOCAL_ADMIN};
 use isthmus_broker::{RestorePause, Settings};
-use isthmus_definitions::objects::parameter::{self, BRIDGE_COMPONENT, VALUE};
+use isthmus_definitions::objects::parameter::{self, BRIDGE_COMPONENT};
 use isthmus_definitions::{Definitions, Document, FILE_USER, LeftOut};
-use isthmus_model::{SettingKey, SettingKind, Table, Value, unix_ms};
+use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value, unix_ms};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::BridgeAction;
@@ -21,7 +22,7 @@ use crate::resources::users;
 /// properties of virtual hosts cannot be stored. Clients wait longer for a new leader.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The fields of the record of the last import.
+/// The fields of the record of the last import. It also has each node's last digest.
 const DIGEST: &str = "sha256";
 const READ_MS: &str = "read-ms";
 const DEFINED: &str = "defined";
@@ -54,6 +55,8 @@ pub struct FileOptions {
     pub role: FileRole,
     /// Whether its bridges and upstreams run.
     pub starts_bridges: bool,
+    /// The number of the node that has read it; 0 without a cluster.
+    pub node: u16,
     /// The time since it was read, which does not depend on the reader's clock.
     pub age_ms: u64,
 }
@@ -70,7 +73,18 @@ pub struct DefinitionsFile {
 impl DefinitionsFile {
     /// Whether `settings` record its import.
     pub fn is_imported(&self, settings: &Settings) -> bool {
-        settings.get(&self.record()).is_some_and(|last| last.get(DIGEST) == Some(&self.digest()))
+        settings.get(&self.record()).is_some_and(|last| self.is_at(last, DIGEST, settings))
+    }
+
+    /// Whether `field` of a record has its digest.
+    fn is_at(&self, record: &Table, field: &str, settings: &Settings) -> bool {
+        let options = [self.options.starts_bridges, self.starts_links(settings)];
+        options.into_iter().any(|starts| record.get(field) == Some(&self.digest(starts)))
+    }
+
+    /// A restore drill must not reach production's systems. The next start after it imports again.
+    fn starts_links(&self, settings: &Settings) -> bool {
+        self.options.starts_bridges && RestorePause::of(settings).is_none()
     }
 
     fn record(&self) -> SettingKey {
@@ -81,16 +95,16 @@ impl DefinitionsFile {
         SettingKey::global(SettingKind::Parameter, name)
     }
 
-    fn digest(&self) -> Value {
-        let option = if self.options.starts_bridges { "start_bridges" } else { "" };
+    fn digest(&self, starts_links: bool) -> Value {
+        let option = if starts_links { "start_bridges" } else { "" };
         let digest = Sha256::new().chain_update(&self.json).chain_update(option).finalize();
         Value::String(format!("{digest:x}"))
     }
 }
 
 impl Api {
-    /// Imports `file`, and returns what was left out. Returns `None` if the last import had the same
-    /// content, or a file that was read later.
+    /// Imports `file`, and returns what was left out. Returns `None` if it is the same as at the last
+    /// import, or at its node's last start, or if a file that was read later has been imported.
     ///
     /// # Errors
     /// If it is not JSON, or the broker stops or no longer leads. Repeating the call completes it.
@@ -102,93 +116,111 @@ impl Api {
             let read_ms = unix_ms(SystemTime::now()).saturating_sub(file.options.age_ms);
             let _guard = self.importing_file.lock().await;
             let settings = self.settings().await?;
-            let last = |field| settings.get(&file.record())?.get(field);
+            let last =
+                settings.get(&file.record()).map(|last| Table::clone(last)).unwrap_or_default();
+            let (node, digest) = (file.options.node, file.digest(file.starts_links(&settings)));
+            let of_node = format!("node-{node}");
+            let is_known = file.is_at(&last, &of_node, &settings);
             // A time in the future comes from a wrong clock, and must not block later imports.
             let newer = read_ms + 1..=unix_ms(SystemTime::now());
-            let last_read_ms = last(READ_MS).and_then(Value::as_i64).map(i64::unsigned_abs);
+            let last_read_ms = last.get(READ_MS).and_then(Value::as_i64).map(i64::unsigned_abs);
+            let (mut record, mut left_out) = (last.clone(), None);
             if file.is_imported(&settings) {
                 if file.options.role != FileRole::File {
-                    self.definitions()?
-                        .import(topology(&Document::parse(&file.json)?), None)
-                        .await?;
+                    let topology = topology(&Document::parse(&file.json)?);
+                    self.definitions()?.import(topology, None).await?;
                 }
-                return Ok(None);
+            } else if node != 0 && (is_known || last_read_ms.is_some_and(|ms| newer.contains(&ms)))
+            {
+                tracing::warn!(
+                    node,
+                    "this node's definitions are not imported, because another node has started with \
+                     newer ones; update its file"
+                );
+            } else {
+                left_out = Some(self.import_changed(file, &settings, &mut record).await?);
+                set(&mut record, DIGEST, digest.clone());
+                set(&mut record, READ_MS, Value::Uint(read_ms));
             }
-            if last_read_ms.is_some_and(|ms| newer.contains(&ms)) {
-                return Ok(None);
+            if node != 0 && !is_known {
+                set(&mut record, &of_node, digest);
             }
-            // It is not imported again, so nothing should be left out that can be stored in a moment.
-            self.broker()?.wait_for_newest_format(FORMAT_TIMEOUT).await;
-            let document = Document::parse(&file.json)?;
-            let mut record = vec![
-                (DIGEST.to_owned(), file.digest()),
-                (READ_MS.to_owned(), Value::Uint(read_ms)),
-            ];
-            // A restore drill must not reach production's systems.
-            let starts_links = file.options.starts_bridges && RestorePause::of(&settings).is_none();
-            if file.options.role == FileRole::MirroredSource {
-                let defined = fingerprints(&document);
-                if let Some(Value::Binary(before)) = last(DEFINED) {
-                    let before = BTreeSet::from_iter(before.as_chunks().0.iter().copied());
-                    self.mirror_changes(&settings, &before, &defined, starts_links).await?;
-                }
-                let defined = Value::Binary(defined.into_iter().flatten().collect());
-                record.push((DEFINED.to_owned(), defined));
+            if record != last {
+                self.broker()?.operator().await?.set(file.record(), Some(record)).await?;
             }
-            let definitions = Definitions { starts_links, ..self.definitions()? };
-            let left_out = definitions.import(document, None).await?;
-            self.broker()?.operator().await?.set(file.record(), Some(Table(record))).await?;
-            Ok(Some(left_out))
+            Ok(left_out)
         }))
     }
 
-    /// Removes what the source has defined `before`, and no longer does.
-    async fn mirror_changes(
+    async fn import_changed(
+        &self,
+        file: &DefinitionsFile,
+        settings: &Settings,
+        record: &mut Table,
+    ) -> Result<Vec<LeftOut>, ApiError> {
+        // It is not imported again, so nothing should be left out that can be stored in a moment.
+        self.broker()?.wait_for_newest_format(FORMAT_TIMEOUT).await;
+        let mut document = Document::parse(&file.json)?;
+        let is_mirrored = file.options.role == FileRole::MirroredSource;
+        if is_mirrored {
+            let defined = fingerprints(&document);
+            if let Some(Value::Binary(before)) = record.get(DEFINED) {
+                let before = BTreeSet::from_iter(before.as_chunks().0.iter().copied());
+                self.remove_defined(settings, &(&before - &defined), &mut document).await?;
+            }
+            set(record, DEFINED, Value::Binary(defined.into_iter().flatten().collect()));
+        }
+        // The source decides who a name is, so a user that returns to it keeps its sessions.
+        let (starts_links, adopts_sessions) = (file.starts_links(settings), is_mirrored);
+        let definitions = Definitions { starts_links, adopts_sessions, ..self.definitions()? };
+        Ok(definitions.import(document, None).await?)
+    }
+
+    /// Removes what has disappeared from the source. An outgoing bridge goes into `document` instead,
+    /// changed so that it forwards its backlog and then deletes itself.
+    async fn remove_defined(
         &self,
         settings: &Settings,
-        before: &BTreeSet<Fingerprint>,
-        defined: &BTreeSet<Fingerprint>,
-        starts_links: bool,
+        removed: &BTreeSet<Fingerprint>,
+        document: &mut Document,
     ) -> Result<(), ApiError> {
-        let all: Vec<_> = MIRRORED.into_iter().flat_map(|kind| settings.of_kind(kind)).collect();
+        let all = MIRRORED.into_iter().flat_map(|kind| settings.of_kind(kind));
+        let all: Vec<_> = all.filter(|(key, _)| removed.contains(&fingerprint(key))).collect();
         for (key, table) in all {
-            let print = fingerprint(key);
-            let result = match (before.contains(&print), defined.contains(&print)) {
-                (true, false) if key.kind == SettingKind::User => {
-                    users::remove(self, &key.name).await
+            let result = match key.component_and_name() {
+                _ if key.kind == SettingKind::User => users::remove(self, &key.name).await,
+                Some((BRIDGE_COMPONENT, name)) => {
+                    let mut value = parameter::value_of(table);
+                    if parameter::owner(table).is_some() && value.get("src-uri").is_none() {
+                        value["src-delete-after"] = "queue-length".into();
+                        let (component, vhost) = (BRIDGE_COMPONENT, &*key.vhost);
+                        let entry = json!({ "component": component, "vhost": vhost, "name": name, "value": value });
+                        document.push("parameters", entry);
+                        continue;
+                    }
+                    let user = Internal::without_login(&self.directory, LOCAL_ADMIN);
+                    let (operator, action) =
+                        (self.operator().await?, BridgeAction::Named("delete"));
+                    let deleted =
+                        self.bridges()?.act(&*user, &operator, (&key.vhost, name), action);
+                    deleted.await.map(drop).map_err(ApiError::from)
                 }
-                // Deleting it would discard its backlog.
-                (true, false) if is_outgoing_bridge(key, table) => {
-                    let action = if starts_links { "drain" } else { "pause" };
-                    self.act_on_bridge(key, action).await
-                }
-                (true, false) => self.set(key.clone(), None).await,
-                (false, true) if starts_links && is_outgoing_bridge(key, table) => {
-                    self.act_on_bridge(key, "resume").await
-                }
-                _ => Ok(()),
+                _ => self.set(key.clone(), None).await,
             };
-            if !matches!(result, Err(ApiError::NotFound)) {
+            if !matches!(
+                result,
+                Err(ApiError::NotFound | ApiError::Broker(CommandError::NotFound(_)))
+            ) {
                 result?;
             }
         }
         Ok(())
     }
+}
 
-    /// A bridge that cannot run, for example because its secret has gone with it, is paused.
-    async fn act_on_bridge(&self, key: &SettingKey, action: &str) -> Result<(), ApiError> {
-        let (_, name) = key.component_and_name().unwrap_or_default();
-        let user = Internal::without_login(&self.directory, LOCAL_ADMIN);
-        let (bridges, operator) = (self.bridges()?, self.operator().await?);
-        let act = |action| {
-            bridges.act(&*user, &operator, (&key.vhost, name), BridgeAction::Named(action))
-        };
-        if let Err(error) = act(action).await {
-            tracing::warn!(bridge = name, %error, "cannot {action} a bridge after a change of the source; pausing it");
-            act("pause").await?;
-        }
-        Ok(())
-    }
+fn set(record: &mut Table, field: &str, value: Value) {
+    record.0.retain(|(name, _)| name != field);
+    record.0.push((field.to_owned(), value));
 }
 
 /// What other brokers declare at every start, because it may be transient or expire.
@@ -198,13 +230,6 @@ fn topology(document: &Document) -> Document {
         topology.set(section, document.section(section));
     }
     topology
-}
-
-/// Whether it is a bridge that was started, and has its source at this broker.
-fn is_outgoing_bridge(key: &SettingKey, table: &Table) -> bool {
-    key.component_and_name().is_some_and(|(component, _)| component == BRIDGE_COMPONENT)
-        && parameter::owner(table).is_some()
-        && matches!(table.get(VALUE), Some(Value::Map(value)) if value.get("src-uri").is_none())
 }
 
 /// Stands for a setting's key, so that the record of a large fleet stays small.

@@ -43,6 +43,7 @@ impl Api {
             aws: self.aws_definitions.get().cloned(),
             links: links::of(self),
             starts_links: false,
+            adopts_sessions: false,
             author: request::author(),
         })
     }
