@@ -66,9 +66,9 @@ class Container:
         return result.stdout + result.stderr
 
     @contextmanager
-    def serving(self) -> Iterator[None]:
+    def serving(self, *command: str) -> Iterator[None]:
         config = self.image.config
-        process = subprocess.Popen([*self.run, *config["Entrypoint"], *config["Cmd"]])
+        process = subprocess.Popen([*self.run, *config["Entrypoint"], *(command or config["Cmd"])])
         try:
             until(lambda: process.poll() or http(("127.0.0.1", 15672), "/health/ready")[1], 120)
             self.exec(*config["Healthcheck"]["Test"][1:])
@@ -109,6 +109,23 @@ def test_any_user_keeps_private_data_in_the_volume(
     assert {(file.stat().st_uid, file.stat().st_mode & 0o077) for file in files} == {(owner, 0)}
     other = Container(image, tmp_path, "--user=77:77")
     assert "give it to user 77" in other.exec("isthmus", "serve", status=1)
+
+
+def test_the_image_runs_the_commands_of_rabbitmq_and_mosquitto(image: Image, tmp_path: Path) -> None:
+    def is_open(port: int) -> bool:
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", port)) == 0
+
+    for name in ("rabbitmq", "mosquitto"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "enabled_plugins").write_text("[rabbitmq_management].")
+    os.chown(tmp_path / "enabled_plugins", 10001, 10001)
+    mount = f"--volume={tmp_path}/enabled_plugins:/etc/rabbitmq/enabled_plugins"
+    script = "rabbitmq-plugins enable --offline rabbitmq_stomp && exec rabbitmq-server"
+    with Container(image, tmp_path / "rabbitmq", mount).serving("sh", "-c", script):
+        assert [is_open(port) for port in (5672, 61613, 1883)] == [True, True, False]
+    with Container(image, tmp_path / "mosquitto").serving("mosquitto", "-c", "/mosquitto-no-auth.conf"):
+        assert [is_open(port) for port in (5672, 61613, 1883)] == [False, False, True]
 
 
 def test_the_image_has_the_worker_the_tools_and_the_notices(image: Image, tmp_path: Path) -> None:
