@@ -225,8 +225,8 @@ mod tests {
     fn found(state: BridgeState, rate: u64, is_restored: bool) -> Vec<(Kind, Severity)> {
         let (start, mut checks) = (Instant::now(), Checks::default());
         let [.., last] = [0, 150, 300].map(|seconds| {
-            let bridge =
-                BridgeStatus { state, backlog: Some(seconds * rate), ..Default::default() };
+            let (backlog, owner) = (Some(seconds * rate), Some("admin".to_owned()));
+            let bridge = BridgeStatus { state, backlog, owner, ..Default::default() };
             checks.check(&[bridge], is_restored, start + Duration::from_secs(seconds))
         });
         last.iter().map(|finding| (finding.kind, finding.severity)).collect()
@@ -247,5 +247,13 @@ mod tests {
         assert_eq!(found(BridgeState::Paused, 0, false), []);
         assert_eq!(found(BridgeState::Paused, 2, false), [(Kind::BridgePaused, Severity::Warning)]);
         assert_eq!(found(BridgeState::Paused, 2, true), []);
+    }
+
+    #[test]
+    fn an_imported_bridge_is_reported_without_a_backlog() {
+        let bridge = BridgeStatus { state: BridgeState::Paused, ..Default::default() };
+        let found = Checks::default().check(&[bridge], false, Instant::now());
+        let kinds: Vec<_> = found.iter().map(|finding| finding.kind).collect();
+        assert_eq!(kinds, [Kind::BridgePaused]);
     }
 }
