@@ -44,8 +44,13 @@ const REFUSED_ONE_IN: u64 = 40;
 
 /// What the ledger of a node says as it panics, which ends the process, where it notices a planted
 /// bug before the oracle.
-const LEDGER_PANICS: &[&str] =
-    &["the log contradicts itself", "log time went back", "began after term", "have no gaps"];
+const LEDGER_PANICS: &[&str] = &[
+    "the log contradicts itself",
+    "log time went back",
+    "began after term",
+    "have no gaps",
+    "which has not begun",
+];
 
 /// Runs a test in a process of its own, because a planted bug affects the whole process. The test
 /// also passes if that process ends with one of `panics`.
