@@ -194,7 +194,7 @@ fn run_broker(args: &ServeArgs, sources: &Sources) -> Result<(), String> {
     source::log(&config, sources);
     let default_user = DefaultUser::read(&config, &sources.environment)?;
     let config = Config { resume_outgoing, force_standalone, default_user, ..config };
-    run::run(config).map_err(|error| error.to_string())
+    run::run(config, sources).map_err(|error| error.to_string())
 }
 
 fn run_ephemeral_broker(args: &ServeArgs, sources: Sources) -> Result<(), String> {

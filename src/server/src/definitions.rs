@@ -17,6 +17,7 @@ use isthmus_definitions::{Document, LeftOut, paused_kind, preview};
 pub(crate) use self::standby::with_route;
 use crate::config::Config;
 use crate::data_dir::has_started;
+use crate::source::Start;
 
 /// How many definitions that were left out are logged one by one.
 const LOGGED_MAX: usize = 100;
@@ -40,7 +41,7 @@ struct File {
 
 /// The definitions cannot be imported.
 #[derive(Debug, thiserror::Error)]
-#[error("{key} {file}: {why}")]
+#[error("cannot import {key} {file}: {why}")]
 pub(crate) struct DefinitionsError {
     key: &'static str,
     file: String,
@@ -54,18 +55,8 @@ impl Definitions {
     /// If it cannot be read or is not JSON, at the first start. A mistake in the file, or a file that has
     /// gone, must not keep a node with data from starting again.
     pub(crate) fn read(config: &Config) -> Result<Definitions, DefinitionsError> {
-        let new = |path: &Path, json, role| File {
-            file: path.display().to_string(),
-            json,
-            role,
-            starts_bridges: config.definitions.start_bridges,
-            node: u16::try_from(config.cluster.node).unwrap_or(u16::MAX),
-            read_at: Instant::now(),
-            is_done: AtomicBool::new(false),
-        };
-        let planned = config.start.iter();
         let mut files: Vec<File> =
-            planned.map(|it| new(&it.record.path, it.definitions.clone(), it.role)).collect();
+            config.start.iter().map(|start| File::planned(config, start)).collect();
         let path = &config.definitions.file;
         if path.as_os_str().is_empty() {
             return Ok(Definitions(files));
@@ -77,7 +68,7 @@ impl Definitions {
         });
         let file = path.display().to_string();
         match checked {
-            Ok(json) => files.push(new(path, json.into(), FileRole::File)),
+            Ok(json) => files.push(File::new(config, path, json.into(), FileRole::File)),
             Err(why) if has_started(config.data_dir()) => tracing::error!(
                 file,
                 error = why,
@@ -86,6 +77,11 @@ impl Definitions {
             Err(why) => return Err(DefinitionsError { key: "definitions.file", file, why }),
         }
         Ok(Definitions(files))
+    }
+
+    /// Only those of a source that was planned again.
+    pub(crate) fn reloaded(config: &Config, start: &Start) -> Definitions {
+        Definitions(vec![File::planned(config, start)])
     }
 
     /// Logs what a new broker would skip, and prints the flags that it would disable.
@@ -111,6 +107,22 @@ impl Definitions {
 }
 
 impl File {
+    fn new(config: &Config, path: &Path, json: Bytes, role: FileRole) -> File {
+        File {
+            file: path.display().to_string(),
+            json,
+            role,
+            starts_bridges: config.definitions.start_bridges,
+            node: u16::try_from(config.cluster.node).unwrap_or(u16::MAX),
+            read_at: Instant::now(),
+            is_done: AtomicBool::new(false),
+        }
+    }
+
+    fn planned(config: &Config, start: &Start) -> File {
+        File::new(config, &start.record.path, start.definitions.clone(), start.role)
+    }
+
     fn request(&self) -> DefinitionsFile {
         let age_ms = self.read_at.elapsed().as_millis() as u64;
         let options = FileOptions {

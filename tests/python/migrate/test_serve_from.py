@@ -3,7 +3,9 @@
 import base64
 import hashlib
 import json
+import os
 import shutil
+import signal
 import socket
 import urllib.error
 import urllib.request
@@ -145,6 +147,28 @@ def test_mosquittos_users_follow_its_password_file(tmp_path, ports):
         write(source, {"secrets/passwd": mosquitto_passwords("kept", "lost")})
         broker.restart()
         assert mqtt_accepts(ports[0], "lost", "secret")
+
+
+def test_sighup_revokes_users_unless_settings_have_changed(tmp_path, ports):
+    def reload(expected):
+        before = broker.log().count(expected)
+        broker.process.send_signal(signal.SIGHUP)
+        eventually(lambda: broker.log().count(expected) > before, 30)
+
+    conf = "listener {} 127.0.0.1\npassword_file passwd\n"
+    source = write(tmp_path / "etc", {"mosquitto.conf": conf.format(ports[0]), "passwd": mosquitto_passwords("kept", "lost")})
+    with Planned(tmp_path / "data", source) as broker:
+        assert mqtt_accepts(ports[0], "lost", "secret")
+        write(source, {"passwd": mosquitto_passwords("kept", "new")})
+        reload("reloaded the source")
+        assert [mqtt_accepts(ports[0], name, "secret") for name in ("kept", "lost", "new")] == [True, False, True]
+
+        write(source, {"mosquitto.conf": conf.format(ports[1]), "passwd": mosquitto_passwords("later")})
+        reload("needs a restart")
+        write(source, {"mosquitto.conf": conf.format(ports[0])})
+        (source / "passwd").unlink()
+        reload("cannot reload the source")
+        assert users(broker) == {"kept", "new"}
 
 
 def test_edits_of_a_mosquitto_bridge_keep_its_backlog_and_end_its_old_filters(tmp_path, ports):
@@ -334,6 +358,21 @@ def test_the_data_goes_to_the_old_brokers_volume(image):
     image.start()
     assert "its messages need a move" in image.log()
     assert (image.root / "var/lib/rabbitmq/isthmus/FORMAT").exists() and not image.data_dir.exists()
+
+
+def test_a_volume_that_cannot_be_written_prevents_the_first_start(image, monkeypatch):
+    image.mount("mosquitto/data")
+    (image.root / "mosquitto/data").chmod(0o555)
+    if os.geteuid() == 0:
+        # Root could write to it anyway.
+        command = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override", *image.command()]
+        monkeypatch.setattr(image, "command", lambda: command)
+    with pytest.raises(DidNotStart, match=r"cannot write to the volume at .*mosquitto/data.*chown.*ISTHMUS__DATA_DIR"):
+        image.start()
+    assert not image.data_dir.exists()
+    image.extra_env["ISTHMUS__DATA_DIR"] = str(image.data_dir)
+    image.start()
+    assert (image.data_dir / "FORMAT").exists()
 
 
 def test_a_volume_that_holds_no_data_is_reported(image):

@@ -66,6 +66,23 @@ impl Config {
         }
     }
 
+    /// Refuses to create data that would be lost with the container, although a volume is mounted
+    /// for it. Existing data still starts, with a finding.
+    pub(crate) fn check_volume(&self) -> Result<(), String> {
+        let Some(volume) = self.unused_volume.as_ref().filter(|_| !is_used(self.data_dir())) else {
+            return Ok(());
+        };
+        let user = rustix::process::geteuid().as_raw();
+        Err(format!(
+            "user {user} cannot write to the volume at {}, so messages would be lost when the \
+             container is removed. Run `chown {user}` on its host directory and mount it \
+             read-write, or mount a volume at {data}. For disposable data, set \
+             ISTHMUS__DATA_DIR={data}",
+            volume.display(),
+            data = self.data_dir().display(),
+        ))
+    }
+
     /// A service that has changed only its image keeps no volume but the old broker's.
     fn use_old_volume(&mut self, root: &Path) {
         let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();

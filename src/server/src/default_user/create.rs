@@ -148,7 +148,11 @@ fn log_created(config: &Config) {
             );
         }
         Some((user, password)) if password.reveal() == GUEST => {
-            tracing::warn!(user, "created the default user with the public password guest");
+            tracing::warn!(
+                user,
+                "created the default user with the well-known password guest, and other machines \
+                 may be able to log in with it; change it with `rabbitmqctl change_password`"
+            );
         }
         Some((user, _)) => {
             let vhost = config.default_user.vhost.as_deref();

@@ -52,6 +52,17 @@ async fn import(
 }
 
 impl Definitions {
+    /// Sends the files to the leader, without retries.
+    pub(crate) async fn send_once(&self, clients: &Clients) -> io::Result<()> {
+        for file in &self.0 {
+            send(file, clients).await?;
+            if !file.is_done() {
+                return Err(io::Error::other("the cluster has no leader"));
+            }
+        }
+        Ok(())
+    }
+
     /// Completes when all files are imported, by another leader or by this node.
     pub(crate) async fn send_to_leader(
         self: Arc<Self>,
@@ -71,7 +82,12 @@ impl Definitions {
                     failures += 1;
                     if failures % WARN_EVERY == 0 {
                         let file = &file.file;
-                        tracing::warn!(file, %error, "the leader has not imported the definitions; retrying");
+                        tracing::warn!(
+                            file,
+                            %error,
+                            "changes in this node's definitions are not in effect, because the \
+                             leader has not imported them; retrying. See `isthmus cluster status`"
+                        );
                     }
                 }
                 if !file.is_done() {

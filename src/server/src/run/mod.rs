@@ -25,21 +25,22 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_admin::Role;
+use isthmus_admin::{Api, Role};
 use tokio::signal::unix::Signal;
 
 pub(crate) use self::server::{Server, node_name};
 use crate::broker::{Broker, BrokerError};
 use crate::cloudwatch::CloudWatchError;
-use crate::cluster::{self, ClusterError, Peers};
-use crate::config::Config;
+use crate::cluster::{self, Clients, ClusterError, Peers};
+use crate::config::{Config, Sources};
 use crate::data_dir::DataDirError;
 use crate::default_user::CreateError;
-use crate::definitions::DefinitionsError;
+use crate::definitions::{Definitions, DefinitionsError};
 use crate::encryption::EncryptionError;
 use crate::logging;
 use crate::net::ListenError;
 use crate::signals::{self, StopSignals};
+use crate::source::{self, Start};
 use crate::systemd::{self, ServiceManager};
 use crate::tls::{self, Dated, Tls, TlsError};
 use crate::traces::CollectorError;
@@ -113,10 +114,10 @@ enum Then {
 /// # Errors
 ///
 /// If it cannot start, or stops by itself.
-pub(crate) fn run(config: Config) -> Result<(), RunError> {
+pub(crate) fn run(config: Config, sources: &Sources) -> Result<(), RunError> {
     let runtime = crate::workers::start().map_err(system("starting threads"))?;
     crate::memory::look_after(runtime.handle());
-    let result = runtime.block_on(serve(Arc::new(config)));
+    let result = runtime.block_on(serve(Arc::new(config), sources));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN);
     match result? {
         Then::Exit => Ok(()),
@@ -130,7 +131,7 @@ fn restart() -> io::Result<()> {
     Err(Command::new(program).arg0(args.next().unwrap_or_default()).args(args).exec())
 }
 
-async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
+async fn serve(config: Arc<Config>, sources: &Sources) -> Result<Then, RunError> {
     let mut stop_signals = StopSignals::new().map_err(system("catching signals"))?;
     // Caught from the start, though handled later: SIGHUP would end the process otherwise.
     let mut reloads = signals::reloads().map_err(system("catching signals"))?;
@@ -171,7 +172,7 @@ async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
             tracing::info!("{reason}: stopping");
             Ok(Then::Exit)
         }
-        outcome = wait(&mut server, &mut stop_signals, &mut reloads, &manager) => outcome,
+        outcome = wait(&mut server, sources, &mut stop_signals, &mut reloads, &manager) => outcome,
     };
     // An immediate exit would leave the temporary data behind.
     if !config.is_ephemeral {
@@ -187,16 +188,18 @@ async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
     outcome
 }
 
-/// Waits until the server is to stop, and reloads certificates meanwhile.
+/// Waits until the server is to stop, and reloads files meanwhile.
 async fn wait(
     server: &mut Server,
+    sources: &Sources,
     stop_signals: &mut StopSignals,
     reloads: &mut Signal,
     manager: &ServiceManager,
 ) -> Result<Then, RunError> {
-    let Server { config, tls, peers, broker, .. } = server;
+    let Server { config, tls, peers, broker, clients, management, .. } = server;
     let (tls, peers) = (tls.as_ref(), peers.as_deref());
-    let files = Reloaded { config, tls, peers, broker: broker.inner() };
+    let api = &management.api;
+    let files = Reloaded { config, sources, tls, peers, broker: broker.inner(), api, clients };
     tokio::select! {
         signal = stop_signals.next() => {
             tracing::info!("{}: stopping", signal.name);
@@ -215,13 +218,16 @@ async fn wait(
 /// The files that can be read again while the server runs, and who uses them.
 struct Reloaded<'s> {
     config: &'s Arc<Config>,
+    sources: &'s Sources,
     tls: Option<&'s Tls>,
     peers: Option<&'s Peers>,
     broker: &'s isthmus_broker::Broker,
+    api: &'s Api,
+    clients: &'s Clients,
 }
 
 impl Reloaded<'_> {
-    /// Reloads certificates at each SIGHUP.
+    /// Reloads certificates and the source at each SIGHUP.
     async fn reload_at_signals(
         &self,
         signals: &mut Signal,
@@ -236,13 +242,42 @@ impl Reloaded<'_> {
             if let Some(peers) = self.peers {
                 peers.reload().await;
             }
-            if self.dates().is_empty() {
+            if let Some(running) = &self.config.start {
+                let source = running.record.path.display();
+                match self.reload_source(running).await {
+                    Ok(()) => tracing::info!(%source, "SIGHUP: reloaded the source configuration"),
+                    Err(error) => tracing::error!(
+                        %source,
+                        error,
+                        "SIGHUP: cannot reload the source configuration, so removed users and \
+                         permissions may still be valid; fix the error and send SIGHUP again, or \
+                         restart"
+                    ),
+                }
+            } else if self.dates().is_empty() {
                 tracing::info!(
                     "SIGHUP: nothing was reloaded, because no certificates are configured; other \
                      settings need a restart"
                 );
             }
             manager.ready();
+        }
+    }
+
+    /// Imports the source's definitions again, because Mosquitto's operators revoke users this way.
+    async fn reload_source(&self, running: &Start) -> Result<(), String> {
+        if self.peers.is_some_and(Peers::is_replica) {
+            return Err("a replica imports nothing; send the signal to the primary cluster".into());
+        }
+        let (running, sources) = (running.clone(), self.sources.clone());
+        let planned = tokio::task::spawn_blocking(move || source::reload(&running, &sources));
+        let start = planned.await.map_err(|error| error.to_string())??;
+        let definitions = Definitions::reloaded(self.config, &start);
+        let leads = *self.broker.leads().borrow();
+        if leads {
+            definitions.import(self.api).await.map_err(|error| error.to_string())
+        } else {
+            definitions.send_once(self.clients).await.map_err(|error| error.to_string())
         }
     }
 

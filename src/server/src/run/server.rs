@@ -55,14 +55,14 @@ pub(crate) struct Server {
     /// The addresses of its listeners.
     pub(crate) listening: Listening,
     connections: Connections,
-    clients: Clients,
+    pub(super) clients: Clients,
     /// Tasks that run as long as the server.
     background: JoinSet<()>,
     /// Tasks that run while this node leads.
     leader_services: ServiceRunner,
     bridges: Arc<Bridges>,
     federation: Arc<Federation>,
-    management: Management,
+    pub(super) management: Management,
     /// `None` if messages are not traced.
     traces: Option<Traces>,
     /// `None` if no metrics are exported.

@@ -29,6 +29,8 @@ const LOGGED_MAX: usize = 100;
 pub(crate) struct Start {
     pub(crate) record: Record,
     pub(crate) kind: Option<Kind>,
+    /// As TOML, to tell whether a reload changes them.
+    settings: String,
     /// As JSON.
     pub(crate) definitions: Bytes,
     pub(crate) role: FileRole,
@@ -60,6 +62,9 @@ pub(crate) fn is_named(config: &Config) -> bool {
 pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
     let refused = |message| vec![Problem { origin: Origin::Source, key: String::new(), message }];
     let own = Config::load_partial(sources)?;
+    own.check_volume().map_err(|message| {
+        vec![Problem { origin: Origin::Default, key: "data_dir".to_owned(), message }]
+    })?;
     let files = Files { disk: &LiveDisk(LocalDisk), variables: variables(sources) };
     let Some(record) = choice::choose(&own, sources, &files).map_err(refused)? else {
         return Config::load_whole(sources);
@@ -72,19 +77,36 @@ pub(crate) fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
     if record.is_automatic {
         plan.set("definitions.start_bridges", true);
     }
-    let layer = Some((record.path.clone(), plan.settings.to_string()));
+    let settings = plan.settings.to_string();
+    let layer = Some((record.path.clone(), settings.clone()));
     let config = Config::load_whole(&Sources { plan: layer, ..sources.clone() })?;
     let is_mirrored = plan.kind.is_some_and(Kind::mirrors_files);
     plan.items.retain(|item| item.is_open() || item.widens_access());
     let start = Start {
         record,
         kind: plan.kind,
+        settings,
         definitions: serde_json::Value::from(plan.definitions).to_string().into(),
         role: if is_mirrored { FileRole::MirroredSource } else { FileRole::Source },
         default_user,
         open_items: plan.items,
     };
     Ok(Config { start: Some(start), ..config })
+}
+
+/// Plans the source of a running broker again.
+///
+/// # Errors
+/// If it could not start from it, or if its settings have changed: new users and permissions may
+/// rely on new restrictions of the listeners.
+pub(crate) fn reload(running: &Start, sources: &Sources) -> Result<Start, String> {
+    let config = load(sources).map_err(|problems| {
+        problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    })?;
+    let start = config.start.filter(|new| new.record == running.record);
+    start
+        .filter(|new| new.settings == running.settings)
+        .ok_or_else(|| "its listeners or other settings have changed, which needs a restart".into())
 }
 
 /// RabbitMQ's `enabled_plugins` in the image, if the next start follows a change of it.
@@ -171,13 +193,13 @@ fn check(plan: &Plan, record: &Record, config: &Config) -> Result<(), String> {
 pub(crate) fn log(config: &Config, sources: &Sources) {
     if let Some(Start { record, open_items, .. }) = &config.start {
         let source = record.path.display();
-        tracing::info!(%source, "starting from another broker's configuration; `isthmus migrate plan` lists the differences");
+        tracing::info!(%source, "starting from another broker's configuration; to list all differences, run `isthmus migrate plan` on it");
         // The variable has settled this one.
         let is_settled =
             |item: &&Item| config.auth.remote_guest && item.subject == rabbitmq::REMOTE_GUEST;
         for item in open_items.iter().filter(|item| !is_settled(item)).take(LOGGED_MAX) {
             let (subject, origin) = (item.subject.escape_debug(), &item.origin);
-            tracing::warn!(%origin, "{subject}: {}", item.detail);
+            tracing::warn!(%origin, "differs from the source broker: {subject}: {}", item.detail);
         }
     } else if let Some(root) = sources.image_root()
         && config.source.path != Path::new(choice::NONE)
