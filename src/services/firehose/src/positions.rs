@@ -30,6 +30,11 @@ impl Position {
                 || self.arrived_ms > stored.arrived_ms
         })
     }
+
+    /// Whether it is later in the same history, so that storing it moves nothing back.
+    pub(crate) fn continues(&self, stored: Option<&Position>) -> bool {
+        self.is_after(stored) && stored.is_none_or(|stored| !stored.is_after(Some(self)))
+    }
 }
 
 /// By shard number.
@@ -42,6 +47,8 @@ pub struct Checkpoint {
     pub key: String,
     /// The positions that it has confirmed.
     pub positions: Positions,
+    /// Only for a redrive: the next offset of each shard of the source.
+    pub source_offsets: BTreeMap<u32, u64>,
 }
 
 /// What a database has.

@@ -104,6 +104,25 @@ def test_a_lost_redrive_is_reported(broker, table):
     assert finding(broker, stream)["severity"] == "urgent"
 
 
+def test_a_reload_does_not_repeat_records_that_were_redriven_after_an_outage(broker, table):
+    stream = table.stream(broker)
+    update(stream, RetryOptions={"DurationInSeconds": 0})
+    stream.put(*numbered([0]))
+    settled(broker, stream, 0, delivered=1)
+    table.run("ALTER TABLE t RENAME TO away")
+    stream.put(*numbered([1, 2]))
+    settled(broker, stream, 2, delivered=1)
+    table.run("ALTER TABLE away RENAME TO t")
+    Operator(broker).cli("delivery-streams", "redrive", stream.name)
+    settled(broker, stream, 0, delivered=3)
+    table.back_up()
+    stream.put(*numbered([3]))
+    settled(broker, stream, 0, delivered=4)
+    table.restore()
+    settled(broker, stream, 0, delivered=5, reloaded=1, lost=0)
+    wait_for_rows(table, range(4))
+
+
 def test_records_that_the_source_no_longer_has_are_reported(broker, table):
     source = Stream(client(broker, "kinesis"))
     stream = table.stream(broker, **from_kinesis(source.arn))

@@ -29,7 +29,7 @@ pub(in crate::firehose) struct ShardState {
     pub(super) first: Offset,
     /// The delivery stream's named offset.
     pub(super) stored: Option<Offset>,
-    number: u32,
+    pub(super) number: u32,
     parents: Vec<u32>,
     /// Where it ends, if it is closed.
     end: Option<Offset>,

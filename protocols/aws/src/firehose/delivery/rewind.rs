@@ -30,6 +30,8 @@ pub(in crate::firehose) struct Rewind {
     loaded: BTreeMap<u32, Loaded>,
     /// Whether a position can be in the middle of a record.
     has_sub_records: bool,
+    /// Where the last reload ends, by the id of each shard's stream.
+    reload_ends: BTreeMap<u64, Offset>,
 }
 
 /// The part of a shard that the database has confirmed.
@@ -54,7 +56,19 @@ impl Rewind {
     pub(super) fn checkpoint(&self, stream_id: &str) -> Checkpoint {
         let key = self.epoch.map_or_else(|| stream_id.to_owned(), |it| format!("{stream_id}/{it}"));
         let positions = self.loaded.iter().map(|(shard, loaded)| (*shard, loaded.last)).collect();
-        Checkpoint { key, positions }
+        Checkpoint { key, positions, ..Checkpoint::default() }
+    }
+
+    /// Whether a reload has yet to pass `offset`.
+    pub(super) fn reloads(&self, stream: QueueId, offset: Offset) -> bool {
+        self.reload_ends.get(&stream.0).is_some_and(|end| offset < *end)
+    }
+
+    /// Notes where the `shards` are before a reload.
+    pub(super) fn begin_reload(&mut self, shards: &[ShardState]) {
+        let earlier = std::mem::take(&mut self.reload_ends);
+        let end = |it: &ShardState| it.position().max(earlier.get(&it.id.0).copied().unwrap_or(0));
+        self.reload_ends = shards.iter().map(|shard| (shard.id.0, end(shard))).collect();
     }
 
     /// Adds a shard to the next replay. The earlier of two requests counts.

@@ -79,8 +79,8 @@ pub(super) struct Worker {
     /// The error prefix is not tried earlier, after a failure.
     export_at: Instant,
     checks: DatabaseChecks,
-    /// Where each shard was before a reload.
-    reload_ends: BTreeMap<QueueId, Offset>,
+    /// The next offset of each shard of the source, by its number.
+    source_offsets: BTreeMap<u32, Offset>,
 }
 
 /// Where the records of a delivery come from.
@@ -125,7 +125,7 @@ impl Worker {
             is_blocked: false,
             export_at: now,
             checks: DatabaseChecks::new(),
-            reload_ends: BTreeMap::new(),
+            source_offsets: BTreeMap::new(),
         }
     }
 
@@ -216,9 +216,15 @@ impl Worker {
         let pending_redrive = self.plan.clone().filter(|plan| plan.is_pending(sealed));
         let is_full = errors.bytes() >= self.shared.firehose().error_queue_bytes;
         let mut wait = if is_full { SLEEP_MAX } else { self.time_until_due(&backlog) };
+        self.source_offsets = shards.iter().map(|it| (it.number, it.position())).collect();
+        let rewind = self.rewind();
         let input = match (&pending, &pending_redrive) {
             (Some(_), _) => Some(Input::Source),
             (_, Some(_)) => Some(Input::ErrorQueue),
+            // A reload skips the records that are in the error queue, so they must stay there.
+            _ if shards.iter().any(|it| it.lag() > 0 && rewind.reloads(it.id, it.position())) => {
+                Some(Input::Source)
+            }
             _ if sealed.is_empty() => wait.is_zero().then_some(Input::Source),
             _ if wait.is_zero() && self.input == Input::ErrorQueue => Some(Input::Source),
             _ => Some(Input::ErrorQueue),
@@ -378,8 +384,8 @@ impl Worker {
         }
         let (ranges, version) = (plan.ranges.clone(), stream.def.version);
         // A reload must not add its bad records to the error queue a second time.
-        if ranges.iter().any(|it| self.reload_ends.get(&it.id()).is_some_and(|end| it.first < *end))
-        {
+        let rewind = self.rewind();
+        if ranges.iter().any(|range| rewind.reloads(range.id(), range.first)) {
             self.errors_before_plan.clear();
             is_repeat = true;
         }
@@ -510,6 +516,7 @@ impl Worker {
         };
         let is_redrive = self.input == Input::ErrorQueue;
         if is_redrive {
+            job.checkpoint.source_offsets.clone_from(&self.source_offsets);
             job = job.decode_queued(&destination).await?;
         }
         let (failed, mut failures) = (Notify::new(), 0);

@@ -70,7 +70,6 @@ impl Worker {
             }
         })
         .await?;
-        self.reload_ends.clear();
         let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
         tracing::info!(vhost, name, "Firehose replay started");
         Ok(true)
@@ -103,13 +102,10 @@ impl Worker {
         let (shards, _) = self.look(&[]).await?;
         let reload = self.rewind().roll_back((target, found), &shards);
         self.store_plan(None).await?;
+        self.edit_progress(|progress| progress.rewind.begin_reload(&shards)).await?;
         self.store_offsets(reload.offsets).await?;
         self.edit_progress(|progress| drop(progress.rewind.roll_back((target, found), &shards)))
             .await?;
-        for shard in &shards {
-            let end = self.reload_ends.entry(shard.id).or_default();
-            *end = shard.position().max(*end);
-        }
         let (reloaded, lost) = (reload.records, reload.lost);
         if reloaded + lost > 0 {
             let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);

@@ -28,7 +28,7 @@ use crate::positions::{Checkpoint, DatabaseState, Position, Positions};
 use crate::processors::Item;
 use crate::retries::Problem;
 use crate::settings::Target;
-use crate::{Destination, Invalid, Sinks, blocking, error_output};
+use crate::{Destination, Invalid, Plan, Sinks, blocking, error_output};
 
 const ERROR_TYPE: &str = "postgresql-failed";
 const COPY_FAILED: &str = "PostgreSQL.CopyFailed";
@@ -127,6 +127,23 @@ fn is_new(item: &Item, positions: &Positions) -> bool {
     Position::of(item.origin).is_after(positions.get(&item.origin.shard))
 }
 
+/// The last source position of redriven `items` in each shard. After an outage the database's own is
+/// still before them, and a reload from there would load them a second time.
+fn redriven(plan: &Plan, items: &[Item]) -> Positions {
+    let mut positions = Positions::new();
+    for origin in items.iter().filter_map(|item| Some(plan.queued_at(item.origin)?.origin)) {
+        // A replay must not be skipped.
+        let next = plan.checkpoint.source_offsets.get(&origin.shard);
+        let position = Position::of(origin);
+        if next.is_some_and(|next| origin.offset < *next)
+            && position.continues(positions.get(&origin.shard))
+        {
+            positions.insert(origin.shard, position);
+        }
+    }
+    positions
+}
+
 async fn attempt(
     delivery: &Delivery<'_>,
     database: &Database,
@@ -137,7 +154,8 @@ async fn attempt(
     let (client, driver) = database.connect(delivery.sinks).await?;
     let offsets = Offsets::new(&client, database, &delivery.plan.checkpoint.key);
     let (budget, stream) = (Arc::clone(&driver.budget), &delivery.plan.stream_id);
-    let load = Load { client: &client, budget, database, options, stream, offsets };
+    let redriven = redriven(&delivery.plan, items);
+    let load = Load { client: &client, budget, database, options, stream, offsets, redriven };
     database.run(driver, delivery.on_failure, load.run(items, ends, confirmed(delivery))).await?
 }
 
@@ -177,6 +195,7 @@ struct Load<'l> {
     options: &'l LoadOptions,
     stream: &'l str,
     offsets: Offsets<'l>,
+    redriven: Positions,
 }
 
 impl Load<'_> {
@@ -204,11 +223,11 @@ impl Load<'_> {
         };
         let before = after.positions.clone();
         // First, so that a server that cannot write fails before any record is blamed.
-        for (shard, end) in ends {
-            if end.is_after(before.get(shard)) {
-                self.offsets.store(*shard, *end).await?;
-                after.positions.insert(*shard, *end);
-            }
+        let ends = ends.iter().filter(|(shard, end)| end.is_after(before.get(shard)));
+        let redriven = self.redriven.iter().filter(|(shard, end)| end.continues(before.get(shard)));
+        for (shard, end) in Vec::from_iter(ends.chain(redriven)) {
+            self.offsets.store(*shard, *end).await?;
+            after.positions.insert(*shard, *end);
         }
         self.client.batch_execute("SAVEPOINT copy").await?;
         let new = Vec::from_iter(items.iter().enumerate().filter(|(_, it)| is_new(it, &before)));
