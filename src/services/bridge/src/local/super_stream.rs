@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use isthmus_aws_mapping::sequence;
 use isthmus_broker::{Client, Consume, Consumer, Message as Delivered, Unrestricted, User};
 use isthmus_contract::Command;
@@ -273,6 +274,7 @@ impl Reader {
     }
 
     async fn fetch(&mut self, consumer: &mut Consumer) -> Result<Fetched, Failure> {
+        let chunk = self.chunk;
         loop {
             if !self.delivered.is_empty() {
                 if self.feed.cx.definition.sends_kinesis_events() {
@@ -280,8 +282,18 @@ impl Reader {
                     self.numbering =
                         Some((number, self.feed.client.stream_history(&stream).await?));
                 }
-                let records = (0..self.chunk).map_while(|_| self.take()).collect();
-                return Ok(Fetched { records, ..Fetched::default() });
+                let take = |_| {
+                    let arrival = self.delivered.front()?.delivery().appended_at;
+                    Some((self.take()?, arrival.unwrap_or_default().as_millis()))
+                };
+                let (records, arrivals) = (0..chunk).map_while(take).unzip();
+                return Ok(Fetched { records, arrivals, ..Fetched::default() });
+            }
+            // The listing may be old, and must not make a shard with a backlog look idle.
+            if let Some(delivered) = consumer.next_up_to(chunk).now_or_never() {
+                self.delivered =
+                    delivered.map_err(|end| Failure::temporary(end.to_string()))?.into();
+                continue;
             }
             let stream = self.feed.streams.lock().get(&self.shard).map(|(_, stream)| *stream);
             let has_read = stream.is_some_and(|stream| self.has_read(&stream));
@@ -295,7 +307,7 @@ impl Reader {
             }
             tokio::select! {
                 biased;
-                delivered = consumer.next_up_to(self.chunk) => {
+                delivered = consumer.next_up_to(chunk) => {
                     let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
                     self.delivered = delivered.into();
                 }

@@ -4,6 +4,7 @@
 //! are finished, and knows how far each is settled. That is stored as a `checkpoint`.
 
 pub(crate) mod checkpoint;
+mod order;
 mod readers;
 mod source;
 mod tracker;
@@ -96,6 +97,8 @@ impl Retention {
 pub(crate) struct Fetched {
     /// Each message has an id, and no tag yet.
     pub(crate) records: VecDeque<(Position, Message)>,
+    /// When each of the records arrived, including those that were taken.
+    pub(crate) arrivals: Vec<u64>,
     /// How far these are behind the newest record, if that is known.
     pub(crate) behind_ms: Option<u64>,
     /// The arrival times up to which the shard is read, before and after these records.
@@ -104,12 +107,24 @@ pub(crate) struct Fetched {
     pub(crate) is_end: bool,
 }
 
+impl Fetched {
+    /// When each of the remaining records arrived.
+    fn remaining_arrivals(&self) -> &[u64] {
+        &self.arrivals[self.arrivals.len() - self.records.len()..]
+    }
+}
+
 /// A stream with shards.
 pub(crate) trait Feed: Send + Sync {
     fn list(&self) -> Work<'_, Listing>;
 
     /// How long a listing is used, unless the children of a shard are missing in it.
     fn list_interval(&self) -> Duration;
+
+    /// How many shards can have fetched records at once.
+    fn reads_max(&self) -> usize {
+        usize::MAX
+    }
 
     /// The offset of a listed shard's first record since a Unix time, if it has offsets and such a record.
     fn seek<'a>(&'a self, _shard: &'a str, _ms: u64) -> Work<'a, Option<u64>> {

@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use isthmus_model::CommandError;
+use isthmus_model::{Behaviour, CommandError};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument;
 
 use super::checkpoint::Checkpoint;
+use super::order::ArrivalOrder;
 use super::readers::{Read, Readers};
 use super::tracker::{Covered, Tracker};
 use super::{Cursor, Feed, Listing, Retention};
 use crate::context::Context;
+use crate::definition::Output;
 use crate::end::{Failure, LeaseTerms, Received, Source, Work};
 use crate::message::{Message, Receipt};
 use crate::meter::State;
@@ -33,6 +36,8 @@ struct ShardedSource {
     /// It ends only with a failure.
     lister: JoinSet<Result<(), Failure>>,
     readers: Readers,
+    /// Set if shards are merged by arrival time, instead of taking turns.
+    order: Option<ArrivalOrder>,
     /// The shards whose records a function has failed, and when each is read again.
     returned: BTreeMap<Arc<str>, Instant>,
     listings: mpsc::Receiver<Listing>,
@@ -62,6 +67,9 @@ pub(crate) async fn open(
         (JoinSet::new(), Arc::<Notify>::default(), mpsc::channel(1));
     let lister = keep_listing(Arc::clone(cx), Arc::clone(&feed), Arc::clone(&list_now), sender);
     isthmus_tasks::reported("bridge-source", lister.in_current_span()).spawn_in(&mut tasks);
+    // Elsewhere one shard can be blocked alone, and must not stop the others.
+    let is_merged = matches!(cx.definition.output, Output::Local(..))
+        && cx.shared.broker.settings().borrow().is_enabled(Behaviour::PipelineDefaults);
     Ok(Box::new(ShardedSource {
         cx: Arc::clone(cx),
         feed,
@@ -70,6 +78,7 @@ pub(crate) async fn open(
         is_started: false,
         lister: tasks,
         readers: Readers::default(),
+        order: is_merged.then(ArrivalOrder::default),
         returned: BTreeMap::new(),
         listings,
         list_now,
@@ -150,7 +159,7 @@ impl ShardedSource {
         let share = if definition.sends_kinesis_events() {
             // A shard is in one invocation at a time.
             (2 * batch).saturating_sub(held)
-        } else if self.readers.len() == 1 {
+        } else if self.readers.len() == 1 || self.order.is_some() {
             room
         } else {
             // Three quarters of what the others leave.
@@ -166,6 +175,9 @@ impl ShardedSource {
         let messages = self.tracker.hand_over(shard, fetched, share, now_ms);
         if fetched.records.is_empty() && fetched.is_end && self.tracker.lacks_children() {
             self.list_now.notify_one();
+        }
+        if let Some(order) = &mut self.order {
+            order.update(shard, fetched);
         }
         self.readers.proceed(read);
         messages
@@ -184,6 +196,32 @@ impl ShardedSource {
         messages
     }
 
+    /// Serves the records that arrived first, as far as no read that is under way can have earlier ones.
+    fn merge(&mut self, room: usize) -> Result<Vec<Message>, Failure> {
+        while let Some(Some(read)) = self.readers.next().now_or_never() {
+            self.serve(read?, 0);
+        }
+        let (mut messages, now) = (Vec::new(), Instant::now());
+        while messages.len() < room
+            && let Some(order) = &mut self.order
+        {
+            let waiting = &mut self.readers.waiting;
+            let head = |read: &Read| read.fetched.remaining_arrivals()[0];
+            let first = (0..waiting.len()).min_by_key(|at| head(&waiting[*at]));
+            let Some(read) = first.and_then(|at| waiting.swap_remove_back(at)) else { break };
+            let limit = waiting.iter().map(head).fold(order.limit(head(&read), now), u64::min);
+            let arrivals = read.fetched.remaining_arrivals().iter().take(room - messages.len());
+            let count = arrivals.take_while(|ms| **ms <= limit).count();
+            let mut served = self.serve(read, count);
+            // Records that an earlier run has settled yield no message.
+            if served.is_empty() && (count == 0 || self.tracker.is_full()) {
+                break;
+            }
+            messages.append(&mut served);
+        }
+        Ok(messages)
+    }
+
     /// The returned shard that is read again next, and when.
     fn next_retry(&self) -> Option<(Instant, Arc<str>)> {
         let ready = self.returned.iter().filter(|(shard, _)| self.tracker.held(shard) == 0);
@@ -192,7 +230,12 @@ impl ShardedSource {
 
     fn read(&mut self, shard: Arc<str>, from: Cursor) {
         let reader = Arc::clone(&self.feed).reader(Arc::clone(&shard), from);
+        if let Some(order) = &mut self.order {
+            order.start(&shard);
+        }
         self.readers.start(shard, reader);
+        // Waiting for a shard that cannot be read until another is served would stop all.
+        self.order.take_if(|_| self.readers.len() > self.feed.reads_max());
     }
 
     fn checkpoint(&mut self) -> BoxFuture<'static, Result<Covered, CommandError>> {
@@ -217,13 +260,18 @@ impl Source for ShardedSource {
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
             loop {
-                let messages = self.hand_over(room);
+                let messages = match self.order {
+                    Some(_) => self.merge(room)?,
+                    None => self.hand_over(room),
+                };
                 if !messages.is_empty() {
                     return Ok(Received::Messages(messages));
                 }
                 if self.storing.is_none() && self.tracker.needs_checkpoint() {
                     self.storing = Some(self.checkpoint());
                 }
+                let deadline = self.order.as_ref().and_then(ArrivalOrder::deadline);
+                let deadline = deadline.filter(|at| *at > Instant::now());
                 let (retry, storing) = (self.next_retry(), self.storing.as_mut());
                 tokio::select! {
                     biased;
@@ -247,6 +295,7 @@ impl Source for ShardedSource {
                             self.read(shard, from);
                         }
                     }
+                    Some(()) = async { sleep_until(deadline?).await; Some(()) } => {}
                     // Without room, so that only a read without records takes effect.
                     Some(read) = self.readers.next() => drop(self.serve(read?, 0)),
                     else => std::future::pending().await,

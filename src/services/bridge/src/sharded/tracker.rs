@@ -233,6 +233,11 @@ impl Tracker {
         self.shards.get(id).map_or(0, |shard| shard.held)
     }
 
+    /// Whether no record is handed over until a checkpoint is stored.
+    pub(super) fn is_full(&self) -> bool {
+        self.ahead >= AHEAD_MAX
+    }
+
     /// Whether a shard has ended whose children are not known yet.
     pub(super) fn lacks_children(&self) -> bool {
         let parents: BTreeSet<_> = self.shards.values().flat_map(|shard| &shard.parents).collect();
@@ -442,7 +447,8 @@ mod tests {
             (Position::at_offset(offset), Message { receipt, ..Message::default() })
         };
         let records = offsets.clone().map(record).collect();
-        let mut fetched = Fetched { records, behind_ms: Some(1), read_ms: offsets, is_end };
+        let mut fetched =
+            Fetched { records, behind_ms: Some(1), read_ms: offsets, is_end, ..Fetched::default() };
         tracker.hand_over(&id.into(), &mut fetched, usize::MAX, 0)
     }
 

@@ -160,6 +160,10 @@ impl Feed for KinesisFeed {
         LIST_INTERVAL
     }
 
+    fn reads_max(&self) -> usize {
+        RESPONSES_MAX
+    }
+
     fn reader(self: Arc<Self>, shard: Arc<str>, cursor: Cursor) -> Box<dyn ShardReader> {
         Box::new(Reader {
             feed: self,
@@ -332,16 +336,22 @@ impl ShardReader for Reader {
                 None => self.poll().await?,
             };
             let chunk: Vec<_> = response.records.by_ref().take(CHUNK).collect();
-            let [first_ms, last_ms] = [chunk.first(), chunk.last()]
-                .map(|one| one.and_then(|one| one.arrived_ms).unwrap_or(0));
+            let arrivals = Vec::from_iter(chunk.iter().map(|one| one.arrived_ms.unwrap_or(0)));
+            let [first_ms, last_ms] =
+                [arrivals.first(), arrivals.last()].map(|ms| *ms.unwrap_or(&0));
             let records: VecDeque<_> =
                 chunk.into_iter().map(|record| self.message(record)).collect();
             let is_last = response.records.peek().is_none();
             let read_ms =
                 first_ms..if is_last { last_ms.max(response.reached_ms) } else { last_ms };
             let behind_ms = response.behind_ms.filter(|ms| is_last || *ms > 0);
-            let fetched =
-                Fetched { records, behind_ms, read_ms, is_end: is_last && response.is_end };
+            let fetched = Fetched {
+                records,
+                arrivals,
+                behind_ms,
+                read_ms,
+                is_end: is_last && response.is_end,
+            };
             self.response = Some(response);
             Ok(fetched)
         })
