@@ -409,6 +409,20 @@ groups:
         annotations:
           summary: "SQL queries whose lag keeps growing: {{ $value }}"
           description: *details
+      - alert: IsthmusQueryStalled
+        expr: isthmus_findings{kind="query_stalled", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries whose watermark is held back by one partition: {{ $value }}"
+          description: *details
+      - alert: IsthmusQueryMemory
+        expr: isthmus_findings{kind="query_memory", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries near their memory limit: {{ $value }}"
+          description: *details
       - alert: IsthmusQueryRejects
         expr: isthmus_findings{kind="query_rejects", severity!="note"} > 0
         labels: *by_severity

@@ -77,3 +77,34 @@ def test_a_backlog_beside_a_quiet_partition(sql: Client, name: str, case: str) -
         long = peak_kib(sql, f"{name}.long", case, 3000)
         print(f"{case}: {short} KiB, and {long} KiB with ten times the backlog")
         assert long <= 1.25 * short
+
+
+@pytest.mark.soak_only
+def test_a_join_with_a_quiet_table_catches_up_on_large_records(sql: Client, name: str) -> None:
+    count, columns = 8000, "s STRING, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
+    records = ({"s": "x" * 8192, "ts": EPOCH_MS + 1000 * at} for at in range(count + 1))
+    options = {"scan.watermark.idle-timeout": "30 s"}
+    tables = table("t", columns, sql.create_stream(name, records), options)
+    tables += table("q", columns, sql.create_stream(f"{name}.quiet"), options)
+    select = (
+        "SELECT CHAR_LENGTH(t.s || COALESCE(q.s, '')) FROM t LEFT JOIN q "
+        "ON q.ts BETWEEN t.ts - INTERVAL '1' SECOND AND t.ts"
+    )
+    targets = create_targets(sql, name, [Insert("result", {"n": "INT"}, select)])
+    sql.create(name, tables + targets, memory_limit_bytes=48 << 20)
+    query = sql.wait(name, lambda query: query["counts"]["written"] == count, within_s=3 * WAIT_S)
+    assert query["restarts"] == 0
+
+
+def test_a_finding_warns_before_the_memory_limit(sql: Client, name: str) -> None:
+    select = "SELECT 1 FROM (SELECT LAG(v) OVER (PARTITION BY device ORDER BY ts) AS p FROM t) WHERE p = 1"
+    targets = create_targets(sql, name, [Insert("result", {"n": "INT"}, select)])
+    text = table("t", COLUMNS, sql.create_stream(name)) + targets
+    sql.create(name, text, memory_limit_bytes=32 << 20)
+    for first in range(0, 100_000, 4000):
+        keys = range(first, first + 4000)
+        sql.publish(name, ({"device": f"d{n}", "v": 0, "ts": EPOCH_MS + n} for n in keys))
+        if sql.wait_caught_up(name)["memory_bytes"] >= 0.6 * (32 << 20):
+            break
+    path = f"findings?kind=query&name={name}"
+    eventually(lambda: "query_memory" in [it["kind"] for it in sql.api("GET", path)["findings"]])

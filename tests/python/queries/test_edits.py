@@ -1,7 +1,9 @@
 """Changing a query loses and repeats nothing without a confirmation."""
 
+import pytest
+
 from endpoints import copy, count_per_second, refusal, send_times, stream, topic
-from querying import Client
+from querying import Client, table
 from test_service import cli, wait_error
 
 
@@ -79,3 +81,58 @@ def test_an_import_discards_no_state(sql: Client) -> None:
     assert "discard_state" in wait_error(sql, name)
     import_with(" -- as before")
     assert send_times(sql, name, 3, 1001) == [3]
+
+
+@pytest.mark.parametrize("mode", ["earliest", "latest"])
+def test_a_restored_statement_continues_in_its_stream(sql: Client, name: str, mode: str) -> None:
+    a, b = (sql.create_stream(f"{name}.{part}") for part in "ab")
+    sql.create_stream(name)
+
+    def text(statement: str, mode: str = mode) -> str:
+        start = {"scan.startup.mode": f"{mode}-offset"}
+        tables = table("a", "n INT", a) + table("b", "n INT", b, start) + table("o", "n INT", name)
+        return f"{tables} INSERT INTO o SELECT * FROM a; {statement}"
+
+    second = "INSERT INTO o SELECT * FROM b"
+    sql.create(name, text(second))
+    sql.publish(b, [{"n": 1}])
+    sql.wait_caught_up(name)
+    sql.create(name, text(f"-- {second}"))
+    sql.publish(b, [{"n": 2}])
+    sql.publish(a, [{"n": 0}])
+    sql.wait_caught_up(name)
+    other = text(second, "latest" if mode == "earliest" else "earliest")
+    assert "position of table `b`" in refusal(sql, 409, name, other)
+    sql.wait_caught_up(sql.create(name, text(second)))
+    assert [row["n"] for row in sql.read(name)] == [1, 0, 2]
+
+
+def test_a_statement_that_would_lose_its_position_needs_a_confirmation(sql: Client) -> None:
+    name, source, other = map(sql.create_stream, ("shared", "shared.in", "shared.other"))
+    tables = table("a", "n INT", source) + table("b", "n INT", source)
+    tables += table("o", "n INT", name) + table("p", "n INT", other)
+    first = tables + "INSERT INTO o SELECT * FROM a;"
+    sql.create(name, first + "INSERT INTO p SELECT * FROM a")
+    assert "removed INSERT INTO `p`" in refusal(sql, 409, name, first)
+    assert "read again" in refusal(sql, 409, name, first + "INSERT INTO p SELECT * FROM b")
+    sql.create(name, first, discard_state=True)
+
+
+def test_other_values_keep_the_state_unless_their_types_change(sql: Client) -> None:
+    name = sql.create_stream("weighted")
+
+    def text(rows: str) -> str:
+        return (
+            f"CREATE TABLE i (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({topic(name)});"
+            f"CREATE TABLE o (n DOUBLE) WITH ({stream(name)});"
+            f"CREATE VIEW w (site, weight) AS VALUES {rows};"
+            "CREATE VIEW v AS SELECT ts, weight FROM i CROSS JOIN w;"
+            "INSERT INTO o SELECT SUM(weight) FROM TUMBLE(TABLE v, DESCRIPTOR(ts), "
+            "INTERVAL '1' SECOND) GROUP BY window_start, window_end"
+        )
+
+    sql.create(name, text("('a', 1)"))
+    send_times(sql, name, 1, 2)
+    assert "open windows" in refusal(sql, 409, name, text("('a', 1.5)"))
+    sql.create(name, text("('a', 10), ('longer', 90)"))
+    assert send_times(sql, name, 3, 1001) == [102]

@@ -28,7 +28,7 @@ pub struct PutQuery {
     /// For a new query, by default `flink` if the behaviour flag `sql-semantics` is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub semantics: Option<QuerySemantics>,
-    /// Allow the change to discard open windows and joins, or the position in a stream.
+    /// Allow the change to discard open windows and joins, or the position in a source.
     #[serde(default)]
     pub discard_state: bool,
     /// Allow the change to discard unread messages and unwritten results.
@@ -152,6 +152,8 @@ pub struct QueryStatus {
     pub lag: u64,
     /// The watermark of the last commit.
     pub watermark_ms: Option<i64>,
+    /// Set while one partition holds the watermark far behind the others.
+    pub watermark_held_by: Option<QueryStall>,
     pub last_commit_ms: Option<u64>,
     /// The size of the stored state.
     pub state_bytes: u64,
@@ -167,6 +169,29 @@ pub struct QueryStatus {
     pub outputs: Vec<QueryOutput>,
     /// Where its rejected records go.
     pub rejected_stream: String,
+}
+
+/// A partition that holds a watermark back.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct QueryStall {
+    pub table: String,
+    /// The stream or shard, or the name of another source.
+    pub partition: String,
+    /// How far its event time is behind the newest one; null if it has had no record.
+    pub behind_ms: Option<u64>,
+    /// The query whose results it waits for.
+    pub upstream_query: Option<String>,
+}
+
+impl fmt::Display for QueryStall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "partition {} of table {}", self.partition, self.table)?;
+        match (&self.upstream_query, self.behind_ms) {
+            (Some(query), _) => write!(f, ", which waits for query {query}"),
+            (None, Some(ms)) => write!(f, ", whose event time is {} s behind", ms / 1_000),
+            (None, None) => f.write_str(", which has had no record"),
+        }
+    }
 }
 
 /// Numbers of records.

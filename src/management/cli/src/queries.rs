@@ -241,6 +241,9 @@ fn show(broker: &Broker, query: &Reply<QueryStatus>) {
     line("lag", cell(&query.lag));
     line("error", cell(&query.error.as_ref().map(|error| &error.message)));
     line("watermark", cell(&query.watermark_ms.and_then(time_ago)));
+    if let Some(stall) = &query.watermark_held_by {
+        line("held back by", printable(&stall.to_string()));
+    }
     line("last commit", cell(&query.last_commit_ms.and_then(time_ago)));
     line("state size", ByteSize::rounded(query.state_bytes));
     line("memory", ByteSize::rounded(query.memory_bytes));

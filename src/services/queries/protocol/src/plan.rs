@@ -13,6 +13,8 @@ pub struct Plan {
     pub is_stateful: bool,
     /// The same for SQL that differs only in comments and layout.
     pub fingerprint: Option<String>,
+    /// The same also for other rows in `VALUES`, if the state has the same types.
+    pub state_fingerprint: Option<String>,
 }
 
 /// A table that is read.
@@ -20,7 +22,7 @@ pub struct Plan {
 pub struct Input {
     /// Its name, unique among the inputs.
     pub table: String,
-    /// A stream, topic or exchange.
+    /// Anything but a queue.
     pub source: Endpoint,
     /// Where a query without a committed position starts. Topics and exchanges have no history.
     pub start: Start,
@@ -79,7 +81,7 @@ pub enum Endpoint {
         /// Its name.
         name: String,
     },
-    /// A Firehose delivery stream, only for writing.
+    /// A Firehose delivery stream that takes direct puts. Its records have no keys.
     Firehose {
         /// Its name.
         name: String,

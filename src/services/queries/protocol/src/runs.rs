@@ -17,6 +17,8 @@ pub struct Opened {
     /// The committed event-time watermark of each input. It outlasts a change of the SQL.
     #[serde(default)]
     pub watermarks: Vec<Option<i64>>,
+    /// As [`Job::memory_limit_bytes`](crate::Job::memory_limit_bytes).
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// The next record to read in a partition.
@@ -86,7 +88,7 @@ pub struct Wanted {
     /// Where to read.
     #[serde(flatten)]
     pub position: Position,
-    /// It is ahead of the others in event time: describe it, but return no records.
+    /// The job has enough of its records: describe it, but return no records.
     pub is_paused: bool,
 }
 
@@ -126,6 +128,18 @@ pub struct Partition {
     /// It is a shard whose parents have not been read to their end.
     #[serde(default)]
     pub waits_for_parents: bool,
+    /// Set if a query writes to it. The results of one commit have the same arrival time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
+}
+
+/// A query that writes to a partition.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Upstream {
+    /// Its name, or that of the query before it that is furthest behind.
+    pub query: String,
+    /// Its [`Commit::complete_ms`], unless it has caught up.
+    pub complete_ms: Option<u64>,
 }
 
 /// Stores results, positions and state: all or nothing.
@@ -155,6 +169,23 @@ pub struct Commit {
     /// The job understands [`Shrink`].
     #[serde(default)]
     pub can_shrink: bool,
+    /// All records that entered the pipeline before this Unix time are processed and committed.
+    pub complete_ms: Option<u64>,
+    /// Set while one partition holds the watermark far behind the others.
+    pub stall: Option<Stall>,
+}
+
+/// A partition that holds the watermark back.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Stall {
+    /// The name of its table.
+    pub table: String,
+    /// [`Partition::name`].
+    pub partition: String,
+    /// How far its event time is behind the newest one; `None` if it has had no record.
+    pub behind_ms: Option<u64>,
+    /// The query that writes to it, if that has a backlog.
+    pub upstream_query: Option<String>,
 }
 
 /// Nothing was committed, because the targets have no room for so many results. Staged parts remain.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isthmus_broker::Client;
 use isthmus_model::stream::{Offset, StreamOp};
-use isthmus_query_protocol::{Commit, Counts, Position, Shrink};
+use isthmus_query_protocol::{Commit, Counts, Position, Shrink, Stall};
 
 use crate::Error;
 use crate::job::{Job, Run};
@@ -21,6 +21,8 @@ use crate::term::Term;
 
 /// The stored state may be this many times the memory limit: it has a full copy and changes.
 const STATE_PER_MEMORY: u64 = 4;
+
+const NAME_BYTES_MAX: usize = 255;
 
 impl Job {
     fn check_state(&self, new_bytes: u64, kept_bytes: u64) -> Result<(), Error> {
@@ -165,7 +167,11 @@ impl Run {
         Ok(Checkpoint {
             sql: old.sql.clone(),
             fingerprint: old.fingerprint.clone(),
+            state_fingerprint: old.state_fingerprint.clone(),
             semantics: old.semantics,
+            former: old.former.clone(),
+            complete_ms: commit.complete_ms.unwrap_or(0).max(old.complete_ms),
+            stall: commit.stall.clone().map(shortened),
             positions: self.positions(&commit.positions)?,
             counts: old.counts,
             watermark_ms: commit.watermark_ms,
@@ -201,6 +207,16 @@ impl Run {
         }
         Ok(self.sources.iter().map(|source| source.id.clone()).zip(by_input).collect())
     }
+}
+
+/// Every commit stores these names, and a worker chooses them.
+fn shortened(mut stall: Stall) -> Stall {
+    for name in
+        [&mut stall.table, &mut stall.partition].into_iter().chain(&mut stall.upstream_query)
+    {
+        name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+    }
+    stall
 }
 
 /// Holds a job back while publishers are.

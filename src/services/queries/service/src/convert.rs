@@ -4,10 +4,10 @@
 
 use isthmus_api::queries::{
     QueryColumn, QueryConnector, QueryCounts, QueryEndpoint, QueryInput, QueryOutput, QueryProblem,
-    QuerySemantics, QueryStart,
+    QuerySemantics, QueryStall, QueryStart,
 };
 use isthmus_query_protocol::{
-    Column, Counts, Endpoint, Format, Input, Output, Problem, Semantics, Start,
+    Column, Counts, Endpoint, Format, Input, Output, Problem, Semantics, Stall, Start,
 };
 
 pub(crate) fn semantics(semantics: QuerySemantics) -> Semantics {
@@ -24,6 +24,10 @@ pub(crate) fn counts(counts: Counts) -> QueryCounts {
 
 pub(crate) fn problem(Problem { message, line, column }: Problem) -> QueryProblem {
     QueryProblem { message, line, column }
+}
+
+pub(crate) fn stall(Stall { table, partition, behind_ms, upstream_query }: Stall) -> QueryStall {
+    QueryStall { table, partition, behind_ms, upstream_query }
 }
 
 pub(crate) fn input(Input { table, source, start }: Input) -> QueryInput {

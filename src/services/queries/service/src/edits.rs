@@ -1,15 +1,23 @@
 //! What a change of a query's SQL or semantics keeps, and what it may discard only if confirmed.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use isthmus_api::queries::QueryLosses;
 use isthmus_definitions::objects::query::Query as Definition;
-use isthmus_query_protocol::{Endpoint, Input, Plan, Start};
+use isthmus_model::Behaviour;
+use isthmus_model::stream::Offset;
+use isthmus_query_protocol::{Endpoint, Input, Output, Plan, Start};
 
 use crate::query::Locked;
-use crate::sources::{Source, new_id, origin};
-use crate::store::Checkpoint;
+use crate::sources::{Source, TABLES_MAX, new_id, origin};
+use crate::store::{Checkpoint, Former};
 use crate::stored::{Key, Progress, digest};
 use crate::term::Term;
 use crate::{Error, buffers};
+
+/// The next offset of each partition.
+type Positions = BTreeMap<String, Offset>;
 
 /// What the user allows a change to discard.
 #[derive(Clone, Copy, Default)]
@@ -82,8 +90,32 @@ impl Checkpoint {
 
     /// Whether its state is valid for `query`, whose plan is `plan`.
     pub(crate) fn suits(&self, query: &Definition, plan: &Plan) -> bool {
-        let is_equivalent = self.fingerprint.is_some() && self.fingerprint == plan.fingerprint;
+        let is_same = |own: &Option<String>, other: &Option<String>| own.is_some() && own == other;
+        let is_equivalent = is_same(&self.fingerprint, &plan.fingerprint)
+            || (!self.is_finished && is_same(&self.state_fingerprint, &plan.state_fingerprint));
         self.is_of(query) || (is_equivalent && self.semantics == query.semantics)
+    }
+
+    fn former_of(&self, source: &Source) -> Option<&Former> {
+        self.former.iter().find(|former| former.id == source.id && source.binding.is_none())
+    }
+
+    /// Where a source continues, also if it was removed and is restored.
+    pub(crate) fn positions_of(&self, source: &Source) -> Option<&Positions> {
+        self.positions.get(&source.id).or_else(|| Some(&self.former_of(source)?.positions))
+    }
+
+    /// The sources to remember once the query has these `positions`: those whose stream it no longer reads.
+    pub(crate) fn former_beside(&self, positions: &BTreeMap<String, Positions>) -> Vec<Former> {
+        let removed = self.positions.iter().filter(|(id, _)| !positions.contains_key(*id));
+        let removed = removed.map(|(id, own)| {
+            let watermark_ms = self.watermarks.get(id).copied();
+            Former { id: id.clone(), positions: own.clone(), watermark_ms }
+        });
+        let is_read = |partition: &String| positions.values().any(|it| it.contains_key(partition));
+        let mut all = Vec::from_iter(self.former.iter().cloned().chain(removed));
+        all.retain(|it| !positions.contains_key(&it.id) && !it.positions.keys().any(is_read));
+        all.split_off(all.len().saturating_sub(TABLES_MAX))
     }
 
     /// The watermark with which one of the new `sources` continues, so that closed windows stay closed.
@@ -94,9 +126,55 @@ impl Checkpoint {
         if self.positions.contains_key(&source.id) {
             return of(&source.id);
         }
+        if let Some(former) = self.former_of(source) {
+            return former.watermark_ms;
+        }
         let replaced = self.positions.keys().filter(|id| sources.iter().all(|it| it.id != **id));
         replaced.filter_map(of).min().filter(|_| !source.reads_history())
     }
+}
+
+/// A statement's target, with each source that it reads.
+type Flow<'a> = (&'a Output, &'a Source);
+
+fn flows<'a>(plan: &'a Plan, sources: &'a [Source]) -> Vec<Flow<'a>> {
+    let of_output = |output: &'a Output| {
+        let reads = |at: &usize| output.inputs.as_ref().is_none_or(|inputs| inputs.contains(at));
+        (0..sources.len()).filter(reads).map(move |at| (output, &sources[at]))
+    };
+    plan.outputs.iter().flat_map(of_output).collect()
+}
+
+/// The tables whose statement moves to another table on the same stream, which has its own position.
+fn moved<'a>(old: &[Flow<'a>], new: &[Flow<'_>]) -> Vec<&'a Source> {
+    let has = |flows: &[Flow<'_>], (output, source): &Flow<'_>| {
+        flows.iter().any(|it| it.0.target == output.target && it.1.id == source.id)
+    };
+    let is_replaced = |flow: &&Flow<'a>| {
+        let mut added = new.iter().filter(|it| !has(old, it));
+        !has(new, flow)
+            && added.any(|it| it.0.target == flow.0.target && it.1.stream == flow.1.stream)
+    };
+    old.iter().filter(is_replaced).map(|(_, source)| *source).collect()
+}
+
+/// The removed statements that could not continue if they were restored: their topic is no longer
+/// buffered, or another statement moves their stream's position.
+fn dropped<'a>(old: &[Flow<'a>], new: &[Flow<'_>]) -> Vec<Flow<'a>> {
+    let count = |flows: &[Flow<'_>], source: &Source| {
+        flows.iter().filter(|it| it.1.stream == source.stream).count()
+    };
+    let is_dropped = |(output, source): &&Flow<'a>| {
+        let writes = |flows: &[Flow<'_>]| {
+            let same = flows.iter().filter(|it| it.0.target == output.target);
+            same.filter(|it| it.1.stream == source.stream).count()
+        };
+        let left = count(new, source);
+        writes(new) < writes(old)
+            && left < count(old, source)
+            && (left > 0 || source.binding.is_some())
+    };
+    old.iter().filter(is_dropped).copied().collect()
 }
 
 impl Locked<'_> {
@@ -112,11 +190,11 @@ impl Locked<'_> {
         // If the two differ, a change was allowed and then interrupted.
         let old = Progress::of(&term.settings(), key).filter(|old| old.sql == checkpoint.sql);
         let Some(old) = old.filter(|_| !checkpoint.suits(query, plan)) else { return Ok(()) };
-        let mut added =
-            old.changed(term, key, &query.sql, plan).sources(&term.shared.config, key)?;
-        let mut removed = old.sources(&term.shared.config, key).unwrap_or_default();
-        removed.retain(|source| added.iter().all(|it| it.id != source.id));
-        added.retain(|source| !checkpoint.positions.contains_key(&source.id));
+        let sources = old.changed(term, key, &query.sql, plan).sources(&term.shared.config, key)?;
+        let old_sources = old.sources(&term.shared.config, key).unwrap_or_default();
+        let removed = old_sources.iter().filter(|old| sources.iter().all(|it| it.id != old.id));
+        let added =
+            Vec::from_iter(sources.iter().filter(|it| checkpoint.positions_of(it).is_none()));
         // The new buffers take what arrives after the old ones were counted.
         let client = term.client(&key.vhost).await?;
         for source in &added {
@@ -126,31 +204,54 @@ impl Locked<'_> {
         let (mut state, mut backlog) = (Vec::new(), Vec::new());
         if old.plan.is_stateful {
             state.push("its open windows and joins".to_owned());
-            if checkpoint.is_finished || added.iter().any(Source::reads_history) {
+            if checkpoint.is_finished || added.iter().any(|source| source.reads_history()) {
                 state.push("its watermark, so closed windows can be written again".to_owned());
             }
         }
         if checkpoint.unsent > 0 {
             backlog.push(format!("results that are not written yet ({})", checkpoint.unsent));
         }
-        for source in &removed {
+        let (old_flows, new_flows) = (flows(&old.plan, &old_sources), flows(plan, &sources));
+        let mut restarted = moved(&old_flows, &new_flows);
+        for source in removed {
             let table = &source.input.table;
             if source.binding.is_some() {
                 let unread = term.lag(key, source, &checkpoint).await.filter(|count| *count > 0);
                 backlog.extend(unread.map(|n| format!("unread messages of table `{table}` ({n})")));
             } else if added.iter().any(|new| new.stream == source.stream) {
-                state.push(format!(
-                    "the position of table `{table}`, so records are skipped or read again"
-                ));
+                restarted.push(source);
             }
+        }
+        for source in &added {
+            let partitions = source.partitions(term, &client, &key.vhost).await?;
+            let mut former = checkpoint.former.iter().map(|former| &former.positions);
+            if former.any(|read| partitions.iter().any(|it| read.contains_key(&it.id()))) {
+                restarted.push(source);
+            }
+        }
+        for table in BTreeSet::from_iter(restarted.iter().map(|source| &source.input.table)) {
+            state.push(format!(
+                "the position of table `{table}`, so records are skipped or read again"
+            ));
+        }
+        if plan.outputs.len() < old.plan.outputs.len()
+            && term.settings().is_enabled(Behaviour::PipelineDefaults)
+        {
+            state.extend(dropped(&old_flows, &new_flows).into_iter().map(|(output, source)| {
+                format!(
+                    "the position of the removed INSERT INTO `{}` in table `{}`, so it skips \
+                     records if you restore it",
+                    output.table, source.input.table
+                )
+            }));
         }
         state.retain(|_| !allowed.state);
         backlog.retain(|_| !allowed.backlog);
         if state.is_empty() && backlog.is_empty() {
             return Ok(());
         }
-        added.retain(|source| source.binding.is_some());
-        buffers::delete(&client, added.into_iter().map(|source| source.stream).collect()).await?;
+        let unused = added.iter().filter(|source| source.binding.is_some());
+        buffers::delete(&client, unused.map(|source| Arc::clone(&source.stream)).collect()).await?;
         Err(Error::Conflict(QueryLosses { discard_state: state, discard_backlog: backlog }))
     }
 }

@@ -240,6 +240,7 @@ impl Job {
             positions,
             state_bytes: checkpoint.state_bytes,
             watermarks: watermarks.collect(),
+            memory_limit_bytes: Some(self.memory_limit_bytes),
         })
     }
 

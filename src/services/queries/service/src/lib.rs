@@ -36,6 +36,8 @@ mod stored;
 mod targets;
 mod term;
 mod trials;
+mod upstream;
+mod wiring;
 mod workers;
 
 use std::sync::Arc;

@@ -202,7 +202,8 @@ impl Request {
             job.iter().for_each(|token| term.end_job(token, Outcome::Stopped));
         };
         if let Some(plan_before) = plan_before
-            && plan_before.fingerprint == plan.fingerprint
+            && (plan_before.fingerprint == plan.fingerprint
+                || plan_before.state_fingerprint == plan.state_fingerprint)
             && before.as_ref() == Some(&old)
             && locked.checkpoint().await?.is_of(&old.definition)
         {
@@ -225,11 +226,11 @@ impl Request {
         Ok(true)
     }
 
-    /// The plan of the old SQL, if an older release has stored it without a fingerprint.
+    /// The plan of the old SQL, if an older release has stored it without its fingerprints.
     async fn plan_again(&self, old: Option<&Stored>, new: &Definition) -> Option<Plan> {
         let old = &old?.definition;
         let stored = Progress::of_sql(&self.term.settings(), &self.key, &old.sql)?;
-        if old.sql == new.sql || stored.plan.fingerprint.is_some() {
+        if old.sql == new.sql || stored.plan.state_fingerprint.is_some() {
             return None;
         }
         let plan = self.term.plan(&self.user, &self.key.vhost, old).await.ok();

@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
-use crate::loops::{Samples, Wiring};
 use crate::results::explain;
 use crate::sources::Source;
 use crate::store::{Checkpoint, Store};
 use crate::stored::{Hidden, Key, Progress, Stored};
 use crate::term::Term;
+use crate::wiring::{Samples, Wiring};
 use crate::{Error, buffers};
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -180,7 +180,7 @@ impl Locked<'_> {
             source.provide(&client).await?;
             source.unbind_others(term, &client, &key.vhost).await?;
             unused.retain(|buffer| *buffer != source.stream);
-            let own = match old.positions.get(&source.id) {
+            let own = match old.positions_of(source) {
                 Some(own) => own.clone(),
                 None => source.start(term, &client, &key.vhost).await?,
             };
@@ -191,11 +191,19 @@ impl Locked<'_> {
         let is_changed = !old.suits(definition, plan);
         let mut new = Checkpoint::clone(&old);
         if is_changed {
-            let Checkpoint { counts, committed_ms, .. } = new;
-            new = Checkpoint { counts, committed_ms, watermarks, ..Checkpoint::default() };
+            let Checkpoint { counts, committed_ms, complete_ms, .. } = new;
+            new = Checkpoint {
+                counts,
+                committed_ms,
+                complete_ms,
+                watermarks,
+                ..Checkpoint::default()
+            };
         }
+        new.former = old.former_beside(&positions);
         (new.sql, new.semantics, new.positions) = (progress.sql, definition.semantics, positions);
         new.fingerprint = plan.fingerprint.clone().or(new.fingerprint);
+        new.state_fingerprint = plan.state_fingerprint.clone().or(new.state_fingerprint);
         if *old != new {
             if let Some(refused) = store.commit(new, Vec::new(), &[], is_changed).await?.first() {
                 return Err(explain(refused, false));

@@ -97,6 +97,11 @@ impl Run {
             }
             cursors = self.look(term, job, read).await?;
         }
+        let streams = Vec::from_iter(cursors.iter().map(|cursor| cursor.partition.held.id));
+        let upstream = term.upstream(&job.vhost, &streams).await?;
+        if !upstream.is_empty() || self.sources.len() > 1 {
+            refresh(term, &mut cursors).await?;
+        }
         let now_ms = self.now_ms.fetch_max(now_ms, Ordering::Relaxed).max(now_ms);
         let now_ms = calendar.to_unix(Time::from_millis(now_ms)).as_millis();
         let mut readers = cursors.iter().filter(|cursor| cursor.has_records()).count() as u64;
@@ -116,7 +121,9 @@ impl Run {
             let Records { first, count, tail, unpacked, metadata, .. } = part;
             tails.push(tail);
             let name = match &self.sources[*input].input.source {
-                Endpoint::Topic { name } | Endpoint::Exchange { name, .. } => name.clone(),
+                Endpoint::Topic { name }
+                | Endpoint::Exchange { name, .. }
+                | Endpoint::Firehose { name } => name.clone(),
                 _ => partition.stream.to_string(),
             };
             let (id, end, is_closed) = (partition.id(), partition.held.next, partition.is_closed());
@@ -132,6 +139,7 @@ impl Run {
                 end,
                 is_closed,
                 waits_for_parents: *waits,
+                upstream: upstream.get(&partition.held.id).cloned(),
             });
         }
         tails.insert(0, frame::encode(&Fetched { partitions, now_ms }));
@@ -184,6 +192,20 @@ impl Run {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Takes the ends of all partitions at one moment, so that a commit is seen whole or not at all.
+async fn refresh(term: &Term, cursors: &mut [Cursor]) -> Result<(), CommandError> {
+    let ids = Vec::from_iter(cursors.iter().map(|cursor| cursor.partition.held.id));
+    let now = term.shared.broker.inspect(move |leader| {
+        let end =
+            |id| Some(leader.dispatcher().stream_status(leader.ledger(), id)?.description.next);
+        Vec::from_iter(ids.into_iter().map(end))
+    });
+    for (cursor, now) in cursors.iter_mut().zip(now.await.ok_or(CommandError::NotLeader)?) {
+        cursor.partition.held.next = now.unwrap_or(cursor.partition.held.next);
+    }
+    Ok(())
 }
 
 /// The log time of the last committed entry. Records that are committed later are not older.

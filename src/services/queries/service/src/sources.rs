@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_broker::topology::is_service_queue;
-use isthmus_broker::{Access, Client, Leader, decide};
+use isthmus_broker::{Access, Client, FORMAT_6, Leader, decide};
+use isthmus_model::internal::firehose_buffer;
 use isthmus_model::mqtt::Reserved;
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::stream::{self, Offset, StreamDescription};
 use isthmus_model::{
-    Action, BindingDef, CommandError, Destination, QueueId, Resource, Table, TopologyChange,
+    Action, BindingDef, CommandError, Destination, NOT_YET, QueueId, Resource, SettingKey,
+    SettingKind, Table, TopologyChange,
 };
 use isthmus_query_protocol::{Endpoint, Input, Plan, Start};
 
@@ -25,7 +27,7 @@ pub(crate) struct Source {
     /// Stays the same if the SQL changes elsewhere. Positions are stored under it.
     pub(crate) id: String,
     pub(crate) input: Input,
-    /// The stream or super stream, or the buffer.
+    /// The stream or super stream, or the buffer of a topic, exchange or delivery stream.
     pub(crate) stream: Arc<str>,
     /// What feeds the buffer.
     pub(crate) binding: Option<BindingDef>,
@@ -99,6 +101,30 @@ pub(crate) async fn find_streams(
     Ok((partitions.await.ok_or(CommandError::NotLeader)?, Some(routes)))
 }
 
+/// The stream that buffers the direct puts of the delivery stream `name`.
+pub(crate) async fn find_delivery_stream(
+    term: &Term,
+    client: &Client,
+    vhost: &Arc<str>,
+    name: &str,
+) -> Result<Vec<Partition>, Error> {
+    if term
+        .settings()
+        .get(&SettingKey::of_vhost(SettingKind::DeliveryStream, vhost, name))
+        .is_none()
+    {
+        return Err(Error::invalid(format!(
+            "there is no delivery stream '{name}' in vhost '{vhost}'; create it first"
+        )));
+    }
+    match find_streams(term, client, vhost, &firehose_buffer(name)).await {
+        Err(Error::Broker(CommandError::NotFound(_))) => Err(Error::invalid(format!(
+            "delivery stream '{name}' takes no direct puts; use its source stream"
+        ))),
+        found => Ok(found?.0),
+    }
+}
+
 /// Fails unless the exchange exists.
 pub(crate) async fn find_exchange(client: &Client, name: &Arc<str>) -> Result<(), Error> {
     if name.is_empty() {
@@ -109,7 +135,8 @@ pub(crate) async fn find_exchange(client: &Client, name: &Arc<str>) -> Result<()
 
 /// What identifies the source of an input.
 pub(crate) fn origin(input: &Input) -> (&Endpoint, Option<Start>) {
-    (&input.source, matches!(input.source, Endpoint::Stream { .. }).then_some(input.start))
+    let has_history = matches!(input.source, Endpoint::Stream { .. } | Endpoint::Firehose { .. });
+    (&input.source, has_history.then_some(input.start))
 }
 
 /// An id for the source of `input`. Two tables over one stream have a position each.
@@ -181,9 +208,12 @@ impl Source {
             Endpoint::Exchange { name, routing_key } => {
                 Some((name.as_str().into(), routing_key.as_str().into()))
             }
-            Endpoint::Queue { .. } | Endpoint::Firehose { .. } => {
-                return Err(Error::invalid("queues and delivery streams cannot be read"));
+            Endpoint::Firehose { name } => {
+                check_name(name)?;
+                stream = firehose_buffer(name);
+                None
             }
+            Endpoint::Queue { .. } => return Err(Error::invalid("queues cannot be read")),
         };
         let binding = bound_to.map(|(source, routing_key)| BindingDef {
             source,
@@ -196,6 +226,10 @@ impl Source {
         Ok(Source { id, input: input.clone(), stream, binding, buffer_bytes })
     }
 
+    fn delivery_stream(&self) -> Option<&str> {
+        if let Endpoint::Firehose { name } = &self.input.source { Some(name) } else { None }
+    }
+
     /// Checks that it exists and that `access` may read it. Its buffer need not exist.
     pub(crate) async fn check(
         &self,
@@ -204,6 +238,13 @@ impl Source {
         vhost: &Arc<str>,
         access: &mut dyn Access,
     ) -> Result<(), Error> {
+        if self.delivery_stream().is_some() {
+            self.permit(access, &[]).await?;
+            if term.shared.broker.format().in_use < FORMAT_6 {
+                let why = format!("queries cannot read delivery streams yet: {NOT_YET}");
+                return Err(CommandError::DefinitionNeedsUpgrade(why).into());
+            }
+        }
         let checked = match &self.binding {
             None => match self.partitions(term, client, vhost).await {
                 Ok(partitions) => return self.permit(access, &partitions).await,
@@ -223,12 +264,13 @@ impl Source {
         access: &mut dyn Access,
         partitions: &[Partition],
     ) -> Result<(), Error> {
-        let permitted = decide(access, |access| match &self.binding {
-            Some(BindingDef { source, routing_key, .. }) => {
+        let permitted = decide(access, |access| match (&self.binding, self.delivery_stream()) {
+            (Some(BindingDef { source, routing_key, .. }), _) => {
                 access.check(Action::Read, Resource::Exchange(source))?;
                 access.check_topic(Action::Read, source, routing_key)
             }
-            None => partitions
+            (_, Some(name)) => access.check(Action::Read, Resource::Queue(name)),
+            _ => partitions
                 .iter()
                 .try_for_each(|it| access.check(Action::Read, Resource::Queue(&it.stream))),
         });
@@ -269,8 +311,11 @@ impl Source {
         client: &Client,
         vhost: &Arc<str>,
     ) -> Result<Vec<Partition>, Error> {
-        let found = find_streams(term, client, vhost, &self.stream).await;
-        Ok(found.map_err(|error| error.of_table(&self.input.table))?.0)
+        let found = match self.delivery_stream() {
+            Some(name) => find_delivery_stream(term, client, vhost, name).await,
+            None => find_streams(term, client, vhost, &self.stream).await.map(|found| found.0),
+        };
+        found.map_err(|error| error.of_table(&self.input.table))
     }
 
     /// Fails if its buffer has lost its binding, which goes with the exchange.

@@ -88,6 +88,7 @@ impl Term {
                 restarts: live.restarts,
                 lag: at.unsent,
                 watermark_ms: at.watermark_ms,
+                watermark_held_by: at.stall.clone().filter(|_| live.is_open).map(convert::stall),
                 last_commit_ms: at.committed_ms,
                 state_bytes: at.state_bytes,
                 memory_bytes: if live.is_open { at.memory_bytes } else { 0 },

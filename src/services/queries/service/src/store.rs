@@ -17,7 +17,7 @@ use isthmus_model::{
     PublishException, QueueDef, RecordAddress, RecordFlags, Reply, Token, TopologyChange,
     TransactOp, TransactionId,
 };
-use isthmus_query_protocol::{Counts, PART_BYTES_MAX};
+use isthmus_query_protocol::{Counts, PART_BYTES_MAX, Stall};
 use serde::{Deserialize, Serialize};
 
 use crate::reading::browse;
@@ -37,10 +37,15 @@ pub(crate) struct Checkpoint {
     pub(crate) sql: String,
     /// See [`isthmus_query_protocol::Plan::fingerprint`].
     pub(crate) fingerprint: Option<String>,
+    /// See [`isthmus_query_protocol::Plan::state_fingerprint`].
+    pub(crate) state_fingerprint: Option<String>,
     #[serde(default)]
     pub(crate) semantics: QuerySemantics,
     /// The next offsets, by source and partition.
     pub(crate) positions: BTreeMap<String, BTreeMap<String, Offset>>,
+    /// The sources that edits have removed, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former: Vec<Former>,
     /// The generation and offset at which the state begins.
     pub(crate) base: (u64, Offset),
     pub(crate) state_bytes: u64,
@@ -56,6 +61,18 @@ pub(crate) struct Checkpoint {
     /// When a job last committed.
     pub(crate) committed_ms: Option<u64>,
     pub(crate) is_finished: bool,
+    /// See [`isthmus_query_protocol::Commit::complete_ms`].
+    #[serde(default)]
+    pub(crate) complete_ms: u64,
+    pub(crate) stall: Option<Stall>,
+}
+
+/// Where a removed source continues if it is restored.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Former {
+    pub(crate) id: String,
+    pub(crate) positions: BTreeMap<String, Offset>,
+    pub(crate) watermark_ms: Option<i64>,
 }
 
 /// One query's stored state. After any error but [`Error::Busy`] it must be loaded again.

@@ -11,13 +11,13 @@ use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{
     Action, BatchBuilder, CommandError, EncodingId, Properties, RecordAddress, RecordFlags, Reply,
-    Resource, SettingKey, SettingKind, TopologyChange,
+    Resource, TopologyChange,
 };
 use isthmus_query_protocol::frame::Record;
 use isthmus_query_protocol::{Endpoint, Format, Output};
 
 use crate::results::{Numbered, Tail, Unwritable, Written, rejection};
-use crate::sources::{check_name, find_exchange, find_streams};
+use crate::sources::{check_name, find_delivery_stream, find_exchange, find_streams};
 use crate::store::addressed_to;
 use crate::stored::Key;
 use crate::term::Term;
@@ -148,20 +148,8 @@ impl Writer<'_> {
 
     async fn find_delivery_stream(&mut self, name: &str) -> Result<Target, Error> {
         self.permit_queue(Action::Write, name).await?;
-        let vhost = &self.key.vhost;
-        let setting = SettingKey::of_vhost(SettingKind::DeliveryStream, vhost, name);
-        if self.term.settings().get(&setting).is_none() {
-            return Err(Error::invalid(format!(
-                "there is no delivery stream '{name}' in vhost '{vhost}'; create it first"
-            )));
-        }
-        let stream = firehose_buffer(name);
-        match find_streams(self.term, self.client, vhost, &stream).await {
-            Err(Error::Broker(CommandError::NotFound(_))) => Err(Error::invalid(format!(
-                "delivery stream '{name}' takes no direct puts; write to its source stream"
-            ))),
-            found => found.map(|_| Target::Firehose(stream)),
-        }
+        find_delivery_stream(self.term, self.client, &self.key.vhost, name).await?;
+        Ok(Target::Firehose(firehose_buffer(name)))
     }
 
     /// Why `tail` must wait, if it has results for a delivery stream whose backlog is full.

@@ -40,7 +40,7 @@ pub(crate) fn plan(source: Endpoint, targets: &[Endpoint]) -> Plan {
         inputs: vec![Input { table: "i".into(), source, start: Start::Earliest }],
         outputs: targets.iter().map(output).collect(),
         is_stateful: true,
-        fingerprint: None,
+        ..Plan::default()
     }
 }
 

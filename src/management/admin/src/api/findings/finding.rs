@@ -93,6 +93,8 @@ kinds! {
     QueryFailed "query_failed" Warning,
     QueryWithoutWorker "query_without_worker" Warning,
     QueryBehind "query_behind" Warning,
+    QueryStalled "query_stalled" Warning,
+    QueryMemory "query_memory" Warning,
     QueryRejects "query_rejects" Warning,
     KinesisThrottled "kinesis_throttled" Warning,
     KinesisConsumerBehind "kinesis_consumer_behind" Warning,

@@ -12,6 +12,12 @@ use crate::api::findings::words::{counted, growing, quoted};
 /// How long rejected and missed records are reported.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
 
+/// Longer than the default idle timeout, which ends most stalls.
+const STALL_GRACE: Duration = Duration::from_secs(90);
+
+/// A growing hash table briefly needs more memory than it keeps.
+const MEMORY_PERCENT: u64 = 60;
+
 #[derive(Debug, Default)]
 struct Trends {
     lag: Growth,
@@ -57,6 +63,26 @@ impl Checks {
                     finding(Kind::QueryBehind, "is falling behind", growing(rate, lag), advice)
                 }),
             });
+            found.extend(query.watermark_held_by.as_ref().map(|stall| {
+                let reason = format!("Its windows and joins wait for {stall}.");
+                let advice = match stall.upstream_query {
+                    Some(_) => "Resume or fix that query, or delete it if it is no longer needed.",
+                    None => {
+                        "Check that partition's publishers and their clocks. If it is often quiet, \
+                         lower 'scan.watermark.idle-timeout'."
+                    }
+                };
+                finding(Kind::QueryStalled, "has a stalled watermark", reason, advice)
+                    .after(STALL_GRACE)
+            }));
+            let percent = query.memory_bytes.saturating_mul(100) / query.memory_limit_bytes.max(1);
+            found.extend((percent >= MEMORY_PERCENT).then(|| {
+                let limit = query.memory_limit_bytes >> 20;
+                let reason = format!("It uses {percent}% of {limit} MiB, and fails at the limit.");
+                let advice = "Raise the limit with `isthmus queries update --memory-limit`, which \
+                              keeps the state, or shorten its windows or 'over.state-ttl'.";
+                finding(Kind::QueryMemory, "is near its memory limit", reason, advice)
+            }));
             let counts = query.counts_of_term;
             let missed = trends.missed.observe(counts.missed, MEMORY, now);
             found.extend((missed > 0).then(|| {

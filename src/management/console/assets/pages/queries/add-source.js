@@ -42,7 +42,7 @@ export function addSource(vhost, sql, onInsert) {
     proposal.update()
     setText(state, 'Starting…')
     stop = runPreview(vhost, { sql: `${createTable('sample', COLUMNS, source, { format: 'raw' })}SELECT * FROM \`sample\`` }, {
-      onStart: () => setText(state, source.connector === 'stream' ? 'Waiting for records…'
+      onStart: () => setText(state, ['stream', 'firehose'].includes(source.connector) ? 'Waiting for records…'
         : 'Waiting for messages. Only those that are published from now on are sampled.'),
       onRows(rows) {
         if (rows.length === 0) return

@@ -11,7 +11,7 @@ const LISTS = { stream: 'streams', exchange: 'exchanges', queue: 'queues', fireh
 /** @param {string} vhost @param {'Source' | 'Target'} role */
 export function endpointField(vhost, role) {
   const isSource = role === 'Source'
-  const offered = Object.entries(CONNECTORS).filter(([name]) => !isSource || !['queue', 'firehose'].includes(name))
+  const offered = Object.entries(CONNECTORS).filter(([name]) => !isSource || name !== 'queue')
   const kind = select({ onchange: update }, offered)
   const name = picker('Name', () => path`${LISTS[kind.value]}/${vhost}`)
   const text = { autocapitalize: 'none', spellcheck: 'false' }

@@ -144,9 +144,11 @@ function statistics({ lag, counts }, rates) {
 
 /** @param {Api.QueryStatus} query @returns {import('../../ui/card.js').Property[]} */
 function details(query) {
-  const { vhost, watermark_ms: watermark, last_commit_ms: commit, rejected_stream: stream } = query
+  const { vhost, watermark_ms: watermark, watermark_held_by: stall, last_commit_ms: commit, rejected_stream: stream } = query
   return [
     ['Watermark', watermark !== null && Math.abs(watermark) <= DATE_MS_MAX && date(watermark)],
+    ['Held back by', stall && `Partition ${stall.partition} of table ${stall.table}` +
+      (stall.upstream_query ? `, which waits for query ${stall.upstream_query}` : '')],
     ['Last commit', commit !== null && ago(commit)],
     ['Rejected records', el('a', { href: `${link('streams', vhost, stream)}?tab=messages` }, stream)],
     ['Semantics', query.semantics === 'flink' ? 'Flink' : 'Legacy'],

@@ -1,73 +1,82 @@
-//! Keeps partitions and joined tables aligned in time. All windows between the slowest and the
+//! Keeps partitions and joined tables aligned in event time. All windows between the slowest and the
 //! fastest are open at once, so reading ahead would need memory in proportion to the backlog.
 
-use isthmus_query_protocol::{Position, Wanted};
+use isthmus_query_protocol::Stall;
 
-use super::{Clock, Input};
-use crate::plan::Program;
+use super::Input;
+use super::partition::Partition;
+use crate::ops::Graph;
 
-/// How far a partition may be ahead of the slowest.
+/// How far a partition may be ahead of the slowest, beyond the watermark's delay.
 const DRIFT_MS: i64 = 1_000;
 
 /// A query with less state than this reads past a quiet partition.
 const STATE_BYTES_MIN: usize = 1 << 20;
 
-fn clock(input: &Input) -> Clock {
-    if input.has_event_time() { Clock::Event } else { Clock::Arrival }
-}
+/// Live traffic waits for a quiet partition only once the state has this share of the memory limit.
+/// Results and snapshots need the rest.
+const LIVE_SHARE: u64 = 4;
 
-/// The inputs that `input` is aligned with, itself included.
-fn peers<'a>(inputs: &'a [Input], input: &'a Input) -> impl Iterator<Item = &'a Input> {
+/// A partition that is further behind is reported.
+const STALL_MS: i64 = 60_000;
+
+/// The inputs with event time that `input` is aligned with, itself included.
+fn peers<'a>(inputs: &'a [Input], input: &'a Input) -> impl Iterator<Item = &'a Input> + Clone {
     let all = input.usage.peers.iter().map(|peer| &inputs[*peer]);
-    all.filter(|peer| clock(peer) == clock(input))
+    all.filter(|peer| peer.has_event_time() && input.has_event_time())
 }
 
-/// The partitions of the next read. Those that are ahead are paused.
-pub fn wanted(program: &mut Program) -> Vec<Wanted> {
-    let (inputs, mut wanted) = (&program.inputs, Vec::new());
-    for (index, input) in inputs.iter().enumerate() {
-        let clock = clock(input);
-        let slowest = peers(inputs, input).filter_map(|peer| peer.progress.slowest(clock)).min();
-        let limit = slowest.map_or(i64::MAX, |time| time.saturating_add(DRIFT_MS));
-        for (id, partition) in &input.progress.partitions {
-            let is_paused = partition.newest.of(clock) > limit
-                || partition.allowance() == Some(0)
-                || (partition.is_blocked && is_ahead_of_quiet(inputs, input, id));
-            let position =
-                Position { input: index, partition: id.clone(), offset: partition.position };
-            wanted.push(Wanted { position, is_paused });
-        }
-    }
-    for Wanted { position, is_paused } in &wanted {
-        let progress = &mut program.inputs[position.input].progress;
-        progress.partition(&position.partition).is_paused = *is_paused;
-    }
-    wanted
+fn partitions<'a>(
+    inputs: &'a [Input],
+    input: &'a Input,
+) -> impl Iterator<Item = &'a Partition> + Clone {
+    peers(inputs, input).flat_map(|peer| peer.progress.partitions.values())
 }
 
-fn is_ahead_of_quiet(inputs: &[Input], input: &Input, id: &str) -> bool {
-    let Some(time) = input.progress.replayed_time(id) else { return false };
+fn drift(inputs: &[Input], input: &Input) -> i64 {
+    DRIFT_MS + peers(inputs, input).map(|peer| peer.progress.delay).max().unwrap_or(0)
+}
+
+/// A partition of `input` that is behind this event time keeps another one waiting.
+pub fn floor(inputs: &[Input], input: &Input) -> i64 {
+    let newest = partitions(inputs, input).map(|it| it.newest.event).max();
+    newest.map_or(i64::MIN, |time| time.saturating_sub(drift(inputs, input)))
+}
+
+/// A partition of `input` that has passed this event time waits for the others' backlogs.
+pub fn ceiling(inputs: &[Input], input: &Input) -> i64 {
+    let slowest = peers(inputs, input).filter_map(|peer| peer.progress.slowest()).min();
+    slowest.map_or(i64::MAX, |time| time.saturating_add(drift(inputs, input)))
+}
+
+/// Whether the partitions of an input, at this event time, must wait until a quiet partition catches
+/// up or becomes idle.
+pub fn must_wait(
+    (inputs, graph): (&[Input], &Graph),
+    (input, time): (&Input, i64),
+    memory_limit_bytes: u64,
+) -> bool {
     let mut quiet = peers(inputs, input).filter_map(|peer| peer.progress.slowest_quiet());
-    quiet.any(|quiet| time > quiet.saturating_add(DRIFT_MS))
-}
-
-/// Whether a partition's next record must wait until a quiet partition catches up or becomes idle.
-pub fn must_wait(program: &mut Program, input: usize, id: &str, arrival_ms: u64) -> bool {
-    let inputs = &mut program.inputs;
-    let is_blocked = is_ahead_of_quiet(inputs, &inputs[input], id)
-        && program.graph.held().map(|it| it.operator.bytes()).sum::<usize>() > STATE_BYTES_MIN;
-    inputs[input].progress.partition(id).is_blocked = is_blocked;
-    if is_blocked {
-        for peer in inputs[input].usage.peers.clone() {
-            inputs[peer].progress.backdate_quiet(arrival_ms as i64);
-        }
-    }
-    is_blocked
+    let is_live = input.progress.is_live(time);
+    let bytes_max =
+        if is_live { (memory_limit_bytes / LIVE_SHARE) as usize } else { STATE_BYTES_MIN };
+    quiet.any(|quiet| time > quiet.saturating_add(drift(inputs, input)))
+        && graph.state_bytes() > bytes_max
 }
 
 /// Updates all watermarks. An idle input follows its peers, so that it does not hold them back.
 pub fn update(inputs: &mut [Input]) {
-    inputs.iter_mut().for_each(|input| input.progress.update());
+    for at in 0..inputs.len() {
+        let all = partitions(inputs, &inputs[at]);
+        let active = all.clone().filter(|it| it.is_open() && !it.is_idle).map(Partition::time);
+        let time = active.min().or_else(|| all.clone().map(|it| it.newest.event).max());
+        let followed = all.filter_map(|it| it.last_arrival).max().zip(time);
+        let progress = &mut inputs[at].progress;
+        if let Some(followed) = followed {
+            progress.partitions.values_mut().for_each(|partition| partition.follow(followed));
+        }
+        progress.update();
+    }
     for at in 0..inputs.len() {
         if !inputs[at].progress.is_idle() {
             continue;
@@ -78,4 +87,24 @@ pub fn update(inputs: &mut [Input]) {
         let watermark = &mut inputs[at].progress.watermarks.event;
         *watermark = followed.map_or(*watermark, |followed| followed.max(*watermark));
     }
+}
+
+/// The partition without a backlog that holds a watermark furthest behind its peers. While a backlog
+/// waits for it, they cannot get far ahead.
+pub fn stall(inputs: &[Input], is_waiting: impl Fn(usize) -> bool) -> Option<Stall> {
+    let stalls = inputs.iter().enumerate().filter_map(|(at, input)| {
+        let newest = partitions(inputs, input).map(|it| it.newest.event).max()?;
+        let slowest = input.progress.quiet().min_by_key(|it| it.time())?;
+        let behind = newest.saturating_sub(slowest.time());
+        let is_stalled = behind > if is_waiting(at) { DRIFT_MS } else { STALL_MS };
+        is_stalled.then_some((behind, input, slowest))
+    });
+    let (behind, input, partition) = stalls.max_by_key(|(behind, ..)| *behind)?;
+    let upstream = partition.upstream.as_ref().filter(|it| it.complete_ms.is_some());
+    Some(Stall {
+        table: input.usage.table.name.clone(),
+        partition: partition.name.clone(),
+        behind_ms: (partition.time() > i64::MIN).then_some(behind as u64),
+        upstream_query: upstream.map(|upstream| upstream.query.clone()),
+    })
 }

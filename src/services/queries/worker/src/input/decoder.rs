@@ -23,10 +23,9 @@ use crate::problem;
 /// The years 0 to 9999, in which no sum of a time and intervals overflows.
 const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_800_000;
 
-/// Neighbouring records of one partition.
+/// Records of one table.
 #[derive(Clone, Copy)]
 pub struct Records<'a> {
-    pub partition: &'a str,
     /// One for each record.
     pub envelopes: &'a [Envelope<'a>],
     pub records: &'a [Record<'a>],
@@ -121,9 +120,9 @@ impl Decoder {
                     from.envelopes.iter().map(|it| it.offset as i64),
                 )),
                 Origin::Property(property) => property.column(from.envelopes),
-                Origin::Partition => {
-                    Arc::new(StringArray::from_iter_values(each().map(|_| from.partition)))
-                }
+                Origin::Partition => Arc::new(StringArray::from_iter_values(
+                    from.envelopes.iter().map(|it| it.partition),
+                )),
             }
         };
         let mut columns: Vec<ArrayRef> =

@@ -1,5 +1,6 @@
 //! The messages of a read. The broker unpacks a KPL aggregate into records with one offset.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, StringArray};
@@ -53,44 +54,96 @@ impl Property {
 /// What the records of one message share.
 #[derive(Clone, Copy)]
 pub struct Envelope<'a> {
+    pub partition: &'a str,
     pub offset: u64,
     pub metadata: Option<&'a Metadata>,
 }
 
-/// Records of one partition, each with its envelope.
-pub struct Messages<'a> {
+/// Records that are decoded together.
+#[derive(Default)]
+pub struct Batch<'a> {
     pub records: Vec<Record<'a>>,
-    envelopes: Vec<Envelope<'a>>,
+    /// One for each record.
+    pub envelopes: Vec<Envelope<'a>>,
 }
 
-impl<'a> Messages<'a> {
+/// A position cannot be inside a message, so its records are always read together.
+#[derive(Clone)]
+pub struct Message {
+    pub arrival_ms: u64,
+    pub records: usize,
+    pub bytes: Range<usize>,
+}
+
+/// The messages that one read has returned for a partition.
+pub struct Messages {
+    name: String,
+    first: u64,
+    index: Vec<Message>,
+    bytes: Vec<u8>,
+    metadata: Vec<Metadata>,
+    /// The index of the first one that was not processed.
+    pub next: usize,
+}
+
+impl Messages {
     /// Takes the messages of `partition` off `tail`, and keeps at most `allowance` of them.
     pub fn read(
-        partition: &'a Partition,
-        tail: &mut &'a [u8],
+        partition: Partition,
+        tail: &mut &[u8],
         allowance: Option<u64>,
-    ) -> Result<Self, Malformed> {
-        let (mut records, mut envelopes) = (Vec::new(), Vec::new());
-        for at in 0..partition.count {
-            let (offset, metadata) = (partition.first + at, partition.metadata.get(at as usize));
-            for _ in 0..partition.unpacked.get(&offset).copied().unwrap_or(1) {
-                let record = Record::read(tail)?;
-                if allowance.is_none_or(|count| at < count) {
-                    records.push(record);
-                    envelopes.push(Envelope { offset, metadata });
-                }
+    ) -> Result<Messages, Malformed> {
+        let Partition { name, first, count, unpacked, metadata, .. } = partition;
+        let (all, mut index, mut arrival_ms) = (*tail, Vec::new(), 0);
+        for offset in first..first + count {
+            let (start, records) = (all.len() - tail.len(), *unpacked.get(&offset).unwrap_or(&1));
+            for _ in 0..records {
+                arrival_ms = Record::read(tail)?.time_ms;
             }
+            index.push(Message { arrival_ms, records, bytes: start..all.len() - tail.len() });
         }
-        Ok(Messages { records, envelopes })
+        index.truncate(allowance.unwrap_or(count).min(count) as usize);
+        let bytes = all[..index.last().map_or(0, |last| last.bytes.end)].to_vec();
+        Ok(Messages { name, first, index, bytes, metadata, next: 0 })
     }
 
-    /// Parts of about `count` records. A position cannot be inside a message, so none is split.
-    pub fn steps(&self, count: usize) -> impl Iterator<Item = (&[Record<'a>], &[Envelope<'a>])> {
-        let (mut records, mut envelopes) = (&self.records[..], &self.envelopes[..]);
-        std::iter::from_fn(move || {
-            let last = envelopes.get(count - 1).or(envelopes.last())?.offset;
-            let end = envelopes.partition_point(|it| it.offset <= last);
-            records.split_off(..end).zip(envelopes.split_off(..end))
-        })
+    pub fn get(&self, at: usize) -> Option<&Message> {
+        self.index.get(at)
+    }
+
+    /// The messages that were not processed.
+    pub fn rest(&self) -> &[Message] {
+        &self.index[self.next..]
+    }
+
+    /// The offset of the first of them.
+    pub fn position(&self) -> u64 {
+        self.first + self.next as u64
+    }
+
+    /// The offset after the last of them.
+    pub fn end(&self) -> u64 {
+        self.first + self.index.len() as u64
+    }
+
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Whether less than a quarter is left.
+    pub fn is_low(&self) -> bool {
+        4 * self.rest().len() < self.index.len()
+    }
+
+    /// Appends the records of the messages in `range`.
+    pub fn copy_to<'a>(&'a self, range: Range<usize>, batch: &mut Batch<'a>) {
+        for at in range {
+            let (offset, metadata) = (self.first + at as u64, self.metadata.get(at));
+            let mut bytes = &self.bytes[self.index[at].bytes.clone()];
+            while !bytes.is_empty() {
+                batch.records.push(Record::read(&mut bytes).expect("it was read before"));
+                batch.envelopes.push(Envelope { partition: &self.name, offset, metadata });
+            }
+        }
     }
 }

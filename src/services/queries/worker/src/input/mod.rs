@@ -2,12 +2,15 @@
 
 pub mod alignment;
 mod bodies;
+mod clocks;
 mod decoder;
 mod json_array;
 mod json_boolean;
 mod json_text;
 mod json_timestamp;
+pub mod merge;
 pub mod messages;
+mod partition;
 pub mod progress;
 
 use std::collections::BTreeSet;
@@ -19,8 +22,10 @@ use isthmus_query_protocol::frame::Record;
 use isthmus_query_protocol::{Format, Needs, Semantics};
 use serde::{Deserialize, Serialize};
 
-use self::decoder::{Decoder, Records};
-use self::messages::{Envelope, Property};
+use self::decoder::{Decoder, Readable, Records};
+use self::merge::Piece;
+use self::messages::{Batch, Envelope, Property};
+use self::partition::FutureTimes;
 use self::progress::Progress;
 use crate::ops::window::Window;
 use crate::ops::{batch, times};
@@ -41,9 +46,13 @@ pub struct Watermarks {
     pub arrival: i64,
 }
 
-impl Watermarks {
-    pub const NONE: Watermarks = Watermarks { event: i64::MIN, arrival: i64::MIN };
+impl Default for Watermarks {
+    fn default() -> Watermarks {
+        Watermarks { event: i64::MIN, arrival: i64::MIN }
+    }
+}
 
+impl Watermarks {
     pub fn of(self, clock: Clock) -> i64 {
         if clock == Clock::Event { self.event } else { self.arrival }
     }
@@ -136,28 +145,42 @@ impl Input {
         self.time_column.is_some()
     }
 
-    /// Reads the next `messages` of a partition. Returns rows, each with the watermarks after them.
-    ///
-    /// The result is as if the watermark followed every record, however the records are batched: the
-    /// rows are cut before each one for which that makes a difference.
+    /// The earliest event time in `batch`, as it would count for the watermark.
+    fn earliest_time(&self, batch: &Batch<'_>) -> Result<Option<i64>> {
+        let (records, envelopes) = &self.split(batch);
+        let from = Records { envelopes, records, arrived_after: i64::MIN };
+        let Readable { rows, records: read, .. } = self.decoder.decode(from, self.time_column)?;
+        let correct = |(time, at): (&i64, &usize)| match &records[*at] {
+            _ if !self.usage.table.options.defers_future => *time,
+            record => self.progress.clocks.correct(record.key, *time, record.time_ms as i64),
+        };
+        Ok(self.times(&rows).iter().zip(&read).map(correct).min())
+    }
+
+    fn split<'a>(&self, batch: &Batch<'a>) -> (Vec<Record<'a>>, Vec<Envelope<'a>>) {
+        let format = self.usage.table.options.format;
+        json_array::split(format, &batch.records, batch.envelopes.iter().copied())
+    }
+
+    fn times<'r>(&self, rows: &'r RecordBatch) -> &'r [i64] {
+        let column = self.time_column.filter(|_| rows.num_rows() > 0);
+        column.map_or(&[], |column| times(rows, column))
+    }
+
+    /// Reads the next records. Returns rows, each with the watermarks after them.
     pub fn read(
         &mut self,
-        id: &str,
-        (messages, envelopes): (&[Record<'_>], &[Envelope<'_>]),
+        Piece { batch, ends, .. }: &Piece<'_>,
         outbox: &mut Outbox,
     ) -> Result<Vec<(Decoded, Watermarks)>> {
-        let (mut sent, others) = (self.progress.watermarks, self.progress.least_of_others(id));
-        let (delay, defers_future) = (self.progress.delay, self.usage.table.options.defers_future);
-        let partition = self.progress.partition(id);
-        let format = self.usage.table.options.format;
-        let next = envelopes.last().map_or(partition.position, |last| last.offset + 1);
-        let (records, envelopes) = &json_array::split(format, messages, envelopes.iter().copied());
-        let from =
-            Records { partition: &partition.name, envelopes, records, arrived_after: sent.arrival };
+        let (sent, table) = (self.progress.watermarks, Arc::clone(&self.usage.table));
+        let (records, envelopes) = &self.split(batch);
+        let from = Records { envelopes, records, arrived_after: sent.arrival };
         let readable = self.decoder.decode(from, self.time_column)?;
+        outbox.counts.read += records.len() as u64;
         let mut reject = |reason, error: &str, at: usize| {
-            let (table, offset) = (&self.usage.table.name, envelopes[at].offset);
-            let source = Source { table, partition: from.partition, offset, key: records[at].key };
+            let Envelope { partition, offset, .. } = envelopes[at];
+            let source = Source { table: &table.name, partition, offset, key: records[at].key };
             outbox.reject(reason, error, Some(source), records[at].body);
         };
         readable.unreadable.iter().for_each(|(at, error)| reject(Reason::Unreadable, error, *at));
@@ -173,58 +196,92 @@ impl Input {
             }
             statements = Statements::Timed;
         }
-        let (mut newest, mut newest_key) = (partition.newest, partition.newest_key.as_str());
-        let column = self.time_column.filter(|_| rows.num_rows() > 0);
-        for (row, &time) in column.map_or(&[][..], |column| times(rows, column)).iter().enumerate()
-        {
-            let record = &records[readable.records[row]];
-            let due = partition.future.take_due(record.time_ms as i64);
-            if due > newest.event {
-                (newest.event, newest_key) = (due, "");
+        if !self.times(rows).is_empty() {
+            let late = &mut |error: &str, at| reject(Reason::Late, error, at);
+            for (row, event) in self.track_times(ends[0].0, records, &readable, late) {
+                let rows = Decoded(rows.slice(first, row - first), statements);
+                pieces.push((rows, Watermarks { event, ..sent }));
+                first = row;
             }
-            let own = newest.event.saturating_sub(delay);
-            let watermark = sent.event.max(others.min(own));
-            if defers_future && time > record.time_ms as i64 {
-                partition.future.add(time);
-            } else if time > newest.event {
-                (newest.event, newest_key) = (time, record.key);
+        }
+        for (id, position, arrival_ms) in ends {
+            self.progress.note_read(id, *position, *arrival_ms);
+        }
+        if rows.num_rows() > 0 {
+            let rest = rows.slice(first, rows.num_rows() - first);
+            pieces.push((Decoded(rest, statements), self.progress.watermarks));
+        }
+        Ok(pieces)
+    }
+
+    /// Follows the event times of a partition's rows, of which there is at least one.
+    ///
+    /// The result is as if the watermark followed every record, however the records are batched. It
+    /// returns each row for which that makes a difference, with the watermark before it.
+    fn track_times(
+        &mut self,
+        id: &str,
+        records: &[Record<'_>],
+        readable: &Readable,
+        reject_late: &mut dyn FnMut(&str, usize),
+    ) -> Vec<(usize, i64)> {
+        let (times, others) = (self.times(&readable.rows), self.progress.least_of_others(id));
+        let defers_future = self.usage.table.options.defers_future;
+        let Progress { watermarks, partitions, clocks, delay, .. } = &mut self.progress;
+        let partition = partitions.entry(id.to_owned()).or_default();
+        let stored_key = std::mem::take(&mut partition.newest_key);
+        let (mut newest_key, mut cuts) = (stored_key.as_str(), Vec::new());
+        for (row, (&time, &at)) in times.iter().zip(&readable.records).enumerate() {
+            let (key, arrival) = (records[at].key, records[at].time_ms as i64);
+            if clocks.are_mixed() {
+                partition.future = FutureTimes::default();
+            }
+            if partition.release_times(arrival) {
+                newest_key = "";
+            }
+            let own = partition.newest.event.saturating_sub(*delay);
+            let watermark = watermarks.event.max(others.min(own));
+            let mut counted = Some(time);
+            if defers_future {
+                clocks.observe(key, time, arrival, *delay);
+                counted = Some(clocks.correct(key, time, arrival));
+                if time > arrival && !clocks.are_mixed() {
+                    partition.future.add(time);
+                    counted = None;
+                }
+            }
+            if counted.is_some_and(|time| partition.note_time(time, arrival)) {
+                newest_key = key;
             }
             if time >= watermark {
                 continue;
             }
             let deadlines = (self.usage.windows.iter())
                 .map(|window| window.map_or((time + 1, time + 1), |it| it.deadlines(time)));
-            if watermark > sent.event && deadlines.clone().any(|(first, _)| first <= watermark) {
-                sent.event = watermark;
-                pieces.push((Decoded(rows.slice(first, row - first), statements), sent));
-                first = row;
+            if watermark > watermarks.event
+                && deadlines.clone().any(|(first, _)| first <= watermark)
+            {
+                watermarks.event = watermark;
+                cuts.push((row, watermark));
             }
             if deadlines.clone().any(|(_, last)| last <= watermark) {
                 let mut error =
                     format!("its event time is {} ms behind the watermark", watermark - time);
-                if own >= watermark && !["", record.key].contains(&newest_key) {
+                if own >= watermark && !["", key].contains(&newest_key) {
                     error += &format!("; the latest event time came from the key '{newest_key}'");
                 }
-                reject(Reason::Late, &error, readable.records[row]);
+                reject_late(&error, at);
             }
         }
-        let arrival = messages.iter().map(|record| record.time_ms as i64).max();
-        (partition.newest, partition.newest_key) = (newest, newest_key.to_owned());
-        if let Some(last) = readable.records.last() {
-            partition.note_activity(records[*last].time_ms as i64);
+        partition.newest_key = newest_key.to_owned();
+        if clocks.are_mixed() {
+            self.progress.forget_future();
         }
-        partition.advance_clock(arrival.unwrap_or(i64::MIN));
-        partition.position = next;
-        outbox.counts.read += records.len() as u64;
-        if partition.is_finished() {
-            self.progress.release_children();
-        }
-        self.progress.watermarks = sent;
-        self.progress.update();
-        if rows.num_rows() > 0 {
-            let rest = rows.slice(first, rows.num_rows() - first);
-            pieces.push((Decoded(rest, statements), self.progress.watermarks));
-        }
-        Ok(pieces)
+        let arrival = |row: usize| records[readable.records[row]].time_ms as i64;
+        let newest = times.iter().copied().fold(i64::MIN, i64::max);
+        let (arrivals, standing) =
+            ((arrival(0), arrival(times.len() - 1)), self.progress.standing(newest));
+        self.progress.partition(id).note_activity(arrivals, newest, standing);
+        cuts
     }
 }

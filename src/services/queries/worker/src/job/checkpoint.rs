@@ -4,7 +4,7 @@
 //! in Arrow's IPC format. A new copy is written once the journal is longer than the last one, so the
 //! bytes written stay proportional to the input, and a restart reads at most twice the state.
 
-use arrow::array::{Array, RecordBatch};
+use arrow::array::RecordBatch;
 use arrow::ipc::reader::StreamReader;
 use arrow::ipc::writer::StreamWriter;
 use datafusion_common::{Result, exec_datafusion_err, exec_err};
@@ -12,7 +12,7 @@ use isthmus_query_protocol::frame;
 use serde::{Deserialize, Serialize};
 
 use crate::input::progress::Saved;
-use crate::ops::{Journal, Out};
+use crate::ops::{Journal, Out, size_of_rows};
 use crate::output::{Chunk, Outbox};
 use crate::plan::Program;
 
@@ -61,8 +61,7 @@ pub struct Checkpoints {
 impl Journal for Checkpoints {
     fn record(&mut self, operator: usize, side: usize, watermarks: &[i64], rows: &RecordBatch) {
         let Some(room) = self.room else { return };
-        let sizes = rows.columns().iter().map(|it| it.to_data().get_slice_memory_size());
-        self.pending_bytes += ENTRY_BYTES + sizes.flatten().sum::<usize>();
+        self.pending_bytes += ENTRY_BYTES + size_of_rows(rows);
         if self.pending_bytes > room {
             *self = Checkpoints::default();
             return;

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use datafusion_common::{Result, exec_datafusion_err, exec_err};
+use datafusion_common::{Result, exec_datafusion_err};
 use isthmus_query_protocol::{
     Commit, Counts, Fetched, Opened, PART_BYTES_MAX, Position, Read, Restore, Restored, Section,
-    Shrink, frame,
+    Shrink, Stall, frame,
 };
 
 use super::checkpoint::{self, Checkpoints, Restorer};
 use super::{Requests, ask, limits};
-use crate::input::messages::Messages;
+use crate::input::merge::Merge;
 use crate::input::{Decoded, Input, Watermarks, alignment};
 use crate::output::Outbox;
 use crate::plan::Program;
@@ -24,21 +24,19 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 
 /// How long a read waits for records, and so how late a window on processing time can close.
 const WAIT_MS: u64 = 500;
-const READ_BYTES: u64 = 1 << 20;
-
-/// The most records that are decoded together, and the most rows that windows make of them.
-const STEP_RECORDS: usize = 4_096;
-const STEP_ROWS: usize = 65_536;
 
 pub struct Run<'a> {
     broker: &'a mut dyn Requests,
     program: Program,
+    merge: Merge,
     /// A preview has no state.
     checkpoints: Option<Checkpoints>,
     outbox: Outbox,
     watermarks: Vec<Watermarks>,
     committed_at: Instant,
     has_changed: bool,
+    /// Whether the last commit has reported a stall.
+    is_stalled: bool,
 }
 
 impl<'a> Run<'a> {
@@ -50,12 +48,14 @@ impl<'a> Run<'a> {
         let (opened, _): (Opened, _) = ask(broker, "open", &frame::encode(&program.plan))?;
         let mut run = Run {
             broker,
+            merge: Merge::new(&program, opened.memory_limit_bytes),
             program,
             checkpoints: (!is_preview).then(Checkpoints::default),
             outbox: Outbox::default(),
             watermarks: Vec::new(),
             committed_at: Instant::now(),
             has_changed: true,
+            is_stalled: false,
         };
         if opened.state_bytes > 0 {
             run.restore().map_err(|error| {
@@ -73,7 +73,7 @@ impl<'a> Run<'a> {
         }
         run.watermarks = run.program.inputs.iter().map(|it| it.progress.watermarks).collect();
         if opened.state_bytes == 0 {
-            run.pass(None)?;
+            run.pass_watermarks()?;
         }
         Ok(run)
     }
@@ -101,28 +101,38 @@ impl<'a> Run<'a> {
         self.send_rest(None, false)?;
         let mut wait_ms = 0;
         loop {
-            let partitions = alignment::wanted(&mut self.program);
+            let (partitions, bytes_max) = self.merge.wanted(&self.program.inputs);
             let needs =
                 self.program.inputs.iter().map(|it| it.needs(self.program.semantics)).collect();
-            let request = Read { partitions, needs, wait_ms, bytes_max: READ_BYTES };
+            let request = Read { partitions, needs, wait_ms, bytes_max };
             let (fetched, records) = ask(self.broker, "read", &frame::encode(&request))?;
-            self.process(&fetched, &records)?;
-            wait_ms = WAIT_MS;
+            self.receive(fetched, &records)?;
+            drop(records);
+            self.process()?;
 
-            let progress = || self.program.inputs.iter().map(|input| &input.progress);
-            if progress().all(|progress| progress.is_finished()) {
+            if self.program.inputs.iter().all(|input| input.progress.is_finished()) {
                 return self.commit(true);
             }
-            let has_backlog = progress().any(|progress| progress.has_readable_backlog());
-            let period = if self.has_changed { COMMIT_EVERY } else { REPORT_EVERY };
+            let has_backlog = self.merge.has_backlog(&self.program.inputs);
+            wait_ms = if has_backlog { 0 } else { WAIT_MS };
+            self.has_changed |= self.stall().is_some() != self.is_stalled;
             let has_results = !self.outbox.chunks.is_empty();
-            if (has_results && !has_backlog) || self.committed_at.elapsed() >= period {
+            if !self.merge.is_within_commit() && (self.is_due() || (has_results && !has_backlog)) {
                 self.commit(false)?;
             }
         }
     }
 
-    fn process<'f>(&mut self, fetched: &'f Fetched, mut tail: &'f [u8]) -> Result<()> {
+    fn is_due(&self) -> bool {
+        let period = if self.has_changed { COMMIT_EVERY } else { REPORT_EVERY };
+        self.outbox.is_half_full() || self.committed_at.elapsed() >= period
+    }
+
+    fn stall(&self) -> Option<Stall> {
+        alignment::stall(&self.program.inputs, |input| self.merge.is_blocked(input))
+    }
+
+    fn receive(&mut self, fetched: Fetched, records: &[u8]) -> Result<()> {
         for (index, input) in self.program.inputs.iter_mut().enumerate() {
             let own: Vec<_> = fetched.partitions.iter().filter(|it| it.input == index).collect();
             let missed = input.progress.describe(&own, fetched.now_ms);
@@ -130,43 +140,31 @@ impl<'a> Run<'a> {
             self.has_changed |= missed > 0;
         }
         self.advance()?;
+        self.merge.add(&mut self.program, fetched, records)
+    }
 
-        let step = (STEP_ROWS / self.program.graph.expansion()).clamp(1, STEP_RECORDS);
-        let mut parts = Vec::new();
-        for partition in fetched.partitions.iter().filter(|partition| partition.count > 0) {
-            let semantics = self.program.semantics;
-            let input = self.input(partition.input)?;
-            let needs = input.needs(semantics);
-            if (needs.publisher || needs.headers) && partition.metadata.is_empty() {
-                return exec_err!("the broker is too old for this metadata: upgrade it");
+    fn process(&mut self) -> Result<()> {
+        while let Some(step) = self.merge.next(&mut self.program)? {
+            // The results of an upstream query's commit stay in one commit, unless they do not fit.
+            let commits = match step.continues_commit {
+                true => self.outbox.fitting() < self.outbox.chunks.len(),
+                false => self.is_due() || (step.begins_commit() && !self.outbox.chunks.is_empty()),
+            };
+            if commits {
+                self.commit(false)?;
             }
-            let allowance = input.progress.partition(&partition.id).allowance();
-            let messages = Messages::read(partition, &mut tail, allowance);
-            parts.push((partition, messages.map_err(|error| exec_datafusion_err!("{error}"))?));
-        }
-        // A sparse partition holds the watermark back until it is read.
-        parts.sort_by_key(|(_, messages)| messages.records.len());
-        for (partition, messages) in parts {
-            for (records, envelopes) in messages.steps(step) {
-                let (program, arrival_ms) = (&mut self.program, records[0].time_ms);
-                if alignment::must_wait(program, partition.input, &partition.id, arrival_ms) {
-                    break;
-                }
-                let input = &mut self.program.inputs[partition.input];
-                for (rows, watermarks) in
-                    input.read(&partition.id, (records, envelopes), &mut self.outbox)?
-                {
-                    self.watermarks[partition.input] = watermarks;
-                    self.pass(Some((partition.input, &rows)))?;
-                }
-                self.has_changed = true;
-                self.advance()?;
-                if self.outbox.is_half_full() {
-                    self.commit(false)?;
+            let Run { merge, program, checkpoints, outbox, watermarks, .. } = self;
+            for piece in merge.pieces(&step, &program.inputs) {
+                for (rows, after) in program.inputs[piece.input].read(&piece, outbox)? {
+                    watermarks[piece.input] = after;
+                    pass(program, Some((piece.input, &rows)), watermarks, checkpoints, outbox)?;
                 }
             }
+            self.merge.finish(&step);
+            self.has_changed = true;
+            self.advance()?;
         }
-        self.program.inputs.iter_mut().for_each(|input| input.progress.catch_up(fetched.now_ms));
+        self.program.inputs.iter_mut().for_each(|input| input.progress.catch_up());
         self.advance()
     }
 
@@ -179,14 +177,11 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         self.watermarks = watermarks;
-        self.pass(None)
+        self.pass_watermarks()
     }
 
-    fn pass(&mut self, arrived: Option<(usize, &Decoded)>) -> Result<()> {
-        // A journal without room records nothing.
-        let mut unused = Checkpoints::default();
-        let journal = self.checkpoints.as_mut().unwrap_or(&mut unused);
-        self.program.graph.run(arrived, &self.watermarks, journal, &mut self.outbox)
+    fn pass_watermarks(&mut self) -> Result<()> {
+        pass(&mut self.program, None, &self.watermarks, &mut self.checkpoints, &mut self.outbox)
     }
 
     fn commit(&mut self, is_finished: bool) -> Result<()> {
@@ -254,6 +249,10 @@ impl<'a> Run<'a> {
         let finite = |time: Option<i64>| time.filter(|time| ![i64::MIN, i64::MAX].contains(time));
         let sections =
             chunks.clone().map(|it| Section { output: it.output, bytes: it.bytes.len() });
+        let partitions = inputs.iter().flat_map(|it| it.progress.partitions.values());
+        let complete = partitions.filter(|it| it.is_open()).map(|it| it.complete_ms()).min();
+        let stall = self.stall();
+        self.is_stalled = stall.is_some();
         let mut request = frame::encode(&Commit {
             positions: positions.collect(),
             sections: sections.collect(),
@@ -265,6 +264,11 @@ impl<'a> Run<'a> {
             is_finished: is_last && unsent == 0,
             unsent,
             can_shrink: count > 0,
+            complete_ms: complete
+                .flatten()
+                .filter(|ms| *ms >= 0 && unsent == 0)
+                .map(|ms| ms as u64),
+            stall,
         });
         chunks.for_each(|chunk| request.extend_from_slice(&chunk.bytes));
         request.extend_from_slice(state);
@@ -275,6 +279,18 @@ impl<'a> Run<'a> {
         self.outbox.counts = Counts::default();
         Ok(None)
     }
+}
+
+fn pass(
+    program: &mut Program,
+    arrived: Option<(usize, &Decoded)>,
+    watermarks: &[Watermarks],
+    checkpoints: &mut Option<Checkpoints>,
+    outbox: &mut Outbox,
+) -> Result<()> {
+    // A journal without room records nothing.
+    let mut unused = Checkpoints::default();
+    program.graph.run(arrived, watermarks, checkpoints.as_mut().unwrap_or(&mut unused), outbox)
 }
 
 /// Adds `bytes` of the state to `part`, and sends each part that is full.

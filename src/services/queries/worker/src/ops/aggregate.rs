@@ -45,6 +45,7 @@ pub struct WindowAggregate {
 /// The groups of one window.
 struct Groups {
     keys: IndexSet<Box<[u8]>, datafusion_common::hash_utils::RandomState>,
+    key_bytes: usize,
     accumulators: Vec<Box<dyn GroupsAccumulator>>,
 }
 
@@ -65,7 +66,10 @@ impl Groups {
         let encoded = codec.encode(keys)?;
         let group = |row| {
             let key = encoded.row(row);
-            self.keys.get_index_of(key).unwrap_or_else(|| self.keys.insert_full(key.into()).0)
+            self.keys.get_index_of(key).unwrap_or_else(|| {
+                self.key_bytes += key.len();
+                self.keys.insert_full(key.into()).0
+            })
         };
         Ok((0..keys[0].len()).map(group).collect())
     }
@@ -99,6 +103,7 @@ impl WindowAggregate {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(Groups {
                     keys: IndexSet::default(),
+                    key_bytes: 0,
                     accumulators: accumulators(&self.calls)?,
                 }),
             };
@@ -134,7 +139,7 @@ impl Operator for WindowAggregate {
     fn bytes(&self) -> usize {
         let bytes = |window: &Groups| {
             let accumulators: usize = window.accumulators.iter().map(|it| it.size()).sum();
-            window.keys.len() * ROW_BYTES + accumulators
+            window.keys.len() * ROW_BYTES + window.key_bytes + accumulators
         };
         self.windows.values().map(bytes).sum()
     }

@@ -13,7 +13,7 @@ use datafusion_common::{HashMap, Result};
 
 use super::calc::Calc;
 use super::keys::RowCodec;
-use super::{BATCH_ROWS, Operator, Out, ROW_BYTES, batch, take, times};
+use super::{BATCH_ROWS, Operator, Out, ROW_BYTES, batch, next_batch, take, times};
 
 type Key = Rc<[u8]>;
 
@@ -38,6 +38,8 @@ pub struct Side {
     /// In the order of their times.
     rows: HashMap<Key, VecDeque<Kept>>,
     expiries: BinaryHeap<Reverse<(i64, Key)>>,
+    /// Of the rows and their keys.
+    bytes: usize,
 }
 
 impl Side {
@@ -58,6 +60,7 @@ impl Side {
             is_outer,
             rows: HashMap::default(),
             expiries: BinaryHeap::new(),
+            bytes: 0,
         })
     }
 
@@ -67,6 +70,7 @@ impl Side {
         for (row, &time) in times(rows, self.time_column).iter().enumerate() {
             let known = self.rows.get_key_value(keys.row(row)).map(|(key, _)| Rc::clone(key));
             let key = known.unwrap_or_else(|| keys.row(row).into());
+            self.bytes += key.len() + encoded.row(row).len();
             self.expiries.push(Reverse((time, Rc::clone(&key))));
             let kept = self.rows.entry(key).or_insert_with(|| VecDeque::with_capacity(1));
             let new = Kept { time, row: encoded.row(row).into(), is_matched: is_matched(row) };
@@ -79,11 +83,12 @@ impl Side {
         self.expiries.peek().filter(|Reverse((time, _))| time + self.kept_for <= watermark)?;
         let Reverse((_, key)) = self.expiries.pop()?;
         let kept = self.rows.get_mut(&key)?;
-        let first = kept.pop_front();
+        let first = kept.pop_front()?;
+        self.bytes -= key.len() + first.row.len();
         if kept.is_empty() {
             self.rows.remove(&key);
         }
-        first
+        Some(first)
     }
 }
 
@@ -174,7 +179,8 @@ impl Operator for IntervalJoin {
             let is_outer = own.is_outer;
             let expired = std::iter::from_fn(|| own.pop_expired(watermarks[1 - side]));
             let alone: Vec<Kept> = expired.filter(|kept| is_outer && !kept.is_matched).collect();
-            for alone in alone.chunks(BATCH_ROWS) {
+            let mut alone = alone.into_iter();
+            while let Some(alone) = next_batch(&mut alone, |kept| kept.row.len()) {
                 let own = self.sides[side].row_codec.decode(alone.iter().map(|it| &*it.row))?;
                 let nulls = self.sides[1 - side].types.iter();
                 let nulls = nulls.map(|kind| new_null_array(kind, alone.len())).collect();
@@ -185,18 +191,14 @@ impl Operator for IntervalJoin {
     }
 
     fn bytes(&self) -> usize {
-        self.sides.iter().map(|side| side.expiries.len() * ROW_BYTES).sum()
+        self.sides.iter().map(|side| side.expiries.len() * ROW_BYTES + side.bytes).sum()
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {
         for (at, side) in self.sides.iter().enumerate() {
             let mut all =
                 side.rows.iter().flat_map(|(key, kept)| kept.iter().map(move |it| (key, it)));
-            loop {
-                let rows: Vec<_> = all.by_ref().take(BATCH_ROWS).collect();
-                if rows.is_empty() {
-                    break;
-                }
+            while let Some(rows) = next_batch(&mut all, |(_, kept)| kept.row.len()) {
                 let mut columns = side.row_codec.decode(rows.iter().map(|(_, it)| &*it.row))?;
                 columns.extend(side.key_codec.decode(rows.iter().map(|(key, _)| &***key))?);
                 let is_matched: BooleanArray = rows.iter().map(|(_, it)| it.is_matched).collect();

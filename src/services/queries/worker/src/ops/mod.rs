@@ -18,7 +18,9 @@ pub mod zone;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array,
+};
 use arrow::compute::{filter_record_batch, take_record_batch};
 use arrow::datatypes::{Field, Schema, TimestampMillisecondType};
 use datafusion_common::{Result, exec_err};
@@ -34,7 +36,10 @@ use crate::output::{Encoder, Outbox};
 /// The most rows that operators put into one batch, where they have the choice.
 pub const BATCH_ROWS: usize = 8_192;
 
-/// The typical memory of a row or session in an operator's state.
+/// The same in bytes, for rows that are copied out of the state.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The typical memory of a row or session in an operator's state, beside large values.
 const ROW_BYTES: usize = 200;
 
 /// An operator with state. The same input always gives it the same state, which is why a journal of
@@ -119,6 +124,24 @@ pub fn take(rows: &RecordBatch, indices: Vec<u32>) -> Result<RecordBatch> {
     }
 }
 
+/// The next batch of `rows`, which have this `size`; `None` at their end.
+fn next_batch<T>(rows: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -> Option<Vec<T>> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    for row in rows {
+        bytes += size(&row);
+        taken.push(row);
+        if taken.len() == BATCH_ROWS || bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    (!taken.is_empty()).then_some(taken)
+}
+
+/// The bytes of the values in `rows`.
+pub fn size_of_rows(rows: &RecordBatch) -> usize {
+    rows.columns().iter().flat_map(|it| it.to_data().get_slice_memory_size()).sum()
+}
+
 /// The values of a time column, which has no nulls.
 pub fn times(rows: &RecordBatch, column: usize) -> &[i64] {
     rows.column(column).as_primitive::<TimestampMillisecondType>().values()
@@ -187,6 +210,15 @@ impl Graph {
 
     pub fn is_stateful(&self) -> bool {
         self.nodes.iter().any(|node| matches!(node.step, Step::Hold(_)))
+    }
+
+    /// Estimates the memory of the state that waits for watermarks.
+    pub fn state_bytes(&self) -> usize {
+        let bytes = |node: &Node| match &node.step {
+            Step::Hold(held) => held.operator.bytes(),
+            _ => 0,
+        };
+        self.nodes.iter().map(bytes).sum()
     }
 
     /// The most rows that one row becomes before an operator takes them.

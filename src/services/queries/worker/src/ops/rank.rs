@@ -9,7 +9,7 @@ use arrow::row::SortField;
 use datafusion_common::Result;
 
 use super::keys::RowCodec;
-use super::{Closing, Operator, Out, ROW_BYTES, batch, take};
+use super::{Closing, Operator, Out, ROW_BYTES, batch, size_of_rows, take};
 
 /// A window is cut back to its top rows once it has grown by this many, and doubled.
 const SLACK_ROWS: usize = 256;
@@ -29,6 +29,7 @@ pub struct Rank {
 struct Candidates {
     batches: Vec<RecordBatch>,
     rows: usize,
+    bytes: usize,
     /// How many rows the last cut has left.
     kept: usize,
 }
@@ -66,11 +67,12 @@ impl Rank {
         for (time, rows) in self.closing.split(rows)? {
             let mut window = self.windows.remove(&time).unwrap_or_default();
             window.rows += rows.num_rows();
+            window.bytes += size_of_rows(&rows);
             window.batches.push(rows);
             if window.rows > 2 * window.kept + SLACK_ROWS {
                 let (top, _) = self.top(&window.batches)?;
-                window =
-                    Candidates { rows: top.num_rows(), kept: top.num_rows(), batches: vec![top] };
+                let (rows, bytes) = (top.num_rows(), size_of_rows(&top));
+                window = Candidates { rows, bytes, kept: rows, batches: vec![top] };
             }
             self.windows.insert(time, window);
         }
@@ -94,7 +96,7 @@ impl Operator for Rank {
     }
 
     fn bytes(&self) -> usize {
-        self.windows.values().map(|window| window.rows * ROW_BYTES).sum()
+        self.windows.values().map(|window| window.rows * ROW_BYTES + window.bytes).sum()
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {

@@ -9,6 +9,7 @@ use datafusion_expr::{Expr, Limit, LogicalPlan, LogicalPlanBuilder, TableScan};
 use datafusion_physical_expr::PhysicalExpr;
 
 use super::context::{lower, optimize};
+use super::reference::is_reference;
 use super::table::{Origin, Table};
 use super::time::{Role, SessionPart, Time, column_of};
 use super::windows::Windowed;
@@ -35,6 +36,8 @@ pub struct Rows {
 pub struct Compiler {
     pub nodes: Vec<(Step, Vec<usize>)>,
     pub usages: Vec<Usage>,
+    /// The column types around each operator with state. The rows of `VALUES` can change them.
+    pub state_types: Vec<String>,
     clock: Clock,
     first_node: usize,
     /// The inputs that this statement reads.
@@ -45,8 +48,8 @@ pub struct Compiler {
 
 impl Compiler {
     pub fn new(clock: Clock, usages: &[Usage], first_node: usize) -> Compiler {
-        let (nodes, read) = Default::default();
-        Compiler { nodes, usages: usages.to_vec(), clock, first_node, read, is_timed: false }
+        let ((nodes, state_types, read), usages) = (Default::default(), usages.to_vec());
+        Compiler { nodes, usages, state_types, clock, first_node, read, is_timed: false }
     }
 
     /// The last node produces the statement's rows.
@@ -113,6 +116,7 @@ impl Compiler {
         if self.next_node() > NODES_MAX {
             return plan_err!("the query has more than {NODES_MAX} operators: split it");
         }
+        self.note_state(plan)?;
         match plan {
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::SubqueryAlias(alias) => self.compile(&alias.input),
@@ -127,6 +131,7 @@ impl Compiler {
             LogicalPlan::Filter(filter) => {
                 let (rows, schema) = match &*filter.input {
                     LogicalPlan::Window(window) => {
+                        self.note_state(&filter.input)?;
                         (self.window_functions(window, Some(&filter.predicate))?, &window.schema)
                     }
                     input => (self.compile(input)?, input.schema()),
@@ -151,6 +156,18 @@ impl Compiler {
             }
             other => plan_err!("not supported in a continuous query: {}", other.display()),
         }
+    }
+
+    fn note_state(&mut self, plan: &LogicalPlan) -> Result<()> {
+        let has_state = match plan {
+            LogicalPlan::Join(join) => !is_reference(&join.left)? && !is_reference(&join.right)?,
+            _ => matches!(plan, LogicalPlan::Aggregate(_) | LogicalPlan::Window(_)),
+        };
+        for plan in plan.inputs().into_iter().chain([plan]).filter(|_| has_state) {
+            let types = plan.schema().fields().iter().map(|field| field.data_type().to_string());
+            self.state_types.push(types.collect::<Vec<_>>().join(","));
+        }
+        Ok(())
     }
 
     fn scan(&mut self, scan: &TableScan) -> Result<Rows> {

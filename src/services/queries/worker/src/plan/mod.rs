@@ -52,6 +52,7 @@ pub fn program(sql: &str, kind: JobKind, semantics: Semantics) -> Result<Program
         tables: BTreeMap::new(),
         usages: Vec::new(),
         outputs: Vec::new(),
+        state_types: Vec::new(),
         graph: Graph::default(),
     };
     for (location, statement) in syntax::parse(sql)? {
@@ -81,7 +82,8 @@ pub fn program(sql: &str, kind: JobKind, semantics: Semantics) -> Result<Program
     if script.outputs.is_empty() {
         return Err(problem::at(Location::new(1, 1), "the query has no INSERT INTO … SELECT"));
     }
-    script.finish(syntax::fingerprint(sql)?).map_err(|error| problem::plain(problem::text(&error)))
+    let fingerprints = syntax::fingerprints(sql, &script.state_types)?;
+    script.finish(fingerprints).map_err(|error| problem::plain(problem::text(&error)))
 }
 
 /// What the statements so far have defined.
@@ -91,6 +93,7 @@ struct Script {
     tables: BTreeMap<String, Arc<Table>>,
     usages: Vec<Usage>,
     outputs: Vec<protocol::Output>,
+    state_types: Vec<String>,
     graph: Graph,
 }
 
@@ -172,6 +175,7 @@ impl Script {
         let compiled =
             attempt(Clock::Event).or_else(|error| attempt(Clock::Arrival).map_err(|_| error))?;
         self.usages = compiled.usages;
+        self.state_types.extend(compiled.state_types);
         let unbounded = compiled.nodes.iter().filter_map(|(step, _)| match step {
             Step::Read { input, .. } if !self.usages[*input].table.options.is_bounded => {
                 Some(*input)
@@ -194,7 +198,7 @@ impl Script {
         Ok(())
     }
 
-    fn finish(self, fingerprint: String) -> Result<Program> {
+    fn finish(self, (fingerprint, state_fingerprint): (String, String)) -> Result<Program> {
         let describe = |usage: &Usage| protocol::Input {
             table: usage.table.name.clone(),
             source: usage.table.options.endpoint.clone(),
@@ -205,6 +209,7 @@ impl Script {
             outputs: self.outputs,
             is_stateful: self.graph.is_stateful(),
             fingerprint: Some(fingerprint),
+            state_fingerprint: Some(state_fingerprint),
         };
         let inputs = self.usages.into_iter().map(Input::new).collect::<Result<_>>()?;
         Ok(Program { plan, inputs, semantics: self.context.semantics, graph: self.graph })

@@ -79,7 +79,7 @@ impl Options {
             Format::Csv => given.choice("csv.ignore-parse-errors", &[("true", ())])?,
             Format::Raw => {}
         }
-        if let Endpoint::Stream { .. } = options.endpoint {
+        if let Endpoint::Stream { .. } | Endpoint::Firehose { .. } = options.endpoint {
             options.start = start(&mut given)?;
             let modes = [("unbounded", false), ("latest-offset", true)];
             options.is_bounded = given.choice("scan.bounded.mode", &modes)?;
@@ -99,7 +99,7 @@ impl Options {
     }
 
     pub fn is_readable(&self) -> bool {
-        !matches!(self.endpoint, Endpoint::Queue { .. } | Endpoint::Firehose { .. })
+        !matches!(self.endpoint, Endpoint::Queue { .. })
     }
 }
 

@@ -30,8 +30,10 @@ impl Compiler {
         };
         let Some((column, time)) = over.partition_by.iter().find_map(time_of) else {
             return plan_err!(
-                "ROW_NUMBER() without a window would need unbounded state: PARTITION BY \
-                 window_start, window_end"
+                "ROW_NUMBER() without a window would need unbounded state. For the top rows, \
+                 PARTITION BY window_start, window_end. To keep the first row of each key, replace \
+                 it with COUNT(*) OVER (PARTITION BY key ORDER BY time_attribute ROWS UNBOUNDED \
+                 PRECEDING), and set 'over.state-ttl' to how long keys are remembered"
             );
         };
         self.depend_on(time);

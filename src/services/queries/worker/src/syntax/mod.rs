@@ -13,7 +13,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{IsOptional, Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token};
 
-pub use self::fingerprint::fingerprint;
+pub use self::fingerprint::fingerprints;
 use self::rewrite::rewritten;
 pub use self::rewrite::{GROUP_WINDOWS, WINDOW_BOUNDS, is_unnest};
 pub use self::table::{ColumnKind, CreateTable};

@@ -4,7 +4,7 @@ use datafusion_common::{Result, exec_err};
 use isthmus_query_protocol::frame::{self, Record};
 use isthmus_query_protocol::{
     Commit, Counts, Endpoint, Fetched, Opened, PART_BYTES_MAX, Partition, Plan, Position,
-    RESULTS_MAX, Read, Restore, Restored, Shrink,
+    RESULTS_MAX, Read, Restore, Restored, Shrink, Stall,
 };
 use isthmus_sql::job::Requests;
 
@@ -24,6 +24,10 @@ pub struct Broker {
     /// The column types of all outputs.
     pub types: Vec<String>,
     pub counts: Counts,
+    /// Of the last commit.
+    pub stall: Option<Stall>,
+    pub complete_ms: u64,
+    pub memory_limit_bytes: Option<u64>,
     pub positions: Vec<Position>,
     pub state: Vec<u8>,
     pub state_bytes_written: usize,
@@ -49,7 +53,8 @@ impl Broker {
         self.inputs = plan.inputs.iter().map(|input| stream(&input.source)).collect();
         (self.staged, self.commits, self.jobs) = (Vec::new(), 0, self.jobs + 1);
         let (positions, state_bytes) = (self.positions.clone(), self.state.len() as u64);
-        frame::encode(&Opened { positions, state_bytes, ..Opened::default() })
+        let memory_limit_bytes = self.memory_limit_bytes;
+        frame::encode(&Opened { positions, state_bytes, memory_limit_bytes, ..Opened::default() })
     }
 
     fn restore(&self, request: &Restore) -> Vec<u8> {
@@ -101,6 +106,8 @@ impl Broker {
         self.state.append(&mut self.staged);
         self.state.extend(tail);
         (self.positions, self.is_finished) = (commit.positions, commit.is_finished);
+        self.stall = commit.stall;
+        self.complete_ms = self.complete_ms.max(commit.complete_ms.unwrap_or(0));
         self.counts.add(&commit.counts);
     }
 }

@@ -4,6 +4,7 @@ mod broker;
 mod conversions;
 mod flink;
 mod over;
+mod pipelines;
 mod recovery;
 mod refusals;
 mod results;

@@ -76,3 +76,17 @@ fn the_state_grows_neither_with_rows_nor_with_expired_keys() {
         assert!(!broker.is_finished && broker.state.len() < 10_000, "{}", broker.state.len());
     }
 }
+
+/// The form that the refusal of Flink's deduplication names.
+#[test]
+fn a_running_count_deduplicates() {
+    let sql = format!(
+        "{TABLES} INSERT INTO o SELECT s FROM (
+           SELECT *, COUNT(*) OVER (PARTITION BY k ORDER BY ts ROWS UNBOUNDED PRECEDING) AS n FROM a
+         ) WHERE n = 1"
+    );
+    let event = |(k, s, ts)| format!(r#"{{"k":{k},"s":"{s}","ts":{ts}}}"#).into_bytes();
+    let events = [(1, "a", 10), (1, "same time", 10), (2, "b", 20), (1, "later", 5_000)].map(event);
+    let results = finish(&sql, &mut Broker::new(vec![("a", events.to_vec())], 10));
+    assert_eq!(results, [(Some(0), "a".to_owned()), (Some(0), "b".to_owned())]);
+}

@@ -15,7 +15,7 @@ fn refusals_say_what_and_where() {
         ("^SELECT a.k FROM a, b WHERE a.ts > b.ts", "this join would need unbounded state"),
         ("^SELECT k FROM a WHERE k IN (SELECT k FROM b)", "subquery"),
         ("^SELECT k FROM a ORDER BY k", "ORDER BY and LIMIT"),
-        ("^SELECT ROW_NUMBER() OVER (PARTITION BY k ORDER BY v) FROM a", "unbounded state"),
+        ("^SELECT ROW_NUMBER() OVER (PARTITION BY k ORDER BY v) FROM a", "with COUNT(*) OVER ("),
         ("^SELECT sum(v) OVER (ORDER BY k) FROM a", "one time attribute"),
         ("^SELECT sum(v) OVER (ORDER BY ts DESC) FROM a", "ascending"),
         ("^SELECT count(DISTINCT v) OVER (ORDER BY ts) FROM a", "unbounded state"),

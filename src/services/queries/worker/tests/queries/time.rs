@@ -30,6 +30,8 @@ struct Timeline {
     partitions: Vec<(usize, Vec<Reading>)>,
     /// The first partition is the parent of the others.
     is_split: bool,
+    /// The length of the field `s`.
+    padding: usize,
     now: i64,
     until: i64,
     /// The first partition's position in the last read.
@@ -50,6 +52,7 @@ impl Requests for Timeline {
             let mut partition = Partition {
                 input: *input,
                 id: at.to_string(),
+                name: format!("shard-{at}"),
                 first: wanted.map_or(0, |it| it.position.offset),
                 end: readings.partition_point(|it| it.0 <= self.now) as u64,
                 is_closed: self.is_split && at == 0,
@@ -59,12 +62,13 @@ impl Requests for Timeline {
                 ..Partition::default()
             };
             if !partition.waits_for_parents && !wanted.is_some_and(|it| it.is_paused) {
-                partition.count = (partition.end - partition.first).min(1_000);
+                partition.count = (partition.end - partition.first)
+                    .min(1_000 / (1 + self.padding as u64 / 1_000));
             }
             for &(arrival, key, time) in
                 &readings[partition.first as usize..][..partition.count as usize]
             {
-                let body = format!(r#"{{"ts":{}}}"#, ms(time));
+                let body = format!(r#"{{"ts":{},"s":"{}"}}"#, ms(time), "x".repeat(self.padding));
                 Record { time_ms: ms(arrival), key, body: body.as_bytes() }.write(&mut tail);
             }
             partitions.push(partition);
@@ -105,7 +109,7 @@ impl Timeline {
 
 /// `options` are those of the table `a`.
 fn script(options: &str, statements: &str) -> String {
-    let table = "(ts TIMESTAMP(3), p AS PROCTIME(), WATERMARK FOR ts AS ts - INTERVAL '5' SECOND) \
+    let table = "(s STRING, ts TIMESTAMP(3), p AS PROCTIME(), WATERMARK FOR ts AS ts - INTERVAL '5' SECOND) \
         WITH ('connector' = 'stream', 'stream' = 'a'";
     format!(
         "CREATE TABLE a {table}{options}); CREATE TABLE b {table});
@@ -141,10 +145,61 @@ fn a_fast_clock_makes_nothing_late_live_or_in_a_replay() {
 fn a_future_time_does_not_make_an_import_late() {
     let old = (0..20).map(|at| (at, "old", 10 * at - DAY));
     let mut timeline = Timeline::new(vec![[(0, "fast", 130)].into_iter().chain(old).collect()]);
-    assert_eq!(timeline.run(&script("", COUNT), 100), [6, 6, 6]);
-    // The next job still knows the time that becomes due.
-    assert_eq!(timeline.run(&script("", COUNT), 131), [6, 6, 6, 2]);
+    assert_eq!(timeline.run(&script("", COUNT), 200), [6, 6, 6]);
     assert!(timeline.rejected().is_empty());
+}
+
+#[test]
+fn future_times_without_a_slower_clock_become_due() {
+    let mut timeline = Timeline::new(vec![vec![(0, "a", -1), (0, "b", 70), (0, "a", 130)]]);
+    assert_eq!(timeline.run(&script("", COUNT), 100), [1]);
+    // The next job still knows the time that becomes due.
+    assert_eq!(timeline.run(&script("", COUNT), 131), [1, 1]);
+}
+
+#[test]
+fn a_fast_clock_makes_nothing_late_after_an_outage() {
+    for (keys, shards) in [(["fast", "right"], 1), (["fast", "right"], 2), (["", ""], 1)] {
+        // The site buffers its readings from second 20 to 200.
+        let arrival = |at| if (20..200).contains(&at) { 200 } else { at };
+        let mut partitions = vec![Vec::new(); shards];
+        for at in 0..250 {
+            partitions[0].push((arrival(at), keys[0], at + 90));
+            partitions[shards - 1].push((arrival(at), keys[1], at));
+        }
+        let mut timeline = Timeline::new(partitions);
+        timeline.run(&script("", COUNT), 150);
+        assert_eq!(timeline.run(&script("", COUNT), 250), [60, 90, 120, 120]);
+        assert!(timeline.rejected().is_empty());
+    }
+}
+
+#[test]
+fn a_clock_that_was_corrected_no_longer_delays_windows() {
+    let readings = (0..190).map(|at| (at, "", if at == 5 { 290 } else { at }));
+    assert_eq!(Timeline::new(vec![readings.collect()]).run(&script("", COUNT), 190), [59, 60, 60]);
+}
+
+#[test]
+fn a_shard_with_a_slow_clock_becomes_idle() {
+    for (since, behind) in [(0, START_S), (70, START_S), (70, 3_600)] {
+        let readings =
+            |behind| (0..250).map(|at| (at, "", at - behind * i64::from(at >= since))).collect();
+        let mut timeline = Timeline::new(vec![readings(0), readings(behind)]);
+        let results = timeline.run(&script("", COUNT), 250);
+        assert_eq!(results[results.len() - 2..], [60, 60], "{since} {behind}: {results:?}");
+        assert_eq!(timeline.broker.stall, None);
+    }
+}
+
+#[test]
+fn an_import_beside_a_live_shard_is_waited_for() {
+    let import = (0..200).map(|at| (at, "", 600 * at - 30 * DAY)).collect();
+    let mut timeline = Timeline::new(vec![(0..200).map(|at| (at, "", at)).collect(), import]);
+    assert_eq!(timeline.run(&script("", COUNT), 200), [1; 199]);
+    let stall = timeline.broker.stall.expect("a stall");
+    assert_eq!((&*stall.table, &*stall.partition), ("a", "shard-1"));
+    assert_eq!(stall.behind_ms, Some((30 * DAY - 599 * 199) as u64 * 1_000));
 }
 
 #[test]
@@ -211,6 +266,32 @@ fn a_backlog_waits_for_a_quiet_shard_or_table_across_restarts() {
         assert!(timeline.position <= 6_000, "{}", timeline.position);
         assert_eq!(timeline.run(&script("", statement), 62), vec![1; closed]);
     }
+}
+
+#[test]
+fn large_records_wait_sooner_for_a_quiet_table_even_if_they_are_live() {
+    let join = JOIN.replace("SELECT 1", "SELECT CHAR_LENGTH(a.s || COALESCE(b.s, ''))");
+    for (age, read_max) in [(DAY, 300), (0, 700)] {
+        let readings = (0..1_500).map(|at| (at / 100, "", at / 100 - age)).collect();
+        let partitions = vec![(0, readings), (1, vec![])];
+        let mut timeline = Timeline { partitions, padding: 8_000, ..Timeline::default() };
+        timeline.broker.memory_limit_bytes = Some(16 << 20);
+        assert!(timeline.run(&script("", &join), 30).is_empty());
+        assert!(timeline.position <= read_max, "{}", timeline.position);
+        assert_eq!(timeline.run(&script("", &join), 100), [8_000; 900]);
+    }
+}
+
+#[test]
+fn a_backlog_is_copied_in_the_order_of_its_arrival() {
+    let shard = |times: Vec<i64>| times.into_iter().map(|at| (at, "", at)).collect();
+    let every = |step| Vec::from_iter((0..6_000).step_by(step));
+    let shards = [every(1), every(7), every(2_500), Vec::from_iter(3_000..5_000)];
+    let mut expected = Vec::from_iter(shards.concat().iter().map(|at| ms(*at) as i64 / 1_000));
+    expected.sort_unstable();
+    let copy = "INSERT INTO o SELECT UNIX_TIMESTAMP(DATE_FORMAT(ts, 'yyyy-MM-dd HH:mm:ss')) FROM a";
+    let mut timeline = Timeline { now: DAY, ..Timeline::new(shards.map(shard).to_vec()) };
+    assert!(timeline.run(&script("", copy), DAY) == expected);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use isthmus_query_protocol::Format;
 use self::history::History;
 use super::aggregate::Call;
 use super::keys::RowCodec;
-use super::{BATCH_ROWS, Closing, Operator, Out, ROW_BYTES, batch, take, times};
+use super::{BATCH_ROWS, Closing, Operator, Out, ROW_BYTES, batch, next_batch, take, times};
 use crate::output::Encoder;
 use crate::problem;
 
@@ -58,6 +58,7 @@ pub struct Over {
     encoder: Encoder,
     /// By time and sequence number.
     pending: BTreeMap<(i64, u64), Box<[u8]>>,
+    pending_bytes: usize,
     sequence: u64,
     histories: HashMap<Key, History>,
     last_times: BTreeSet<(i64, Key)>,
@@ -90,6 +91,7 @@ impl Over {
             functions,
             encoder: Encoder::new(passed, None, Format::Json, None),
             pending: BTreeMap::new(),
+            pending_bytes: 0,
             sequence: 0,
             histories: HashMap::default(),
             last_times: BTreeSet::new(),
@@ -100,6 +102,7 @@ impl Over {
         let encoded = self.row_codec.encode(rows.columns())?;
         for (row, time) in times(rows, self.closing.column).iter().enumerate() {
             self.pending.insert((*time, self.sequence), encoded.row(row).into());
+            self.pending_bytes += encoded.row(row).len();
             self.sequence += 1;
         }
         Ok(())
@@ -113,6 +116,7 @@ impl Over {
             && (rows.len() < BATCH_ROWS || first.key().0 == last)
         {
             last = first.key().0;
+            self.pending_bytes -= first.get().len();
             rows.push(first.remove());
         }
         let decode = || batch(self.row_codec.decode(rows.iter().map(|row| &**row))?, rows.len());
@@ -204,13 +208,13 @@ impl Operator for Over {
     }
 
     fn bytes(&self) -> usize {
-        self.pending.len() * ROW_BYTES
+        self.pending.len() * ROW_BYTES + self.pending_bytes
     }
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {
         let mut pending = self.pending.values().map(|row| &**row);
-        while let count @ 1.. = pending.len().min(BATCH_ROWS) {
-            write(PENDING, batch(self.row_codec.decode(pending.by_ref().take(count))?, count)?)?;
+        while let Some(rows) = next_batch(&mut pending, |row| row.len()) {
+            write(PENDING, batch(self.row_codec.decode(rows.iter().copied())?, rows.len())?)?;
         }
         let mut all = self.histories.iter_mut();
         while all.len() > 0 {

@@ -1,0 +1,241 @@
+//! How far one partition has been read, and the event time that it has reached.
+
+use std::time::Duration;
+
+use isthmus_query_protocol::{self as protocol, Upstream};
+use serde::{Deserialize, Serialize};
+
+use super::Watermarks;
+
+/// A partition that is behind counts as catching up whenever it has gained this much.
+const CATCH_UP_MS: i64 = 60_000;
+
+/// A partition is never idle while the query that writes to it is further behind.
+const UPSTREAM_LAG_MS: i64 = 5_000;
+
+/// The first and last of the event times that the broker's clock has not reached yet.
+///
+/// Capping them at their arrival instead would let one fast clock make an import of old data late.
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub struct FutureTimes(Option<(i64, i64)>);
+
+impl FutureTimes {
+    pub fn add(&mut self, time: i64) {
+        let (first, last) = self.0.unwrap_or((time, time));
+        self.0 = Some((first.min(time), last.max(time)));
+    }
+
+    /// The event time that counts at `now`; `i64::MIN` if none is due.
+    fn take_due(&mut self, now: i64) -> i64 {
+        let due = self.0.filter(|(first, _)| *first <= now);
+        self.0.take_if(|(_, last)| *last <= now);
+        due.map_or(i64::MIN, |(_, last)| last.min(now))
+    }
+}
+
+/// Consecutive records whose event times are behind those of the other partitions.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+struct Behind {
+    /// The arrivals of the first and the last.
+    since: i64,
+    until: i64,
+    /// How old the first was when it arrived.
+    age: i64,
+}
+
+/// Where the newest of some records is, compared with the rest of the table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    Current,
+    BehindWatermark,
+    /// So far behind that its clock is probably not set.
+    FarBehind,
+}
+
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub struct Partition {
+    /// The latest times of its records.
+    pub newest: Watermarks,
+    /// The key of the record with the latest event time, to explain late records.
+    #[serde(default)]
+    pub newest_key: String,
+    #[serde(default)]
+    pub future: FutureTimes,
+    /// The arrival and the latest event time of an upstream query's commit that is read in part. Its
+    /// results can be in any order, so their times count only after the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    commit: Option<(i64, i64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    behind: Option<Behind>,
+    pub last_arrival: Option<i64>,
+    /// Where a bounded input stops reading it.
+    pub bound: Option<u64>,
+    // The broker stores the position, and describes the rest with every read.
+    #[serde(skip)]
+    pub name: String,
+    #[serde(skip)]
+    pub position: u64,
+    #[serde(skip)]
+    end: u64,
+    #[serde(skip)]
+    is_closed: bool,
+    #[serde(skip)]
+    pub is_idle: bool,
+    #[serde(skip)]
+    pub waits_for_parents: bool,
+    #[serde(skip)]
+    pub upstream: Option<Upstream>,
+    /// Not stored, so that publishers have time to reconnect after an outage of the broker.
+    #[serde(skip)]
+    quiet_since: Option<i64>,
+    /// An event time that it has reached without a record: that of its next one, or of its peers.
+    #[serde(skip)]
+    pub reached: Option<i64>,
+    /// The arrival and event time of its peers, which count once its upstream query is that far.
+    #[serde(skip)]
+    following: Option<(i64, i64)>,
+    /// See [`Partition::complete_ms`].
+    #[serde(skip)]
+    upstream_read_ms: Option<i64>,
+}
+
+impl Partition {
+    /// Takes the broker's description. Returns how many records were missed.
+    pub fn describe(&mut self, new: &protocol::Partition, now: i64) -> u64 {
+        let skipped = new.first.saturating_sub(self.position);
+        let missed = skipped.min(self.allowance().unwrap_or(u64::MAX));
+        self.position += skipped;
+        (self.end, self.is_closed) = (new.end, new.is_closed);
+        self.name.clone_from(&new.name);
+        self.upstream.clone_from(&new.upstream);
+        self.waits_for_parents = new.waits_for_parents;
+        self.start_quiet(now);
+        missed
+    }
+
+    /// How many more records may be read, if the input is bounded.
+    pub fn allowance(&self) -> Option<u64> {
+        self.bound.map(|bound| bound.saturating_sub(self.position))
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        self.position < self.end && self.allowance() != Some(0)
+    }
+
+    pub fn has_readable_backlog(&self) -> bool {
+        self.has_backlog() && !self.waits_for_parents
+    }
+
+    /// Whether it, or a child shard, may already have records from `offset` on.
+    pub fn continues_at(&self, offset: u64) -> bool {
+        self.bound.is_none_or(|bound| offset < bound) && offset < self.end || self.is_closed
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.allowance() == Some(0) || (self.is_closed && self.position >= self.end)
+    }
+
+    /// The event time that it has reached.
+    pub fn time(&self) -> i64 {
+        self.newest.event.max(self.reached.unwrap_or(i64::MIN))
+    }
+
+    /// How far its upstream query is, unless that has caught up.
+    pub fn upstream_ms(&self) -> Option<i64> {
+        self.upstream.as_ref()?.complete_ms.map(|ms| ms as i64)
+    }
+
+    /// All its records that entered the pipeline before this time have been read.
+    pub fn complete_ms(&self) -> Option<i64> {
+        if self.upstream.is_some() { self.upstream_read_ms } else { Some(self.newest.arrival) }
+    }
+
+    pub fn is_open(&self) -> bool {
+        !self.waits_for_parents && !self.is_finished()
+    }
+
+    pub fn holds_watermark(&self) -> bool {
+        self.is_open() && (!self.is_idle || self.upstream_ms().is_some())
+    }
+
+    /// An idle partition may be waiting for results, so it follows its peers only as far as its
+    /// upstream query has got. `peers` are their latest arrival and their event time.
+    pub fn follow(&mut self, peers: (i64, i64)) {
+        let Some(complete) = self.upstream_ms().filter(|_| self.is_idle) else {
+            self.following = None;
+            return;
+        };
+        let (mut known, mut waiting) = (self.following.into_iter().chain([peers]), None);
+        while waiting.is_none()
+            && let Some((arrival, time)) = known.next()
+        {
+            if arrival <= complete {
+                self.reached = self.reached.max(Some(time));
+            } else {
+                waiting = Some((arrival, time));
+            }
+        }
+        self.following = waiting;
+    }
+
+    /// Notes a record's event time. Returns whether it is now the latest.
+    pub fn note_time(&mut self, time: i64, arrival: i64) -> bool {
+        if self.upstream.is_some() {
+            self.commit = Some((arrival, self.commit.map_or(time, |(_, last)| last.max(time))));
+            return false;
+        }
+        let is_latest = time > self.newest.event;
+        self.newest.event = self.newest.event.max(time);
+        is_latest
+    }
+
+    /// Counts the event times that were waiting for `now`. Returns whether one is now the latest.
+    pub fn release_times(&mut self, now: i64) -> bool {
+        let committed = self.commit.take_if(|(arrival, _)| *arrival != now);
+        let due = self.future.take_due(now).max(committed.map_or(i64::MIN, |(_, time)| time));
+        let is_latest = due > self.newest.event;
+        self.newest.event = self.newest.event.max(due);
+        is_latest
+    }
+
+    /// Notes readable records, by their first and last arrival and their latest event time. Others do
+    /// not count, so that a shard with one faulty publisher still becomes idle.
+    pub fn note_activity(&mut self, (first, last): (i64, i64), time: i64, standing: Standing) {
+        let age = last - time;
+        let earlier = self.behind.filter(|it| it.age - age < CATCH_UP_MS);
+        let behind =
+            Behind { until: last, ..earlier.unwrap_or(Behind { since: first, until: last, age }) };
+        self.behind = (standing != Standing::Current).then_some(behind);
+        if standing != Standing::FarBehind || earlier.is_none() {
+            (self.last_arrival, self.quiet_since) = (self.last_arrival.max(Some(last)), None);
+        }
+    }
+
+    pub fn start_quiet(&mut self, since: i64) {
+        self.quiet_since = Some(self.quiet_since.map_or(since, |earlier| earlier.min(since)));
+    }
+
+    pub fn is_quiet_for(&self, timeout: Option<Duration>, now: i64) -> bool {
+        let both = self.quiet_since.zip(timeout).filter(|_| !self.has_backlog());
+        both.is_some_and(|(since, timeout)| now - since >= timeout.as_millis() as i64)
+    }
+
+    /// It is idle if it has been quiet, or behind without catching up, for `timeout`.
+    pub fn update_idle(&mut self, timeout: Option<Duration>, now: i64) {
+        let both = self.behind.zip(timeout).filter(|_| !self.has_backlog());
+        let is_stuck = both.is_some_and(|(it, max)| it.until - it.since >= max.as_millis() as i64);
+        let is_delayed = self.upstream_ms().is_some_and(|ms| now - ms > UPSTREAM_LAG_MS);
+        self.is_idle = (is_stuck || self.is_quiet_for(timeout, now)) && !is_delayed;
+    }
+
+    /// It has no backlog, so all records that arrived before `now` have been read.
+    pub fn catch_up(&mut self, now: i64) {
+        self.newest.arrival = self.newest.arrival.max(now);
+        self.upstream_read_ms = Some(self.upstream_ms().map_or(now, |ms| ms.min(now)));
+        // A commit arrives whole.
+        self.commit = self.commit.map(|(_, time)| (i64::MIN, time));
+        if self.release_times(now) {
+            self.newest_key.clear();
+        }
+    }
+}
