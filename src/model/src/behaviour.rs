@@ -93,8 +93,11 @@ behaviours! {
         first "change `read:*/*` to `read:*/*/*`, and `write` likewise, also in \
          `auth.oidc.groups`.";
     PipelineDefaults("pipeline-defaults", 6):
-        "`aws.firehose.backlog_bytes` defaults to 1 GiB instead of no limit.",
-        first "raise it if an outage of a delivery stream's destination would produce more.";
+        "`aws.firehose.backlog_bytes` defaults to 1 GiB instead of no limit. A query's windows wait \
+         for a paused query that feeds it, and removing a statement can need a confirmation. \
+         Bridges to this broker merge shards by arrival time.",
+        first "raise the limit if an outage of a delivery stream's destination would produce more, \
+         and delete paused queries that you no longer need.";
     PolicyPermissions("policy-permissions", 5):
         "Policymakers need permissions to dead-letter, limit, redirect or federate messages.";
     PolicyQueueTypes("policy-queue-types", 5):
