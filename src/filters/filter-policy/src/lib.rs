@@ -74,19 +74,23 @@ pub struct Document {
     /// An object; null for a body that is not one.
     root: Value,
     is_untyped: bool,
+    /// SNS matches no rule against a message without attributes, not even `"exists": false`.
+    lacks_attributes: bool,
 }
 
 impl Document {
     /// Parses a body. One that is not a JSON object of up to 1 MiB matches no policy.
     pub fn of_body(body: &[u8]) -> Document {
         let root = (body.len() <= BODY_BYTES_MAX).then(|| serde_json::from_slice(body).ok());
-        Document { root: root.flatten().map_or(Value::Null, Value::Object), is_untyped: false }
+        let root = root.flatten().map_or(Value::Null, Value::Object);
+        Document { root, is_untyped: false, lacks_attributes: false }
     }
 
     /// Attributes by name. With `is_untyped`, a string also counts as the number or boolean that it
     /// spells: the headers of some protocols are always strings.
     pub fn of_attributes(attributes: Map<String, Value>, is_untyped: bool) -> Document {
-        Document { root: Value::Object(attributes), is_untyped }
+        let lacks_attributes = attributes.is_empty();
+        Document { root: Value::Object(attributes), is_untyped, lacks_attributes }
     }
 }
 
@@ -136,6 +140,7 @@ impl FilterPolicy {
         Some(match self.conditions.iter().find(|condition| !search.holds(condition))? {
             _ if search.is_spent() => format!("matching takes more than {STEPS_MAX} steps"),
             _ if document.root.is_null() => "the body is not a JSON object of up to 1 MiB".into(),
+            _ if document.lacks_attributes => "the message has no attributes".into(),
             Condition::Or(_) => "no branch of \"$or\" matches".into(),
             Condition::Key { path, .. }
                 if search.any_at(&document.root, Some(path), &mut |_| true) =>
@@ -169,9 +174,9 @@ impl Search<'_> {
     }
 
     fn holds(&self, condition: &Condition) -> bool {
-        let Document { root, is_untyped } = self.document;
+        let Document { root, is_untyped, lacks_attributes } = self.document;
         match condition {
-            _ if root.is_null() => false,
+            _ if root.is_null() || *lacks_attributes => false,
             Condition::Or(branches) => {
                 branches.iter().any(|all| all.iter().all(|one| self.holds(one)))
             }

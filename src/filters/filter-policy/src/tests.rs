@@ -79,6 +79,16 @@ fn mismatches_are_explained() {
 }
 
 #[test]
+fn a_missing_key_matches_only_beside_another_attribute() {
+    let policy = FilterPolicy::parse(r#"{"a":[{"exists":false}]}"#, Scope::Attributes);
+    let policy = policy.expect("a policy");
+    let other = Map::from_iter([("b".to_owned(), json!(1))]);
+    assert!(policy.matches(&Document::of_attributes(other, false)));
+    let why = policy.mismatch(&Document::of_attributes(Map::new(), false));
+    assert_eq!(why.as_deref(), Some("the message has no attributes"));
+}
+
+#[test]
 fn untyped_strings_count_as_what_they_spell() {
     let policy = parsed(r#"{"n":[{"numeric":[">",5]}],"b":[true],"s":["7"]}"#);
     let attributes = [("n", "7"), ("b", "true"), ("s", "7")].map(|(k, v)| (k.to_owned(), json!(v)));

@@ -86,7 +86,9 @@ def test_changing_a_filter_loses_and_repeats_nothing(
     arn = topic.subscribe(queue.arn)
     sent = [str(n) for n in range(150)]
     with ThreadPoolExecutor(1) as pool:
-        *_, last = [pool.submit(topic.publish, body) for body in sent]
+        # Without any attribute, `"exists": false` would not match.
+        other = {"other": {"DataType": "String", "StringValue": "x"}}
+        *_, last = [pool.submit(topic.publish, body, MessageAttributes=other) for body in sent]
         while not last.done():
             policy = json.dumps({str(time.monotonic()): [{"exists": False}]})
             sns.set_subscription_attributes(
