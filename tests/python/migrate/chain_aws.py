@@ -75,7 +75,7 @@ def continue_to_aws(migration: "Migration", folder: Path) -> None:
             chain.flow()
 
         # SNS cannot express the `*` in the binding keys.
-        print(migrate("plan-aws", "--region", REGION, "--out", str(folder), status=2))
+        print(migrate("plan-aws", "--region", REGION, "--out", str(folder), "--duration=2s", status=2))
         account.apply()
         # Each message takes twelve requests, and moto serves about 100 per second.
         chain.rate = chain.producer.rate = chain.rate / 10

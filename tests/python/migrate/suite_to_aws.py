@@ -9,12 +9,14 @@ import pika
 import pytest
 
 import test_to_aws
+import test_to_aws_routing
 from aws_account import Account
 from helpers import get_all
 from moving import NewBroker
 from rawstomp import Stomp
 from test_mqtt import api
 from test_to_aws import BINDINGS, KEY, LARGE, OPTIONS, PLAN, TEMPLATE, client, connect, populate
+from test_to_aws_traffic import traffic
 
 pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(1800)]
 
@@ -51,6 +53,11 @@ def compare_routing(broker: NewBroker, account: Account) -> None:
         extra = [b"events eu.a.b {}"] if queue == "wider" else []
         assert here
         assert sorted(drain(account.sqs, account.queue_url(queue))) == sorted(here + extra), queue
+
+
+@pytest.mark.parametrize("seed", range(1, 40))
+def test_generated_topologies(new: NewBroker, seed: int) -> None:
+    test_to_aws_routing.compare(new, seed)
 
 
 def check_policies(account: Account) -> None:
@@ -192,6 +199,7 @@ def test_a_durable_subscription_moves(new: NewBroker, tmp_path: Path, protocol: 
     report = json.JSONDecoder().raw_decode(new.migrate(*PLAN, "--json", status=2))[0]
     assert any("selector" in item["detail"] for item in report["items"]), report
     [(name, queue)] = [it for it in report["resources"]["queues"].items() if it[1]["source"]]
+    assert queue["options"] == ({"dest-jms": True} if protocol == "jms" else {})
     with NewBroker(tmp_path / "aws") as aws:
         sqs = client(aws, "sqs")
         url = sqs.create_queue(QueueName=name)["QueueUrl"]
@@ -202,3 +210,10 @@ def test_a_durable_subscription_moves(new: NewBroker, tmp_path: Path, protocol: 
         new.wait_taken(f"sqs://{queue['source']}", "forward", 2)
         new.migrate("rollback", "--all")
         new.wait(f"sqs://{queue['source']}", lambda status: status["here"] == 1)
+
+
+def test_a_move_inspects_a_queue_that_consumers_keep_empty(new: NewBroker, tmp_path: Path) -> None:
+    sent = {"headers": {"NServiceBus.MessageId": "1"}}
+    with NewBroker(tmp_path / "aws") as aws, traffic(new, "busy", sent):
+        url = client(aws, "sqs").create_queue(QueueName="busy")["QueueUrl"]
+        assert "NServiceBus" in new.migrate("move", "busy", "--to", url, *OPTIONS, status=1)

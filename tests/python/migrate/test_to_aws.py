@@ -15,7 +15,7 @@ import stomp
 from helpers import eventually
 from moving import NewBroker, checksum
 
-PLAN = ("plan-aws", "--region", "eu-west-1")
+PLAN = ("plan-aws", "--region", "eu-west-1", "--duration", "0")
 OPTIONS = [
     f"--option=aws-{option}"
     for option in ("region=eu-west-1", "access-key-id=test", "secret-access-key=test")
@@ -26,7 +26,7 @@ LARGE = b"\xff" * 900_000
 
 BINDINGS = {
     "all": [("events", "#", {}), ("copies", "", {})],
-    "eu.orders": [("events", "eu.#", {}), ("events", "#.urgent", {}), ("jobs", "", {})],
+    "eu.orders": [("events", "eu.#", {}), ("events", "#.urgent", {}), ("jobs", "eu", {})],
     "eu-orders": [("match", "", {"x-match": "any", "kind": "a", "size": 3})],
     TEMPLATE: [("jobs", TEMPLATE, {}), ("match", "", {"kind": "a", "size": 3})],
     "wider": [("events", "eu.*", {})],
@@ -113,7 +113,8 @@ def test_the_plan_says_what_each_object_becomes(new: NewBroker, tmp_path: Path) 
         "unsupported queue work: .*15 minutes",
         "unsupported queue wait: .*delay queue",
         "unsupported queue log: .*stream",
-        "changed queue dead: not checked",
+        "manual queue serial: no messages were seen",
+        "changed queue dead: no messages were seen",
         "manual exchange events: wider may get more",
         "unsupported exchange spread: no topic",
         "unsupported exchange copies: .*exchange spread",

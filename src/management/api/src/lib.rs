@@ -27,6 +27,7 @@ pub mod firehose;
 #[cfg(test)]
 mod first_release_tests;
 pub mod flow;
+pub mod frameworks;
 pub mod health;
 pub mod iam;
 pub mod jobs;

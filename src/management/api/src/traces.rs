@@ -6,7 +6,7 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::messages::PayloadEncoding;
+use crate::messages::{MessageProperties, PayloadEncoding};
 
 /// One line of a trace, which is sent as `application/x-ndjson`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -70,6 +70,12 @@ pub struct MessageEvent {
     pub payload: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_encoding: Option<PayloadEncoding>,
+    /// With the payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub properties: Option<MessageProperties>,
+    /// With the payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_id: Option<String>,
     /// The destinations of a published or dead-lettered message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<Vec<Arc<str>>>,

@@ -64,7 +64,7 @@ pub(super) fn requests(
         return Err(usage("there is nothing to move; name a queue, or use --all"));
     }
     let one = |name: &str| {
-        let missing = || usage(&format!("{to} has no queue '{name}'"));
+        let missing = || usage(&format!("{to} has no queue '{name}'; see the report of plan-aws"));
         let Destination { url, mut options } = destinations.get(name).ok_or_else(missing)?.clone();
         options.extend(request.options.clone());
         let (names, prepare) = (vec![name.to_owned()], request.prepare);

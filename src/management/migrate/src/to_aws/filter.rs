@@ -1,158 +1,182 @@
-//! Translates bindings into an SNS filter policy. Where that cannot be exact, the policy matches
+//! Translates routes into an SNS filter policy. Where that cannot be exact, the policy matches
 //! more: a consumer can discard a message, but cannot recover one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isthmus_api::exchanges::Binding;
 use isthmus_api::migrations::ROUTING_KEY_ATTRIBUTE;
 use serde_json::{Value, json};
 
-use super::limits::is_attribute_name;
+use super::pattern::{Pattern, Word};
+use super::routes::{COMBINATIONS_MAX, Route};
 
+/// SNS's limits on a policy's keys, on the wildcards of a rule, and on their complexity.
 const KEYS_MAX: usize = 5;
-const COMBINATIONS_MAX: usize = 150;
-
-/// Arguments that narrow a binding at any type of exchange.
-const CONDITIONS: [&str; 4] =
-    ["x-jms-selector", "x-jms-no-local", "x-sns-filter-policy", "x-virtual-topic-except"];
+const STARS_MAX: usize = 3;
+const POINTS_MAX: usize = 100;
 
 /// Each attribute must match one of its rules.
 type Conjunction<'a> = BTreeMap<&'a str, Vec<Value>>;
 
-/// The bindings between one exchange and one queue.
-#[derive(Default)]
-pub(super) struct Filter<'a> {
-    alternatives: Vec<Conjunction<'a>>,
+/// The filter of one subscription.
+pub(super) struct Filter {
+    /// `None` matches everything.
+    pub(super) policy: Option<String>,
     /// What the policy does not express.
     pub(super) omitted: BTreeSet<String>,
 }
 
-fn is_wildcard(word: &str) -> bool {
-    matches!(word, "*" | "#")
-}
+/// The texts between the wildcards of a rule, which match any characters.
+type Glob = Vec<String>;
 
-/// Exact for a topic pattern with at most one `#`; otherwise it errs towards true.
-pub(super) fn may_match(pattern: &str, key: &str) -> bool {
-    let fits = |(word, given): (&str, &str)| word == "*" || word == given;
-    let is_fixed = |word: &&str| *word != "#";
-    let (fixed, words) = (pattern.split('.').filter(is_fixed).count(), key.split('.').count());
-    (fixed == words || fixed < words && fixed < pattern.split('.').count())
-        && pattern.split('.').take_while(is_fixed).zip(key.split('.')).all(fits)
-        && pattern.rsplit('.').take_while(is_fixed).zip(key.rsplit('.')).all(fits)
-}
-
-/// OpenTofu normalises Unicode, after which a text with combining accents would no longer match.
-fn is_stable(text: &str) -> bool {
-    !text.contains(|c: char| matches!(c, '\u{300}'..='\u{36f}' | '\u{3099}' | '\u{309a}'))
-}
-
-/// SNS refuses empty attributes, so producers omit an empty routing key.
-fn exact(key: &str) -> Value {
-    if key.is_empty() { json!({ "exists": false }) } else { json!(key) }
-}
-
-/// The rules for a topic pattern, and whether they are exact. Without rules, everything matches.
-fn topic_rules(pattern: &str) -> (Vec<Value>, bool) {
-    let words: Vec<_> = pattern.split('.').collect();
-    let leading = words.iter().take_while(|word| !is_wildcard(word)).count();
-    let trailing = words.iter().rev().take_while(|word| !is_wildcard(word)).count();
-    let is_open = |rest: &[&str]| rest.iter().all(|word| *word == "#");
-    let (rule, literal, rest) = if leading == words.len() {
-        return (vec![exact(pattern)], true);
-    } else if leading > 0 {
-        let (literal, rest) = words.split_at(leading);
-        (json!({ "prefix": format!("{}.", literal.join(".")) }), literal, rest)
-    } else if trailing > 0 {
-        let (rest, literal) = words.split_at(words.len() - trailing);
-        (json!({ "suffix": format!(".{}", literal.join(".")) }), literal, rest)
-    } else {
-        return (Vec::new(), is_open(&words));
-    };
-    let alone = is_open(rest).then(|| exact(&literal.join(".")));
-    (alone.into_iter().chain([rule]).collect(), is_open(rest))
-}
-
-impl<'a> Filter<'a> {
-    /// `kind` is the type of the exchange.
-    pub(super) fn add(&mut self, kind: &str, binding: &'a Binding) {
-        for name in CONDITIONS {
-            self.omitted.extend(binding.arguments.get(name).map(|it| format!("{name} {it}")));
-        }
-        let key = &binding.routing_key;
-        let (rules, is_exact) = match kind {
-            "headers" => return self.add_headers(binding),
-            "fanout" => (Vec::new(), true),
-            _ if !is_stable(key) => (Vec::new(), false),
-            "topic" => topic_rules(key),
-            _ => (vec![exact(key)], true),
+/// The globs of a pattern, and whether they are exact. They are not if the pattern limits the number
+/// of words, because a wildcard also matches dots. `None` if there are too many.
+fn globs(pattern: &Pattern<'_>) -> Option<(Vec<Glob>, bool)> {
+    let is_text = |word: &Word<'_>| matches!(word, Word::Text(_));
+    // `None` stands for one or more words.
+    let (mut all, mut is_exact) = (vec![Vec::<Option<&str>>::new()], true);
+    for run in pattern.0.chunk_by(|a, b| !is_text(a) && !is_text(b)) {
+        let ones = run.iter().filter(|word| **word == Word::One).count();
+        let words = match run[0] {
+            Word::Text(text) => vec![Some(text)],
+            _ => vec![None; ones.max(1)],
         };
-        if !is_exact {
-            self.omitted.insert(format!("the binding key {key}"));
-        }
-        self.push((!rules.is_empty()).then_some((ROUTING_KEY_ATTRIBUTE, rules)));
-    }
-
-    fn add_headers(&mut self, binding: &'a Binding) {
-        let mode = binding.arguments.get("x-match").and_then(Value::as_str).unwrap_or("all");
-        let mut conditions = Vec::new();
-        for (name, value) in &binding.arguments {
-            let is_option = name == "x-match" || CONDITIONS.contains(&name.as_str());
-            if is_option || name.starts_with("x-") && !mode.ends_with("-with-x") {
-                continue;
-            }
-            let rule = match value {
-                _ if !is_attribute_name(name) => None,
-                Value::Null => Some(json!({ "exists": true })),
-                Value::String(text) if !text.is_empty() && is_stable(text) => Some(json!(text)),
-                // SNS compares numbers only within this range.
-                _ if value.as_i64().is_some_and(|it| it.unsigned_abs() < 1_000_000_000) => {
-                    Some(json!({ "numeric": ["=", value] }))
-                }
-                _ => None,
-            };
-            if rule.is_none() {
-                self.omitted.insert(format!("the header {name} = {value}"));
-            }
-            conditions.push(rule.map(|rule| (name.as_str(), vec![rule])));
-        }
-        if mode.starts_with("any") {
-            conditions.into_iter().for_each(|condition| self.push(condition));
-        } else {
-            self.push(conditions.into_iter().flatten());
-        }
-    }
-
-    /// Alternatives for the same single attribute share one key.
-    fn push(&mut self, conditions: impl IntoIterator<Item = (&'a str, Vec<Value>)>) {
-        let new: Conjunction<'a> = conditions.into_iter().collect();
-        let same =
-            self.alternatives.iter_mut().find(|it| it.len() == 1 && it.keys().eq(new.keys()));
-        match same.and_then(|it| it.values_mut().next()) {
-            Some(rules) => rules.extend(new.into_values().flatten()),
-            None => self.alternatives.push(new),
-        }
-    }
-
-    pub(super) fn matches_nothing(&self) -> bool {
-        self.alternatives.is_empty()
-    }
-
-    /// `None` matches everything.
-    pub(super) fn policy(&mut self) -> Option<String> {
-        let all = &self.alternatives;
-        if all.iter().any(BTreeMap::is_empty) {
+        is_exact &= ones < run.len();
+        let without = if ones == 0 && !is_text(&run[0]) { all.clone() } else { Vec::new() };
+        all.iter_mut().for_each(|each| each.extend(&words));
+        all.extend(without);
+        if all.len() > COMBINATIONS_MAX {
             return None;
         }
+    }
+    let glob = |words: Vec<Option<&str>>| {
+        let (mut pieces, mut piece) = (Vec::new(), String::new());
+        for (at, word) in words.into_iter().enumerate() {
+            piece += if at > 0 { "." } else { "" };
+            match word {
+                Some(text) => piece += text,
+                None => pieces.push(std::mem::take(&mut piece)),
+            }
+        }
+        pieces.push(piece);
+        pieces
+    };
+    Some((all.into_iter().map(glob).collect(), is_exact))
+}
+
+/// The rule for a glob, and its complexity in SNS's points.
+fn rule(glob: &[String]) -> (Value, usize) {
+    match glob {
+        [text] => (json!(text), 0),
+        [start, end] if start.is_empty() && end.is_empty() => (json!({ "exists": true }), 0),
+        [start, end] if end.is_empty() => (json!({ "prefix": start }), 1),
+        [start, end] if start.is_empty() => (json!({ "suffix": end }), 1),
+        _ => {
+            let escaped = glob.iter().map(|text| text.replace('\\', r"\\").replace('*', r"\*"));
+            let points = if glob.len() == 2 { 1 } else { 3 * (glob.len() - 1) };
+            (json!({ "wildcard": Vec::from_iter(escaped).join("*") }), points)
+        }
+    }
+}
+
+/// Leaves `stars` wildcards of a glob, by dropping texts. With 0, it leaves a prefix or a suffix.
+/// Returns whether it is unchanged.
+fn simplify(glob: &mut Glob, stars: usize) -> bool {
+    let before = glob.clone();
+    while glob.len() > stars.max(1) + 1 {
+        let inner = (1..glob.len() - 1).min_by_key(|at| glob[*at].len());
+        glob.remove(inner.unwrap_or(1));
+    }
+    if let [start, end] = &mut glob[..]
+        && stars == 0
+        && !start.is_empty()
+    {
+        end.clear();
+    }
+    *glob == before
+}
+
+fn text(pattern: &Pattern<'_>) -> String {
+    let words = pattern.0.iter().map(|word| match word {
+        Word::Text(text) => *text,
+        Word::One => "*",
+        Word::Any => "#",
+    });
+    Vec::from_iter(words).join(".")
+}
+
+impl Filter {
+    /// `routes` is not empty.
+    pub(super) fn of(routes: &[Route<'_>]) -> Filter {
+        // Prefixes and suffixes are less precise, but SNS allows more of them.
+        let fitting = [STARS_MAX, 0].into_iter().find_map(|stars| Filter::within(routes, stars));
+        fitting.unwrap_or_else(|| {
+            let what =
+                format!("bindings with more than {KEYS_MAX} keys or {COMBINATIONS_MAX} values");
+            Filter { policy: None, omitted: [what].into() }
+        })
+    }
+
+    /// `None` if it exceeds SNS's limits.
+    fn within(routes: &[Route<'_>], stars: usize) -> Option<Filter> {
+        let (mut all, mut omitted) = (Vec::<Conjunction<'_>>::new(), BTreeSet::new());
+        let mut points = BTreeMap::new();
+        for route in routes {
+            omitted.extend(route.omitted.iter().cloned());
+            let mut new: Conjunction<'_> =
+                route.headers.iter().map(|(name, rule)| (*name, vec![rule.clone()])).collect();
+            if route.key.0.is_empty() {
+                // SNS refuses empty attributes, and `"exists": false` needs another attribute.
+                omitted.insert("the empty binding key".to_owned());
+            } else if route.key.0.iter().any(|word| *word != Word::Any) {
+                let (globs, mut is_exact) = globs(&route.key)?;
+                let rules = new.entry(ROUTING_KEY_ATTRIBUTE).or_default();
+                for mut glob in globs.into_iter().filter(|glob| *glob != [""]) {
+                    is_exact &= simplify(&mut glob, stars);
+                    let (rule, cost) = rule(&glob);
+                    points.insert(rule.to_string(), cost);
+                    rules.push(rule);
+                }
+                // One empty word is no key, but an empty list is no valid policy.
+                if rules.is_empty() {
+                    rules.push(json!({ "exists": false }));
+                }
+                omitted
+                    .extend((!is_exact).then(|| format!("the binding key {}", text(&route.key))));
+            }
+            merge(&mut all, new);
+        }
+        if all.iter().any(BTreeMap::is_empty) {
+            return Some(Filter { policy: None, omitted });
+        }
+        let complexity = |rules: &Vec<Value>| {
+            rules.iter().filter_map(|it| points.get(&it.to_string())).sum::<usize>() * rules.len()
+        };
+        let fields = || all.iter().flat_map(BTreeMap::values);
+        let has_wildcards = fields().flatten().any(|rule| rule.get("wildcard").is_some());
         let combinations = all.iter().map(|each| each.values().map(Vec::len).product::<usize>());
-        if all.iter().map(BTreeMap::len).sum::<usize>() > KEYS_MAX
+        if fields().count() > KEYS_MAX
             || combinations.sum::<usize>() > COMBINATIONS_MAX
+            || has_wildcards && fields().map(complexity).sum::<usize>() > POINTS_MAX
         {
-            self.omitted.insert(format!(
-                "bindings with more than {KEYS_MAX} keys or {COMBINATIONS_MAX} values"
-            ));
             return None;
         }
         let policy = if let [one] = &all[..] { json!(one) } else { json!({ "$or": all }) };
-        Some(policy.to_string())
+        Some(Filter { policy: Some(policy.to_string()), omitted })
+    }
+}
+
+/// Alternatives that differ in one attribute become one.
+fn merge<'a>(all: &mut Vec<Conjunction<'a>>, new: Conjunction<'a>) {
+    let is_alike = |old: &&mut Conjunction<'a>| {
+        old.keys().eq(new.keys())
+            && old.values().zip(new.values()).filter(|(old, new)| old != new).count() <= 1
+    };
+    let Some(old) = all.iter_mut().find(is_alike) else { return all.push(new) };
+    for (rules, more) in old.values_mut().zip(new.into_values()) {
+        for rule in more {
+            if !rules.contains(&rule) {
+                rules.push(rule);
+            }
+        }
     }
 }

@@ -2,19 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use isthmus_api::messages::{BrowsedMessage, PayloadEncoding};
 use isthmus_api::queues::QueueDetails;
-use serde_json::{Map, Value, json};
 
-use super::Planner;
 use super::queues::setting;
+use super::{Planner, Sample};
 use crate::Outcome::{self, Changed, Manual, Unsupported};
 
-const SQS_BYTES_MAX: usize = 1 << 20;
 const SNS_BYTES_MAX: usize = 256 << 10;
-
-/// The attributes that a move adds, and the names and types of the others.
-const OVERHEAD_BYTES: usize = 1024;
 
 pub(super) const DELAYS: &str = "SNS cannot delay messages, and SQS for at most 15 minutes. \
     Isthmus forwards them when they are due; producers at AWS need EventBridge Scheduler";
@@ -46,75 +40,6 @@ const SETTINGS: [(&[&str], Outcome, &str); 7] = [
     ),
 ];
 
-/// What the first messages of a queue need.
-#[derive(Default)]
-pub struct Sample {
-    pub(super) count: usize,
-    pub(super) has_groups: bool,
-    /// An estimate for the largest message, as AWS counts it.
-    bytes_max: usize,
-    findings: BTreeSet<(Outcome, &'static str)>,
-}
-
-impl Sample {
-    /// Bodies may be truncated.
-    pub fn of(messages: &[BrowsedMessage]) -> Sample {
-        let mut sample = Sample { count: messages.len(), ..Sample::default() };
-        messages.iter().for_each(|message| sample.add(message));
-        let priorities: BTreeSet<_> =
-            messages.iter().map(|message| message.content.properties.priority).collect();
-        if priorities.len() > 1 {
-            let detail = "sampled messages have different priorities, which SQS ignores";
-            sample.findings.insert((Unsupported, detail));
-        }
-        sample
-    }
-
-    fn add(&mut self, message: &BrowsedMessage) {
-        let (content, none) = (&message.content, Map::new());
-        let (properties, all) = (&content.properties, json!(content.properties));
-        let headers = properties.headers.as_ref().and_then(Value::as_object).unwrap_or(&none);
-        self.has_groups |= message.group_id.is_some() || headers.contains_key("JMSXGroupID");
-        let is_binary = matches!(content.payload_encoding, PayloadEncoding::Base64)
-            || content.payload.contains(|c: char| c < ' ' && !"\t\n\r".contains(c));
-        let bytes = content.payload_bytes;
-        let body = if is_binary { bytes.div_ceil(3) * 4 } else { bytes };
-        self.bytes_max = self.bytes_max.max(body + all.to_string().len() + OVERHEAD_BYTES);
-        let named = all.as_object().unwrap_or(&none).keys();
-        let attributes = named.filter(|it| !matches!(&***it, "headers" | "delivery_mode")).count()
-            + headers.len()
-            + if content.exchange.is_empty() { 0 } else { 2 };
-        let is_delayed = |name: &String| name == "x-delay" || name.starts_with("AMQ_SCHEDULED_");
-        let checks = [
-            (is_binary, Manual, "sampled bodies are binary; consumers must decode base64"),
-            (bytes == 0, Manual, "sampled bodies are empty; consumers receive '-'"),
-            (
-                attributes > 10 || !headers.keys().all(|name| is_attribute_name(name)),
-                Manual,
-                "sampled headers and properties may exceed ten attributes, or have names that SQS \
-                 refuses; consumers find those in the attribute Isthmus.More",
-            ),
-            (
-                properties.expiration.is_some(),
-                Unsupported,
-                "sampled messages have their own TTL; SQS delivers them after it has passed",
-            ),
-            (
-                properties.reply_to.is_some(),
-                Manual,
-                "sampled messages have a reply address, which consumers cannot reach through SQS",
-            ),
-            (headers.keys().any(is_delayed), Unsupported, DELAYS),
-        ];
-        let found = checks.into_iter().filter(|(applies, ..)| *applies);
-        self.findings.extend(found.map(|(_, outcome, detail)| (outcome, detail)));
-    }
-
-    pub(super) fn needs_bucket(&self) -> bool {
-        self.bytes_max > SQS_BYTES_MAX
-    }
-}
-
 pub(super) fn is_attribute_name(name: &str) -> bool {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
     name.len() <= 256
@@ -123,7 +48,13 @@ pub(super) fn is_attribute_name(name: &str) -> bool {
 }
 
 impl Planner<'_> {
-    pub(super) fn limits(&mut self, subject: &str, details: &QueueDetails, sample: &Sample) {
+    pub(super) fn limits(
+        &mut self,
+        subject: &str,
+        details: &QueueDetails,
+        sample: &Sample,
+        is_jms: bool,
+    ) {
         for (keys, outcome, detail) in SETTINGS {
             if keys.iter().any(|key| setting(&details.queue, key).is_some()) {
                 self.note(outcome, subject, detail);
@@ -142,10 +73,13 @@ impl Planner<'_> {
         for (outcome, detail) in &sample.findings {
             self.note(*outcome, subject, *detail);
         }
-        if sample.count == 0 {
-            let detail = "not checked: it had no ready messages to sample for sizes, groups, \
-                          priorities and headers";
-            self.note(Changed, subject, detail);
+        // The JMS library decodes them.
+        if sample.has_binary && !is_jms {
+            self.note(Manual, subject, "sampled bodies are binary; consumers must decode base64");
+        }
+        if sample.priorities.len() > 1 {
+            let detail = "sampled messages have different priorities, which SQS ignores";
+            self.note(Unsupported, subject, detail);
         }
         let mut bindings = self.inventory.bindings.iter().filter(|it| !it.source.is_empty());
         if sample.needs_bucket() {
@@ -158,6 +92,35 @@ impl Planner<'_> {
             let detail = "sampled messages reach SNS's default limit of 256 KiB, which affects \
                           producers that move to SNS";
             self.note(Manual, subject, detail);
+        }
+    }
+
+    /// A move keeps a group's order by sending one of its messages per request.
+    pub(super) fn fifo_rate(&mut self, subject: &str, details: &QueueDetails, sample: &Sample) {
+        let stats = details.queue.message_stats.as_ref().and_then(|it| it.publish_details.as_ref());
+        // A trace skips messages if they come too fast.
+        let seen = sample.published as f64 / self.inventory.observed.as_secs_f64().max(1.0);
+        let rate = stats.map_or(seen, |it| it.rate.max(seen)) * sample.busiest_share();
+        let latency = self.options.latency;
+        let capacity = 1.0 / latency.as_secs_f64();
+        let limit = format!(
+            "a move carries about {capacity:.0} messages/s of each group at a latency of {} ms",
+            latency.as_millis()
+        );
+        let (group, fix) = match sample.has_groups() {
+            true => ("its busiest group gets", "use more groups"),
+            false => ("without groups, one group gets", "set groups with the option dest-group"),
+        };
+        if rate > capacity {
+            let detail = format!(
+                "{group} {rate:.0} messages/s, but {limit}, so the backlog would grow; {fix}, or \
+                 move its producers to AWS first"
+            );
+            self.note(Manual, subject, detail);
+        } else if rate > 0.0 {
+            self.note(Changed, subject, format!("{group} {rate:.1} messages/s; {limit}"));
+        } else {
+            self.note(Changed, subject, format!("its rate was not observed; {limit}"));
         }
     }
 }

@@ -171,6 +171,7 @@ output "moves" {
       options = merge(
         { "aws-region" = local.plan.region },
         { for bucket in aws_s3_bucket.bodies : "aws-bucket" => bucket.id if queue.large_messages },
+        queue.options,
       )
     } }
   }

@@ -5,18 +5,23 @@
 mod filter;
 mod limits;
 mod names;
+mod pattern;
 mod queues;
+mod routes;
+mod sample;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use isthmus_api::connections::Connection;
 use isthmus_api::exchanges::{Binding, Exchange};
 use isthmus_api::queues::QueueDetails;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub use self::limits::Sample;
 pub use self::queues::is_candidate;
+pub use self::sample::Sample;
 use crate::{Origin, Outcome, Plan};
 
 /// The content of `main.tf`.
@@ -38,6 +43,10 @@ pub struct Inventory {
     pub bindings: Vec<Binding>,
     /// Its exported definitions.
     pub definitions: Definitions,
+    /// Its connections.
+    pub connections: Vec<Connection>,
+    /// How long its live traffic was sampled.
+    pub observed: Duration,
     /// Whether the scheduler has jobs.
     pub has_scheduled: bool,
 }
@@ -67,8 +76,10 @@ pub struct Options<'a> {
     pub prefix: &'a str,
     /// Queues that must become FIFO queues.
     pub fifo: &'a [String],
-    /// Queues to plan although they look like delay queues.
+    /// Queues to move although they look like delay queues, or have a framework's messages.
     pub include: &'a [String],
+    /// The duration of one request to SQS.
+    pub latency: Duration,
 }
 
 /// The content of `resources.json`. Queues and topics are keyed by their names at AWS.

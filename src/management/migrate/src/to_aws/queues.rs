@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use isthmus_api::connections::{Connection, Consumer};
+use isthmus_api::frameworks::FRAMEWORKS_KEY;
 use isthmus_api::queues::{DeliveryLimit, Queue as LocalQueue, QueueDetails};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::names::{self, QUEUE_MAX, Wanted};
-use super::{Attributes, Planner, Sample, filter};
+use super::pattern::Pattern;
+use super::{Attributes, Planner, Sample};
 use crate::Outcome::{Changed, Manual, Unsupported};
 
 const RETENTION: &str = "MessageRetentionPeriod";
@@ -37,6 +40,8 @@ pub(super) struct Queue {
     tags: Attributes,
     redrive: Option<Redrive>,
     large_messages: bool,
+    /// For its move.
+    options: Map<String, Value>,
 }
 
 #[derive(Serialize)]
@@ -79,6 +84,11 @@ fn dead_letters(queue: &LocalQueue) -> bool {
     queue.dead_letter_exchange.is_some() || queue.dead_letter_queue.is_some()
 }
 
+/// Whether an SQS client has created it.
+fn is_of_sqs(details: &QueueDetails) -> bool {
+    details.sqs.as_ref().is_some_and(|it| it.attributes.contains_key(RETENTION))
+}
+
 impl<'a> Planner<'a> {
     pub(super) fn queues(&mut self) {
         let (inventory, mut planned, mut wanted) = (self.inventory, Vec::new(), Vec::new());
@@ -97,10 +107,69 @@ impl<'a> Planner<'a> {
         }
         let names = names::assign(&wanted, self.options.prefix, QUEUE_MAX);
         self.queue_names = wanted.iter().map(|each| each.name).zip(names).collect();
-        for (details, sample) in planned {
+        for &(details, sample) in &planned {
             self.queue(details, sample);
         }
+        self.share_bucket();
+        self.note_unsampled(&planned);
         self.other_queues();
+    }
+
+    /// SQS moves pointers to a dead-letter queue, whose rollback must be able to follow them.
+    fn share_bucket(&mut self) {
+        let queues = &mut self.resources.queues;
+        let target = |queue: &Queue| queue.redrive.as_ref().map(|it| it.queue.clone());
+        let mut open =
+            Vec::from_iter(queues.values().filter(|it| it.large_messages).filter_map(target));
+        while let Some(name) = open.pop() {
+            if let Some(queue) = queues.get_mut(&name).filter(|it| !it.large_messages) {
+                queue.large_messages = true;
+                open.extend(target(queue));
+            }
+        }
+    }
+
+    fn note_unsampled(&mut self, planned: &[(&QueueDetails, &Sample)]) {
+        let redrives = self.resources.queues.values().filter_map(|it| it.redrive.as_ref());
+        let targets = BTreeSet::from_iter(redrives.map(|it| it.queue.clone()));
+        let seconds = self.inventory.observed.as_secs();
+        for (details, _) in planned.iter().filter(|(_, sample)| sample.count == 0) {
+            let name = &*details.queue.name;
+            let (outcome, detail) = if targets.contains(&self.queue_names[name]) {
+                (
+                    Changed,
+                    "no messages were seen; it is planned for its sources' dead letters".into(),
+                )
+            } else if is_of_sqs(details) {
+                (Changed, "no messages were seen; it is planned by its SQS attributes".into())
+            } else {
+                let detail = format!(
+                    "no messages were seen, in its backlog or in {seconds} s of live traffic, so \
+                     their groups, sizes and format are unknown; plan again while its producers \
+                     run, with a longer --duration, or check these yourself"
+                );
+                (Manual, detail)
+            };
+            self.note(outcome, &format!("queue {name}"), detail);
+        }
+    }
+
+    /// Whether its consumers use JMS. Without any, its producers tell.
+    fn is_jms(&self, details: &QueueDetails, sample: &Sample) -> bool {
+        let speaks_jms = |connection: &Connection| {
+            connection.protocol.starts_with("OpenWire")
+                || connection.client_properties.get("product").is_some_and(|it| it == "QpidJMS")
+        };
+        let uses_jms = |consumer: &Consumer| {
+            let name = consumer.channel_details.connection_name();
+            self.inventory.connections.iter().any(|it| Some(&*it.name) == name && speaks_jms(it))
+        };
+        match &details.consumer_details[..] {
+            [] => {
+                sample.has_openwire || details.queue.internal.as_deref() == Some("jms-subscription")
+            }
+            consumers => consumers.iter().any(uses_jms),
+        }
     }
 
     fn other_queues(&mut self) {
@@ -138,15 +207,13 @@ impl<'a> Planner<'a> {
         let has_one_consumer = has("single-active-consumer")
             || has("exclusive-consumers")
             || details.consumer_details.iter().any(|consumer| consumer.exclusive);
-        // In a standard queue that an SQS client created, groups only ask for fairness.
-        let is_of_sqs =
-            details.sqs.as_ref().is_some_and(|it| it.attributes.contains_key(RETENTION));
         let reasons = [
             (queue.fifo, "it is one here"),
             (self.options.fifo.contains(&queue.name), "--fifo names it"),
             (has_one_consumer, "it has one active consumer"),
             (has("message-deduplication"), "it deduplicates"),
-            (sample.has_groups && !is_of_sqs, "its messages have groups"),
+            // In a standard queue that an SQS client created, groups only ask for fairness.
+            (sample.has_groups() && !is_of_sqs(details), "its messages have groups"),
         ];
         reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }
@@ -168,15 +235,36 @@ impl<'a> Planner<'a> {
         }));
         parts.push(format!("{} sampled", sample.count));
         self.note(Changed, &subject, parts.join("; "));
-        if names::is_fifo(&name) && !queue.fifo && !sample.has_groups {
-            let detail = "messages without a group share one, and move one per request; the \
-                          move's option dest-group sets groups";
+        let tags = details.sqs.as_ref().map(|sqs| sqs.tags.clone()).unwrap_or_default();
+        let mut planned = Queue { attributes, tags, redrive, ..Queue::default() };
+        if let Some(framework) = sample.framework {
+            if !self.options.include.contains(&queue.name) {
+                let detail = format!(
+                    "is created, but gets no move: {}. If your consumers read the format that is \
+                     used here, --include moves it anyway",
+                    framework.refusal()
+                );
+                self.note(Unsupported, &subject, detail);
+                self.resources.queues.insert(name, planned);
+                return;
+            }
+            planned.options.insert(FRAMEWORKS_KEY.to_owned(), "forward".into());
+            let detail = format!("its consumers must read the format that {framework} uses here");
             self.note(Changed, &subject, detail);
         }
-        self.limits(&subject, details, sample);
-        let tags = details.sqs.as_ref().map(|sqs| sqs.tags.clone()).unwrap_or_default();
-        let (source, large_messages) = (Some(queue.name.clone()), sample.needs_bucket());
-        let planned = Queue { source, attributes, tags, redrive, large_messages };
+        let is_jms = self.is_jms(details, sample);
+        if is_jms {
+            planned.options.insert("dest-jms".to_owned(), true.into());
+            let detail = "its move sets dest-jms, for consumers with the Amazon SQS Java Messaging \
+                          Library, which has only text, bytes and object messages";
+            self.note(Changed, &subject, detail);
+        }
+        if names::is_fifo(&name) {
+            self.fifo_rate(&subject, details, sample);
+        }
+        self.limits(&subject, details, sample, is_jms);
+        (planned.source, planned.large_messages) =
+            (Some(queue.name.clone()), sample.needs_bucket());
         self.resources.queues.insert(name, planned);
     }
 
@@ -228,7 +316,9 @@ impl<'a> Planner<'a> {
         for binding in self.inventory.bindings.iter().filter(|it| it.source == exchange.name) {
             let may_match = match (&*exchange.kind, key) {
                 ("direct", Some(key)) => binding.routing_key == key,
-                ("topic", Some(key)) => filter::may_match(&binding.routing_key, key),
+                ("topic", Some(key)) => {
+                    Pattern::topic(&binding.routing_key).covers(&Pattern::exact(key))
+                }
                 _ => true,
             };
             if may_match {

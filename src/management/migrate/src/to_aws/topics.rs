@@ -1,14 +1,16 @@
 //! What each exchange and local SNS topic becomes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use isthmus_api::exchanges::{Binding, Exchange};
 use isthmus_api::migrations::ROUTING_KEY_ATTRIBUTE;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::filter::{self, Filter};
+use super::filter::Filter;
 use super::names::{self, TOPIC_MAX, Wanted};
+use super::pattern::Pattern;
+use super::routes::{Route, Routes};
 use super::{Attributes, Planner, limits};
 use crate::Outcome::{Changed, Manual, Unsupported};
 
@@ -48,8 +50,37 @@ pub(super) struct Topic {
     subscriptions: BTreeMap<String, Attributes>,
 }
 
+/// The type of an exchange, or the one that a delayed exchange routes by.
+fn routing(exchange: &Exchange) -> &str {
+    let delayed = exchange.arguments.get("x-delayed-type").and_then(Value::as_str);
+    delayed.filter(|_| exchange.kind == "x-delayed-message").unwrap_or(&exchange.kind)
+}
+
+/// The type and the bindings of each exchange that SNS can imitate.
+type Topology<'a> = HashMap<&'a str, (&'a str, Vec<&'a Binding>)>;
+
+/// Those that implement SNS subscriptions are planned with their topics.
+fn is_of_application(binding: &Binding) -> bool {
+    !binding.arguments.contains_key("x-sns-subscription")
+        && !binding.destination.starts_with("amq.sns.")
+}
+
 impl<'a> Planner<'a> {
+    fn topology(&self) -> Topology<'a> {
+        let all = self.inventory.exchanges.iter().map(|it| (&*it.name, (routing(it), Vec::new())));
+        let mut topology: Topology<'a> = all
+            .filter(|(_, (kind, _))| matches!(*kind, "direct" | "fanout" | "topic" | "headers"))
+            .collect();
+        for binding in self.inventory.bindings.iter().filter(|it| is_of_application(it)) {
+            if let Some((_, bindings)) = topology.get_mut(&*binding.source) {
+                bindings.push(binding);
+            }
+        }
+        topology
+    }
+
     pub(super) fn topics(&mut self) {
+        let topology = self.topology();
         let (inventory, mut wanted, mut topics) = (self.inventory, Vec::new(), Vec::new());
         let mut add = |kind, name: &'a str, is_fifo: bool, topic: Topic| {
             // A standard topic cannot deliver to a FIFO queue.
@@ -58,7 +89,7 @@ impl<'a> Planner<'a> {
             topics.push(topic);
         };
         for exchange in inventory.exchanges.iter().filter(|exchange| !exchange.name.is_empty()) {
-            if let Some(topic) = self.exchange(exchange) {
+            if let Some(topic) = self.exchange(exchange, &topology) {
                 add("exchange", &exchange.name, false, topic);
             }
         }
@@ -99,16 +130,6 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Without those that implement SNS subscriptions.
-    fn bindings(&self, exchange: &str) -> Vec<&'a Binding> {
-        let all = self.inventory.bindings.iter().filter(|it| it.source == exchange);
-        all.filter(|it| {
-            !it.arguments.contains_key("x-sns-subscription")
-                && !it.destination.starts_with("amq.sns.")
-        })
-        .collect()
-    }
-
     fn has_alternate(&self, exchange: &Exchange) -> bool {
         let policies = self.inventory.definitions.policies.iter();
         let own = policies.filter(|policy| Some(&policy.name) == exchange.policy.as_ref());
@@ -116,39 +137,61 @@ impl<'a> Planner<'a> {
         settings.any(|it| it.contains_key("alternate-exchange"))
     }
 
-    fn exchange(&mut self, exchange: &Exchange) -> Option<Topic> {
-        let (subject, bindings) =
-            (format!("exchange {}", exchange.name), self.bindings(&exchange.name));
+    /// The routes from an exchange to each SQS queue, and the bindings that lead elsewhere.
+    fn flatten(
+        &self,
+        exchange: &'a str,
+        topology: &Topology<'a>,
+    ) -> (BTreeMap<String, Routes<'a>>, Vec<&'a Binding>) {
+        let (mut queues, mut unreached) = (BTreeMap::<String, Routes<'a>>::new(), Vec::new());
+        let mut exchanges = HashMap::<&str, Routes<'a>>::new();
+        let first = exchanges.entry(exchange).or_default().add(Route::all());
+        let mut open = VecDeque::from_iter(first.map(|route| (exchange, route)));
+        while let Some((source, route)) = open.pop_front() {
+            let (kind, bindings) = &topology[source];
+            for &binding in bindings {
+                let (name, is_queue) = (&*binding.destination, binding.destination_type == "queue");
+                for next in Route::of(kind, binding).iter().flat_map(|step| route.then(step)) {
+                    if let Some(queue) = self.queue_names.get(name).filter(|_| is_queue) {
+                        queues.entry(queue.clone()).or_default().add(next);
+                    } else if !is_queue && topology.contains_key(name) {
+                        let added = exchanges.entry(name).or_default().add(next);
+                        open.extend(added.map(|route| (name, route)));
+                    } else {
+                        unreached.push(binding);
+                    }
+                }
+            }
+        }
+        (queues, unreached)
+    }
+
+    fn exchange(&mut self, exchange: &'a Exchange, topology: &Topology<'a>) -> Option<Topic> {
+        let subject = format!("exchange {}", exchange.name);
         if self.has_alternate(exchange) {
             let detail = "SNS has no alternate exchange, and discards unmatched messages";
             self.note(Unsupported, &subject, detail);
         }
-        if bindings.is_empty() && exchange.name.starts_with("amq.") {
+        let bindings = topology.get(&*exchange.name).map(|(_, bindings)| bindings);
+        if exchange.name.starts_with("amq.") && bindings.is_none_or(Vec::is_empty) {
             return None;
         }
-        let mut kind = &*exchange.kind;
-        if let Some(routing) = exchange.arguments.get("x-delayed-type").and_then(Value::as_str) {
+        if exchange.arguments.contains_key("x-delayed-type") {
             self.note(Unsupported, &subject, limits::DELAYS);
-            kind = if kind == "x-delayed-message" { routing } else { kind };
         }
-        if !matches!(kind, "direct" | "fanout" | "topic" | "headers") {
+        if bindings.is_none() {
+            let kind = routing(exchange);
             let detail = format!("no topic: SNS cannot route like {kind}; keep its producers here");
             self.note(Unsupported, &subject, detail);
             return None;
         }
-        let (mut filters, mut unreached) = (BTreeMap::<String, Filter<'_>>::new(), Vec::new());
-        for binding in bindings {
-            let queue = self.queue_names.get(&*binding.destination);
-            match queue.filter(|_| binding.destination_type == "queue") {
-                Some(queue) => filters.entry(queue.clone()).or_default().add(kind, binding),
-                None => unreached.push(binding),
-            }
-        }
+        let (queues, unreached) = self.flatten(&exchange.name, topology);
         self.note_unreached(&subject, &unreached);
         let mut topic = Topic::default();
-        for (queue, mut filter) in filters.into_iter().filter(|(_, it)| !it.matches_nothing()) {
+        for (queue, routes) in queues {
+            let filter = Filter::of(&routes.all);
             let mut attributes = Attributes::from([(RAW.to_owned(), "true".to_owned())]);
-            attributes.extend(filter.policy().map(|policy| (FILTER_POLICY.to_owned(), policy)));
+            attributes.extend(filter.policy.map(|policy| (FILTER_POLICY.to_owned(), policy)));
             for what in filter.omitted {
                 let detail = format!(
                     "{queue} may get more from SNS than here, because its filter policy does not \
@@ -191,8 +234,12 @@ impl<'a> Planner<'a> {
             let subject = format!("{subject}, subscription of {queue}");
             topic.subscriptions.insert(queue, self.copy(&subject, &each.attributes, &known));
         }
-        let mut others = self.bindings("amq.topic");
-        others.retain(|binding| filter::may_match(&binding.routing_key, &local.name));
+        let key = Pattern::exact(&local.name);
+        let others = Vec::from_iter(inventory.bindings.iter().filter(|it| {
+            it.source == "amq.topic"
+                && is_of_application(it)
+                && Pattern::topic(&it.routing_key).covers(&key)
+        }));
         self.note_unreached(&subject, &others);
         topic
     }

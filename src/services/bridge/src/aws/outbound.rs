@@ -12,6 +12,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_api::frameworks::Framework;
 use isthmus_aws_mapping::Attribute;
 use isthmus_aws_mapping::head::Field;
 use isthmus_model::Behaviour;
@@ -44,6 +45,12 @@ pub(crate) fn adopt_group(message: &mut Message, output: &Output) {
         let group = message.properties.headers.get(GROUP_HEADER).and_then(|group| group.as_str());
         message.properties.group_id = group.map(str::to_owned);
     }
+}
+
+/// The framework whose workers at AWS could not read `message`.
+fn framework(message: &Message) -> Option<Framework> {
+    let has_header = |name: &str| message.properties.headers.get(name).is_some();
+    Framework::of(has_header, &message.body).filter(|_| message.aws_head().is_none())
 }
 
 /// `id`, or its hash if AWS would refuse it.
@@ -138,6 +145,9 @@ fn build<'m>(
     pointer: Option<String>,
     demands: Demands,
 ) -> Result<Entry<'m>, String> {
+    if let Some(framework) = how.refuses_frameworks.then(|| framework(message)).flatten() {
+        return Err(framework.refusal());
+    }
     let Content { mut body, mut candidates, subject, trace_header, is_structure } =
         Content::of(message, service, how);
     if let Some(pointer) = pointer {

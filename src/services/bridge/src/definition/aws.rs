@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use isthmus_api::frameworks::FRAMEWORKS_KEY;
 use isthmus_outbound::aws::{CredentialSource, FunctionArn, is_region, standard_endpoint};
 
 use super::keys::Keys;
@@ -77,6 +78,8 @@ pub(crate) struct Sending {
     pub(crate) adds_marks: bool,
     /// Whether receivers use the SQS JMS library.
     pub(crate) is_jms: bool,
+    /// Whether it dead-letters what a framework's workers at AWS could not read.
+    pub(crate) refuses_frameworks: bool,
     pub(crate) deduplication_id: Option<Template>,
     pub(crate) delay_s: Option<u64>,
     pub(crate) message_bytes_max: Option<u64>,
@@ -308,6 +311,9 @@ impl Sending {
             is_overflow_set: keys.get("dest-overflow").is_some(),
             adds_marks: keys.get("dest-marks").is_none() || keys.flag("dest-marks")?,
             is_jms: keys.flag("dest-jms")?,
+            refuses_frameworks: keys
+                .word(FRAMEWORKS_KEY, &[("forward", false), ("refuse", true)])?
+                .unwrap_or(false),
             deduplication_id: keys.parsed("dest-deduplication-id", Template::parse)?,
             delay_s: keys.number("dest-delay", 0..=900)?,
             message_bytes_max: keys.number("dest-message-bytes-max", 1024..=1 << 20)?,

@@ -3,15 +3,17 @@
 //! They are named `sqs://QUEUE`, so that a move from an old broker can fill the same queue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use isthmus_api::frameworks::{FRAMEWORKS_KEY, Framework};
 use isthmus_api::migrations::{
     EXCHANGE_ATTRIBUTE, MoveStatus, ROUTING_KEY_ATTRIBUTE, StartMoveResult, StartMoves, TO_SQS,
 };
 use isthmus_aws_mapping::head::Field;
-use isthmus_broker::{FORMAT_4, Unrestricted};
+use isthmus_broker::{FORMAT_4, FORMAT_6, Receive, TraceEvent, Unrestricted};
 use isthmus_model::{
-    CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, QueueDescription, Value,
-    json as convert,
+    AttachMode, CommandError, Delivery, EncodingId, JMS_SUBSCRIPTION_OWNER,
+    JMS_SUBSCRIPTION_PREFIX, QueueDescription, Value, json as convert,
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value as Json, json};
@@ -31,6 +33,12 @@ const ADDRESS: [&str; 2] = [EXCHANGE_ATTRIBUTE, ROUTING_KEY_ATTRIBUTE];
 
 /// The limit of AMQP 0-9-1 for exchange names and routing keys.
 const ADDRESS_BYTES_MAX: usize = 255;
+
+/// How many messages of a backlog are inspected before a move.
+const SAMPLED: u32 = 10;
+
+/// How long a move waits for a delivery to inspect, if consumers keep the queue empty.
+const SAMPLE_WAIT: Duration = Duration::from_secs(1);
 
 /// Carries a message's exchange and routing key through SQS as attributes.
 pub(crate) fn carry_address(cx: &Context, message: &mut Message, exchange: &str, key: &str) {
@@ -98,6 +106,38 @@ impl Bridges {
     ) -> Result<QueueDescription, CommandError> {
         let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
         client.describe_queue(name).await
+    }
+
+    /// The framework of the first messages of a queue, or of the next one that it delivers.
+    async fn framework(&self, vhost: &str, queue: &str, has_consumers: bool) -> Option<Framework> {
+        let broker = &self.shared.broker;
+        let of = |Delivery { batch, record, .. }: &Delivery| {
+            let record = &batch.records[*record as usize];
+            let encoding = broker.encodings().get(batch.encoding)?;
+            let headers = encoding.properties(batch.head(record)).headers;
+            let found = Framework::of(|name| headers.get(name).is_some(), batch.body(record));
+            found.filter(|_| batch.encoding != EncodingId::AWS)
+        };
+        let client = broker.client(vhost.into(), Box::new(Unrestricted)).await.ok()?;
+        let look =
+            Receive { max: SAMPLED, wait: Duration::ZERO, mode: AttachMode::Browse, lease: None };
+        let backlog = client.receive(queue, look).await.unwrap_or_default();
+        if !backlog.is_empty() || !has_consumers {
+            return backlog.iter().find_map(|message| of(message.delivery()));
+        }
+        let mut trace = broker.trace();
+        let next = async {
+            loop {
+                for traced in trace.next().await? {
+                    if let TraceEvent::Delivered { queue: name, delivery } = &traced.event
+                        && (&*traced.vhost, &**name) == (vhost, queue)
+                    {
+                        return of(delivery);
+                    }
+                }
+            }
+        };
+        tokio::time::timeout(SAMPLE_WAIT, next).await.ok()?
     }
 
     pub(super) async fn status_to_sqs(&self, each: &Move, queue: &str) -> MoveStatus {
@@ -220,6 +260,10 @@ impl Acting<'_> {
             return refuse(&format!("the option {key} is set by the move itself"));
         }
         add(&mut keys, json!({ "dest-attributes": [ROUTING_KEY_ATTRIBUTE] }));
+        // It also covers messages that come later, but older leaders do not know the key.
+        if self.bridges.shared.broker.format().in_use >= FORMAT_6 {
+            add(&mut keys, json!({ FRAMEWORKS_KEY: "refuse" }));
+        }
         keys.extend(request.options.clone());
         let resource = self.validate(&name, &keys)?.output.service().map(|it| it.resource.clone());
         // A rollback would miss the first SQS queue, or take another queue's messages.
@@ -234,10 +278,20 @@ impl Acting<'_> {
         let (bridge, definition) = (bridge_name(&name, false), value(keys.clone()));
         let test = self.bridges.test(self.user, (self.vhost, &bridge), Some(definition)).await?;
         let here = test.source.error.map(|error| format!("reading the queue here: {error}"));
-        match here.or(test.destination.error.map(|error| format!("SQS: {error}"))) {
-            Some(error) => refuse(&error),
-            None => Ok(keys),
+        if let Some(error) = here.or(test.destination.error.map(|error| format!("SQS: {error}"))) {
+            return refuse(&error);
         }
+        if keys.get(FRAMEWORKS_KEY).is_none_or(|word| word != "forward")
+            && let Some(found) =
+                self.bridges.framework(self.vhost, queue, local.consumers > 0).await
+        {
+            return refuse(&format!(
+                "{}. If your consumers read the format that is used here, add the option \
+                 {FRAMEWORKS_KEY}=forward",
+                found.refusal()
+            ));
+        }
+        Ok(keys)
     }
 
     /// The definition of the bridge back, for a move of either direction.

@@ -150,7 +150,7 @@ pub(super) fn show(
 }
 
 /// The properties that are there, by the names that AMQP 0-9-1 gives them.
-fn show_properties(
+pub(super) fn show_properties(
     mut properties: Properties,
     annotations: Option<&Annotations>,
 ) -> MessageProperties {

@@ -17,15 +17,15 @@ use isthmus_api::traces::{
 };
 use isthmus_broker::{Access, Trace, TraceEvent, Traced, TracedClient, User, decide};
 use isthmus_model::{
-    Action, Batch, CommandError, Delivery, Encodings, Outcome, PublishRefusal, QueueId, Resource,
-    Sequence, Settlement, unix_ms,
+    Action, Batch, CommandError, Delivery, Encodings, Outcome, PublishRefusal, QueueId,
+    RecordFlags, Resource, Sequence, Settlement, unix_ms,
 };
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::browse;
+use super::{browse, fetch};
 use crate::api::caller::{Caller, Tag};
 use crate::api::signature::Encoded;
 use crate::api::{ApiError, ApiState};
@@ -407,10 +407,15 @@ impl Following {
             let encoding = self.encodings.get(batch.encoding);
             shown.message_id = encoding.and_then(|e| e.property(batch.head(record), "message_id"));
             if reads && self.query.payload {
-                let (payload, encoding) =
+                let (payload, payload_encoding) =
                     browse::payload(batch.body(record), PAYLOAD_BYTES_MAX, false);
                 shown.payload = Some(payload);
-                shown.payload_encoding = Some(encoding);
+                shown.payload_encoding = Some(payload_encoding);
+                let head = batch.head(record);
+                let mut properties = encoding.map(|e| e.properties(head)).unwrap_or_default();
+                properties.durable = record.flags.has(RecordFlags::DURABLE);
+                shown.group_id = properties.group_id.take();
+                shown.properties = Some(fetch::show_properties(properties, None));
             }
         }
         shown
