@@ -12,7 +12,7 @@ use crate::common::access::{not_public, unsigned};
 use crate::common::answer::{Answer, refusal, refusal_to_form};
 use crate::common::budget::{Budgets, Reservation, SMALL_BODY_BYTES_MAX, STEP_BYTES};
 use crate::common::call::Call;
-use crate::common::connection::{Connection, is_of_other_site};
+use crate::common::connection::{Connection, is_of_other_site, unknown_key};
 use crate::common::cors::AllowedOrigin;
 use crate::common::error::{Code, Error};
 use crate::common::http::{self, Ended, Wire};
@@ -208,7 +208,7 @@ async fn serve(
         return Box::pin(links::follow(&connection.shared, head.query)).await;
     }
     let options = &connection.shared.options;
-    if options.test_mode.is_some() && !test_mode::has_issued_key(connection, head) {
+    if test_mode::is_unverified(connection, head) {
         return Box::pin(serve_unverified(connection, head, body, protocol, request_id, service))
             .await;
     }
@@ -332,7 +332,7 @@ async fn serve_unsigned(
     }
 }
 
-/// Serves a request in test mode, whatever its signature is.
+/// Serves a request in test mode, or one for SQS if that accepts any key, whatever its signature is.
 async fn serve_unverified(
     connection: &Connection,
     head: &Head<'_>,
@@ -344,13 +344,22 @@ async fn serve_unverified(
     let (shared, max) = (&connection.shared, body_bytes_max(protocol, head.headers));
     check_method(head)?;
     test_mode::refuse_browsers(&shared.options, head)?;
-    let caller = connection.unverified(head)?;
+    let caller = connection.unverified(head).or_else(|error| {
+        connection.must_lead()?;
+        Err(error)
+    })?;
     let (mut bytes, mut _reservation) = (BytesMut::new(), None);
     if !read_more(body, &mut bytes, SMALL_BODY_BYTES_MAX, max).await? {
         _reservation = Some(Box::pin(read_large_body(connection, body, &mut bytes, max)).await?);
     }
     let mut request = read_request(protocol, head.headers, head.query, &bytes)?;
     *service = Some(request.service);
+    // The signature's scope is only a claim.
+    if shared.options.test_mode.is_none()
+        && request.service.signing_scope != sqs::SERVICE.signing_scope
+    {
+        return Err(unknown_key());
+    }
     shared.state::<Health>().note_use(request.service);
     let mut path = Cow::Borrowed(head.path);
     test_mode::accounts::replace_unknown(connection, &caller, &mut path, &mut request.fields)

@@ -15,9 +15,27 @@ use crate::common::shared::Options;
 use crate::common::signature::Claim;
 use crate::common::transport::Head;
 
+/// The ID of the default key, which emulators' clients use with any secret.
+const WELL_KNOWN_KEY: &str = "test";
+
+/// Whether a request is served without a check of its signature.
+pub(crate) fn is_unverified(connection: &Connection, head: &Head<'_>) -> bool {
+    let options = &connection.shared.options;
+    if options.test_mode.is_some() {
+        return !has_issued_key(connection, head);
+    }
+    options.sqs_accepts_any_key
+        && Claim::read(head).ok().is_none_or(|claim| {
+            let is_sqs = claim.service() == crate::sqs::SERVICE.signing_scope;
+            // Its secret is empty, so a signature with it must not open another service.
+            claim.key_id() == ANY_KEY
+                || is_sqs && (claim.key_id() == WELL_KNOWN_KEY || !has_issued_key(connection, head))
+        })
+}
+
 /// Whether a request names a key or session that this broker has issued. Those are verified as usual,
 /// so that permissions and policies can be tested.
-pub(crate) fn has_issued_key(connection: &Connection, head: &Head<'_>) -> bool {
+fn has_issued_key(connection: &Connection, head: &Head<'_>) -> bool {
     Claim::read(head).is_ok_and(|claim| {
         claim.key_id() != ANY_KEY && connection.credentials(claim.key_id(), head).is_some()
     })
@@ -46,7 +64,7 @@ pub(crate) fn refuse_browsers(options: &Options, head: &Head<'_>) -> Result<(), 
     // Browsers add `Origin` to every POST. That includes same-origin ones after DNS rebinding.
     if headers.has("origin") || headers.has(SITE) {
         return refuse(
-            "Test mode refuses requests from web pages, unless aws.cors_origins lists their origin.",
+            "Requests from web pages are refused, unless aws.cors_origins lists their origin.",
         );
     }
     if head.method == "POST" {
@@ -59,7 +77,7 @@ pub(crate) fn refuse_browsers(options: &Options, head: &Head<'_>) -> Result<(), 
         || headers.all("user-agent").any(|agent| agent.starts_with(b"Mozilla/"));
     if is_browser || !headers.text("host").is_none_or(|host| is_local_name(options, host)) {
         return refuse(
-            "Test mode refuses GET requests that a web page could have made. Use POST, or set \
+            "GET requests that a web page could have made are refused. Use POST, or set \
              aws.url to the address that this client uses.",
         );
     }

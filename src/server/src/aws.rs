@@ -35,19 +35,19 @@ struct Keys {
     anonymous_user: String,
     /// In test mode, the user of [`ANY_KEY`].
     test_user: Option<String>,
+    /// `aws.sqs_accepts_any_key`: [`ANY_KEY`] is the anonymous user's.
+    accepts_any_key: bool,
 }
 
 impl AccessKeys for Keys {
     fn find(&self, id: &str) -> Option<AccessKey> {
-        if self.test_user.is_some() {
-            if id == ANY_KEY {
-                // Sessions depend on it, but no signature is verified with it.
-                return Some(AccessKey { secret: Secret(String::new()), revision: 0 });
-            }
-            // Tests use this ID with any secret, and from other machines.
-            if id == DEFAULT_ACCESS_KEY && self.keys.has_default() {
-                return None;
-            }
+        if id == ANY_KEY && (self.test_user.is_some() || self.accepts_any_key) {
+            // Sessions and long polls depend on it, but no signature is verified with it.
+            return Some(AccessKey { secret: Secret(String::new()), revision: 0 });
+        }
+        // Tests use this ID with any secret, and from other machines.
+        if self.test_user.is_some() && id == DEFAULT_ACCESS_KEY && self.keys.has_default() {
+            return None;
         }
         let key = self.keys.find(id)?;
         Some(AccessKey { secret: Secret(key.secret().to_owned()), revision: key.revision() })
@@ -58,6 +58,10 @@ impl AccessKeys for Keys {
             return self.user_named(name, peer).map_err(|why| {
                 format!("Test mode needs a user, but {why}; create it, or set aws.anonymous_user.")
             });
+        }
+        if self.accepts_any_key && id == ANY_KEY {
+            let user = self.user_named(&self.anonymous_user, peer);
+            return user.map_err(|why| format!("Check aws.anonymous_user: {why}."));
         }
         let key = self.keys.find(id).ok_or("the access key was revoked")?;
         self.keys.user(&key, peer).map_err(|error| error.to_string())
@@ -133,6 +137,7 @@ pub(crate) fn options(config: &Config) -> Options {
         requires_queue_policy: config.aws.sns.require_queue_policy,
         requires_encryption: config.aws.require_encryption,
         kinesis: config.aws.kinesis.clone(),
+        sqs_accepts_any_key: config.aws.sqs_accepts_any_key,
         test_mode: crate::test_mode::options(config),
     }
 }
@@ -147,7 +152,8 @@ pub(crate) fn endpoint(
 ) -> Endpoint {
     let anonymous_user = config.aws.anonymous_user.clone();
     let test_user = crate::test_mode::user(config).map(str::to_owned);
-    let keys = Arc::new(Keys { keys: users.access_keys.clone(), anonymous_user, test_user });
+    let (keys, accepts_any_key) = (users.access_keys.clone(), config.aws.sqs_accepts_any_key);
+    let keys = Arc::new(Keys { keys, anonymous_user, test_user, accepts_any_key });
     Endpoint::new(
         broker.clone(),
         broker.environment(),

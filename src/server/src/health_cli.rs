@@ -4,13 +4,14 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use hyper::Request;
 use isthmus_api::health::HealthReport;
 use isthmus_outbound::{BlockingClient, Connector, Tls};
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use x509_parser::extensions::GeneralName;
 
 use crate::config::{Config, HTTP, ListenAddr};
@@ -74,10 +75,19 @@ fn own_https(config: &Config, files: TlsFiles<'_>) -> Result<(String, BlockingCl
         return Err("listeners.http and listeners.https are off; a health check needs one".into());
     };
     let failed = |why: String| format!("tls.certificate: {}: {why}", path.display());
-    let certificate = CertificateDer::from_pem_file(path).map_err(|error| failed(text(error)))?;
-    let name = server_name(&certificate).ok_or_else(|| failed("it names no host".to_owned()))?;
+    let chain = crate::tls::server_chain(&config.tls, path).map_err(text)?;
+    let name = chain.first().and_then(server_name);
+    let name = name.ok_or_else(|| failed("it names no host".to_owned()))?;
+    let pem = |der: &CertificateDer<'_>| {
+        format!(
+            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+            STANDARD.encode(der)
+        )
+    };
+    let tls = Tls::from_ca_pem(chain.iter().map(pem).collect::<String>().as_bytes());
+    let tls = tls.ok_or_else(|| failed("it has no certificate".to_owned()))?;
     let identity = files.certificate.map(|chain| (chain, files.key.unwrap_or(chain)));
-    let tls = Tls::new(Some(path), identity).map_err(text)?;
+    let tls = tls.with_identity_files(identity).map_err(text)?;
     let connector = Connector::new(tls).with_server_name(&name);
     let host = match &*addr.host {
         "0.0.0.0" => "127.0.0.1",

@@ -214,12 +214,6 @@ for name in server shop; do
 done
 """
 
-# As in docs/guides/migrate-activemq.md.
-CONVERSION = """
-openssl pkcs12 -in ../conf/server.p12 -passin pass:store-pw -nokeys -out tls/tls.crt
-openssl pkcs12 -in ../conf/server.p12 -passin pass:store-pw -nocerts -nodes -out tls/tls.key
-"""
-
 TLS = """
 <sslContext><sslContext keyStore="file:${activemq.conf}/server.p12" keyStorePassword="store-pw"
   trustStore="file:${activemq.conf}/trust.p12" trustStorePassword="store-pw"/></sslContext>"""
@@ -266,11 +260,7 @@ def test_client_certificates(probe, tmp_path, plugin, login):
 
     with old:
         check()
-    with planned(old.conf, out) as without_certificate:
-        assert "anys" not in without_certificate.ports
-    write(out / "tls", {"client-ca.pem": (old.conf / "ca.pem").read_text()})
-    subprocess.run(["sh", "-ec", CONVERSION], cwd=out, check=True)
-    with planned(old.conf, out, "--force"):
+    with planned(old.conf, out):
         check()
 
 

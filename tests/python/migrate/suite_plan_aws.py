@@ -267,7 +267,7 @@ def test_elasticmq_forwards_and_dead_letters_between_queue_types(tmp_path):
       copied { copyTo = audit }
       moved { moveTo = audit }
     }""")
-    isthmus("migrate", "plan", tmp_path / "elasticmq.conf", "--out", tmp_path / "plan", status=2)
+    isthmus("migrate", "plan", tmp_path / "elasticmq.conf", "--out", tmp_path / "plan")
     with planned(tmp_path / "plan", tmp_path / "data") as broker:
         sqs, _ = clients(url_of(broker))
         for queue in ("b", "copied", "moved"):

@@ -63,7 +63,7 @@ def source(tmp_path):
 
 
 def test_the_files_are_private_and_start_a_broker_from_any_directory(source, tmp_path):
-    isthmus("migrate", "plan", source.name, "--out", "out", status=2, cwd=tmp_path)
+    isthmus("migrate", "plan", source.name, "--out", "out", cwd=tmp_path)
     out = tmp_path / "out"
     assert [file.stat().st_mode & 0o777 for file in out.iterdir()] == [0o600, 0o600]
     assert "ok" in isthmus("check", "--strict", out / "isthmus.toml")
@@ -76,14 +76,14 @@ def test_the_files_are_private_and_start_a_broker_from_any_directory(source, tmp
 
 def test_edited_files_are_overwritten_only_by_force(source, tmp_path):
     command = ("migrate", "plan", source, "--out", tmp_path / "out")
-    isthmus(*command, status=2)
-    isthmus(*command, status=2)
+    isthmus(*command)
+    isthmus(*command)
     settings = tmp_path / "out" / "isthmus.toml"
     settings.write_text("# mine")
     settings.chmod(0o644)
     assert "--force" in isthmus(*command, status=1)
     assert settings.read_text() == "# mine"
-    isthmus(*command, "--force", status=2)
+    isthmus(*command, "--force")
     assert settings.stat().st_mode & 0o777 == 0o600
 
 
@@ -183,6 +183,6 @@ def test_apply_reports_refusals_and_goes_on(own_isthmus, source):
     manage(own_isthmus, "queues", "create", "jobs", "--visibility-timeout", "5s")
     source.write_text(ELASTICMQ + "queues.more {}")
     text = manage(own_isthmus, "migrate", "apply", source, status=2)
-    assert "Created 1 queue." in text
+    assert "Created 1 permission, 1 queue, 1 user." in text
     assert "left out: attributes.VisibilityTimeout of queues name 'jobs'" in text
-    assert "after a restart: listeners.aws." in text
+    assert "listeners.aws." in text

@@ -1,8 +1,6 @@
 """A broker that starts from a plan admits no more than its source."""
 
-import http.client
 import json
-from contextlib import closing
 
 import pytest
 
@@ -13,12 +11,12 @@ ANONYMOUS = "listener 1883 127.0.0.1\nallow_anonymous true\n"
 
 
 def plan(tmp_path, files, status=2):
-    """Plans a folder with these files into `out`, and returns the report."""
+    """Plans a folder with these files into `out`, and returns the report with single spaces."""
     source = tmp_path / "source"
     source.mkdir(exist_ok=True)
     for name, text in files.items():
         (source / name).write_text(text)
-    return isthmus("migrate", "plan", source, "--out", tmp_path / "out", status=status)
+    return " ".join(isthmus("migrate", "plan", source, "--out", tmp_path / "out", status=status).split())
 
 
 def test_a_client_id_stands_for_itself_in_an_acl(tmp_path):
@@ -71,7 +69,7 @@ def test_wider_access_needs_the_option(tmp_path, own_isthmus):
             return client.subscribe("news") < 128
 
     conf = "default_user = app\ndefault_pass = secret\ndefault_permissions.configure = ^$"
-    assert "WIDER ACCESS (withheld)\n  access of app in /" in plan(tmp_path, {"rabbitmq.conf": conf})
+    assert "WIDER ACCESS (withheld) access of app in /" in plan(tmp_path, {"rabbitmq.conf": conf})
     source, out, accept = tmp_path / "source", tmp_path / "out", "--accept-wider-access"
     with planned(out, tmp_path / "withheld") as broker:
         assert not subscribes(broker)
@@ -102,18 +100,3 @@ def test_one_file_is_not_both_acl_and_passwords(tmp_path):
     report = plan(tmp_path, {"mosquitto.conf": conf, "default": "topic readwrite #"})
     assert "two files have one name" in report
     assert "NAME:HASH" not in report
-
-
-def test_a_websocket_connector_does_not_open_the_openwire_port_to_web_pages(tmp_path):
-    uris = "tcp://127.0.0.1:61616", "ws://127.0.0.1:61614"
-    connectors = "".join(f'<transportConnector uri="{uri}"/>' for uri in uris)
-    xml = f"""<beans><broker xmlns="http://activemq.apache.org/schema/core">
-      <transportConnectors>{connectors}</transportConnectors></broker></beans>"""
-    assert "websocket.origins" in plan(tmp_path, {"activemq.xml": xml})
-    headers = {"Origin": "https://app.example", "Connection": "Upgrade", "Upgrade": "websocket",
-               "Sec-WebSocket-Key": "A" * 22 + "==", "Sec-WebSocket-Version": "13",
-               "Sec-WebSocket-Protocol": "v12.stomp"}
-    with (planned(tmp_path / "out", tmp_path / "data") as broker,
-          closing(http.client.HTTPConnection("127.0.0.1", broker.ports["any"])) as browser):
-        browser.request("GET", "/", headers=headers)
-        assert browser.getresponse().status == 403

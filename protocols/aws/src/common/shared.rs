@@ -35,6 +35,8 @@ pub struct Options {
     pub requires_encryption: bool,
     /// Those of Kinesis.
     pub kinesis: KinesisOptions,
+    /// Whether SQS serves requests with unknown keys, as the user of [`ANY_KEY`](crate::ANY_KEY).
+    pub sqs_accepts_any_key: bool,
     /// Set in test mode. The [`AccessKeys`] must then know [`ANY_KEY`](crate::ANY_KEY).
     pub test_mode: Option<TestMode>,
 }

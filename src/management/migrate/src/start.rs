@@ -54,6 +54,12 @@ impl Plan {
         if let Some(index) = self.for_start.credentials_item.take() {
             let item = &mut self.items[index];
             (item.outcome, item.detail) = (Outcome::Same, "any key is accepted".to_owned());
+            // Test mode has its own user for unknown keys.
+            if let Some(aws) = self.settings.get_mut("aws").and_then(toml::Value::as_table_mut) {
+                aws.retain(|key, _| !matches!(key, "anonymous_user" | "sqs_accepts_any_key"));
+            }
+            self.objects("users").clear();
+            self.objects("permissions").clear();
         }
     }
 
@@ -72,7 +78,7 @@ impl Plan {
         if self.items.iter().any(|item| item.wider_access == Some(WiderAccess::OauthRoutingKeys)) {
             self.define("behaviours", json!({ "name": "oauth-routing-keys", "enabled": true }));
         }
-        // It would remain when the source later requires logins. ElasticMQ's clients need its key.
+        // It would remain when the source later requires logins.
         if matches!(self.kind, Some(Kind::Mosquitto | Kind::ActiveMq | Kind::Artemis)) {
             self.set("auth.guest", false);
         }

@@ -15,6 +15,7 @@ use isthmus_front::frames::Frames;
 use isthmus_front::origin::remote_address;
 use isthmus_front::upgrade::{self, Accepted, Agreed, Upgraded};
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::TcpStream;
 
 use crate::aws;
 use crate::broker::Broker;
@@ -31,6 +32,9 @@ pub(crate) struct Detection {
     timeout: Duration,
     /// Which WebSockets are accepted.
     websockets: Arc<Accepted>,
+    /// The same for clients of [`ANY_ORIGIN`].
+    of_any_origin: Arc<Accepted>,
+    any_origin_ports: Arc<[u16]>,
 }
 
 impl Detection {
@@ -49,11 +53,26 @@ impl Detection {
     }
 
     fn with_origins(config: &Config, origins: &[String]) -> Detection {
-        let websockets =
-            Accepted { subprotocols: config.protocols.subprotocols(), origins: origins.to_vec() };
-        Detection { timeout: config.limits.handshake_timeout.0, websockets: Arc::new(websockets) }
+        let accepted =
+            |origins| Arc::new(Accepted { subprotocols: config.protocols.subprotocols(), origins });
+        Detection {
+            timeout: config.limits.handshake_timeout.0,
+            websockets: accepted(origins.to_vec()),
+            of_any_origin: accepted(vec!["*".to_owned()]),
+            any_origin_ports: config.websocket.any_origin_ports.as_slice().into(),
+        }
+    }
+
+    /// The name under which a client of `name` is served if it has connected to `socket`.
+    pub(crate) fn name_at(&self, name: &'static str, socket: &TcpStream) -> &'static str {
+        let is_listed = |port: &u16| socket.local_addr().is_ok_and(|own| own.port() == *port);
+        if is_any(name) && self.any_origin_ports.iter().any(is_listed) { ANY_ORIGIN } else { name }
     }
 }
+
+/// The name of a client at one of `websocket.any_origin_ports`. It tells the leader what only the
+/// accepting node knows. No listener has this name.
+const ANY_ORIGIN: &str = "any-origin";
 
 /// The name of a client that can only be a WebSocket, because it has announced HTTP in its TLS
 /// handshake or came through the HTTP server. No listener has this name.
@@ -68,7 +87,7 @@ pub(crate) fn is_served(broker: &Broker, name: &str) -> bool {
 }
 
 fn is_any(name: &str) -> bool {
-    name == ANY.plain.name || name == ANY.tls.name || name == WEBSOCKET
+    [ANY.plain.name, ANY.tls.name, WEBSOCKET, ANY_ORIGIN].contains(&name)
 }
 
 /// A client that is to be served.
@@ -138,7 +157,8 @@ impl From<io::Error> for Undetected {
 
 async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
     let Client { mut stream, mut peer, advertised, elsewhere, closing, spent } = client;
-    let Detection { timeout, websockets } = broker.detection();
+    let Detection { timeout, websockets, of_any_origin, .. } = broker.detection();
+    let websockets = if name == ANY_ORIGIN { of_any_origin } else { websockets };
     let address = peer.address;
     let detecting = async {
         let (first, bytes) = match name {

@@ -30,6 +30,10 @@ settings! {
         /// them, and within the permissions of this user. If empty, they are served only where the
         /// key `test` works. In test mode, this user replaces the default user.
         anonymous_user: String = "";
+        /// Serves SQS requests with an unknown key, the key `test` or no signature as
+        /// anonymous_user, like ElasticMQ. Anyone who can reach the listeners `aws` and `awss` can
+        /// then use that user's queues. The other services need a valid signature.
+        sqs_accepts_any_key: bool = false;
         /// Enforce the server-side encryption that clients request, such as with KmsMasterKeyId. A
         /// broker without a master key in [encryption] then rejects such requests instead of
         /// logging a warning, and the messages of those queues, topics and streams need HTTPS and a

@@ -411,6 +411,8 @@ settings! {
         origins: Vec<String> = [];
         /// Whether those origins are also allowed at the listeners http and https.
         origins_at_http: bool = true;
+        /// Ports of the listeners any and anys at which every origin is allowed, like [61614].
+        any_origin_ports: Vec<u16> = [];
     }
 }
 
@@ -596,6 +598,9 @@ impl Config {
         let has_anonymous_users = self.listeners.anonymous_users.values().next().is_some();
         if self.auth.anonymous_fallback && !has_anonymous_users {
             report("auth.anonymous_fallback", "needs listeners.anonymous_users".to_owned());
+        }
+        if self.aws.sqs_accepts_any_key && self.aws.anonymous_user.is_empty() {
+            report("aws.sqs_accepts_any_key", "needs aws.anonymous_user".to_owned());
         }
         let Self { amqp, stomp, .. } = self;
         for (key, prefixes, others) in [

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use isthmus_front::records::PAYLOAD_BYTES_MAX;
 
+use super::backends::Password;
 use super::declare::settings;
 use super::listen::Listeners;
 use super::value::{Setting, Value, read_word};
@@ -22,6 +23,8 @@ settings! {
         certificate: Paths = "";
         /// Their private keys, in the same order.
         key: Paths = "";
+        /// If certificate and key name a key store in the PKCS #12 format: its password.
+        key_store_password: Password = "";
         /// If those are empty: a directory with tls.crt and tls.key, or server.pem and server.key.
         /// Without these files the TLS listeners stay closed.
         directory: PathBuf = "";
@@ -30,6 +33,10 @@ settings! {
         client_auth: ClientAuth = "off";
         /// The CAs of client certificates (PEM; one path or a list).
         client_ca: Paths = "";
+        /// If client_ca or pinned_client_certificates names a Java trust store in the PKCS #12
+        /// format: its password. The first key takes the store's CAs, and the second its other
+        /// certificates.
+        trust_store_password: Password = "";
         /// Their revocation lists (PEM; one path or a list).
         crls: Paths = "";
         /// Clients whose CA's revocation list has expired: "accept" (the list is still enforced) or

@@ -169,6 +169,23 @@ impl Setting for Vec<String> {
     }
 }
 
+/// Port numbers.
+impl Setting for Vec<u16> {
+    fn read(value: &Value) -> Result<Self, String> {
+        let ports: Option<Self> = match value {
+            Value::List(items) => {
+                items.iter().map(|item| u32::read(item).ok()?.try_into().ok()).collect()
+            }
+            Value::Given(text) => {
+                let parts = text.trim().trim_matches(['[', ']']).split(',').map(str::trim);
+                parts.filter(|part| !part.is_empty()).map(|part| part.parse().ok()).collect()
+            }
+            _ => None,
+        };
+        ports.ok_or_else(|| "must be a list of port numbers, like [61614]".to_owned())
+    }
+}
+
 /// Reads a setting that is one of a few words, naming them all when it is none of them.
 pub(crate) fn read_word<T: FromStr>(value: &Value, words: &str) -> Result<T, String> {
     let text = value.text().ok_or_else(|| format!("must be {words}, not {}", value.kind()))?;

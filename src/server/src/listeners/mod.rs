@@ -186,6 +186,7 @@ impl Accepting {
                         return Next::END;
                     }
                     let advertised = broker.advertised(name, &stream, None);
+                    let name = broker.detection().name_at(name, &stream);
                     let stream = Stream::from(stream).preceded_by(begun);
                     let peer = admit(peer);
                     let client = (stream, peer, advertised, started.elapsed());
@@ -218,9 +219,10 @@ impl Accepting {
                     };
                     let (socket, connection) = stream.get_ref();
                     let advertised = broker.advertised(name, socket, connection.server_name());
+                    let name = broker.detection().name_at(requested.unwrap_or(name), socket);
                     let peer = admit(peer);
                     let client = (Stream::new(stream), peer, advertised, Duration::ZERO);
-                    take(broker, clients, requested.unwrap_or(name), client, closing).await
+                    take(broker, clients, name, client, closing).await
                 }
             };
             self.accept(name, listener, serve);

@@ -21,6 +21,7 @@ use super::identity::fingerprint;
 use super::legacy::Issuers;
 use super::resolver::BySni;
 use super::revocation::Revocations;
+use super::stores;
 use super::verifier::{Anchors, Verifier};
 use crate::config::{ClientAuth, Listeners, Tls as TlsConfig, TlsVersion};
 
@@ -70,7 +71,7 @@ pub(super) fn load(config: &TlsConfig, listeners: &Listeners) -> Result<Loaded, 
     let mut dates = Vec::new();
     let mut chain_bytes = 0_usize;
     for (chain, key) in config.certificate.0.iter().zip(&config.key.0) {
-        let certified = certified_key(chain, key, &provider)?;
+        let certified = certified_key(config, chain, key, &provider)?;
         warn_if_not_valid_yet(chain, &certified.cert);
         dates.extend(Dated::of(Kind::Certificate, chain, &certified.cert));
         // Each entry has two length fields.
@@ -134,7 +135,7 @@ fn client_verifier(
     let mut roots = RootCertStore::empty();
     let mut configured = Vec::new();
     for path in &config.client_ca.0 {
-        for certificate in certificates("tls.client_ca", path)? {
+        for certificate in stores::client_cas(config, path)? {
             configured.push((path.clone(), certificate.clone()));
             roots.add(certificate).map_err(|e| TlsError::new("tls.client_ca", path, e))?;
         }
@@ -160,7 +161,7 @@ fn client_verifier(
     let mut pinned = HashSet::new();
     for path in &config.pinned_client_certificates.0 {
         let key = "tls.pinned_client_certificates";
-        for certificate in certificates_or_none(key, path)? {
+        for certificate in stores::pins(config, path)? {
             X509Certificate::from_der(&certificate).map_err(|e| TlsError::new(key, path, e))?;
             pinned.insert(certificate.to_vec());
         }
@@ -210,11 +211,12 @@ pub(super) fn certificates(
 }
 
 fn certified_key(
+    config: &TlsConfig,
     chain: &Path,
     key: &Path,
     provider: &rustls::crypto::CryptoProvider,
 ) -> Result<CertifiedKey, TlsError> {
-    let certificates = certificates("tls.certificate", chain)?;
+    let certificates = stores::server_chain(config, chain)?;
     let leaf = certificates.first().map(|leaf| X509Certificate::from_der(leaf));
     if let Some(Ok((_, leaf))) = leaf
         && leaf.version() != X509Version::V3
@@ -225,12 +227,15 @@ fn certified_key(
         return Err(TlsError::new("tls.certificate", chain, what));
     }
     warn_of_mode(key);
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|e| match e {
-        pem::Error::NoItemsFound => {
-            TlsError::new("tls.key", key, "it contains no unencrypted PRIVATE KEY in PEM")
-        }
-        e => unreadable("tls.key", key, &e),
-    })?;
+    let private = match stores::identity(config, "tls.key", key)? {
+        Some(identity) => PrivateKeyDer::Pkcs8(identity.key.into()),
+        None => PrivateKeyDer::from_pem_file(key).map_err(|e| match e {
+            pem::Error::NoItemsFound => {
+                TlsError::new("tls.key", key, "it contains no unencrypted PRIVATE KEY in PEM")
+            }
+            e => unreadable("tls.key", key, &e),
+        })?,
+    };
     let signing = provider
         .key_provider
         .load_private_key(private)

@@ -20,6 +20,7 @@ mod reload;
 mod resolver;
 mod revocation;
 mod sessions;
+mod stores;
 mod templates;
 mod verifier;
 
@@ -47,6 +48,7 @@ pub(crate) use failure::Failure;
 pub(crate) use files::TlsError;
 pub(crate) use identity::proxy_identity;
 pub(crate) use reload::{Files, at_each_change, reload, reload_at_change};
+pub(crate) use stores::server_chain;
 
 use self::deadline::Deadline;
 use self::files::Loaded;

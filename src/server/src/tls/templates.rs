@@ -14,6 +14,7 @@ use rustls::server::danger::ClientCertVerifier;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
 use super::files::{TlsError, certificates, certificates_or_none};
+use super::stores::client_cas;
 use crate::config::{CertificateTemplates, Config};
 
 /// The CAs that have a template, by their encoded subject.
@@ -57,7 +58,7 @@ impl Templates {
         // A client need not send the intermediate CAs that are trusted directly.
         let mut trusted: Vec<(&PathBuf, CertificateDer<'static>)> = Vec::new();
         for path in &config.tls.client_ca.0 {
-            trusted.extend(certificates("tls.client_ca", path)?.into_iter().map(|der| (path, der)));
+            trusted.extend(client_cas(&config.tls, path)?.into_iter().map(|der| (path, der)));
         }
         let subordinate = |all: &Templates| {
             trusted.iter().find_map(|(_, der)| {

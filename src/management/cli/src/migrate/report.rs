@@ -9,14 +9,21 @@ use serde_json::{Value, json};
 use super::setting_keys;
 use crate::table::printable;
 
-/// What needs the most attention comes last, where it stays on the screen.
+/// What needs action comes first.
 const OUTCOMES: [(Outcome, &str); 5] = [
-    (Outcome::Same, "same"),
-    (Outcome::Unverified, "unverified"),
-    (Outcome::Changed, "changed"),
     (Outcome::Manual, "manual"),
     (Outcome::Unsupported, "unsupported"),
+    (Outcome::Changed, "changed"),
+    (Outcome::Unverified, "unverified"),
+    (Outcome::Same, "same"),
 ];
+
+/// Longer lines are wrapped between words.
+const WIDTH: usize = 80;
+
+/// The indentation of details, and of the further lines of a heading.
+const DETAIL: &str = "      ";
+const HEADING: &str = "    ";
 
 /// How many unverified or changed items with the same detail are listed without `--verbose`.
 const ALIKE_MAX: usize = 5;
@@ -80,17 +87,15 @@ pub(super) fn json_text(value: &Value) -> String {
 
 pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
     let counts: Vec<_> = counts(plan).map(|(name, count)| format!("{count} {name}")).collect();
-    let mut lines = vec![
-        format!("{} ({source})", plan.product),
-        format!("Items:        {}", counts.join(", ")),
-    ];
+    let field = |name: &str, value: &str| wrap(&format!("{name:14}"), &" ".repeat(14), value);
+    let mut lines = wrap("", HEADING, &format!("{} ({source})", plan.product));
+    lines.extend(field("Items:", &counts.join(", ")));
     if let unverified @ 1.. = count(plan, Outcome::Unverified) {
-        lines.push(format!(
-            "Unverified:   {unverified} counted as same, but not compared with the source broker"
-        ));
+        let text = format!("{unverified} counted as same, but not compared with the source broker");
+        lines.extend(field("Unverified:", &text));
     }
     if !sections(plan).is_empty() {
-        lines.push(format!("Definitions:  {}", counted(&sections(plan))));
+        lines.extend(field("Definitions:", &counted(&sections(plan))));
     }
     // What makes the exit status 2 is always listed.
     let is_listed = |item: &&Item| match item.outcome {
@@ -101,31 +106,52 @@ pub(super) fn text(plan: &Plan, source: &str, is_verbose: bool) -> String {
     let (listed, others): (Vec<_>, Vec<_>) =
         plan.items.iter().filter(|item| item.wider_access.is_none()).partition(is_listed);
     for (outcome, name) in OUTCOMES {
+        if outcome == Outcome::Changed {
+            lines.extend(wider_access(plan, source));
+        }
         let groups = by_detail(listed.iter().copied().filter(|item| item.outcome == outcome));
         if !groups.is_empty() {
             lines.extend([String::new(), name.to_uppercase()]);
         }
         let most = if is_verbose || outcome > Outcome::Changed { usize::MAX } else { ALIKE_MAX };
         for group in groups {
-            lines.extend(group.iter().take(most).map(|item| heading(item, source)));
+            lines.extend(group.iter().take(most).flat_map(|item| heading(item, source)));
             if group.len() > most {
                 lines.push(format!("  and {} more", group.len() - most));
             }
-            if !group[0].detail.is_empty() {
-                lines.push(format!("      {}", group[0].detail));
-            }
+            lines.extend(wrap(DETAIL, DETAIL, &group[0].detail));
         }
     }
-    lines.extend(wider_access(plan, source));
     lines.push(String::new());
     if !others.is_empty() {
         let defaults = others.iter().filter(|item| item.vendor_default).count();
         let parts = [(others.len() - defaults, "same"), (defaults, "at the vendor's default")];
         let parts = parts.iter().filter(|(count, _)| *count > 0);
         let parts: Vec<_> = parts.map(|(count, what)| format!("{count} {what}")).collect();
-        lines.push(format!("Not listed: {}. --verbose lists all items.", parts.join(", ")));
+        let text = format!("Not listed: {}. --verbose lists all items.", parts.join(", "));
+        lines.extend(wrap("", "", &text));
     }
-    lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+    lines.join("\n")
+}
+
+/// `text` in printable lines. The first starts with `first`, and the others with `indent`.
+fn wrap(first: &str, indent: &str, text: &str) -> Vec<String> {
+    let mut lines = Vec::<String>::new();
+    for word in printable(text).split(' ').filter(|_| !text.is_empty()) {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + 1 + word.chars().count() <= WIDTH => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            Some(_) if word.is_empty() => {}
+            Some(line) => {
+                line.truncate(line.trim_end().len());
+                lines.push(format!("{indent}{word}"));
+            }
+            None => lines.push(format!("{first}{word}")),
+        }
+    }
+    lines
 }
 
 /// The lines of the section on wider access, which is never shortened.
@@ -135,8 +161,8 @@ pub(super) fn wider_access(plan: &Plan, source: &str) -> Vec<String> {
     let state = if first[0].outcome == Outcome::Manual { "withheld" } else { "accepted" };
     let mut lines = vec![String::new(), format!("WIDER ACCESS ({state})")];
     for group in groups {
-        lines.extend(group.iter().map(|item| heading(item, source)));
-        lines.push(format!("      {}", group[0].detail));
+        lines.extend(group.iter().flat_map(|item| heading(item, source)));
+        lines.extend(wrap(DETAIL, DETAIL, &group[0].detail));
     }
     lines
 }
@@ -167,18 +193,22 @@ fn by_detail<'p>(items: impl Iterator<Item = &'p Item>) -> Vec<Vec<&'p Item>> {
     groups
 }
 
+fn heading(item: &Item, source: &str) -> Vec<String> {
+    wrap("  ", HEADING, &title(item, source))
+}
+
 /// The subject and its place, without the part of the path that the first line shows.
-fn heading(item: &Item, source: &str) -> String {
+fn title(item: &Item, source: &str) -> String {
     let path = Path::new(&item.origin.file);
     let file = match (path.strip_prefix(source), item.origin.line) {
         (Ok(rest), _) if !rest.as_os_str().is_empty() => rest.to_string_lossy(),
         (Ok(_), Some(_)) => path.file_name().unwrap_or_default().to_string_lossy(),
-        (Ok(_), None) => return format!("  {}", item.subject),
+        (Ok(_), None) => return item.subject.clone(),
         (Err(_), _) => path.to_string_lossy(),
     };
     let line = item.origin.line.map(|line| format!(":{line}")).unwrap_or_default();
     if line.is_empty() && item.subject == format!("file {file}") {
-        return format!("  {}", item.subject);
+        return item.subject.clone();
     }
-    format!("  {}  ({file}{line})", item.subject)
+    format!("{}  ({file}{line})", item.subject)
 }

@@ -45,8 +45,6 @@ const KNOWN: &[Known] = &[
          transient-messages to memory."),
     known("broker", Changed, "useJmx managementContext populateUserNameInMBeans mbeanInvocationTimeout",
         "There is no JMX. Use the management API, /metrics or the read-only Jolokia agent."),
-    known("broker", Manual, "sslContext",
-        "Isthmus does not read Java key stores. Export the certificates and the key in PEM format."),
     known("broker", Manual, "networkConnectorURIs", NETWORK),
     known("broker", Manual, "transportConnectorURIs", "Set a listener for each URI."),
     known("broker", Manual, "jmsBridgeConnectors proxyConnectors",

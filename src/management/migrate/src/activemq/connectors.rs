@@ -26,6 +26,7 @@ pub(super) fn plan(broker: &Node, is_amazon: bool, plan: &mut Plan) -> Listeners
             add(&mut listeners, name, uri, connector.origin(), plan);
         }
     }
+    listeners.stores.read_context(broker);
     // Each of its connectors is reported from the catalog.
     broker.all(&["networkConnectors"]);
     if is_amazon {
@@ -66,13 +67,7 @@ pub(super) fn add(
             return;
         }
     };
-    if transport.starts_with("ws") {
-        // ActiveMQ accepts every origin, but only on this port, which firewalls often block.
-        let detail = "Browsers are refused until websocket.origins lists their origins, which can \
-                      then also use the OpenWire and console ports. If no browser connects, \
-                      nothing needs to change.";
-        plan.note(Outcome::Manual, origin.clone(), format!("{subject}: browsers"), detail);
-    }
+    let is_for_browsers = transport.starts_with("ws");
     let has_tls = transport == "wss" || scheme.split('+').any(|part| part == "ssl");
     if matches!(listener, "stomp" | "any") {
         let suffix = if has_tls { "s" } else { "" };
@@ -82,6 +77,6 @@ pub(super) fn add(
     listeners.add(
         plan,
         &CATALOG,
-        Connector { subject, origin, uri, listener, has_tls, is_verified },
+        Connector { subject, origin, uri, listener, has_tls, is_verified, is_for_browsers },
     );
 }

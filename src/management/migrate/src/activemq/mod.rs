@@ -45,7 +45,7 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     let security = security::plan(broker, is_amazon, files, &mut plan)?;
     let listeners = connectors::plan(broker, is_amazon, &mut plan);
     let has_amqp = listeners.has("amqp");
-    listeners.set(&mut plan, &security.users);
+    listeners.set(&mut plan, &security.users, files);
     let mut entries = policies::Entries::read(broker, has_amqp, &mut plan);
     let queues = destinations::plan(broker, security.has_authorization, &mut entries, &mut plan);
     entries.define(broker, &queues, &mut plan);

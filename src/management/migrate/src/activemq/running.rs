@@ -6,7 +6,7 @@ use super::connectors;
 use super::destinations::TOPIC;
 use crate::jms::listeners::Listeners;
 use crate::jms::{self, INVALID_NAME};
-use crate::{Api, Error, Origin, Outcome, Plan};
+use crate::{Api, Error, Files, MemoryDisk, Origin, Outcome, Plan};
 
 const BROKER: &str = "org.apache.activemq:type=Broker,brokerName=*";
 
@@ -82,7 +82,8 @@ pub fn plan_running(api: &dyn Api) -> Result<Option<Plan>, Error> {
         let uri = uri.as_str().unwrap_or_default();
         connectors::add(&mut listeners, name, uri, origin.clone(), &mut plan);
     }
-    listeners.set(&mut plan, &[]);
+    let files = Files { disk: &MemoryDisk::default(), variables: Default::default() };
+    listeners.set(&mut plan, &[], &files);
     for network in
         jolokia.read(",connector=networkConnectors,networkConnectorName=*", "Name,Duplex")?.values()
     {

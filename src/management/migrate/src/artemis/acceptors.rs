@@ -59,6 +59,7 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
         };
         prefixes.read(node, &subject, &mut uri, &served, plan);
         let has_tls = uri.take_switch("sslEnabled");
+        listeners.stores.read_options(node, &mut uri, has_tls);
         let connector = Connector {
             subject,
             origin: node.origin(),
@@ -66,6 +67,7 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
             listener,
             has_tls,
             is_verified: false,
+            is_for_browsers: false,
         };
         listeners.add(plan, &CATALOG, connector);
     }

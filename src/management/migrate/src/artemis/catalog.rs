@@ -101,11 +101,7 @@ const KNOWN: &[Known] = &[
     known("security-settings", Manual, "security-setting-plugin",
         "For LDAP, write queries in [auth.ldap]: see docs/guides/auth-backends.md."),
 
-    known("URI", Manual,
-        "keyStorePath keyStorePassword keyStoreType keyStoreProvider keyStoreAlias trustStorePath \
-         trustStorePassword trustStoreType trustStoreProvider crlPath",
-        "Isthmus does not read Java key stores. Export the certificates and the key in PEM format, \
-         and set tls.crls for revocation lists."),
+    known("URI", Manual, "crlPath", "Set tls.crls to the revocation lists in PEM format."),
     known("URI", Manual, "enabledProtocols enabledCipherSuites verifyHost sniHost",
         "Isthmus offers TLS 1.2 and 1.3 with fixed cipher suites: see tls.min_version."),
     known("URI", Manual, "saslMechanisms saslLoginConfigScope",

@@ -35,7 +35,7 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
     let settings = settings::Settings::read(core, &syntax, &mut plan);
     settings.define(core, &addresses, &mut plan);
     let users = security::plan(core, &syntax, &addresses, &settings, files, &mut plan)?;
-    acceptors::plan(core, &mut plan).set(&mut plan, &users);
+    acceptors::plan(core, &mut plan).set(&mut plan, &users, files);
     CATALOG.report(&root, &mut plan);
     // No test runs Artemis.
     for item in &mut plan.items {

@@ -2,7 +2,7 @@
 
 use isthmus_auth::{HashCost, Hashing};
 
-use crate::{Origin, Plan};
+use crate::{Origin, Outcome, Plan};
 
 /// The broker's default cost, with its highest limit on the length.
 const COST: HashCost = HashCost {
@@ -31,8 +31,9 @@ pub(crate) fn unused_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String
 pub(crate) fn turn_guest_off(plan: &mut Plan, origin: Origin, has_administrator: bool) {
     plan.set("auth.guest", false);
     if !has_administrator {
-        let detail = "the plan has no administrator, and guest is turned off; set \
-                      ISTHMUS_DEFAULT_USER and ISTHMUS_DEFAULT_PASS for the first start";
-        plan.advise(origin, "administrator", detail);
+        let detail = "the plan has none, and guest is turned off. Commands on the broker's machine \
+                      need no login; for the console, run `isthmus users create NAME --tags \
+                      administrator` there";
+        plan.note(Outcome::Changed, origin, "administrator", detail);
     }
 }

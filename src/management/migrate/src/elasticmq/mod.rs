@@ -4,8 +4,14 @@ mod hocon;
 mod queues;
 mod server;
 
+use serde_json::json;
+
 use self::hocon::{Document, Entry};
+use crate::aws::VHOST;
 use crate::{Error, Files, Outcome, Plan, SourceFile};
+
+/// Not `anonymous`: `apply` would give its permissions to a running broker's user of that name.
+const USER: &str = "elasticmq";
 
 /// Sections that only ElasticMQ's files begin a line with.
 const MARKS: [&str; 5] = ["queues", "rest-sqs", "rest-stats", "node-address", "messages-storage"];
@@ -40,12 +46,24 @@ pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Erro
             plan.advise(file.origin(), format!("file {}", file.name()), detail);
         }
     }
-    let detail = "ElasticMQ accepts any credentials, and Isthmus only with aws.test_mode. Otherwise \
-                  use the key test with the secret test on its machine, and elsewhere a key from \
-                  `isthmus access-keys create`";
-    plan.for_start.credentials_item = Some(plan.items.len());
-    plan.advise(main.origin(), "clients' credentials", detail);
+    accept_any_key(main, &mut plan);
     Ok(plan)
+}
+
+/// Test mode would also open SNS, whose subscriptions reach the local network.
+fn accept_any_key(main: &SourceFile, plan: &mut Plan) {
+    plan.define("users", json!({ "name": USER, "password_hash": "", "tags": [] }));
+    let permission =
+        json!({ "user": USER, "vhost": VHOST, "configure": ".*", "write": ".*", "read": ".*" });
+    plan.define("permissions", permission);
+    plan.set("aws.anonymous_user", USER);
+    plan.set("aws.sqs_accepts_any_key", true);
+    let detail = format!(
+        "as before, anyone who reaches the listener can use all queues with any key, as the user \
+         {USER}. To require keys, remove aws.sqs_accepts_any_key. Other services need one"
+    );
+    plan.for_start.credentials_item = Some(plan.items.len());
+    plan.note(Outcome::Changed, main.origin(), "clients' credentials", detail);
 }
 
 /// The file in which ElasticMQ keeps the queues that clients have created.

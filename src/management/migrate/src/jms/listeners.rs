@@ -1,16 +1,21 @@
 //! Transport connectors and acceptors become listeners.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::placeholders::is_unresolved;
+use super::stores::Stores;
 use super::unread::Catalog;
 use super::users::{Login, User};
 use crate::wider::{WiderAccess, Withheld};
-use crate::{Origin, Outcome, Plan};
+use crate::{Files, Origin, Outcome, Plan};
 
 /// Isthmus's listeners for clients, without the `s` of their TLS variants.
 const NAMES: [&str; 6] = ["amqp", "mqtt", "stomp", "any", "stream", "aws"];
+
+/// Options without which a TLS listener would admit more clients than its connector.
+const RESTRICTING: [&str; 5] =
+    ["crlPath", "verifyHost", "verifyHostName", "sniHost", "trustManagerFactoryPlugin"];
 
 pub(crate) const UNREADABLE_URI: &str = "Its URI cannot be read, so it has no listener.";
 
@@ -52,10 +57,15 @@ impl<'a> Uri<'a> {
         self.options.extract_if(.., |(key, _)| *key == name).last().map(|(_, value)| value)
     }
 
+    fn has_switch(&self, name: &str) -> bool {
+        self.options.iter().any(|(key, value)| *key == name && !value.eq_ignore_ascii_case("false"))
+    }
+
     /// A security option is on unless it is clearly off: its value may be a placeholder.
     pub(crate) fn take_switch(&mut self, name: &str) -> bool {
-        let values = Vec::from_iter(self.options.extract_if(.., |(key, _)| *key == name));
-        values.iter().any(|(_, value)| !value.eq_ignore_ascii_case("false"))
+        let is_on = self.has_switch(name);
+        self.take(name);
+        is_on
     }
 }
 
@@ -96,6 +106,8 @@ pub(crate) struct Connector<'a> {
     pub(crate) has_tls: bool,
     /// Whether tests compare its protocols with the source broker.
     pub(crate) is_verified: bool,
+    /// Whether it accepts WebSockets of every origin.
+    pub(crate) is_for_browsers: bool,
 }
 
 #[derive(Default)]
@@ -104,12 +116,16 @@ pub(crate) struct Listeners {
     used: HashSet<SocketAddr>,
     /// The first connector with TLS.
     tls: Option<Origin>,
+    browser_ports: BTreeSet<u16>,
+    other_ports: BTreeSet<u16>,
+    pub(crate) stores: Stores,
 }
 
 impl Listeners {
     /// Adds a connector, and reports the options that its URI still has.
     pub(crate) fn add(&mut self, plan: &mut Plan, catalog: &Catalog, connector: Connector<'_>) {
-        let Connector { subject, origin, mut uri, listener, has_tls, is_verified } = connector;
+        let Connector { subject, origin, mut uri, listener, has_tls, is_verified, is_for_browsers } =
+            connector;
         let client_auth =
             match (uri.take_switch("needClientAuth"), uri.take_switch("wantClientAuth")) {
                 (true, _) if has_tls => ClientAuth::Required,
@@ -117,7 +133,17 @@ impl Listeners {
                 _ => ClientAuth::Off,
             };
         let name = format!("{listener}{}", if has_tls { "s" } else { "" });
-        let (outcome, detail) = self.listen(&name, &uri, client_auth);
+        let (outcome, mut detail) = self.listen(&name, &uri, client_auth);
+        if is_for_browsers {
+            self.browser_ports.extend(uri.port);
+            detail += " Browsers of every origin can connect at the ports in \
+                       websocket.any_origin_ports.";
+        } else if listener == "any" {
+            self.other_ports.extend(uri.port);
+        }
+        if has_tls && RESTRICTING.iter().any(|option| uri.has_switch(option)) {
+            self.stores.refuse("a connector restricts its clients in a way that is not imported");
+        }
         let outcome = if is_verified { outcome } else { outcome.max(Outcome::Unverified) };
         plan.note(outcome, origin.clone(), &subject, detail);
         if let Some(listener) = self.by_name.get_mut(&name) {
@@ -185,7 +211,7 @@ impl Listeners {
     }
 
     /// Sets the listeners, and turns off those that the source does not have.
-    pub(crate) fn set(self, plan: &mut Plan, users: &[User]) {
+    pub(crate) fn set(self, plan: &mut Plan, users: &[User], files: &Files<'_>) {
         let anonymous = users.iter().find(|user| matches!(user.login, Login::Anonymous));
         let has_subjects = users.iter().any(|user| matches!(user.login, Login::Certificate));
         for name in NAMES.into_iter().flat_map(|name| [name.to_owned(), format!("{name}s")]) {
@@ -226,22 +252,21 @@ impl Listeners {
             if listener.client_auth == ClientAuth::Required {
                 plan.set("auth.guest", false);
             }
-            plan.set("tls.client_ca", "tls/client-ca.pem");
             // With the common name, a certificate could replace the password of a user of that name.
             plan.set("auth.certificate_user", "distinguished_name");
         }
-        let Some(origin) = self.tls else { return };
-        plan.set("tls.directory", "tls");
-        let mut detail = "TLS listeners stay closed until you save the certificate chain and its \
-                          key in PEM format as tls/tls.crt and tls/tls.key in the broker's \
-                          working directory."
-            .to_owned();
-        if self.by_name.values().any(|listener| listener.client_auth != ClientAuth::Off) {
-            detail += " Save the CAs of client certificates as tls/client-ca.pem.";
-            if has_subjects && anonymous.is_some() {
-                detail += " Listeners that request them have no anonymous user.";
-            }
+        // The setting does not distinguish addresses with the same port.
+        let ports = self.browser_ports.difference(&self.other_ports);
+        let ports = Vec::from_iter(ports.map(|port| i64::from(*port)));
+        if !ports.is_empty() {
+            plan.set("websocket.any_origin_ports", ports);
         }
-        plan.note(Outcome::Manual, origin, "TLS certificate", detail);
+        let Some(origin) = self.tls else { return self.stores.note_unused(plan) };
+        let asks = self.by_name.values().any(|listener| listener.client_auth != ClientAuth::Off);
+        let (outcome, mut detail) = self.stores.set(plan, asks, files);
+        if asks && has_subjects && anonymous.is_some() {
+            detail += " Listeners that request client certificates have no anonymous user.";
+        }
+        plan.note(outcome, origin, "TLS certificate", detail);
     }
 }

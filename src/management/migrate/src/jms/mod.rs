@@ -6,6 +6,7 @@ pub(crate) mod load;
 pub(crate) mod permissions;
 pub(crate) mod placeholders;
 pub(crate) mod policies;
+pub(crate) mod stores;
 pub(crate) mod unread;
 pub(crate) mod users;
 pub(crate) mod wildcard;
