@@ -46,9 +46,9 @@ pub use dispatcher::{
     Counters, Culprit, Definition, DefinitionChange, Dispatcher, DispatcherOptions,
     ExchangeCounters, Federated, HandoverOptions, LargeQueue, Link, LinkCount, Links, MemoryLevel,
     Named, Output, Promotion, ProtocolCounters, QueueChanges, QueueContents, QueueCounters,
-    QueueStats, QueueStatus, QueueTotals, ReaderStatus, RetainedUsage, RoutingChanges,
+    QueueStats, QueueStatus, QueueTotals, ReaderStatus, Receivers, RetainedUsage, RoutingChanges,
     SPACE_REPORT_DELAY, ShareOptions, SilentSubscription, Stop, StreamStatus, TopicCounters,
-    Warning, Watch,
+    Warning, Watch, YIELDING_CONSUMER,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{DamagedPages, LOST_AND_FOUND, Salvage, SalvagedQueue};

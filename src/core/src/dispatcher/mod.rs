@@ -54,6 +54,7 @@ mod ingress;
 mod leases;
 mod presence;
 mod queues;
+mod receivers;
 mod routing;
 mod sessions;
 mod shedding;
@@ -89,8 +90,10 @@ use crate::{Fact, FormatsHeard, Ledger, LogEntry};
 pub use self::advisories::{ConsumerStatistics, SilentSubscription};
 pub use self::backpressure::LargeQueue;
 pub use self::clients::ClientStatus;
+pub use self::consumers::YIELDING_CONSUMER;
 pub use self::handover::{HandoverOptions, Promotion};
 pub use self::queues::Federated;
+pub use self::receivers::Receivers;
 pub use self::routing::RetainedUsage;
 pub use self::sessions::Output;
 pub use self::stats::{

@@ -1,5 +1,7 @@
 //! Moves: the bridges with which `isthmus migrate` empties an old broker.
 
+pub mod following;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -26,7 +26,7 @@ use crate::transform::{self, Fate};
 use crate::{aws, local};
 
 /// Bridges that a broker may have.
-const BRIDGES_MAX: usize = 1_000;
+pub(crate) const BRIDGES_MAX: usize = 1_000;
 
 /// The time that a test allows each end.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -116,18 +116,35 @@ impl Bridges {
     ) -> BoxFuture<'a, Result<bool, CommandError>> {
         let key = Key::new(vhost, name);
         Box::pin(async move {
+            let sets_mode =
+                matches!(action, Action::Pause | Action::Resume | Action::Drain | Action::Delete);
+            let change = self.change(user, operator, &key, action);
+            if sets_mode { self.overriding(operator, &key, change).await } else { change.await }
+        })
+    }
+
+    /// As [`Bridges::act`], for the actions on a move.
+    #[inline(never)]
+    pub(crate) fn change<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        key: &'a Key,
+        action: Action,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        Box::pin(async move {
             let _changing = self.shared.changing.lock().await;
-            let (old, restarts) = (self.shared.plan(&key), matches!(action, Action::Restart));
-            let new = self.decide(user, &key, old.clone(), action).await?;
+            let (old, restarts) = (self.shared.plan(key), matches!(action, Action::Restart));
+            let new = self.decide(user, key, old.clone(), action).await?;
             if new != old {
-                store(operator, &key, new.as_ref()).await?;
+                store(operator, key, new.as_ref()).await?;
             }
             let existed = old.is_some();
             let is_replaced = |old: &Plan| new.as_ref().is_none_or(|new| new.value != old.value);
             if let Some(old) = old.filter(is_replaced) {
-                self.note_replaced(&key, old);
+                self.note_replaced(key, old);
             }
-            self.reconcile(restarts.then_some(&key));
+            self.reconcile(restarts.then_some(key));
             Ok(existed)
         })
     }

@@ -80,6 +80,10 @@ pub(crate) struct Stats {
     pub(crate) is_reconciling: bool,
     /// Whether both ends had answered everything when the bridge last stopped.
     pub(crate) has_stopped_cleanly: bool,
+    /// Whether the follower pauses and resumes it.
+    pub(crate) is_followed: bool,
+    /// Whether a rollback has left its queue to an application.
+    pub(crate) is_yielding: bool,
     /// Only a migration's bridge has one.
     pub(crate) tally: Option<Tally>,
     logged_at: Option<Instant>,
@@ -200,5 +204,6 @@ impl Meter {
         (stats.failures[Part::DeadLetters as usize], stats.window_bytes) = (None, None);
         (stats.in_flight, stats.oldest, stats.backlog, stats.rate) = (0, None, None, 0.0);
         (stats.lag, stats.may_mismatch, stats.function_failure) = (None, false, None);
+        stats.is_yielding = false;
     }
 }

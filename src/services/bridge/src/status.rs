@@ -181,6 +181,7 @@ impl Bridges {
             state: failure.map_or(stats.state, |failure| failure.state),
             reason: reason.map(str::to_owned),
             last_error,
+            follows_consumers: stats.is_followed,
             function_failure: stats.function_failure.clone(),
             since: meter.since_ms,
             backlog: stats.backlog,

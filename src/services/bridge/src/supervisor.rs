@@ -17,6 +17,7 @@ use tracing::Instrument;
 use crate::aws::outbound::late_ids;
 use crate::config::Config;
 use crate::meter::{Meter, State};
+use crate::migration::follow::{Follower, Following};
 use crate::migration::rehearsal::Rehearsals;
 use crate::migration::survey::Surveys;
 use crate::remote::Trust;
@@ -124,6 +125,7 @@ impl LeaderService for Supervisor {
 pub struct Bridges {
     pub(crate) shared: Arc<Shared>,
     pub(crate) rehearsals: Rehearsals,
+    pub(crate) following: Following,
     /// Whether this node serves clients; set by [`Bridges::start`].
     serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
@@ -157,6 +159,7 @@ impl Bridges {
         Bridges {
             shared: Arc::new(shared),
             rehearsals: Rehearsals::default(),
+            following: Following::default(),
             serves: OnceLock::new(),
             slots: Mutex::new(Some(BTreeMap::new())),
             replaced: Mutex::default(),
@@ -172,7 +175,8 @@ impl Bridges {
     /// declare a queue that the first definitions declare with other arguments.
     pub fn start(self: Arc<Self>, runner: &mut ServiceRunner, serves: watch::Receiver<bool>) {
         self.serves.get_or_init(|| serves.clone());
-        runner.start_when(serves, Supervisor(self));
+        runner.start_when(serves.clone(), Supervisor(Arc::clone(&self)));
+        runner.start_when(serves, Follower(self));
     }
 
     /// Stops all bridges for good, after they have settled what is under way.

@@ -9,8 +9,8 @@ use isthmus_model::{
     Value, jms,
 };
 
-use super::ConsumerManager;
 use super::consumer::Consumer;
+use super::{ConsumerManager, YIELDING_CONSUMER};
 use crate::dispatcher::advisories::{Change, Source};
 use crate::dispatcher::queues::Checkout;
 use crate::policy::{CONSUMER_TIMEOUT, is_quorum, milliseconds};
@@ -40,6 +40,7 @@ impl ConsumerManager<'_> {
         reclaims: bool,
     ) -> Result<usize, CommandError> {
         let priority = priority_of(attach)?;
+        self.apply_yielding(queue_id, attach)?;
         if reclaims {
             self.reclaim(id, queue_id);
         }
@@ -88,6 +89,7 @@ impl ConsumerManager<'_> {
             no_local: attach.no_local,
             flags_failed_only: attach.asks_for(Attach::FLAGS_FAILED_ONLY),
             role,
+            yields: attach.asks_for(YIELDING_CONSUMER),
             priority,
             credit: attach.credit,
             lease_ms: attach.lease_ms.or(timeout_ms),

@@ -31,6 +31,8 @@ pub(crate) struct Consumer {
     /// See [`Attach::FLAGS_FAILED_ONLY`].
     pub(crate) flags_failed_only: bool,
     pub(crate) role: ConsumerRole,
+    /// See [`YIELDING_CONSUMER`](super::YIELDING_CONSUMER).
+    pub(crate) yields: bool,
     /// Higher ones are served first.
     pub(crate) priority: i64,
     pub(crate) credit: Credit,

@@ -9,6 +9,7 @@ mod credit;
 mod policy;
 mod shared_limits;
 mod sticky_groups;
+mod yielding;
 
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
@@ -24,6 +25,7 @@ use super::turn::Turn;
 
 pub(crate) use self::consumer::{Consumer, CreditWindow, Seniority};
 pub(crate) use self::sticky_groups::Owners;
+pub use self::yielding::YIELDING_CONSUMER;
 
 /// The consumers by their keys. A key is reused once its consumer is detached.
 #[derive(Default)]

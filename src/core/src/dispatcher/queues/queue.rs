@@ -132,6 +132,10 @@ impl Default for Expiry {
 pub(crate) struct RareState {
     /// Keys of consumers that only look ([`Attach::look`](isthmus_model::Attach::look)).
     pub(crate) looks: Vec<usize>,
+    /// When one of those last asked to take a message, in monotonic time.
+    pub(crate) polled_at: Option<Time>,
+    /// Whether a consumer that yields has attached since the last application did.
+    pub(crate) may_have_yielding: bool,
     /// Messages to be dropped or dead-lettered once their page is read: the first sequence, how many
     /// sequences, and why.
     pub(crate) awaiting_pages: VecDeque<(Sequence, u64, Cause)>,

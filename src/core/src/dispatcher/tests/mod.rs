@@ -54,3 +54,4 @@ mod transfer;
 mod two_phase;
 mod vhost;
 mod wills;
+mod yielding;

@@ -4,6 +4,7 @@ mod apply;
 mod aws;
 mod existing;
 mod folder;
+mod following;
 mod import;
 mod moves;
 mod plan;
@@ -44,6 +45,9 @@ enum MigrateCommand {
     /// Compare copies of the old broker's live traffic with what this broker would do; exits with 1
     /// for a no-go, and with 2 if a queue was not observed
     Rehearse(rehearse::RehearseArgs),
+    /// Connect to RabbitMQ or ActiveMQ and forward each queue to the broker that has its consumers, so
+    /// that applications can move in any order
+    Start(following::StartArgs),
     /// Forward what is published here to the old broker until each queue is moved, so that
     /// applications can move in any order
     #[command(mut_arg("from", |from| from.required_unless_present("to").help("The old broker, as for `move`")))]
@@ -58,7 +62,9 @@ enum MigrateCommand {
     Status(status::StatusArgs),
     /// Move queues back to the old broker, and keep forwarding what arrives here
     Rollback(moves::RollbackArgs),
-    /// Stop forwarding, once nothing is left; with --all, once the old broker can be switched off
+    /// Let queues follow their consumers again, after `move` or `rollback`
+    Follow(moves::Chosen),
+    /// Stop forwarding, once nothing is left; without names, once the old broker can be switched off
     Finish(moves::FinishArgs),
 }
 
@@ -69,6 +75,8 @@ pub(super) fn run(args: &MigrateArgs, host: &dyn Host) -> Result<(), ManageError
         MigrateCommand::PlanAws(args) => plan_aws::run(&Broker::new(target, host)?, args),
         MigrateCommand::Apply(args) => apply::run(args, target, host),
         MigrateCommand::Rehearse(args) => rehearse::run(&Broker::new(target, host)?, args),
+        MigrateCommand::Start(args) => following::start(&Broker::new(target, host)?, args),
+        MigrateCommand::Follow(args) => moves::follow(&Broker::new(target, host)?, args),
         MigrateCommand::Prepare(args) => moves::prepare(&Broker::new(target, host)?, args),
         MigrateCommand::Move(args) => moves::start(&Broker::new(target, host)?, args),
         MigrateCommand::Import(args) => import::run(&Broker::new(target, host)?, args),

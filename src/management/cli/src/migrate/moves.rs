@@ -1,9 +1,10 @@
-//! `isthmus migrate move`, `rollback` and `finish`.
+//! `isthmus migrate move`, `rollback`, `follow` and `finish`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
+use isthmus_api::migrations::following::MigrationState;
 use isthmus_api::migrations::{
     MoveActionOptions, MoveDirection, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
     TO_SQS,
@@ -11,7 +12,7 @@ use isthmus_api::migrations::{
 use serde_json::{Value, json};
 
 use super::running::source_password;
-use super::{progress, status, switch_off, to_sqs};
+use super::{following, progress, status, switch_off, to_sqs};
 use crate::api_client::{ApiError, Reply, segment};
 use crate::table::{cell, printable};
 use crate::{Broker, ManageError, say};
@@ -122,7 +123,7 @@ pub(super) fn passwords(
     Ok([password.transpose()?, management_password])
 }
 
-fn option(text: &str) -> Result<(String, Value), ManageError> {
+pub(super) fn option(text: &str) -> Result<(String, Value), ManageError> {
     let usage = || ManageError::Usage("--option needs KEY=VALUE".to_owned());
     let (key, value) = text.split_once('=').ok_or_else(usage)?;
     Ok((key.to_owned(), value.parse::<bool>().map_or_else(|_| value.into(), Value::Bool)))
@@ -313,6 +314,14 @@ pub(super) fn roll_back(broker: &Broker, args: &RollbackArgs) -> Result<(), Mana
     args.chosen.follow(broker, &args.chosen.act(broker, "rollback", args.force)?, args.detach)
 }
 
+pub(super) fn follow(broker: &Broker, chosen: &Chosen) -> Result<(), ManageError> {
+    let results = chosen.act(broker, "follow", false)?;
+    for (name, _) in results.iter().filter(|it| it.1.is_none() && !broker.json) {
+        say(&format!("{}: follows its consumers", cell(name)));
+    }
+    report(&results)
+}
+
 /// What may still send to the source of a finished move.
 fn unchecked(one: &MoveStatus, args: &FinishArgs) -> &'static str {
     match (one.direction, &one.to) {
@@ -327,6 +336,13 @@ fn unchecked(one: &MoveStatus, args: &FinishArgs) -> &'static str {
 }
 
 pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageError> {
+    if args.chosen.names.is_empty()
+        && args.chosen.vhost.is_none()
+        && following::latest(broker)?
+            .is_some_and(|it| it.state != MigrationState::Finished || !args.chosen.all)
+    {
+        return following::finish(broker, args.force);
+    }
     if args.chosen.all && !args.force {
         switch_off::require(broker, args.chosen.vhost())?;
     }

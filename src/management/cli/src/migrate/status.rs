@@ -6,6 +6,7 @@ use clap::Args;
 use isthmus_api::migrations::{MoveKind, MoveState, MoveStatus, MoveTotals, OldClient};
 use serde_json::json;
 
+use super::following;
 use crate::api_client::Reply;
 use crate::objects::list_path;
 use crate::table::{cell, printable, table};
@@ -22,6 +23,12 @@ pub(super) struct StatusArgs {
     /// Check whether the whole old broker can be switched off; exits with 1 unless it can
     #[arg(long, conflicts_with = "names")]
     switch_off: bool,
+    /// Show only the migration that `start` has begun
+    #[arg(long, conflicts_with_all = ["names", "vhost", "switch_off"])]
+    migration: bool,
+    /// Show the moves of a running migration, with their counts and checksums
+    #[arg(long, conflicts_with_all = ["migration", "switch_off"])]
+    moves: bool,
 }
 
 pub(super) fn list(broker: &Broker, path: &str) -> Result<Vec<Reply<MoveStatus>>, ManageError> {
@@ -43,7 +50,29 @@ pub(super) fn run(broker: &Broker, args: &StatusArgs) -> Result<(), ManageError>
     if args.switch_off {
         return super::switch_off::run(broker, args.vhost.as_deref());
     }
+    let is_plain = !args.moves && args.names.is_empty() && args.vhost.is_none() && !broker.json;
+    let migration = if args.migration || is_plain { following::latest(broker)? } else { None };
+    if args.migration {
+        let missing = || ManageError::Usage("no migration has been started".to_owned());
+        following::print(broker, &migration.ok_or_else(missing)?);
+        return Ok(());
+    }
     let mut moves = list(broker, &list_path("/api/migrations", args.vhost.as_deref()))?;
+    if let Some(migration) = migration {
+        following::print(broker, &migration);
+        let shown: HashSet<_> = migration.queues.iter().map(|it| (&it.vhost, &it.name)).collect();
+        let (own, others): (Vec<_>, _) =
+            moves.into_iter().partition(|one| shown.contains(&(&one.vhost, &one.name)));
+        for one in &own {
+            dead_letters(one).for_each(|line| say(&format!("{}: {line}", cell(&one.name))));
+        }
+        print_shared(&own);
+        moves = others;
+        if moves.is_empty() {
+            say("`isthmus migrate status --switch-off` checks the whole old broker.");
+            return Ok(());
+        }
+    }
     if let Some(missing) = args.names.iter().find(|it| !moves.iter().any(|one| one.name == **it)) {
         return Err(ManageError::Usage(format!("there is no move '{}'", printable(missing))));
     }
@@ -139,6 +168,10 @@ pub(super) fn print(broker: &Broker, moves: &[Reply<MoveStatus>]) {
     for one in moves {
         remarks(one).iter().for_each(|line| say(&format!("{}: {line}", cell(&one.name))));
     }
+    print_shared(moves);
+}
+
+fn print_shared(moves: &[Reply<MoveStatus>]) {
     print_old_brokers(moves.iter().map(|one| &one.body));
     let warnings: BTreeSet<_> = moves.iter().flat_map(|one| &one.warnings).collect();
     warnings.iter().for_each(|text| say(&printable(text)));

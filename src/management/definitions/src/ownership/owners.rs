@@ -7,7 +7,8 @@ use crate::objects::parameter::{BRIDGE_COMPONENT, OWNER, VALUE, is_federation};
 use crate::objects::query;
 
 /// The kinds that keep a deleted owner. SNS subscriptions lose theirs at the deletion.
-pub(super) const KINDS: [SettingKind; 3] = [
+pub(super) const KINDS: [SettingKind; 4] = [
+    SettingKind::Parameter,
     SettingKind::ComponentParameter,
     SettingKind::DeliveryStream,
     SettingKind::PlatformApplication,
@@ -33,6 +34,7 @@ pub(super) fn renamed(key: &SettingKey, table: &Table, rename: Replace<'_>) -> O
         })
     };
     match key.kind {
+        SettingKind::Parameter if &*key.name == "migration" => in_table(table, &[OWNER], rename),
         SettingKind::Subscription => json("subscriber", AWS_CALLER),
         SettingKind::PlatformApplication => json(OWNER, AWS_CALLER),
         SettingKind::DeliveryStream => json("json", SOURCE_OWNER),

@@ -11,11 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp091::codec::deaths;
-use isthmus_broker::{Answer, Client, Consume, Consumer, Message as Delivered, Receive, User};
+use isthmus_broker::{
+    Answer, Client, Consume, Consumer, ConsumerEnd, Message as Delivered, Receive, User,
+    YIELDING_CONSUMER,
+};
 use isthmus_model::{
-    Action, AttachMode, BindingDef, Delivery, Destination, EncodingId, Encodings, IdSalt, Outcome,
-    QueueDescription, RecordFlags, Resource, Settlement, SharedFilter, Span, Table, TopologyChange,
-    presence,
+    Action, AttachMode, BindingDef, CommandError, Delivery, Destination, EncodingId, Encodings,
+    IdSalt, Outcome, QueueDescription, RecordFlags, Resource, Settlement, SharedFilter, Span,
+    Table, TopologyChange, Value, presence,
 };
 use isthmus_selector::Selected;
 use tokio::time::Instant;
@@ -36,6 +39,9 @@ const GIVE_BACK: Outcome = Outcome::Modify { delivery_failed: false, undeliverab
 
 /// The bridge's own binding is made again after this many seconds, in case somebody removed it.
 const REBIND_TICKS: u64 = 5;
+
+/// A rollback that has yielded resumes after this many seconds without a consumer.
+const YIELD_TICKS: u64 = 5;
 
 /// SNS notifications that are taken at a time. Signing one can keep the thread busy for 1 ms.
 const NOTIFICATIONS_MAX: usize = 16;
@@ -62,6 +68,8 @@ struct LocalSource {
     queue_ttl_ms: Option<u64>,
     frontier: Option<Frontier>,
     is_destination_down: bool,
+    /// While it yields: the last tick at which the queue had a consumer.
+    yielded_at: Option<u64>,
 }
 
 pub(crate) async fn open(
@@ -192,6 +200,7 @@ impl LocalSource {
             queue_ttl_ms: None,
             frontier: None,
             is_destination_down: false,
+            yielded_at: None,
         })
     }
 
@@ -288,6 +297,10 @@ impl LocalSource {
                 Ok(None)
             }
             Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
+                if matches!(delivered, Err(ConsumerEnd::Reclaimed)) && self.yields() {
+                    self.set_consumer(None);
+                    return Ok(None);
+                }
                 let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
                 let messages: Vec<_> = delivered.iter().map(|each| self.take(each)).collect();
                 self.expects_notifications = messages.iter().any(|one| one.annotations.is_some());
@@ -302,6 +315,47 @@ impl LocalSource {
             }
             else => pending().await,
         }
+    }
+
+    /// Whether it sends a queue back to an old broker. Competing with an application here would
+    /// reorder the queue, and lock out an exclusive consumer.
+    fn yields(&self) -> bool {
+        let definition = &self.cx.definition;
+        definition.migration.as_ref().is_some_and(|it| it.is_rollback)
+            && self.from.binding.is_none()
+            && matches!(definition.output, Output::Amqp091(..) | Output::OpenWire(..))
+    }
+
+    /// `None` if it yields.
+    fn set_consumer(&mut self, consumer: Option<Consumer>) {
+        self.cx.meter.lock().is_yielding = consumer.is_none();
+        self.yielded_at = consumer.is_none().then_some(self.ticks);
+        self.consumer = consumer;
+    }
+
+    async fn consume(&mut self) -> Result<(), Failure> {
+        let (definition, encodings) = (&self.cx.definition, self.cx.shared.broker.encodings());
+        let selector = definition.selector.clone().filter(|_| definition.leaves_unselected);
+        let (mut arguments, yields) = (self.from.arguments.clone(), self.yields());
+        if yields {
+            arguments.0.push((YIELDING_CONSUMER.to_owned(), Value::Bool(true)));
+        }
+        let how = Consume {
+            credit: definition.prefetch.into(),
+            // Replaces the queue's consumer timeout: waiting is not a failed delivery.
+            lease: Some(Duration::MAX),
+            filter: selector
+                .map(|selector| SharedFilter(Arc::new(Selected { selector, encodings }))),
+            tag: self.from.tag.as_str().into(),
+            arguments,
+            ..Consume::default()
+        };
+        let consumer = match self.client.consume(&self.from.queue.name, how).await {
+            Err(CommandError::Precondition(_)) if yields => None,
+            attached => Some(attached?),
+        };
+        self.set_consumer(consumer);
+        Ok(())
     }
 
     /// The upkeep of each second.
@@ -321,6 +375,11 @@ impl LocalSource {
         let queue = self.client.describe_queue(name).await?;
         self.is_durable = queue.is_durable;
         self.queue_ttl_ms = queue.options.message_ttl_ms;
+        match self.yielded_at {
+            Some(_) if queue.consumers > 0 => self.yielded_at = Some(self.ticks),
+            Some(at) if self.ticks - at >= YIELD_TICKS => self.consume().await?,
+            _ => {}
+        }
         Ok(queue)
     }
 }
@@ -341,22 +400,7 @@ impl Drop for LocalSource {
 
 impl Source for LocalSource {
     fn start(&mut self) -> Work<'_> {
-        Box::pin(async {
-            let (definition, encodings) = (&self.cx.definition, self.cx.shared.broker.encodings());
-            let selector = definition.selector.clone().filter(|_| definition.leaves_unselected);
-            let how = Consume {
-                credit: definition.prefetch.into(),
-                // Replaces the queue's consumer timeout: waiting is not a failed delivery.
-                lease: Some(Duration::MAX),
-                filter: selector
-                    .map(|selector| SharedFilter(Arc::new(Selected { selector, encodings }))),
-                tag: self.from.tag.as_str().into(),
-                arguments: self.from.arguments.clone(),
-                ..Consume::default()
-            };
-            self.consumer = Some(self.client.consume(&self.from.queue.name, how).await?);
-            Ok(())
-        })
+        Box::pin(self.consume())
     }
 
     fn set_window(&mut self, window: Window) {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_api::migrations::following::FollowDirection;
 use isthmus_broker::{Client, Unrestricted, User};
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_contract::{Command, Recall};
 use isthmus_model::{CommandError, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
-use super::{Kind, Leg, Move, bridge_name, tally, topics};
+use super::{Kind, Leg, Move, bridge_name, names, tally, topics};
 use crate::context::Context;
 use crate::definition::openwire::MESSAGE_IDS;
 use crate::definition::{Definition, Output};
@@ -18,6 +19,7 @@ use crate::local::destination::end_session;
 use crate::local::ensure_queue;
 use crate::manage::Action;
 use crate::meter::{Part, State};
+use crate::stored::Key;
 use crate::supervisor::Bridges;
 
 /// How long a bridge may take to start or to stop.
@@ -37,7 +39,7 @@ impl Bridges {
         Context::new(&self.shared, &leg.key, &leg.plan, &origin, meter)
     }
 
-    /// Does `rollback`, `resume` or `finish` to the move with this virtual host and name.
+    /// Does `rollback`, `resume`, `follow` or `finish` to the move with this virtual host and name.
     ///
     /// # Errors
     /// If there is no such move or action, or the move is not ready for the action.
@@ -51,6 +53,10 @@ impl Bridges {
         is_forced: bool,
     ) -> BoxFuture<'a, Result<(), CommandError>> {
         Box::pin(async move {
+            if action == "follow" {
+                return self.follow_again(operator, (vhost, name)).await;
+            }
+            let exclusive = self.exclusive().await;
             let acting = Acting { bridges: self, user, operator, vhost };
             let missing = || CommandError::NotFound(format!("no move '{name}' in vhost '{vhost}'"));
             let found = acting.find(name).ok_or_else(missing)?;
@@ -59,7 +65,8 @@ impl Bridges {
                 "resume" => acting.forward(name, None, is_forced).await,
                 "finish" => acting.finish(&found, is_forced).await,
                 _ => Err(CommandError::NotFound(format!("there is no action '{action}'"))),
-            }
+            }?;
+            exclusive.set_manual(operator, &[found], true).await
         })
     }
 }
@@ -87,7 +94,8 @@ impl Acting<'_> {
     }
 
     async fn act(&self, bridge: &str, action: Action) -> Result<(), CommandError> {
-        self.bridges.act(self.user, self.operator, (self.vhost, bridge), action).await.map(drop)
+        let key = Key::new(self.vhost, bridge);
+        self.bridges.change(self.user, self.operator, &key, action).await.map(drop)
     }
 
     /// Waits until it has settled what is under way, so that no message goes in a circle.
@@ -111,7 +119,8 @@ impl Acting<'_> {
                 leg.key.name
             )))
         };
-        if is_forced {
+        // The follower pauses a move while it has no direction.
+        if is_forced || !leg.is_running() && leg.meter.lock().is_followed {
             return self.stop(leg).await;
         }
         if !leg.is_running() {
@@ -222,6 +231,54 @@ impl Acting<'_> {
             ));
         }
         self.run_back(&found).await
+    }
+
+    /// Defines the move `name` for the follower, and keeps its direction.
+    pub(super) async fn enlist(
+        &self,
+        name: &str,
+        keys: Map<String, Json>,
+    ) -> Result<(), CommandError> {
+        let exists = self.find(name).is_some();
+        if !exists && name.starts_with(names::TOPIC) {
+            return self.prepare(name, keys).await;
+        }
+        self.validate(name, &keys)?;
+        let value = value(keys);
+        let action =
+            if exists { Action::Define(value) } else { Action::Prepare { value, runs: false } };
+        self.act(&bridge_name(name, false), action).await?;
+        let Some(found) = self.find(name) else { return Ok(()) };
+        found.forward.meter.lock().is_followed = true;
+        if found.rollback().is_some() { self.run_back(&found).await } else { Ok(()) }
+    }
+
+    /// Gives a move the follower's direction. Each part can be repeated after a failover.
+    pub(super) async fn turn(&self, found: &Move, to: FollowDirection) -> Result<(), CommandError> {
+        if to == FollowDirection::Both {
+            self.act(&found.forward.key.name, Action::Resume).await?;
+            return self.run_back(found).await;
+        }
+        // A paused bridge may still be settling messages.
+        if to != FollowDirection::Here {
+            self.stop(&found.forward).await?;
+        }
+        if let Some(back) = &found.back
+            && to != FollowDirection::Old
+            && found.kind() != Kind::Topic
+        {
+            self.stop(back).await?;
+        }
+        match to {
+            FollowDirection::Here => self.forward(&found.name, None, true).await,
+            FollowDirection::Old => {
+                self.refuse_second_forwarding(found).await?;
+                self.check_other_move(&found.name, true)?;
+                self.forget_ids(&found.forward).await?;
+                self.run_back(found).await
+            }
+            FollowDirection::None | FollowDirection::Both => Ok(()),
+        }
     }
 
     /// Checks the `keys` of a bridge forward, also against the other moves.
@@ -343,6 +400,10 @@ impl Acting<'_> {
                 "{reason}; force it (--force) to finish anyway"
             )));
         }
+        self.delete(found).await
+    }
+
+    pub(super) async fn delete(&self, found: &Move) -> Result<(), CommandError> {
         for leg in found.back.iter().chain([&found.forward]) {
             self.act(&leg.key.name, Action::Delete).await?;
         }

@@ -2,11 +2,13 @@
 //!
 //! A move has the bridge `move.NAME` from the old broker, and after a rollback `rollback.NAME` in the
 //! other direction. They are ordinary bridges with the key `migration`, and all that is stored of it.
+//! `follow` sets the directions of all moves from one broker.
 
 mod actions;
 pub(crate) mod address;
 mod definitions;
 pub(crate) mod fingerprints;
+pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod itself;
 mod message_ids;

@@ -3,6 +3,8 @@
 mod prepare;
 mod results;
 
+use std::collections::HashSet;
+
 use futures_util::future::BoxFuture;
 use isthmus_api::migrations::{OldSubscription, StartMoveResult, StartMoves};
 use isthmus_broker::{Client, FORMAT_4, FORMAT_5, Unrestricted, User};
@@ -78,69 +80,90 @@ impl Bridges {
         user: &'a dyn User,
         operator: &'a Client,
         vhost: &'a str,
-        mut request: StartMoves,
+        request: StartMoves,
     ) -> BoxFuture<'a, Result<Vec<StartMoveResult>, CommandError>> {
         Box::pin(async move {
+            let acting = Acting { bridges: self, user, operator, vhost };
             if let Some(url) = &request.to {
-                let acting = Acting { bridges: self, user, operator, vhost };
                 return acting.start_to_sqs(&request, url).await;
             }
-            let protocol = prepare(&mut request)?;
-            if self.shared.broker.format().in_use < FORMAT_4 {
-                return Err(CommandError::Precondition(
-                    "upgrade all nodes of the cluster first".into(),
-                ));
+            if request.preview {
+                return acting.start(request, false).await;
             }
-            let (mut surveyed, mut terms) = (None, Ok(survey::Terms::default()));
-            if let Some(management) = &request.management {
-                let uri = Uri::parse_remote(management, HTTP)
-                    .map_err(|problem| invalid(format!("the management URI {problem}")))?;
-                let old = Uri::parse(&request.from[0], AMQP).ok();
-                let product =
-                    old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
-                surveyed = Some(survey::fresh(&self.shared, vhost, &uri, product).await);
-                if let Some(old) = &old {
-                    terms = survey::Terms::of(&self.shared, vhost, &uri, old).await;
-                }
-            }
-            let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
-            let terms = terms.map_err(invalid)?;
-            let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
-            let acting = Acting { bridges: self, user, operator, vhost };
-            let starting = Starting { acting, request: &request, protocol, survey, client };
-            let (mut results, mut is_tested) = (Vec::new(), false);
-            for name in starting.chosen(starting.names()?) {
-                if let Some(reason) = starting.why_not_prepared(&name).await {
-                    results.push(starting.skipped(&name, reason));
-                    continue;
-                }
-                let mut result = starting.keys(&name).await;
-                // A wrong address or password would fail them all.
-                if let (Ok(keys), false) = (&result, is_tested) {
-                    match starting.acting.test(&name, keys).await {
-                        Ok(()) => is_tested = true,
-                        Err(error) if request.all => return Err(error),
-                        Err(error) => result = Err(error),
-                    }
-                }
-                let mut outcome = starting.result(&name);
-                let result = async {
-                    let keys = starting.complete(result?, &terms, &mut outcome).await?;
-                    match outcome.skipped.is_some() {
-                        true => Ok(()),
-                        false if request.preview => {
-                            starting.acting.validate(&name, &keys).map(drop)
-                        }
-                        false if request.prepare => starting.acting.prepare(&name, keys).await,
-                        false => starting.acting.forward(&name, Some(keys), false).await,
-                    }
-                };
-                let error = result.await.err().map(|error| error.to_string());
-                results.push(StartMoveResult { error, ..outcome });
-            }
-            results.extend(starting.omitted_queues());
+            let exclusive = self.exclusive().await;
+            let results = acting.start(request, false).await?;
+            let started = results.iter().filter(|it| it.error.is_none() && it.skipped.is_none());
+            let started: HashSet<&str> = started.map(|it| it.name.as_str()).collect();
+            let mut moves = self.moves(Some(vhost), None);
+            moves.retain(|each| started.contains(each.name.as_str()));
+            exclusive.set_manual(operator, &moves, true).await?;
             Ok(results)
         })
+    }
+}
+
+impl Acting<'_> {
+    /// If the moves are followed, they are only defined, and the connection was tested before.
+    pub(super) async fn start(
+        self,
+        mut request: StartMoves,
+        is_followed: bool,
+    ) -> Result<Vec<StartMoveResult>, CommandError> {
+        let (bridges, vhost) = (self.bridges, self.vhost);
+        let shared = &bridges.shared;
+        let protocol = prepare(&mut request)?;
+        if shared.broker.format().in_use < FORMAT_4 {
+            return Err(CommandError::Precondition(
+                "upgrade all nodes of the cluster first".into(),
+            ));
+        }
+        let (mut surveyed, mut terms) = (None, Ok(survey::Terms::default()));
+        if let Some(management) = &request.management {
+            let uri = Uri::parse_remote(management, HTTP)
+                .map_err(|problem| invalid(format!("the management URI {problem}")))?;
+            let old = Uri::parse(&request.from[0], AMQP).ok();
+            let product =
+                old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
+            surveyed = Some(survey::fresh(shared, vhost, &uri, product).await);
+            if let Some(old) = &old {
+                terms = survey::Terms::of(shared, vhost, &uri, old).await;
+            }
+        }
+        let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
+        let terms = terms.map_err(invalid)?;
+        let client = shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
+        let starting = Starting { acting: self, request: &request, protocol, survey, client };
+        let (mut results, mut is_tested) = (Vec::new(), is_followed);
+        for name in starting.chosen(starting.names()?) {
+            if let Some(reason) = starting.why_not_prepared(&name).await {
+                results.push(starting.skipped(&name, reason));
+                continue;
+            }
+            let mut result = starting.keys(&name).await;
+            // A wrong address or password would fail them all.
+            if let (Ok(keys), false) = (&result, is_tested) {
+                match starting.acting.test(&name, keys).await {
+                    Ok(()) => is_tested = true,
+                    Err(error) if request.all => return Err(error),
+                    Err(error) => result = Err(error),
+                }
+            }
+            let mut outcome = starting.result(&name);
+            let result = async {
+                let keys = starting.complete(result?, &terms, &mut outcome).await?;
+                match outcome.skipped.is_some() {
+                    true => Ok(()),
+                    false if request.preview => starting.acting.validate(&name, &keys).map(drop),
+                    false if is_followed => starting.acting.enlist(&name, keys).await,
+                    false if request.prepare => starting.acting.prepare(&name, keys).await,
+                    false => starting.acting.forward(&name, Some(keys), false).await,
+                }
+            };
+            let error = result.await.err().map(|error| error.to_string());
+            results.push(StartMoveResult { error, ..outcome });
+        }
+        results.extend(starting.omitted_queues());
+        Ok(results)
     }
 }
 

@@ -68,6 +68,8 @@ kinds! {
     FunctionFailing "function_failing" Warning,
     BridgePaused "bridge_paused" Warning,
     BridgeFallsBehind "bridge_falls_behind" Warning,
+    MigrationFailing "migration_failing" Warning,
+    MigrationNeedsOperator "migration_needs_operator" Warning,
     FederationRefused "federation_refused" Urgent,
     FederationFailing "federation_failing" Warning,
     FederationDiverting "federation_diverting" Warning,

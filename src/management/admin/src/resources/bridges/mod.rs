@@ -2,6 +2,7 @@
 //! them. They are defined as the parameter `shovel`.
 
 pub(crate) mod findings;
+pub(crate) mod following;
 mod history;
 pub(crate) mod metrics;
 mod migrations;
@@ -21,6 +22,9 @@ use isthmus_api::bridges::{
 };
 use isthmus_api::common::{Object, Unchecked};
 use isthmus_api::field;
+use isthmus_api::migrations::following::{
+    FinishMigrationResult, MigrationPreview, MigrationStatus, StartMigration,
+};
 use isthmus_api::migrations::{MoveStatus, StartMoveResult, StartMoves, SwitchOff};
 use isthmus_api::mqtt_import::{MqttImport, MqttImportResult};
 use isthmus_api::rehearsals::{Rehearsal, StartRehearsal};
@@ -51,6 +55,10 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/shovels/vhost/{vhost}/{name}" management get_shovel "One of them";
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker restart "Restart a bridge";
+    get    "/api/migration" monitoring following::get "The migration of a whole broker: each queue's consumers and direction";
+    post   "/api/migration" administrator following::start "Start migrating RabbitMQ or ActiveMQ, so that messages follow their consumers";
+    post   "/api/migration/preview" administrator following::preview "Check a request to start a migration, and change nothing";
+    post   "/api/migration/finish" administrator following::finish "Move the last backlogs, and end the migration once the old broker can be switched off";
     get    "/api/migrations" monitoring migrations::list "All moves: what is left, who still uses the old broker, counts and checksums";
     get    "/api/migrations/{vhost}" monitoring migrations::list "The moves of a virtual host";
     post   "/api/migrations/{vhost}" administrator migrations::start "Start moving queues, subscriptions or topics from an old broker";
@@ -60,7 +68,7 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/rehearsals/{vhost}" administrator rehearsals::start "Start comparing an old broker's live traffic with what this broker would do";
     post   "/api/migrations/{vhost}/mqtt-import" administrator migrations::import_mqtt "Import persistent MQTT sessions and retained messages";
     get    "/api/old-brokers" monitoring migrations::switch_off "Whether each old broker can be switched off";
-    post   "/api/migrations/{vhost}/{name}/{action}" administrator migrations::act "Roll back, resume or finish a move";
+    post   "/api/migrations/{vhost}/{name}/{action}" administrator migrations::act "Roll back, resume or finish a move, or let it follow its consumers again";
 };
 
 /// Something to do to a bridge.
@@ -108,6 +116,33 @@ pub trait Bridges: crate::BridgeSource {
 
     /// Whether each old broker can be switched off. It asks them.
     fn switch_off(&self) -> BoxFuture<'_, Vec<SwitchOff>>;
+
+    /// The latest migration of a whole broker, as it was last observed.
+    fn migration(&self) -> Option<MigrationStatus>;
+
+    /// Checks a request to start a migration, and changes nothing.
+    fn preview_migration<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        request: StartMigration,
+    ) -> BoxFuture<'a, Result<MigrationPreview, CommandError>>;
+
+    /// Starts a migration, or changes its settings.
+    fn start_migration<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        request: StartMigration,
+    ) -> BoxFuture<'a, Result<MigrationStatus, CommandError>>;
+
+    /// Ends the migration, or says why it cannot end yet.
+    fn finish_migration<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        is_forced: bool,
+    ) -> BoxFuture<'a, Result<FinishMigrationResult, CommandError>>;
 
     /// Starts a rehearsal, which replaces the previous one of `vhost`.
     fn start_rehearsal<'a>(

@@ -6,18 +6,20 @@ use isthmus_api::migrations::OldClientRole;
 use serde_json::{Value as Json, json};
 
 use super::{
-    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, Survey, is_move, text,
+    ADVISORY_PREFIX, Management, OldClient, OldQueue, OldSubscription, QueueConsumer, Survey,
+    is_move, text,
 };
 use crate::migration::names;
 use crate::openwire::CONNECTION_PREFIX;
 
 /// The MBeans that are read, each with its attributes.
 const READS: [(&str, &str); 7] = [
-    ("destinationType=Queue,destinationName=*", "Name QueueSize"),
+    ("destinationType=Queue,destinationName=*", "Name QueueSize MessageGroups"),
     (
         "endpoint=Consumer,*",
         "ClientId ConnectionId UserName DestinationName DestinationTopic Durable Active SessionId \
-         SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize DestinationTemporary",
+         SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize DestinationTemporary \
+         Exclusive",
     ),
     ("endpoint=Producer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
     (
@@ -80,6 +82,15 @@ fn connection(bean: &Json, consumers: &[&Json]) -> Option<(String, OldClient)> {
         .then(|| (name.clone(), OldClient { role: OldClientRole::Publisher, name, user, address }))
 }
 
+fn queue_consumer(bean: &Json) -> Option<QueueConsumer> {
+    let is_wanted = is_application(bean) && bean["DestinationTopic"] != true;
+    Some(QueueConsumer {
+        destination: text(&bean["DestinationName"]).filter(|_| is_wanted)?,
+        is_selective: text(&bean["Selector"]).is_some(),
+        is_exclusive: bean["Exclusive"] == true,
+    })
+}
+
 /// The topics of an application's subscriber.
 fn topics(bean: &Json) -> Vec<String> {
     let is_wanted = subscription(bean).is_some()
@@ -127,7 +138,7 @@ fn add_stomp_destinations(survey: &mut Survey, consumers: &[&Json], clients: &Ha
     }
 }
 
-pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
+pub(in crate::migration) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
     let requests = READS.map(|(pattern, attributes)| {
         json!({
             "type": "read",
@@ -145,12 +156,15 @@ fn read(all: &Json) -> Result<Survey, String> {
         let messages = queue["QueueSize"].as_u64();
         let found = OldQueue { messages, ..OldQueue::default() };
         survey.queues.extend(text(&queue["Name"]).map(|name| (name, found)));
+        let has_groups = queue["MessageGroups"].as_object().is_some_and(|it| !it.is_empty());
+        survey.grouped.extend(text(&queue["Name"]).filter(|_| has_groups));
     }
     let (consumers, producers) = (beans(&all[1])?, [beans(&all[2])?, beans(&all[3])?].concat());
     survey.subscriptions =
         consumers.iter().copied().filter_map(subscription).collect::<Result<_, _>>()?;
     survey.subscriptions.sort_by(|a, b| (&a.client_id, &a.name).cmp(&(&b.client_id, &b.name)));
     survey.topics = consumers.iter().copied().flat_map(topics).collect();
+    survey.queue_consumers = consumers.iter().copied().filter_map(queue_consumer).collect();
     survey.connections =
         beans(&all[4])?.into_iter().filter_map(|it| connection(it, &consumers)).collect();
     survey.has_bridge = consumers.iter().any(|it| it["Active"] == true && !is_application(it))

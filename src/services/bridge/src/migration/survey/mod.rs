@@ -60,6 +60,17 @@ pub(super) struct Survey {
     pub(super) stomp_topics: BTreeSet<String>,
     /// Whether ActiveMQ reports the connection or the consumer of a bridge.
     pub(super) has_bridge: bool,
+    /// The applications' consumers of ActiveMQ's queues.
+    pub(super) queue_consumers: Vec<QueueConsumer>,
+    /// ActiveMQ's queues that have assigned message groups.
+    pub(super) grouped: BTreeSet<String>,
+}
+
+pub(super) struct QueueConsumer {
+    /// A queue, a wildcard, or a list of those.
+    pub(super) destination: String,
+    pub(super) is_selective: bool,
+    pub(super) is_exclusive: bool,
 }
 
 impl Survey {

@@ -1,0 +1,104 @@
+//! Observes who consumes at this broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use isthmus_api::migrations::OldSubscription;
+use isthmus_api::migrations::following::Attention;
+use isthmus_broker::{Receivers, Topology};
+use isthmus_contract::jms::{Setup, Step, SubscriptionName, TOPIC_EXCHANGE};
+use isthmus_model::internal::{Internal, STOMP_SUBSCRIPTION_PREFIX};
+use isthmus_model::{CommandError, Destination, JMS_SUBSCRIPTION_PREFIX, TopologyChange};
+
+use crate::migration::names;
+use crate::migration::survey::ADVISORY_PREFIX;
+use crate::stored::Key;
+use crate::supervisor::Shared;
+
+/// Queues that are read in one turn.
+const SLICE: usize = 100;
+
+pub(super) async fn topology(shared: &Shared) -> Result<Topology, CommandError> {
+    let copy = shared.broker.inspect(|leader| leader.dispatcher().topology().clone());
+    copy.await.ok_or(CommandError::NotLeader)
+}
+
+/// The queues that may hold a durable subscription: a JMS client's and a STOMP client's.
+fn subscription_queues(old: &OldSubscription) -> Option<[String; 2]> {
+    let client_id = Some(old.client_id.as_str());
+    let name = SubscriptionName { client_id, name: &old.name, user: "", durable: true };
+    let Step::Request(TopologyChange::DescribeQueue { name }) =
+        Setup::find_subscription(name).ok()?.start()
+    else {
+        return None;
+    };
+    let identity = name.strip_prefix(JMS_SUBSCRIPTION_PREFIX).unwrap_or(&name);
+    let of_stomp = format!("{STOMP_SUBSCRIPTION_PREFIX}{identity}:/topic/{}", old.topic);
+    Some([name.to_string(), of_stomp])
+}
+
+/// The receivers for each of `moves` whose queue exists.
+pub(super) async fn receivers(
+    shared: &Shared,
+    topology: &Topology,
+    moves: &BTreeSet<Key>,
+    subscriptions: &[OldSubscription],
+) -> Result<BTreeMap<Key, Receivers>, CommandError> {
+    let mut queues = Vec::new();
+    for key in moves {
+        let names: Vec<String> = match key.name.strip_prefix(names::CLIENT) {
+            Some(client_id) => {
+                let own = subscriptions.iter().filter(|it| it.client_id == client_id);
+                own.filter_map(subscription_queues).flatten().collect()
+            }
+            None => vec![key.name.to_string()],
+        };
+        for name in names {
+            queues.extend(topology.queue(&key.vhost, &name).map(|queue| (key, queue.id)));
+        }
+    }
+    let mut all = BTreeMap::<Key, Receivers>::new();
+    for slice in queues.chunks(SLICE) {
+        let ids: Vec<_> = slice.iter().map(|it| it.1).collect();
+        let found = shared.broker.inspect(move |leader| {
+            ids.into_iter().map(|id| leader.dispatcher().receivers_of(id)).collect::<Vec<_>>()
+        });
+        let found = found.await.ok_or(CommandError::NotLeader)?;
+        for ((key, _), found) in slice.iter().zip(found) {
+            let Some(found) = found else { continue };
+            if key.name.starts_with(names::CLIENT) {
+                let sum = all.entry(Key::clone(key)).or_default();
+                sum.consumers += found.consumers;
+                sum.messages += found.messages;
+            } else {
+                all.insert(Key::clone(key), found);
+            }
+        }
+    }
+    Ok(all)
+}
+
+pub(super) fn attention(here: Receivers) -> impl Iterator<Item = Attention> {
+    let all = [
+        (here.polled_ago.is_some(), Attention::Polling),
+        (here.is_selective, Attention::Selective),
+        (here.is_exclusive, Attention::Exclusive),
+        (here.is_single_active, Attention::SingleActive),
+        (here.is_grouped, Attention::Grouped),
+    ];
+    all.into_iter().filter(|it| it.0).map(|it| it.1)
+}
+
+/// The topics and wildcards that JMS and STOMP clients subscribe to, in ActiveMQ's notation.
+pub(super) fn subscribed_topics(topology: &Topology, vhost: &str) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    for binding in topology.bindings_from(vhost, TOPIC_EXCHANGE).into_iter().flatten() {
+        if let Destination::Queue(queue) = &binding.destination
+            && Internal::of_name(queue).is_some_and(Internal::is_jms_subscription)
+            && !binding.routing_key.starts_with(ADVISORY_PREFIX)
+        {
+            let key = &*binding.routing_key;
+            topics.insert(key.strip_suffix('#').map_or_else(|| key.into(), |it| format!("{it}>")));
+        }
+    }
+    topics
+}
