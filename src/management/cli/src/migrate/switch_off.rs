@@ -21,7 +21,7 @@ fn ask(broker: &Broker, vhost: Option<&str>) -> Result<Vec<Reply<SwitchOff>>, Ma
     Ok(all)
 }
 
-fn describe(one: &SwitchOff) -> String {
+pub(super) fn describe(one: &SwitchOff) -> String {
     let mut lines =
         vec![format!("Can {} be switched off? {}", cell(&one.broker), cell(&one.answer))];
     for (title, items) in [("Remaining", &one.blockers), ("Not checked", &one.unchecked)] {
