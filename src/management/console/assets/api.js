@@ -210,7 +210,7 @@ async function send(method, target, body) {
   /** @type {Record<string, string>} */
   const headers = { ...CONSOLE }
   if (body !== undefined) headers['content-type'] = 'application/json'
-  const isLong = method === 'POST' && /^(definitions|migrations)/.test(target) || target === 'old-brokers'
+  const isLong = method === 'POST' && /^(definitions|migration)/.test(target) || target === 'old-brokers'
   const answer = await reach(`api/${safe(target)}`, {
     method, headers, body: typeof body === 'string' ? body : stringifyJson(body),
     signal: AbortSignal.timeout(isLong ? LONG_TIMEOUT_MS : TIMEOUT_MS),

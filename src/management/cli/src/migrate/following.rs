@@ -56,9 +56,9 @@ pub(super) struct StartArgs {
 
 /// The latest migration. Earlier releases have none.
 pub(super) fn latest(broker: &Broker) -> Result<Option<Reply<MigrationStatus>>, ManageError> {
-    match broker.get(PATH) {
+    match broker.get::<Option<MigrationStatus>>(PATH) {
         Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => Ok(None),
-        reply => reply.map(Some),
+        reply => reply.map(|Reply { body, json }| body.map(|body| Reply { body, json })),
     }
 }
 

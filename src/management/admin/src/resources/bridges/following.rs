@@ -26,9 +26,9 @@ fn read<T: DeserializeOwned>(body: Body<Unchecked<T>>) -> Result<T, ApiError> {
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<MigrationStatus>, ApiError> {
+) -> Result<Json<Option<MigrationStatus>>, ApiError> {
     check_listing(&api, &caller, None).await?;
-    api.bridges()?.migration().map(Json).ok_or(ApiError::NotFound)
+    Ok(Json(api.bridges()?.migration()))
 }
 
 pub(super) async fn preview(

@@ -55,7 +55,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/shovels/vhost/{vhost}/{name}" management get_shovel "One of them";
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker restart "Restart a bridge";
-    get    "/api/migration" monitoring following::get "The migration of a whole broker: each queue's consumers and direction";
+    get    "/api/migration" monitoring following::get "The migration of a whole broker: each queue's consumers and direction; null if none was started";
     post   "/api/migration" administrator following::start "Start migrating RabbitMQ or ActiveMQ, so that messages follow their consumers";
     post   "/api/migration/preview" administrator following::preview "Check a request to start a migration, and change nothing";
     post   "/api/migration/finish" administrator following::finish "Move the last backlogs, and end the migration once the old broker can be switched off";

@@ -9,6 +9,7 @@ import { localList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 import { may } from '../../user.js'
 import { actionButtons } from './actions.js'
+import { migrationSection, startMigration } from './following.js'
 import { startMoves } from './form.js'
 import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf, withoutOptions } from './model.js'
 import { oldBrokerNotices } from './old-brokers.js'
@@ -83,7 +84,9 @@ function totals(moves) {
 export function migration() {
   if (!may('monitoring')) return { ...HEADING, content: locked() }
   const canAct = may('administrator')
-  const start = () => button('Move from an old broker', startMoves, { kind: 'primary', icon: 'plus', tag: 'administrator' })
+  const start = () => button('Move from an old broker', startMoves, { icon: 'plus', tag: 'administrator' })
+  const migrate = () => button('Migrate a whole broker', startMigration, { kind: 'primary', icon: 'arrow', tag: 'administrator' })
+  const following = migrationSection()
   const [notices, numbers, switchOff] = [slot(), stats(), switchOffCard()]
   switchOff.hidden = numbers.node.hidden = true
   const rehearsal = rehearsalCard()
@@ -96,11 +99,14 @@ export function migration() {
   async function load({ kind }) {
     /** @type {Api.MoveStatus[]} */
     const moves = await get('migrations')
+    const followed = new Set((await following.refresh()).map(({ vhost, name }) => JSON.stringify([vhost, name])))
+    const others = moves.filter(({ vhost, name }) => !followed.has(JSON.stringify([vhost, name])))
+    list.node.hidden = followed.size > 0 && others.length === 0
     if (canAct) await rehearsal.refresh()
     notices.update(...oldBrokerNotices(moves, PUBLISHERS_SHOWN))
     switchOff.hidden = numbers.node.hidden = moves.length === 0
     numbers.update(totals(moves))
-    return moves.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))
+    return others.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))
   }
 
   const list = localList({
@@ -129,5 +135,5 @@ export function migration() {
       'A move then transfers the messages, keeps forwarding new ones, and can be rolled back.') }),
   })
   list.node.classList.add('moves')
-  return { ...HEADING, actions: [start()], ...explained({ content: [notices.node, numbers.node, switchOff, list.node, rehearsal.node], refresh: list.refresh }) }
+  return { ...HEADING, actions: [start(), migrate()], ...explained({ content: [notices.node, numbers.node, following.node, switchOff, list.node, rehearsal.node], refresh: list.refresh }) }
 }
