@@ -20,6 +20,7 @@ pub mod common;
 pub mod connections;
 pub mod definitions;
 pub mod diagnostics;
+pub mod drift;
 pub mod encryption;
 pub mod exchanges;
 pub mod federation;

@@ -26,6 +26,10 @@ fn entries(bucket: &[u8]) -> impl Iterator<Item = (u64, u64)> {
     pairs.map(|pair| ((pair >> 64) as u64, pair as u64))
 }
 
+fn bucket_of(entries: impl Iterator<Item = (u64, u64)>) -> Arc<[u8]> {
+    entries.flat_map(|(key, value)| [key, value]).flat_map(u64::to_be_bytes).collect()
+}
+
 impl Fingerprints {
     fn of(notes: impl Iterator<Item = Note>) -> Fingerprints {
         let bucket = |note: Note| Some((u16::from_be_bytes(*note.key.first_chunk()?), note.value?));
@@ -65,8 +69,19 @@ impl Fingerprints {
         let key = fingerprint(name.as_bytes());
         let bucket = self.buckets.entry(key as u16).or_default();
         let all = entries(bucket).filter(|it| it.0 != key).chain(value.map(|value| (key, value)));
-        *bucket = all.flat_map(|(key, value)| [key, value]).flat_map(u64::to_be_bytes).collect();
+        *bucket = bucket_of(all);
         self.changed.insert(key as u16);
+    }
+
+    /// Removes all other names.
+    pub(crate) fn keep_only(&mut self, names: impl Iterator<Item = String>) {
+        let keys: BTreeSet<u64> = names.map(|name| fingerprint(name.as_bytes())).collect();
+        for (number, bucket) in &mut self.buckets {
+            if entries(bucket).any(|(key, _)| !keys.contains(&key)) {
+                *bucket = bucket_of(entries(bucket).filter(|(key, _)| keys.contains(key)));
+                self.changed.insert(*number);
+            }
+        }
     }
 
     /// The notes that store the changes since the last call.

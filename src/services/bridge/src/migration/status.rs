@@ -12,6 +12,7 @@ use isthmus_broker::Unrestricted;
 use isthmus_contract::jms::binding_key;
 use tokio::time::Instant;
 
+use super::compare::Summary;
 use super::survey::{self, Product, Survey, Surveyed};
 use super::tally::Tally;
 use super::{Kind, Leg, Move, bridge_name, names, topics, warnings};
@@ -31,6 +32,14 @@ const IDLE_WITHIN: Duration = Duration::from_secs(4);
 
 /// The most clients that are listed for a move.
 const CLIENTS_MAX: usize = 50;
+
+/// What is the same for all moves from one old broker into one virtual host.
+struct Observed {
+    made: Surveyed,
+    stranded: Vec<String>,
+    warnings: Vec<String>,
+    compared: Option<Arc<Summary>>,
+}
 
 impl Leg {
     fn stats(&self) -> Stats {
@@ -105,8 +114,9 @@ impl Move {
         let (stats, left) = (leg.stats(), self.rollback().map_or(left, Leg::left));
         match (stats.state, left, stats.lag) {
             _ if self.forward.meter.lock().is_reconciling => false,
-            // What an idle bridge has left is held by other consumers, or is about to fire.
-            (State::Idle, ..) => true,
+            // Jobs that are about to fire stay, and a prepared move has no backlog to transfer.
+            (State::Idle, ..) if self.kind() == Kind::Scheduled || self.is_prepared() => true,
+            (State::Idle, left, _) => left.unwrap_or(0) == 0,
             (State::Running, Some(left), _) => {
                 self.kind() != Kind::Scheduled && left <= stats.rate as u64 / 10
             }
@@ -114,6 +124,12 @@ impl Move {
             (State::Running, None, None) => self.kind() == Kind::Topic && stats.rate > 0.0,
             _ => false,
         }
+    }
+
+    /// The backlog at the old broker that an idle bridge does not receive.
+    pub(super) fn withheld(&self, left: Option<u64>) -> Option<u64> {
+        let is_idle = self.rollback().is_none() && self.forward.stats().state == State::Idle;
+        left.filter(|_| is_idle && !self.is_caught_up(left))
     }
 
     /// The warnings that it shares with those of `all` from the same old broker.
@@ -170,6 +186,8 @@ impl Move {
             publishers: publishers.map(|all| all.iter().take(CLIENTS_MAX).cloned().collect()),
             stranded: Vec::new(),
             warnings: Vec::new(),
+            drift: None,
+            losses: Vec::new(),
             survey_error: surveyed.and_then(|result| result.as_ref().as_ref().err()).cloned(),
         }
     }
@@ -195,19 +213,28 @@ impl Bridges {
                         let made = survey::recent(&self.shared, vhost, uri, product).await;
                         let stranded = self.stranded(vhost, &made).await.unwrap_or_default();
                         let warnings = each.warnings(&moves, &made);
-                        surveys.insert(key.clone(), (made, stranded, warnings));
+                        let compared = match (made.is_ok(), self.context_of(&each.forward).await) {
+                            (true, Ok(cx)) => Some(self.summary(&cx).await),
+                            _ => None,
+                        };
+                        surveys
+                            .insert(key.clone(), Observed { made, stranded, warnings, compared });
                     }
                     surveyed = surveys.get(&key);
                 }
                 let here = self.messages_here(each).await;
-                let mut warnings =
-                    surveyed.map(|(.., texts)| Vec::clone(texts)).unwrap_or_default();
-                warnings.extend(warnings::of_mismatch(each));
-                all.push(MoveStatus {
-                    stranded: surveyed.map(|(_, queues, _)| Vec::clone(queues)).unwrap_or_default(),
-                    warnings,
-                    ..each.status(surveyed.map(|(survey, ..)| survey), here)
-                });
+                let mut status = each.status(surveyed.map(|it| &it.made), here);
+                if let Some(Observed { stranded, warnings, compared, .. }) = surveyed {
+                    (status.stranded, status.warnings) = (stranded.clone(), warnings.clone());
+                    if let Some(compared) = compared {
+                        status.drift = (!compared.drift.is_empty()).then(|| compared.drift.clone());
+                        status.warnings.extend(warnings::of_retries(each, compared));
+                    }
+                }
+                status.warnings.extend(warnings::of_mismatch(each));
+                status.warnings.extend(warnings::of_withheld(each, status.left));
+                status.losses = self.losses(each, None).await.unwrap_or_default();
+                all.push(status);
             }
             all
         })
@@ -317,12 +344,14 @@ impl Bridges {
                 "the management API does not list its queue; check the management URL (--management)".to_owned(),
             );
         }
-        let client = *each.clients(survey?).first()?;
-        let address = client.address.as_deref().unwrap_or("an unknown address");
-        Some(format!(
-            "the {} '{}' at {address} still uses the old broker",
-            client.role.name(),
-            client.name
-        ))
+        if let Some(OldClient { role, name, address, .. }) = each.clients(survey?).first() {
+            let (role, address) = (role.name(), address.as_deref().unwrap_or("an unknown address"));
+            return Some(format!("the {role} '{name}' at {address} still uses the old broker"));
+        }
+        let (_, Product::RabbitMq(_)) = each.management()? else { return None };
+        match self.context_of(&each.forward).await {
+            Ok(cx) => self.why_still_fed(&cx, &each.name).await,
+            Err(error) => Some(error.to_string()),
+        }
     }
 }

@@ -1,10 +1,11 @@
-//! What the consumers that are still at the old broker do not receive, or receive changed.
+//! What consumers do not receive yet, or receive changed.
 
 use std::collections::{BTreeSet, HashMap};
 
 use isthmus_api::migrations::OldClientRole;
 use isthmus_contract::jms::{binding_key, is_pattern};
 
+use super::compare::Summary;
 use super::survey::{ADVISORY_PREFIX, Survey};
 use super::{Kind, Leg, Move, names, topics};
 
@@ -51,6 +52,19 @@ pub(super) fn of_mismatch(each: &Move) -> Option<String> {
                 same body, routing key and ids can arrive converted to AMQP 0-9-1. If all publishers \
                 use one protocol, repeat the move with `--option migration-protocol=amqp091` or `amqp10`";
     each.forward.meter.lock().may_mismatch.then(|| format!("{}: {text}", each.name))
+}
+
+/// The warning for a move whose backlog does not arrive.
+pub(super) fn of_withheld(each: &Move, left: Option<u64>) -> Option<String> {
+    let text = "are at the old broker, but the move receives none. Look for another consumer \
+                there that is exclusive or single-active, or has prefetched them";
+    each.withheld(left).map(|count| format!("{}: {count} messages {text}", each.name))
+}
+
+/// The warning for a queue that will get more messages without any producer.
+pub(super) fn of_retries(each: &Move, compared: &Summary) -> Option<String> {
+    let feeder = compared.feeder(&each.name).filter(|_| each.forward.is_running())?;
+    Some(format!("{}: {feeder}", each.name))
 }
 
 fn listed(names: BTreeSet<String>) -> String {

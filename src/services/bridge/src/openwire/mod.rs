@@ -1,6 +1,7 @@
 //! Ends at ActiveMQ and other servers of OpenWire. Frames and messages use the server's codec.
 
 pub(crate) mod browser;
+pub(crate) mod control;
 pub(crate) mod destination;
 mod jobs;
 pub(crate) mod source;

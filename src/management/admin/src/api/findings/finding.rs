@@ -68,6 +68,7 @@ kinds! {
     FunctionFailing "function_failing" Warning,
     BridgePaused "bridge_paused" Warning,
     BridgeFallsBehind "bridge_falls_behind" Warning,
+    MigrationDrift "migration_drift" Warning,
     FederationRefused "federation_refused" Urgent,
     FederationFailing "federation_failing" Warning,
     FederationDiverting "federation_diverting" Warning,

@@ -2,6 +2,7 @@
 
 import { el, link } from '../../dom.js'
 import { notice } from '../../ui/card.js'
+import { driftNotice } from './drift.js'
 import { withoutOptions } from './model.js'
 
 /** @param {Api.OldClient} client */
@@ -29,6 +30,8 @@ const onePerBroker = (moves) => [...new Map(moves.map((move) => [move.from, move
 
 /** @param {Api.MoveStatus[]} moves @param {number} [limit] of the publishers listed for each old broker */
 export const oldBrokerNotices = (moves, limit = Infinity) => [
+  ...[...new Set(moves.flatMap((move) => move.losses ?? []))].map((text) => notice('danger', el('b', {}, 'Messages may be lost'), el('p', {}, text))),
+  ...[...new Map(moves.flatMap(({ drift }) => drift ? [[JSON.stringify([drift.broker, drift.vhost]), drift]] : [])).values()].map(driftNotice),
   ...onePerBroker(moves.filter((move) => move.stranded?.length)).map(strandedNotice),
   ...[...new Set(moves.flatMap((move) => move.warnings ?? []))].map((text) => notice('warning', el('p', {}, withoutOptions(text)))),
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),

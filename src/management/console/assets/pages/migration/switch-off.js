@@ -4,6 +4,7 @@ import { get } from '../../api.js'
 import { el } from '../../dom.js'
 import { button } from '../../ui/button.js'
 import { card, notice, slot } from '../../ui/card.js'
+import { driftNotice } from './drift.js'
 import { withoutOptions } from './model.js'
 
 /** @type {Record<Api.SwitchOffCheck, string>} */
@@ -22,9 +23,10 @@ const itemList = (title, items) => items.length > 0 && el('div', { class: 'switc
   el('ul', {}, ...items.map(({ check, text }) => el('li', {}, `${CHECKS[check] ?? check}: ${withoutOptions(text)}`))))
 
 /** @param {Api.SwitchOff} one */
-export function answerNotice({ broker, answer, blockers, unchecked }) {
+export function answerNotice({ broker, answer, blockers, unchecked, drift }) {
   const [tone, title] = ANSWERS[answer]
-  return notice(tone, el('b', {}, title(broker)), itemList('Remaining', blockers), itemList('Not checked', unchecked))
+  return notice(tone, el('b', {}, title(broker)), itemList('Remaining', blockers), itemList('Not checked', unchecked),
+    ...(drift ?? []).map(driftNotice))
 }
 
 /** @returns {Promise<Api.SwitchOff[]>} */
@@ -50,6 +52,6 @@ export function switchOffCard() {
     check.disabled = false
   })
   result.node.setAttribute('aria-live', 'polite')
-  result.update(hint('Checks the whole broker for clients, backlogs, scheduled messages, subscriptions and retained messages.'))
+  result.update(hint('Checks the whole broker for clients, backlogs, scheduled messages, subscriptions, retained messages, dropped messages and differing definitions.'))
   return card({ title: 'Can the old broker be switched off?', actions: [check] }, result.node)
 }

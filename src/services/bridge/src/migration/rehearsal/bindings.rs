@@ -1,14 +1,15 @@
 //! Which of RabbitMQ's bindings a tap can copy without changing its routing.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use isthmus_model::{BindingDef, Destination, json as convert};
+use isthmus_model::{BindingDef, Destination};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 
 use super::Run;
 use super::report::Findings;
 use crate::end::Failure;
+use crate::migration::compare::{BindingId, binding, has_exact_arguments};
 
 /// In these exchange types, another binding takes no message from the existing ones.
 const COPYING_TYPES: [&str; 4] = ["direct", "fanout", "topic", "headers"];
@@ -28,22 +29,14 @@ fn text<'j>(object: &'j Json, key: &str) -> &'j str {
     object[key].as_str().unwrap_or_default()
 }
 
-/// Regardless of the order and the integer types of their arguments.
-fn is_same(one: &BindingDef, other: &BindingDef) -> bool {
-    (&one.source, &one.routing_key) == (&other.source, &other.routing_key)
-        && convert::object(&one.arguments) == convert::object(&other.arguments)
-}
-
 fn why_not_copied(binding: &BindingDef, exchange: Option<&Json>) -> Option<String> {
     let (name, exchange) = (&binding.source, exchange.unwrap_or(&Json::Null));
     let kind = text(exchange, "type");
-    // The management API shows a void value as "undefined", and blurs the other types.
-    let is_exact = |it: Json| it.is_boolean() || it.is_i64() || it.is_string() && it != "undefined";
     if !COPYING_TYPES.contains(&kind) {
         Some(format!("exchange '{name}' has the type {kind}, which is never tapped"))
     } else if exchange["auto_delete"] == true {
         Some(format!("a tap would keep the auto-delete exchange '{name}' alive"))
-    } else if !binding.arguments.0.iter().all(|(_, value)| is_exact(convert::json(value))) {
+    } else if !has_exact_arguments(binding) {
         Some(format!("the arguments of its binding to '{name}' cannot be copied exactly"))
     } else {
         None
@@ -73,16 +66,9 @@ impl<'a> OldVhost<'a> {
 
     pub(super) async fn bindings(&self) -> Result<Bindings, Failure> {
         let mut all = Bindings::new();
-        for each in self.list("bindings", "").await? {
-            let (source, queue) = (text(&each, "source"), text(&each, "destination"));
-            if each["destination_type"] == "queue" && !source.is_empty() {
-                let arguments = each["arguments"].as_object().cloned().unwrap_or_default();
-                all.entry(queue.to_owned()).or_default().push(BindingDef {
-                    source: source.into(),
-                    destination: Destination::Queue(queue.into()),
-                    routing_key: text(&each, "routing_key").into(),
-                    arguments: convert::table(arguments),
-                });
+        for each in self.list("bindings", "").await?.iter().filter_map(binding) {
+            if let Destination::Queue(queue) = &each.destination {
+                all.entry(queue.to_string()).or_default().push(each);
             }
         }
         Ok(all)
@@ -129,7 +115,8 @@ impl<'a> OldVhost<'a> {
         for (ones, others, place) in
             [(old, &here[..], "at the old broker"), (&here[..], old, "here")]
         {
-            for one in ones.iter().filter(|one| !others.iter().any(|other| is_same(one, other))) {
+            let others: BTreeSet<_> = others.iter().map(BindingId::of).collect();
+            for one in ones.iter().filter(|one| !others.contains(&BindingId::of(one))) {
                 let BindingDef { source, routing_key, .. } = one;
                 findings.differs(format!(
                     "a binding to '{source}' with key '{routing_key}' exists only {place}"

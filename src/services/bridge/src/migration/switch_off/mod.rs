@@ -1,17 +1,21 @@
 //! Answers whether an old broker can be switched off.
 
 mod activemq;
+mod definitions;
 mod mqtt;
 mod rabbitmq;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{BoxFuture, join_all};
+use isthmus_api::drift::Drift;
 use isthmus_api::migrations::{
     MoveState, OldClient, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
 };
 
 use super::Move;
+use super::compare::OldConnection;
+use super::finished::Finished;
 use super::survey::Product;
 use crate::definition::Input;
 use crate::supervisor::Bridges;
@@ -23,7 +27,22 @@ const ITEMS_MAX: usize = 50;
 struct Report {
     blockers: BTreeMap<Check, Vec<String>>,
     unchecked: BTreeMap<Check, Vec<String>>,
+    drift: Vec<Drift>,
     is_incomplete: bool,
+}
+
+/// The moves from one old broker.
+#[derive(Default)]
+struct Moves {
+    current: Vec<Move>,
+    /// The latest first.
+    finished: Vec<Finished>,
+}
+
+impl Moves {
+    fn all(&self) -> impl Iterator<Item = &Move> {
+        self.current.iter().chain(self.finished.iter().map(|it| &it.was))
+    }
 }
 
 impl Report {
@@ -112,55 +131,81 @@ impl Bridges {
         Box::pin(async move {
             // Concurrent checks would count each other's connections as clients.
             let _checking = self.shared.surveys.checking.lock().await;
-            let mut brokers = BTreeMap::<String, Vec<Move>>::new();
+            let mut brokers = BTreeMap::<String, Moves>::new();
             for each in self.moves(None, None) {
-                let origin = each.forward.definition.uris().next().map(|uri| uri.origin());
-                if let Some(origin) = origin {
-                    brokers.entry(origin).or_default().push(each);
+                if let Some(origin) = each.origin() {
+                    brokers.entry(origin).or_default().current.push(each);
+                }
+            }
+            // This fails only on a node that no longer leads, and so has no moves either.
+            for each in self.finished_moves().await.unwrap_or_default() {
+                if let Some(origin) = each.was.origin() {
+                    brokers.entry(origin).or_default().finished.push(each);
                 }
             }
             let mut answers = Vec::new();
             for (broker, moves) in brokers {
-                let report = self.check_broker(&broker, &moves).await;
-                let mut vhosts =
-                    Vec::from_iter(moves.iter().map(|it| it.forward.key.vhost.to_string()));
-                vhosts.dedup();
+                let (current, finished) = (&moves.current, moves.current.is_empty());
+                let listed = moves.all().take(if finished { usize::MAX } else { current.len() });
+                let vhosts = BTreeSet::from_iter(listed.map(|it| it.forward.key.vhost.to_string()));
+                let rolled_back = current.iter().any(|it| it.rollback().is_some())
+                    && current.iter().all(|it| !it.forward.is_running() && !it.is_prepared());
+                let report = self.check_broker(&broker, moves).await;
                 answers.push(SwitchOff {
                     broker,
-                    vhosts,
-                    rolled_back: moves.iter().any(|it| it.rollback().is_some())
-                        && moves.iter().all(|it| !it.forward.is_running() && !it.is_prepared()),
+                    vhosts: vhosts.into_iter().collect(),
+                    rolled_back,
+                    finished,
                     answer: report.answer(),
                     blockers: items(report.blockers),
                     unchecked: items(report.unchecked),
+                    drift: report.drift,
                 });
             }
             answers
         })
     }
 
-    async fn check_broker(&self, origin: &str, moves: &[Move]) -> Report {
+    /// Checks RabbitMQ or ActiveMQ through its management API.
+    async fn check_managed(&self, moves: &Moves, report: &mut Report) -> Result<(), String> {
+        let managed = moves.all().find_map(|it| Some((it, self.trusted_management(it)?)));
+        let (each, (uri, product)) =
+            managed.ok_or("no move has the old broker's management URL (--management)")?;
+        let cx = self.context_of(&each.forward).await.map_err(|error| error.to_string())?;
+        // The management API must list a connection from here, also if no move is running.
+        let connection = OldConnection::open(&cx).await;
+        let checked = match product {
+            Product::ActiveMq => {
+                activemq::check(&self.shared, &cx.vhost, uri, &moves.current, report)
+                    .await
+                    .map(|()| Vec::new())
+            }
+            Product::RabbitMq(_) => {
+                rabbitmq::check(&self.shared, &cx.vhost, uri, moves, report).await
+            }
+        };
+        if let Ok(connection) = connection {
+            connection.close().await;
+        }
+        let all: Vec<&Move> = moves.all().collect();
+        self.check_definitions(&cx, &all, &checked?, report).await;
+        Ok(())
+    }
+
+    async fn check_broker(&self, origin: &str, moves: Moves) -> Report {
         let mut report = Report::default();
-        let managed = moves
-            .iter()
-            .find_map(|it| Some((&*it.forward.key.vhost, self.trusted_management(it)?)));
-        let checked = match (managed, &moves[0].forward.definition.input) {
-            (_, Input::Mqtt(..)) => self.check_mqtt(moves, &mut report).await,
-            (Some((vhost, (uri, Product::ActiveMq))), _) => {
-                activemq::check(&self.shared, vhost, uri, moves, &mut report).await
-            }
-            (Some((vhost, (uri, Product::RabbitMq(_)))), _) => {
-                rabbitmq::check(&self.shared, vhost, uri, moves, &mut report).await
-            }
-            (None, _) => {
-                Err("no move has the old broker's management URL (--management)".to_owned())
-            }
+        let is_mqtt = moves.all().any(|it| matches!(it.forward.definition.input, Input::Mqtt(..)));
+        let checked = match (is_mqtt, moves.current.is_empty()) {
+            (true, false) => self.check_mqtt(&moves.current, &mut report).await,
+            (true, true) => self.check_finished_mqtt(moves.finished, &mut report).await,
+            (false, _) => self.check_managed(&moves, &mut report).await,
         };
         if let Err(problem) = checked {
             for check in [Check::Clients, Check::Backlogs, Check::Scheduled, Check::Subscriptions] {
                 report.unknown(check, problem.as_str());
             }
         }
+        let moves = &moves.current;
         let mut waits = Vec::new();
         for Move { forward, .. } in moves {
             waits.push(async move { forward.is_running() && forward.is_quiet(false).await });

@@ -7,10 +7,11 @@ use isthmus_contract::jms;
 use isthmus_model::BRIDGE_CLIENT_PREFIX;
 
 use super::{Check, Report, counted};
-use crate::migration::Move;
 use crate::migration::fingerprints::Fingerprints;
+use crate::migration::finished::Finished;
 use crate::migration::import::{STATUS_SESSION, Status};
 use crate::migration::retained::{RetainedSets, examples};
+use crate::migration::{Move, topics};
 use crate::mqtt::statistics::{Freshness, Statistics};
 use crate::supervisor::Bridges;
 
@@ -35,8 +36,19 @@ impl Bridges {
             }
             Err(failure) => report.unknown(Check::Retained, &*failure.text),
         }
-        let Statistics { connected, offline, .. } =
+        let mut losses = BTreeSet::new();
+        for each in moves {
+            match self.losses(each, statistics.as_ref().ok()).await {
+                Ok(found) => losses.extend(found),
+                Err(error) => report.unknown(Check::Moves, format!("lost messages: {error}")),
+            }
+        }
+        report_losses(losses, report);
+        let Statistics { connected, offline, dropped, .. } =
             statistics.map_err(|failure| failure.text.to_string())?;
+        if dropped.is_none() {
+            report.unknown(Check::Moves, "it does not report how many messages it has dropped");
+        }
         let legs = moves.iter().flat_map(|each| each.back.iter().chain([&each.forward]));
         let own = legs.filter(|leg| leg.is_running()).count() as u64;
         if connected > own {
@@ -48,6 +60,30 @@ impl Bridges {
         let clients = self.persistent_sessions().await.map_err(|error| error.to_string())?;
         check_sessions(&clients, moves, offline, report);
         Ok(())
+    }
+
+    /// The same with the filters of finished moves, of which none may count a topic twice.
+    pub(super) async fn check_finished_mqtt(
+        &self,
+        finished: Vec<Finished>,
+        report: &mut Report,
+    ) -> Result<(), String> {
+        let (mut moves, mut keys, mut losses) = (Vec::new(), Vec::<String>::new(), BTreeSet::new());
+        for Finished { was, losses: own, .. } in finished {
+            if !was.topics().iter().any(|one| keys.iter().any(|key| topics::overlap(one, key))) {
+                keys.extend(was.topics());
+                losses.extend(own);
+                moves.push(was);
+            }
+        }
+        report_losses(losses, report);
+        self.check_mqtt(&moves, report).await
+    }
+}
+
+fn report_losses(losses: BTreeSet<String>, report: &mut Report) {
+    for text in losses {
+        report.block(Check::Moves, format!("{text}. To accept the loss, finish the moves by name"));
     }
 }
 
@@ -89,9 +125,9 @@ fn check_sessions(clients: &Clients, moves: &[Move], offline: u64, report: &mut 
         report.block(Check::Subscriptions, text);
     } else if offline > imported + incomplete {
         let text = format!(
-            "the client ids and queued messages of its {sessions}, {imported} of them imported; this broker has at least as many sessions"
+            "the client ids and queued messages of its {sessions}, {imported} of them imported, because it only counts them; import them, or finish the moves by name if those clients have moved"
         );
-        report.unreported(Check::Subscriptions, text);
+        report.unknown(Check::Subscriptions, text);
     }
     if imported > 0 {
         let sessions = counted(imported, "imported session");

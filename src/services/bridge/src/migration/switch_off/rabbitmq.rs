@@ -3,7 +3,7 @@
 use isthmus_api::migrations::OldClientRole;
 use serde_json::Value as Json;
 
-use super::{Check, Report, counted};
+use super::{Check, Moves, Report, counted};
 use crate::definition::Uri;
 use crate::migration::survey::{Management, rabbitmq};
 use crate::migration::{Kind, Move};
@@ -17,18 +17,30 @@ fn names(object: &Json) -> [&str; 2] {
     ["name", "vhost"].map(|key| object[key].as_str().unwrap_or_default())
 }
 
-fn check_queue(queue: &Json, moves: &[Move], report: &mut Report) {
+fn check_queue(queue: &Json, moves: &Moves, report: &mut Report) {
     let [name, vhost] = names(queue);
     let shown = format!("queue '{name}' in vhost '{vhost}'");
-    let moved = moves.iter().find(|each| {
+    let is_its = |each: &Move| {
         each.name == name
             && each.forward.definition.uris().next().is_some_and(|uri| uri.vhost() == vhost)
-    });
+    };
+    let moved = moves.current.iter().find(|each| is_its(each));
+    let finished =
+        moves.finished.iter().find(|it| is_its(&it.was) && it.was.kind() == Kind::Stream);
     let is_subscription = SUBSCRIPTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     match (moved.map(Move::kind), queue["messages"].as_u64()) {
         // A stream keeps what has been copied.
         (Some(Kind::Stream), _) => {}
         (_, None) => report.unknown(Check::Backlogs, format!("{shown} has no statistics")),
+        (None, Some(messages)) if finished.is_some() => {
+            if let more @ 1.. = messages.saturating_sub(finished.map_or(0, |it| it.messages)) {
+                let count = counted(more, "message");
+                report.block(
+                    Check::Backlogs,
+                    format!("{shown} has {count} that its finished move did not copy"),
+                );
+            }
+        }
         (None, Some(messages)) if is_subscription => {
             let count = counted(messages, "message");
             let text = format!("{shown} has {count}; delete it once its subscriber has moved");
@@ -49,20 +61,22 @@ fn check_delayed(exchange: &Json, report: &mut Report) {
     }
 }
 
+/// Returns the names of the virtual hosts.
 pub(super) async fn check(
     shared: &Shared,
     vhost: &str,
     uri: &Uri,
-    moves: &[Move],
+    moves: &Moves,
     report: &mut Report,
-) -> Result<(), String> {
+) -> Result<Vec<String>, String> {
     let api = Management::new(shared, vhost, uri)?;
-    let (user, overview, connections, queues, exchanges) = tokio::try_join!(
+    let (user, overview, connections, queues, exchanges, vhosts) = tokio::try_join!(
         api.ask("api", "whoami", None),
         api.ask("api", "overview", None),
         rabbitmq::list(&api, "connections?columns=user,peer_host,peer_port,client_properties"),
         rabbitmq::list(&api, "queues?columns=name,vhost,messages"),
         rabbitmq::list(&api, "exchanges?columns=name,vhost,type,messages_delayed"),
+        rabbitmq::list(&api, "vhosts?columns=name"),
     )
     .map_err(|problem| format!("the management API at {uri}: {problem}"))?;
     let is_administrator = match &user["tags"] {
@@ -97,5 +111,5 @@ pub(super) async fn check(
         Check::Backlogs,
         "changes since RabbitMQ last collected statistics (every 5 s by default)",
     );
-    Ok(())
+    Ok(vhosts.iter().map(|vhost| names(vhost)[0].to_owned()).collect())
 }

@@ -1,0 +1,53 @@
+//! A connection to an old broker, beside those of its moves.
+
+use isthmus_amqp091::client::method;
+
+use super::inventory::{Id, Object};
+use super::rabbitmq;
+use crate::amqp091::connection::Connection;
+use crate::context::Context;
+use crate::definition::Input;
+use crate::end::Failure;
+use crate::openwire::control::Control;
+
+pub(in crate::migration) enum OldConnection {
+    RabbitMq(Box<Connection>),
+    ActiveMq(Box<Control>),
+}
+
+impl OldConnection {
+    pub(in crate::migration) async fn open(cx: &Context) -> Result<OldConnection, Failure> {
+        Ok(match &cx.definition.input {
+            Input::Amqp091(uris, _) => Self::RabbitMq(Box::new(Connection::open(cx, uris).await?)),
+            Input::OpenWire(uris, _) => Self::ActiveMq(Box::new(Control::open(cx, uris).await?)),
+            _ => return Err(Failure::refused("it is neither RabbitMQ nor ActiveMQ")),
+        })
+    }
+
+    /// Close the connection after a failure.
+    pub(super) async fn create(&mut self, object: (&Id, &Object)) -> Result<(), Failure> {
+        match (self, object.0) {
+            (Self::RabbitMq(connection), _) => rabbitmq::create(connection, object).await,
+            (Self::ActiveMq(connection), Id::Queue(name)) => connection.create_queue(name).await,
+            (Self::ActiveMq(_), _) => Err(Failure::refused("ActiveMQ has only queues")),
+        }
+    }
+
+    /// The ready messages of a RabbitMQ queue, without the delay of its statistics.
+    pub(super) async fn count(&mut self, queue: &str) -> Option<u64> {
+        let Self::RabbitMq(connection) = self else { return None };
+        connection.look_up(queue);
+        let count = connection.expect(method::DECLARE_OK).await.ok();
+        if count.is_none() {
+            connection.open_channel().await.ok();
+        }
+        count.map(u64::from)
+    }
+
+    pub(in crate::migration) async fn close(self) {
+        match self {
+            Self::RabbitMq(connection) => connection.close().await.ok(),
+            Self::ActiveMq(connection) => connection.close().await.ok(),
+        };
+    }
+}

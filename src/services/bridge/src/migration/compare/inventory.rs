@@ -1,0 +1,203 @@
+//! The definitions of a virtual host, in a form that is the same for both brokers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use isthmus_model::binding::MARK;
+use isthmus_model::federation::purpose;
+use isthmus_model::internal::{Internal, is_link_name};
+use isthmus_model::{BindingDef, Destination, QueueDef, Table, Value, json as convert};
+use serde_json::{Value as Json, json};
+
+/// Brokers create the objects with this prefix themselves.
+const RESERVED_PREFIX: &str = "amq.";
+
+/// The exchanges of rollbacks, and the taps of rehearsals.
+const OWN_PREFIXES: [&str; 2] = ["isthmus.rollback.", "isthmus.rehearsal."];
+
+/// Amazon MQ's own users and policies, which plans leave out.
+const AMAZON_PREFIXES: [&str; 3] =
+    ["monitoring-AWS-OWNED", "AWS-DEFAULT-POLICY", "default_operator_policy_AWS_managed"];
+
+/// A queue that expires sooner counts as temporary.
+const TEMPORARY_BELOW_MS: i64 = 3_600_000;
+
+/// How RabbitMQ's management API shows a void value.
+const VOID: &str = "undefined";
+
+/// Identifies a binding, regardless of the order and the integer types of its arguments.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::migration) struct BindingId {
+    pub(super) source: Arc<str>,
+    pub(super) destination: Destination,
+    key: Arc<str>,
+    arguments: String,
+}
+
+impl BindingId {
+    pub(in crate::migration) fn of(binding: &BindingDef) -> BindingId {
+        let mut arguments = convert::object(&binding.arguments);
+        let values = arguments.as_object_mut().into_iter().flat_map(|all| all.values_mut());
+        values.filter(|value| value.is_null()).for_each(|value| *value = VOID.into());
+        arguments.sort_all_objects();
+        BindingId {
+            source: Arc::clone(&binding.source),
+            destination: binding.destination.clone(),
+            key: Arc::clone(&binding.routing_key),
+            arguments: arguments.to_string(),
+        }
+    }
+}
+
+/// Whether a binding from RabbitMQ's management API has its exact arguments. The API blurs other types.
+pub(in crate::migration) fn has_exact_arguments(binding: &BindingDef) -> bool {
+    let is_exact = |it: Json| it.is_boolean() || it.is_i64() || it.is_string() && it != VOID;
+    binding.arguments.0.iter().all(|(_, value)| is_exact(convert::json(value)))
+}
+
+/// Identifies an object. Each sorts after those that it depends on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Id {
+    Exchange(Arc<str>),
+    Queue(Arc<str>),
+    Binding(BindingId),
+    User(Arc<str>),
+    Permission(Arc<str>),
+    /// By user and exchange.
+    TopicPermission(Arc<str>, Arc<str>),
+    Policy(Arc<str>),
+    OperatorPolicy(Arc<str>),
+}
+
+impl From<&Destination> for Id {
+    fn from(destination: &Destination) -> Id {
+        match destination {
+            Destination::Queue(name) => Id::Queue(Arc::clone(name)),
+            Destination::Exchange(name) => Id::Exchange(Arc::clone(name)),
+        }
+    }
+}
+
+impl Id {
+    /// The objects without which it cannot exist.
+    pub(super) fn parents(&self) -> Vec<Id> {
+        match self {
+            Id::Binding(it) => vec![Id::Exchange(Arc::clone(&it.source)), (&it.destination).into()],
+            Id::Permission(user) | Id::TopicPermission(user, _) => vec![Id::User(Arc::clone(user))],
+            _ => Vec::new(),
+        }
+    }
+
+    /// The user that it belongs to.
+    pub(super) fn user(&self) -> Option<&str> {
+        match self {
+            Id::User(user) | Id::Permission(user) | Id::TopicPermission(user, _) => Some(user),
+            _ => None,
+        }
+    }
+
+    /// The name under which a copy is remembered; `None` for what is never copied.
+    pub(super) fn stored_name(&self) -> Option<String> {
+        let parts = match self {
+            Id::Exchange(name) => json!(["exchange", name]),
+            Id::Queue(name) => json!(["queue", name]),
+            Id::Binding(BindingId { source, destination, key, arguments }) => {
+                json!([source, Id::from(destination).stored_name(), key, arguments])
+            }
+            _ => return None,
+        };
+        Some(parts.to_string())
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Id::Exchange(name) => write!(f, "exchange '{name}'"),
+            Id::Queue(name) => write!(f, "queue '{name}'"),
+            Id::Binding(BindingId { source, destination, key, arguments }) => {
+                write!(f, "binding from '{source}' to {} with key '{key}'", Id::from(destination))?;
+                if arguments == "{}" { Ok(()) } else { write!(f, " and arguments {arguments}") }
+            }
+            Id::User(name) => write!(f, "user '{name}'"),
+            Id::Permission(user) => write!(f, "permission of '{user}'"),
+            Id::TopicPermission(user, exchange) => {
+                write!(f, "topic permission of '{user}' for '{exchange}'")
+            }
+            Id::Policy(name) => write!(f, "policy '{name}'"),
+            Id::OperatorPolicy(name) => write!(f, "operator policy '{name}'"),
+        }
+    }
+}
+
+/// A durable exchange.
+#[derive(Clone)]
+pub(super) struct Exchange {
+    /// As it is declared, which may be the type of a plugin.
+    pub(super) kind: String,
+    pub(super) is_internal: bool,
+    pub(super) arguments: Table,
+}
+
+#[derive(Clone)]
+pub(super) enum Object {
+    Exchange(Exchange),
+    /// A durable queue, with its arguments.
+    Queue(Table),
+    Binding(BindingDef),
+    /// The fields of a user, permission or policy, as the management API names them.
+    Setting(Table),
+}
+
+/// What applications and operators have defined, without temporary and internal objects.
+#[derive(Default)]
+pub(super) struct Inventory(pub(super) BTreeMap<Id, Object>);
+
+fn is_internal(name: &str, arguments: &Table) -> bool {
+    name.is_empty()
+        || name.starts_with(RESERVED_PREFIX)
+        || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || is_link_name(name)
+        || purpose(arguments).is_some()
+}
+
+impl Inventory {
+    pub(super) fn add_exchange(&mut self, name: &str, exchange: Exchange) {
+        if !is_internal(name, &exchange.arguments) {
+            self.0.insert(Id::Exchange(name.into()), Object::Exchange(exchange));
+        }
+    }
+
+    pub(super) fn add_queue(&mut self, def: &QueueDef) {
+        let expires_ms = def.arguments.get("x-expires").and_then(Value::as_i64);
+        let is_temporary = def.lifetime != isthmus_model::Lifetime::Durable
+            || def.auto_delete
+            || expires_ms.is_some_and(|ms| ms < TEMPORARY_BELOW_MS);
+        if !is_temporary && !is_internal(&def.name, &def.arguments) && Internal::of(def).is_none() {
+            self.0.insert(Id::Queue(Arc::clone(&def.name)), Object::Queue(def.arguments.clone()));
+        }
+    }
+
+    /// Call it after adding the exchanges and queues. A marked binding belongs to SNS.
+    pub(super) fn add_binding(&mut self, binding: &BindingDef) {
+        let id = Id::Binding(BindingId::of(binding));
+        let is_known = |end: &Id| {
+            self.0.contains_key(end)
+                || matches!(end, Id::Exchange(name) if name.starts_with(RESERVED_PREFIX))
+        };
+        if id.parents().iter().all(is_known) && binding.arguments.get(MARK).is_none() {
+            self.0.insert(id, Object::Binding(binding.clone()));
+        }
+    }
+
+    pub(super) fn add_setting(&mut self, id: Id, fields: Table) {
+        let name = match &id {
+            Id::Policy(name) | Id::OperatorPolicy(name) => name,
+            id => id.user().unwrap_or_default(),
+        };
+        if !AMAZON_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            self.0.insert(id, Object::Setting(fields));
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Compares the definitions of an old broker with those of this one, and keeps them in step.
+//!
+//! `here`, `rabbitmq` and `activemq` each make an `inventory`, and `differences` compares two.
+//! `copying` removes the differences that are new objects, and `report` describes the rest as drift.
+
+mod activemq;
+mod connection;
+mod copying;
+mod differences;
+mod here;
+mod inventory;
+mod rabbitmq;
+mod report;
+mod retries;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_api::drift::Drift;
+use isthmus_model::{CommandError, Destination};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+pub(super) use self::connection::OldConnection;
+use self::copying::Failures;
+use self::differences::{Difference, How, Side};
+use self::inventory::{Id, Inventory};
+pub(super) use self::inventory::{BindingId, has_exact_arguments};
+pub(super) use self::rabbitmq::binding;
+use self::retries::{Routes, Targets};
+use super::fingerprints::Fingerprints;
+use super::survey::Management;
+use crate::context::Context;
+use crate::definition::{Input, Uri};
+use crate::supervisor::Bridges;
+
+/// How long a status is reused, so that a watching console does not load the old broker.
+const FRESH_FOR: Duration = Duration::from_secs(5);
+
+/// Without another round of copying, its result is dropped after this long.
+const SYNCED_FOR: Duration = Duration::from_secs(120);
+
+/// The most differences in a status, which every move repeats, and in a switch-off answer.
+const STATUS_ITEMS_MAX: usize = 10;
+const ANSWER_ITEMS_MAX: usize = 50;
+
+/// A virtual host of this broker and one of the old broker, which the move `cx` reaches.
+#[derive(Clone, Copy)]
+pub(super) struct Pair<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) vhost: &'a str,
+    pub(super) old_vhost: &'a str,
+}
+
+impl<'a> Pair<'a> {
+    /// The virtual hosts of the move itself.
+    pub(super) fn of(cx: &'a Context) -> Pair<'a> {
+        Pair { cx, vhost: &cx.vhost, old_vhost: cx.definition.uris().next().map_or("/", Uri::vhost) }
+    }
+
+    fn is_activemq(&self) -> bool {
+        matches!(self.cx.definition.input, Input::OpenWire(..))
+    }
+
+    fn management(&self) -> Option<&'a Uri> {
+        self.cx.definition.migration.as_ref()?.management.as_ref()
+    }
+
+    /// Whether the migration itself uses this user of the old broker.
+    fn logs_in_as(&self, user: &str) -> bool {
+        let mut uris = self.cx.definition.uris().chain(self.management());
+        uris.any(|uri| uri.user.as_deref().unwrap_or("guest") == user)
+    }
+
+    fn origin(&self) -> String {
+        self.cx.definition.uris().next().map(Uri::origin).unwrap_or_default()
+    }
+
+    /// The persistent session that remembers what has been at both brokers.
+    fn session(&self) -> String {
+        let old = format!("{}/{}", self.origin(), self.old_vhost);
+        format!("definitions/{:016x}", super::fingerprints::fingerprint(old.as_bytes()))
+    }
+
+    fn key(&self) -> Key {
+        (self.vhost.to_owned(), self.session())
+    }
+
+    fn no_drift(&self) -> Drift {
+        Drift { broker: self.origin(), vhost: self.vhost.to_owned(), ..Drift::default() }
+    }
+
+    fn unknown_drift(&self, problem: &str) -> Drift {
+        Drift { error: Some(format!("the definitions: {problem}")), ..self.no_drift() }
+    }
+}
+
+/// Both brokers at one moment.
+struct Comparison {
+    old: Inventory,
+    here: Inventory,
+    differences: Vec<Difference>,
+    failures: Failures,
+    routes: Routes,
+    /// Why users, permissions and policies are left out.
+    settings_error: Option<String>,
+}
+
+/// What the status of moves shows of a comparison.
+#[derive(Default)]
+pub(super) struct Summary {
+    pub(super) drift: Drift,
+    /// The timers that hold messages, in words.
+    timers: Vec<(Destination, String, Targets)>,
+}
+
+impl Summary {
+    fn of(pair: &Pair<'_>, compared: &Comparison) -> Summary {
+        let busy = compared.routes.timers.values().filter(|timer| timer.messages > 0);
+        let mut timers: Vec<_> = busy
+            .map(|it| (it.holder.clone(), it.describe(it.messages), compared.routes.targets(it)))
+            .collect();
+        timers.sort_by(|a, b| a.0.cmp(&b.0));
+        Summary { drift: compared.drift(pair, STATUS_ITEMS_MAX), timers }
+    }
+
+    /// The first retry queue or delayed exchange that still feeds `queue`, in words.
+    pub(super) fn feeder(&self, queue: &str) -> Option<&str> {
+        let own = Destination::Queue(queue.into());
+        let mut feeders = self.timers.iter().filter(|it| it.0 != own && it.2.contains(queue));
+        feeders.next().map(|(_, text, _)| text.as_str())
+    }
+}
+
+/// The virtual host here, and what identifies the old one.
+type Key = (String, String);
+
+/// The latest results, on the leader.
+#[derive(Default)]
+pub(crate) struct Comparisons {
+    summaries: Mutex<BTreeMap<Key, (Instant, Arc<Summary>)>>,
+    synced: Mutex<BTreeMap<Key, (Instant, Drift, Failures)>>,
+}
+
+impl Comparisons {
+    fn store(&self, pair: &Pair<'_>, summary: Summary) -> Arc<Summary> {
+        let (mut all, summary) = (self.summaries.lock(), Arc::new(summary));
+        all.retain(|_, (at, _)| at.elapsed() < FRESH_FOR);
+        all.insert(pair.key(), (Instant::now(), Arc::clone(&summary)));
+        summary
+    }
+
+    fn store_synced(&self, pair: &Pair<'_>, compared: Comparison) {
+        let drift = self.store(pair, Summary::of(pair, &compared)).drift.clone();
+        self.synced.lock().insert(pair.key(), (Instant::now(), drift, compared.failures));
+    }
+
+    fn remove(&self, pair: &Pair<'_>) {
+        self.summaries.lock().remove(&pair.key());
+        self.synced.lock().remove(&pair.key());
+    }
+}
+
+impl Bridges {
+    async fn compare(&self, pair: &Pair<'_>) -> Result<Comparison, String> {
+        let Pair { cx, vhost, old_vhost } = *pair;
+        let uri = pair.management().ok_or("the move has no management URL (--management)")?;
+        let failed = |problem| format!("the management API at {uri}: {problem}");
+        let api = Management::new(&cx.shared, &cx.vhost, uri).map_err(failed)?;
+        let (mut old, routes) = if pair.is_activemq() {
+            (activemq::inventory(&api).await.map_err(failed)?, Routes::default())
+        } else {
+            let listed = rabbitmq::read(&api, old_vhost).await.map_err(failed)?;
+            (rabbitmq::inventory(&listed), Routes::of(&listed))
+        };
+        let settings = match pair.is_activemq() {
+            true => None,
+            false => Some(rabbitmq::add_settings(&mut old, &api, old_vhost).await),
+        };
+        let snapshot = cx.shared.broker.inspect(|leader| {
+            (leader.dispatcher().topology().clone(), leader.dispatcher().clients().clone())
+        });
+        let (topology, clients) =
+            snapshot.await.ok_or_else(|| CommandError::NotLeader.to_string())?;
+        let mut here = here::inventory(&topology, vhost);
+        match settings {
+            None => here::keep_jms_queues(&mut here),
+            Some(Ok(())) => {
+                here::add_settings(&mut here, &cx.shared.broker.settings().borrow(), vhost);
+            }
+            Some(Err(_)) => {}
+        }
+        let dead_letters = Id::Queue(cx.definition.dead_letter_queue.as_str().into());
+        if !old.0.contains_key(&dead_letters) {
+            here.0.retain(|id, _| *id != dead_letters && !id.parents().contains(&dead_letters));
+        }
+        let shared = Fingerprints::read(&clients, &vhost.into(), &pair.session());
+        let was_at_both = |id: &Id| id.stored_name().is_some_and(|it| shared.get(&it).is_some());
+        let failures = self.shared.comparisons.synced.lock().get(&pair.key()).map(|it| it.2.clone());
+        Ok(Comparison {
+            differences: differences::between(&old, &here, was_at_both),
+            old,
+            here,
+            failures: failures.unwrap_or_default(),
+            routes,
+            settings_error: settings.and_then(Result::err).map(|problem| {
+                format!("users, permissions and policies, which need an administrator: {problem}")
+            }),
+        })
+    }
+
+    /// A recent comparison of the brokers of the move `cx`.
+    pub(super) async fn summary(&self, cx: &Context) -> Arc<Summary> {
+        let (pair, cache) = (Pair::of(cx), &self.shared.comparisons);
+        let cached = cache.summaries.lock().get(&pair.key()).cloned();
+        if let Some((_, summary)) = cached.filter(|(at, _)| at.elapsed() < FRESH_FOR) {
+            return summary;
+        }
+        let summary = match self.compare(&pair).await {
+            Ok(compared) => Summary::of(&pair, &compared),
+            Err(problem) => Summary { drift: pair.unknown_drift(&problem), ..Summary::default() },
+        };
+        cache.store(&pair, summary)
+    }
+
+    /// The recent drift between the brokers of the move `cx`.
+    pub(crate) async fn drift_of(&self, cx: &Context) -> Drift {
+        self.summary(cx).await.drift.clone()
+    }
+
+    /// The drift as it is now.
+    pub(super) async fn fresh_drift(&self, pair: &Pair<'_>) -> Drift {
+        match self.compare(pair).await {
+            Ok(compared) => compared.drift(pair, ANSWER_ITEMS_MAX),
+            Err(problem) => pair.unknown_drift(&problem),
+        }
+    }
+
+    /// The drift that the copying of a running migration has left. It asks no other broker.
+    pub fn drift(&self) -> Vec<Drift> {
+        let mut all = self.shared.comparisons.synced.lock();
+        all.retain(|_, (at, ..)| at.elapsed() < SYNCED_FOR);
+        all.values().map(|(_, drift, _)| drift.clone()).collect()
+    }
+
+    /// Why RabbitMQ would still route messages to `queue` that do not reach it here.
+    pub(super) async fn why_still_fed(&self, cx: &Context, queue: &str) -> Option<String> {
+        let Comparison { differences, routes, .. } = match self.compare(&Pair::of(cx)).await {
+            Ok(compared) => compared,
+            Err(problem) => return Some(problem),
+        };
+        let upstream = routes.upstream(queue);
+        let is_missing = |it: &&Difference| {
+            it.how == How::OnlyAt(Side::Old)
+                && matches!(&it.id, Id::Binding(binding) if upstream.contains(&binding.destination))
+        };
+        if let Some(missing) = differences.iter().find(is_missing) {
+            return Some(format!("{}; create it here", missing.describe()));
+        }
+        let own = Destination::Queue(queue.into());
+        let mut feeders: Vec<_> = routes.timers.values().filter(|it| it.holder != own).collect();
+        feeders.retain(|timer| routes.targets(timer).contains(queue));
+        if feeders.is_empty() {
+            return None;
+        }
+        let (mut connection, mut reason) = (OldConnection::open(cx).await.ok(), None);
+        for timer in feeders {
+            let exact = match (&mut connection, &timer.holder) {
+                (Some(connection), Destination::Queue(name)) => connection.count(name).await,
+                _ => None,
+            };
+            if let messages @ 1.. = exact.unwrap_or(timer.messages) {
+                reason = Some(timer.describe(messages));
+                break;
+            }
+        }
+        if let Some(connection) = connection {
+            connection.close().await;
+        }
+        reason
+    }
+}
