@@ -71,6 +71,10 @@ impl isthmus_admin::Bridges for Managed {
         self.0.summaries()
     }
 
+    fn drift(&self) -> Vec<isthmus_api::drift::Drift> {
+        self.0.drift()
+    }
+
     fn act<'a>(
         &'a self,
         user: &'a dyn User,

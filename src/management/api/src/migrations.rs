@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::common::Object;
+use crate::drift::Drift;
 
 /// The name of a move to SQS is its queue's, with this prefix.
 pub const TO_SQS: &str = "sqs://";
@@ -133,6 +134,13 @@ pub struct MoveStatus {
     /// moves from that broker into this virtual host; and what this move may change.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// How the definitions of its virtual host differ between the brokers; null if they do not, or
+    /// if it has no management API.
+    #[serde(default)]
+    pub drift: Option<Drift>,
+    /// What the old broker has lost since the move began.
+    #[serde(default)]
+    pub losses: Vec<String>,
     /// Why the old broker's management API could not be read.
     pub survey_error: Option<String>,
 }
@@ -214,11 +222,17 @@ pub struct SwitchOff {
     pub vhosts: Vec<String>,
     /// Whether all its moves are rolled back, so that it is meant to stay.
     pub rolled_back: bool,
+    /// Whether all its moves are finished.
+    #[serde(default)]
+    pub finished: bool,
     pub answer: SwitchOffAnswer,
     /// What still depends on it.
     pub blockers: Vec<SwitchOffItem>,
     /// What could not be checked.
     pub unchecked: Vec<SwitchOffItem>,
+    /// The virtual hosts whose definitions differ between the brokers.
+    #[serde(default)]
+    pub drift: Vec<Drift>,
 }
 
 /// It is `unknown` if nothing was found, but a check has failed or lacks its input.

@@ -17,6 +17,7 @@ use tracing::Instrument;
 use crate::aws::outbound::late_ids;
 use crate::config::Config;
 use crate::meter::{Meter, State};
+use crate::migration::compare::Comparisons;
 use crate::migration::rehearsal::Rehearsals;
 use crate::migration::survey::Surveys;
 use crate::remote::Trust;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     /// Held while a part of an MQTT import is stored.
     pub(crate) importing: tokio::sync::Mutex<()>,
     pub(crate) surveys: Surveys,
+    pub(crate) comparisons: Comparisons,
 }
 
 impl Shared {
@@ -153,6 +155,7 @@ impl Bridges {
             changing: tokio::sync::Mutex::default(),
             importing: tokio::sync::Mutex::default(),
             surveys: Surveys::default(),
+            comparisons: Comparisons::default(),
         };
         Bridges {
             shared: Arc::new(shared),

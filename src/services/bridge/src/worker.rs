@@ -223,6 +223,7 @@ impl Worker {
                 crate::stream::forget(&cx).await?;
                 if cx.definition.migration.is_some() {
                     tally::delete(&cx).await?;
+                    crate::migration::losses::delete(&cx).await?;
                     let baseline = crate::mqtt::retained::baseline_session(&cx.name);
                     crate::local::end_session(&cx, &cx.vhost, &baseline).await?;
                 }

@@ -155,6 +155,8 @@ pub(super) fn print_old_brokers<'m>(moves: impl Iterator<Item = &'m MoveStatus>)
                 cell(queue)
             )
         }));
+        shared.extend(one.losses.iter().map(|text| printable(text)));
+        shared.extend(one.drift.as_ref().and_then(super::switch_off::describe_drift));
         shared.extend(one.survey_error.as_deref().map(printable));
         let publishers = one.publishers.iter().flatten();
         shared.extend(publishers.map(|it| format!("still at {}: {}", cell(&one.from), client(it))));

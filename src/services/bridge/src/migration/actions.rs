@@ -343,6 +343,7 @@ impl Acting<'_> {
                 "{reason}; force it (--force) to finish anyway"
             )));
         }
+        self.bridges.remember_finished(found, is_forced).await?;
         for leg in found.back.iter().chain([&found.forward]) {
             self.act(&leg.key.name, Action::Delete).await?;
         }

@@ -68,7 +68,8 @@ impl Bridges {
             each.management().is_some() || matches!(definition.input, Input::Mqtt(..));
         // After a rollback, the old broker is meant to stay.
         let stays = each.rollback().is_some() && !each.forward.is_running();
-        let (Some(origin), Some(owner), true) = (each.origin(), plan.owner.name(), can_be_checked && !stays)
+        let (Some(origin), Some(owner), true) =
+            (each.origin(), plan.owner.name(), can_be_checked && !stays)
         else {
             return Ok(());
         };
@@ -82,10 +83,13 @@ impl Bridges {
             losses: self.losses(each, None).await.unwrap_or_default(),
         };
         let value = serde_json::to_vec(&record).ok().filter(|it| it.len() <= NOTE_VALUE_BYTES_MAX);
-        let note =
-            Note { key: format!("{origin}\n{}", key.name).as_bytes().into(), value: value.map(Arc::from) };
+        let note = Note {
+            key: format!("{origin}\n{}", key.name).as_bytes().into(),
+            value: value.map(Arc::from),
+        };
         let _changing = self.shared.changing.lock().await;
-        let client = self.shared.broker.client(Arc::clone(&key.vhost), Box::new(Unrestricted)).await?;
+        let client =
+            self.shared.broker.client(Arc::clone(&key.vhost), Box::new(Unrestricted)).await?;
         let open = |token| OpenSession {
             token,
             client: format!("{BRIDGE_CLIENT_PREFIX}{SESSION}").into(),
@@ -117,7 +121,8 @@ impl Bridges {
         };
         let (name, meter) =
             (definition.migration.as_ref()?.name.clone(), Meter::new(self.shared.env.clone()));
-        let forward = Leg { key: Key::new(vhost, &bridge), plan, definition, meter: Arc::new(meter) };
+        let forward =
+            Leg { key: Key::new(vhost, &bridge), plan, definition, meter: Arc::new(meter) };
         Some(Finished { was: Move { name, forward, back: None }, at_ms, messages, losses })
     }
 

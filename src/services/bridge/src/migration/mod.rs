@@ -5,10 +5,13 @@
 
 mod actions;
 pub(crate) mod address;
+pub(crate) mod compare;
 mod definitions;
 pub(crate) mod fingerprints;
+mod finished;
 pub(crate) mod import;
 pub(crate) mod itself;
+pub(crate) mod losses;
 mod message_ids;
 pub(crate) mod rehearsal;
 mod retained;

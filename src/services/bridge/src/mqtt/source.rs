@@ -102,6 +102,10 @@ pub(crate) async fn open(
     if !cx.is_test {
         cx.meter.recent.lock().reconnect();
         note_session(cx, server, terms.has_session);
+        if cx.definition.migration.is_some() {
+            Box::pin(crate::migration::losses::note_connection(cx, server, terms.has_session))
+                .await;
+        }
         let subscriptions = subscriptions.as_subscriptions();
         connection.send(&Packet::Subscribe(Subscribe {
             packet_id: 1,

@@ -15,11 +15,13 @@ use crate::end::Failure;
 const UPTIME: &str = "$SYS/broker/uptime";
 const CONNECTED: &str = "$SYS/broker/clients/connected";
 const RETAINED: &str = "$SYS/broker/retained messages/count";
+const DROPPED: &str = "$SYS/broker/publish/messages/dropped";
 const TOTAL: &str = "$SYS/broker/clients/total";
 
 /// Mosquitto's default `sys_interval` is 10 s.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
 
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Statistics {
     /// Without the connection that asks.
     pub(crate) connected: u64,
@@ -27,6 +29,9 @@ pub(crate) struct Statistics {
     pub(crate) offline: u64,
     /// Retained messages outside `$SYS`.
     pub(crate) retained: Option<u64>,
+    /// Since its start, for all subscribers.
+    pub(crate) dropped: Option<u64>,
+    pub(crate) uptime_s: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,18 +77,21 @@ async fn read(
     let (mut connected, mut total, mut is_updated) = (None, None, freshness == Freshness::Last);
     // Mosquitto counts its own topics among the retained messages.
     let (mut retained, mut own) = (None, HashSet::new());
+    let (mut dropped, mut uptime_s) = (None, None);
     // An update begins with the uptime, and is complete before the response to a later ping.
     let (mut ping, mut pongs) = (None, 0_u64);
     while ping.is_none_or(|ping: u64| pongs < ping) {
         let polled = connection.poll(|packet| {
             match packet {
                 Packet::Publish(publish) => {
-                    let count = String::from_utf8_lossy(publish.payload).parse::<u64>().ok();
+                    let text = String::from_utf8_lossy(publish.payload);
+                    let count = text.trim_end_matches(" seconds").parse::<u64>().ok();
                     match publish.topic {
                         CONNECTED => connected = count,
                         TOTAL => total = count,
                         RETAINED => retained = count,
-                        UPTIME => is_updated |= !publish.retain,
+                        DROPPED => dropped = count,
+                        UPTIME => (uptime_s, is_updated) = (count, is_updated || !publish.retain),
                         _ => {}
                     }
                     own.insert(publish.topic.to_owned());
@@ -105,5 +113,7 @@ async fn read(
         connected: connected.saturating_sub(1),
         offline: total.saturating_sub(connected),
         retained: retained.map(|all| all.saturating_sub(own.len() as u64)),
+        dropped,
+        uptime_s,
     }))
 }

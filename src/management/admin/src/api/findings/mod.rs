@@ -220,6 +220,7 @@ impl Api {
         found.extend(cluster::report_findings::check(self, &node_report)?);
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
+        found.extend(bridges::drift_findings::check(self));
         found.extend(state.queries.check(&all_queries, now));
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;

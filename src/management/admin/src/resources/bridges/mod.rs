@@ -1,6 +1,7 @@
 //! Bridges: their status in our own form and in that of RabbitMQ's shovels, and what operators do to
 //! them. They are defined as the parameter `shovel`.
 
+pub(crate) mod drift_findings;
 pub(crate) mod findings;
 mod history;
 pub(crate) mod metrics;
@@ -82,6 +83,9 @@ pub trait Bridges: crate::BridgeSource {
 
     /// The status of all, without asking their source queues. Called on a thread that may block.
     fn summaries(&self) -> Vec<BridgeStatus>;
+
+    /// The differences that the copying of a running migration has left.
+    fn drift(&self) -> Vec<isthmus_api::drift::Drift>;
 
     /// Fails if the bridge's owner is more privileged than `user`.
     fn check_change(&self, user: &dyn User, bridge: (&str, &str)) -> Result<(), CommandError>;

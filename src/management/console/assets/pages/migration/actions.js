@@ -71,7 +71,7 @@ async function checkBeforeFinishing(moves) {
   const dialog = inform({ title: `Finish ${subject(moves)}?`, content: [working('Checking the old broker')] })
   try {
     const all = await checkOldBrokers()
-    return dialog.open ? all.filter((one) => !one.rolled_back && moves.some(({ vhost }) => one.vhosts.includes(vhost))) : null
+    return dialog.open ? all.filter((one) => !one.rolled_back && !one.finished && moves.some(({ vhost }) => one.vhosts.includes(vhost))) : null
   } finally {
     dialog.close()
   }

@@ -124,7 +124,8 @@ async fn copy(pair: &Pair<'_>, compared: &mut Comparison, earlier: &Failures) {
 /// Stores what is at both brokers now, and forgets what is at neither.
 async fn remember(pair: &Pair<'_>, compared: &Comparison) -> Result<(), CommandError> {
     let Pair { cx, .. } = pair;
-    let (mut shared, client) = Fingerprints::open(&cx.shared.broker, &cx.vhost, &pair.session()).await?;
+    let (mut shared, client) =
+        Fingerprints::open(&cx.shared.broker, &cx.vhost, &pair.session()).await?;
     let (old, here) = (&compared.old.0, &compared.here.0);
     shared.keep_only(old.keys().chain(here.keys()).filter_map(Id::stored_name));
     for name in old.keys().filter(|id| here.contains_key(id)).filter_map(Id::stored_name) {

@@ -107,7 +107,9 @@ pub(super) fn between(
 ) -> Vec<Difference> {
     // Users belong to the whole broker, and matter where they have a permission.
     let concerns = |id: &&Id| match id {
-        Id::User(name) => [old, here].iter().any(|it| it.0.contains_key(&Id::Permission(name.clone()))),
+        Id::User(name) => {
+            [old, here].iter().any(|it| it.0.contains_key(&Id::Permission(name.clone())))
+        }
         _ => true,
     };
     let ids: BTreeSet<&Id> = old.0.keys().chain(here.0.keys()).filter(concerns).collect();

@@ -25,8 +25,8 @@ use tokio::time::Instant;
 pub(super) use self::connection::OldConnection;
 use self::copying::Failures;
 use self::differences::{Difference, How, Side};
-use self::inventory::{Id, Inventory};
 pub(super) use self::inventory::{BindingId, has_exact_arguments};
+use self::inventory::{Id, Inventory};
 pub(super) use self::rabbitmq::binding;
 use self::retries::{Routes, Targets};
 use super::fingerprints::Fingerprints;
@@ -56,7 +56,11 @@ pub(super) struct Pair<'a> {
 impl<'a> Pair<'a> {
     /// The virtual hosts of the move itself.
     pub(super) fn of(cx: &'a Context) -> Pair<'a> {
-        Pair { cx, vhost: &cx.vhost, old_vhost: cx.definition.uris().next().map_or("/", Uri::vhost) }
+        Pair {
+            cx,
+            vhost: &cx.vhost,
+            old_vhost: cx.definition.uris().next().map_or("/", Uri::vhost),
+        }
     }
 
     fn is_activemq(&self) -> bool {
@@ -197,7 +201,8 @@ impl Bridges {
         }
         let shared = Fingerprints::read(&clients, &vhost.into(), &pair.session());
         let was_at_both = |id: &Id| id.stored_name().is_some_and(|it| shared.get(&it).is_some());
-        let failures = self.shared.comparisons.synced.lock().get(&pair.key()).map(|it| it.2.clone());
+        let failures =
+            self.shared.comparisons.synced.lock().get(&pair.key()).map(|it| it.2.clone());
         Ok(Comparison {
             differences: differences::between(&old, &here, was_at_both),
             old,

@@ -124,7 +124,10 @@ pub(super) async fn create(
     let (method, arguments) = match (id, object) {
         (Id::Exchange(name), Object::Exchange(Exchange { kind, is_internal, arguments })) => {
             let bits = Bits(if *is_internal { DURABLE | INTERNAL } else { DURABLE });
-            (method::EXCHANGE_DECLARE, vec![TICKET, Name(name), Name(kind), bits, Fields(arguments)])
+            (
+                method::EXCHANGE_DECLARE,
+                vec![TICKET, Name(name), Name(kind), bits, Fields(arguments)],
+            )
         }
         (Id::Queue(name), Object::Queue(arguments)) => {
             (method::DECLARE, vec![TICKET, Name(name), Bits(DURABLE), Fields(arguments)])

@@ -13,8 +13,12 @@ impl Difference {
         match self.how {
             How::OnlyAt(Side::Old) => format!("{id} exists only at the old broker"),
             How::OnlyAt(Side::Here) => format!("{id} exists only here"),
-            How::DeletedAt(Side::Old) => format!("{id} was deleted at the old broker, but not here"),
-            How::DeletedAt(Side::Here) => format!("{id} was deleted here, but not at the old broker"),
+            How::DeletedAt(Side::Old) => {
+                format!("{id} was deleted at the old broker, but not here")
+            }
+            How::DeletedAt(Side::Here) => {
+                format!("{id} was deleted here, but not at the old broker")
+            }
             How::Differs(property) => format!("{id} differs in '{property}'"),
         }
     }
@@ -29,9 +33,13 @@ impl Comparison {
             matches!(found, Some(Object::Setting(it)) if tags(it).contains("administrator"))
         };
         match (id, how) {
-            (Id::Queue(_) | Id::Exchange(_), How::OnlyAt(Side::Here)) => has_failed.then_some(false),
+            (Id::Queue(_) | Id::Exchange(_), How::OnlyAt(Side::Here)) => {
+                has_failed.then_some(false)
+            }
             // Isthmus has an administrator of its own.
-            (_, How::OnlyAt(Side::Here)) => (!id.user().is_some_and(is_administrator)).then_some(false),
+            (_, How::OnlyAt(Side::Here)) => {
+                (!id.user().is_some_and(is_administrator)).then_some(false)
+            }
             // Clients create JMS queues by using them, but a virtual topic fills only existing ones.
             (Id::Queue(name), _) if pair.is_activemq() && virtual_topic(name).is_none() => {
                 (has_failed || matches!(how, How::DeletedAt(_))).then_some(false)
