@@ -128,7 +128,7 @@ async fn remember(pair: &Pair<'_>, compared: &Comparison) -> Result<(), CommandE
         Fingerprints::open(&cx.shared.broker, &cx.vhost, &pair.session()).await?;
     let (old, here) = (&compared.old.0, &compared.here.0);
     shared.keep_only(old.keys().chain(here.keys()).filter_map(Id::stored_name));
-    for name in old.keys().filter(|id| here.contains_key(id)).filter_map(Id::stored_name) {
+    for name in old.keys().filter(|id| here.contains_key(*id)).filter_map(Id::stored_name) {
         shared.set(&name, Some(0));
     }
     match shared.take_changes() {
@@ -146,7 +146,7 @@ impl Bridges {
         let earlier = std::mem::take(&mut compared.failures);
         copy(&pair, &mut compared, &earlier).await;
         remember(&pair, &compared).await.map_err(|error| error.to_string())?;
-        let at_both = compared.old.0.keys().filter(|id| compared.here.0.contains_key(id));
+        let at_both = compared.old.0.keys().filter(|id| compared.here.0.contains_key(*id));
         let queues = at_both.filter_map(|id| match id {
             Id::Queue(name) => Some(name.to_string()),
             _ => None,

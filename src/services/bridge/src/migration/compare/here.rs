@@ -40,16 +40,15 @@ pub(super) fn add_settings(all: &mut Inventory, settings: &Settings, vhost: &str
         let tags = user.0.iter().filter(|(name, _)| name == "tags").cloned();
         all.add_setting(Id::User(Arc::clone(&key.name)), Table(tags.collect()));
     }
-    let of = |kind| settings.of_kind(kind).filter(|(key, _)| *key.vhost == *vhost);
-    for (kind, id) in [
-        (SettingKind::Permission, Id::Permission as fn(_) -> _),
-        (SettingKind::Policy, Id::Policy),
-        (SettingKind::OperatorPolicy, Id::OperatorPolicy),
-    ] {
+    let of = |kind| settings.of_kind(kind).filter(move |(key, _)| *key.vhost == *vhost);
+    let mut add = |kind, id: fn(Arc<str>) -> Id| {
         for (key, fields) in of(kind) {
             all.add_setting(id(Arc::clone(&key.name)), Table::clone(fields));
         }
-    }
+    };
+    add(SettingKind::Permission, Id::Permission);
+    add(SettingKind::Policy, Id::Policy);
+    add(SettingKind::OperatorPolicy, Id::OperatorPolicy);
     for (key, by_exchange) in of(SettingKind::TopicPermission) {
         for (exchange, patterns) in &by_exchange.0 {
             if let Value::Map(patterns) = patterns {

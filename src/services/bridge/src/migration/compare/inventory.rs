@@ -7,7 +7,7 @@ use std::sync::Arc;
 use isthmus_model::binding::MARK;
 use isthmus_model::federation::purpose;
 use isthmus_model::internal::{Internal, is_link_name};
-use isthmus_model::{BindingDef, Destination, QueueDef, Table, Value, json as convert};
+use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, Table, Value, json as convert};
 use serde_json::{Value as Json, json};
 
 /// Brokers create the objects with this prefix themselves.
@@ -171,7 +171,7 @@ impl Inventory {
 
     pub(super) fn add_queue(&mut self, def: &QueueDef) {
         let expires_ms = def.arguments.get("x-expires").and_then(Value::as_i64);
-        let is_temporary = def.lifetime != isthmus_model::Lifetime::Durable
+        let is_temporary = def.lifetime != Lifetime::Durable
             || def.auto_delete
             || expires_ms.is_some_and(|ms| ms < TEMPORARY_BELOW_MS);
         if !is_temporary && !is_internal(&def.name, &def.arguments) && Internal::of(def).is_none() {
@@ -192,7 +192,7 @@ impl Inventory {
     }
 
     pub(super) fn add_setting(&mut self, id: Id, fields: Table) {
-        let name = match &id {
+        let name: &str = match &id {
             Id::Policy(name) | Id::OperatorPolicy(name) => name,
             id => id.user().unwrap_or_default(),
         };

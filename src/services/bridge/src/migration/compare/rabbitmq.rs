@@ -146,7 +146,7 @@ pub(super) async fn create(
         _ => return Err(Failure::refused(format!("{id} is never copied"))),
     };
     // A longer one would be cut off.
-    if arguments.iter().any(|it| matches!(it, Name(name) if name.len() > u8::MAX.into())) {
+    if arguments.iter().any(|it| matches!(it, Name(name) if name.len() > usize::from(u8::MAX))) {
         return Err(Failure::refused("a name or key is longer than 255 bytes"));
     }
     connection.call(method, &arguments).await.map(drop)

@@ -115,7 +115,7 @@ impl Routes {
                     next.push((Arc::clone(exchange), new_key.clone().or(key.clone())));
                 }
                 match destination {
-                    Destination::Queue(name) => drop(targets.queues.insert(name)),
+                    Destination::Queue(name) => targets.queues.extend([name]),
                     Destination::Exchange(name) => next.push((name, key.clone())),
                 }
             }
