@@ -400,6 +400,7 @@ impl Acting<'_> {
                 "{reason}; force it (--force) to finish anyway"
             )));
         }
+        self.bridges.remember_finished(found, is_forced).await?;
         self.delete(found).await
     }
 

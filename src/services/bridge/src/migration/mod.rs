@@ -6,11 +6,14 @@
 
 mod actions;
 pub(crate) mod address;
+pub(crate) mod compare;
 mod definitions;
 pub(crate) mod fingerprints;
+mod finished;
 pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod itself;
+pub(crate) mod losses;
 mod message_ids;
 pub(crate) mod rehearsal;
 mod retained;
