@@ -9,8 +9,8 @@ use isthmus_broker::{Client, User};
 use isthmus_model::CommandError;
 use tokio::time::Instant;
 
-use super::not_running;
 use super::stored::Migration;
+use super::{local, not_running};
 use crate::migration::actions::Acting;
 use crate::migration::{Kind, Move};
 use crate::supervisor::Bridges;
@@ -86,9 +86,22 @@ impl Bridges {
             let _exclusive = self.exclusive().await;
             let Some(migration) = self.shared.unfinished_migration() else { return Ok(result) };
             // If this is interrupted, the follower defines the deleted moves again.
+            // After a rollback, the old broker is meant to stay.
+            let is_checked = is_forced || result.switch_off.is_some();
             for each in self.moves_of(&migration) {
                 let vhost = &*each.forward.key.vhost;
+                if is_checked {
+                    self.remember_finished(&each, is_forced).await?;
+                }
                 Acting { bridges: self, user, operator, vhost }.delete(&each).await?;
+            }
+            let topology = local::topology(&self.shared).await?;
+            for vhost in topology.vhosts() {
+                if !migration.is_activemq || **vhost == *migration.vhost {
+                    // It fails in a virtual host that the user may not enter.
+                    let Ok(cx) = self.template(&migration, user, vhost).await else { continue };
+                    self.forget_definitions(&cx).await?;
+                }
             }
             let Migration { origin, hold_seconds, started_ms, .. } = migration;
             let finished_ms = Some(self.shared.env.now_ms());

@@ -219,8 +219,7 @@ impl Bridges {
                     return Err("it does not exist here; create it".to_owned());
                 }
                 let cx = self.template(&migration, &*user, &vhost).await;
-                let _cx = cx.map_err(|error| error.to_string())?;
-                Ok(())
+                self.sync_definitions(&cx.map_err(|error| error.to_string())?).await.map(drop)
             };
             first = first.and(copied.await.map_err(|error| format!("vhost '{vhost}': {error}")));
         }

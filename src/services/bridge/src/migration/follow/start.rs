@@ -154,8 +154,10 @@ impl Bridges {
             keys.extend(migration.options.clone());
             let bridge = bridge_name(TEMPLATE, false);
             self.shared.config.read(vhost, &bridge, &value(keys)).map_err(invalid)?;
-            let _cx = self.template(migration, user, vhost).await.map_err(in_vhost)?;
-            preview.copies_here += 0;
+            let cx = self.template(migration, user, vhost).await.map_err(in_vhost)?;
+            let (here, old) = self.pending_copies(&cx).await.map_err(invalid)?;
+            preview.copies_here += here;
+            preview.copies_old += old;
         }
         Ok(preview)
     }
