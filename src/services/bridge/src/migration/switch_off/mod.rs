@@ -115,6 +115,7 @@ fn check_move(each: &Move, is_quiet: bool, report: &mut Report) {
         // The old broker does not report what is left for a topic's or a stream's move.
         MoveState::Forwarding => "is still receiving messages".to_owned(),
         MoveState::Moving => "is still transferring its backlog".to_owned(),
+        MoveState::Paused if each.forward.meter.lock().is_followed => return,
         MoveState::Paused => "is paused".to_owned(),
         MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
         MoveState::Prepared | MoveState::RollingBack | MoveState::RolledBack => {
