@@ -1,0 +1,128 @@
+"""`migrate start`: messages follow their consumers. A second Isthmus plays RabbitMQ."""
+
+import json
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from members import Client, Member, numbers, until
+from moving import Commands
+
+
+@pytest.fixture
+def new(tmp_path):
+    with Member(tmp_path / "new") as broker:
+        yield broker
+
+
+@pytest.fixture
+def old(tmp_path):
+    with Member(tmp_path / "old") as broker:
+        broker.declare("orders")
+        yield broker
+
+
+def source(old):
+    return ["--from", old.uri(), "--management", f"http://guest:guest@127.0.0.1:{old.ports['http']}"]
+
+
+def add_vhost(broker, name):
+    broker.api("PUT", f"vhosts/{name}", {})
+    broker.api("PUT", f"permissions/{name}/guest", dict.fromkeys(("configure", "write", "read"), ".*"))
+    return Client(broker.ports, name)
+
+
+@contextmanager
+def consuming(broker, queue="orders", **options):
+    """Yields a function that returns the bodies so far."""
+    got = []
+    with broker.channel() as channel:
+        channel.basic_consume(queue, lambda *delivery: got.append(delivery[-1]), auto_ack=True, **options)
+        yield lambda: channel.connection.process_data_events(0.01) or got
+
+
+def wait_row(new, name="orders", vhost="/", **fields):
+    def look():
+        rows = new.api("GET", "migration")["queues"]
+        return next((row for row in rows if (row["vhost"], row["name"]) == (vhost, name)), {})
+
+    return until(look, lambda row: row and fields.items() <= row.items())
+
+
+def test_messages_follow_a_deployment_and_its_rollback(old, new):
+    cli = Commands(new.ports)
+    old.declare("parked")
+    old.publish("parked", [b"dead letter"])
+    assert "now 2 to this broker, and 0 to the old broker" in cli.migrate("start", *source(old), "--hold", "1s")
+    with ExitStack() as at_new:
+        with consuming(old) as first:
+            new.publish("orders", numbers(50))
+            assert until(first, lambda got: len(got) == 50) == numbers(50)
+            # No observation is in between: the bridge yields by itself.
+            second = at_new.enter_context(consuming(new, exclusive=True))
+            new.publish("orders", numbers(50, 50))
+            assert until(second, lambda got: len(got) == 50) == numbers(50, 50)
+            wait_row(new, direction="none", consumers_here=1, consumers_old=1, attention=["exclusive"])
+            assert "Needs the operator: orders in vhost /: it has an exclusive" in cli.migrate("status")
+        old.publish("orders", numbers(50, 100))
+        assert until(second, lambda got: len(got) == 100) == numbers(100, 50)
+
+    wait_row(new, direction="none", consumers_here=0)
+    new.publish("orders", numbers(50, 150))
+    new.restart()
+    with consuming(old) as third:
+        assert until(third, lambda got: len(got) == 50) == numbers(50, 150)
+        refusal = new.api("POST", "migration/finish", {})
+        assert (refusal["finished"], refusal["draining"]) == (False, False)
+    assert new.count("parked") == 0
+
+    cli = Commands(new.ports)
+    assert "The migration is finished" in cli.migrate("finish")
+    assert new.bodies("parked", 1) == [b"dead letter"]
+    assert [broker.count("orders") for broker in (old, new)] == [0, 0]
+    assert new.api("GET", "bridges") == []
+    assert json.loads(cli.migrate("status", "--migration", "--json"))["state"] == "finished"
+    assert "switched off? yes" in cli.migrate("status", "--switch-off")
+
+
+def test_later_queues_follow_until_an_operator_sets_their_direction(old, new):
+    cli, shop = Commands(new.ports), add_vhost(old, "shop")
+    assert "vhost 'shop' does not exist here" in cli.migrate("start", *source(old), status=1)
+    assert new.api("GET", "migration") is None
+    shop_here = add_vhost(new, "shop")
+    cli.migrate("start", *source(old), "--hold", "1s")
+    shop.declare("late")
+    shop.publish("late", [b"1"])
+    wait_row(new, "late", "shop", direction="none", messages_old=1, messages_here=0)
+
+    until(lambda: new.ask("POST", "migrations/shop/late/resume", {})[0] == 204)
+    shop_here.wait_count("late", 1)
+    new.restart()
+    cli, shop_here = Commands(new.ports), Client(new.ports, "shop")
+    wait_row(new, "late", "shop", direction="here", manual=True, consumers_here=0)
+    cli.migrate("follow", "late", "--vhost", "shop")
+    wait_row(new, "late", "shop", direction="none", manual=False)
+    cli.migrate("rollback", "late", "--vhost", "shop", "--detach")
+    shop.wait_count("late", 1)
+    assert shop_here.count("late") == 0
+
+    changes = [change for entry in new.api("GET", "activity") for change in entry["changes"]]
+    assert ("created", "migration") in [(change["action"], change["name"]) for change in changes]
+    assert 'isthmus_migration_queues{direction="old"}' in new.ask("GET", "/metrics")[1]
+
+
+def test_a_migration_is_checked_before_it_starts(old, new):
+    cli = Commands(new.ports)
+    named = ["--from", old.uri() + "/shop", *source(old)[2:]]
+    assert "all of RabbitMQ's virtual hosts" in cli.migrate("start", *named, status=1)
+    assert "Isthmus itself" in cli.migrate("start", *source(new), status=1)
+    assert "queues: 1," in cli.migrate("start", *source(old), "--dry-run")
+    queues = [{"vhost": "/", "name": f"q{n}", "durable": True} for n in range(500)]
+    old.api("POST", "definitions", {"queues": queues})
+    until(lambda: len(old.api("GET", "queues")) == 501)
+    assert "need 1002 bridges, and this broker has room for 1000" in cli.migrate("start", *source(old), status=1)
+    assert (new.api("GET", "migration"), new.api("GET", "queues")) == (None, [])
+
+    new.api("PUT", "users/planner", {"password": "planner", "tags": "policymaker,monitoring"})
+    for path in ("migration", "migration/preview", "migration/finish"):
+        assert new.ask("POST", path, {}, user="planner")[0] in (401, 403)
