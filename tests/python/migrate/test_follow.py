@@ -88,7 +88,7 @@ def test_messages_follow_a_deployment_and_its_rollback(old, new):
 def test_later_queues_follow_until_an_operator_sets_their_direction(old, new):
     cli, shop = Commands(new.ports), add_vhost(old, "shop")
     assert "vhost 'shop' does not exist here" in cli.migrate("start", *source(old), status=1)
-    assert new.api("GET", "migration") is None
+    assert new.api("GET", "migration") == "null"
     shop_here = add_vhost(new, "shop")
     cli.migrate("start", *source(old), "--hold", "1s")
     shop.declare("late")
@@ -121,7 +121,7 @@ def test_a_migration_is_checked_before_it_starts(old, new):
     old.api("POST", "definitions", {"queues": queues})
     until(lambda: len(old.api("GET", "queues")) == 501)
     assert "need 1002 bridges, and this broker has room for 1000" in cli.migrate("start", *source(old), status=1)
-    assert (new.api("GET", "migration"), new.api("GET", "queues")) == (None, [])
+    assert (new.api("GET", "migration"), new.api("GET", "queues")) == ("null", [])
 
     new.api("PUT", "users/planner", {"password": "planner", "tags": "policymaker,monitoring"})
     for path in ("migration", "migration/preview", "migration/finish"):
