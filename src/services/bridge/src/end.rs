@@ -185,6 +185,12 @@ pub trait Source: Send {
     /// that the connection stays alive. Must be cancel safe.
     fn next(&mut self, room: usize) -> Work<'_, Received>;
 
+    /// Asks for no more deliveries, before a planned stop. Returns whether some are not accepted yet
+    /// that the server would count as failed. If so, `next` also returns when that changes.
+    fn stop_intake(&mut self) -> bool {
+        false
+    }
+
     /// Settles messages, in any order. Their ids must come back as [`Received::Confirmed`].
     fn accept(&mut self, receipts: &[Receipt]);
 

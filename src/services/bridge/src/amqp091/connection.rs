@@ -6,7 +6,7 @@ use isthmus_amqp091::ReplyCode;
 use isthmus_amqp091::client::method::Argument::{self, Bits, Fields, Name, Short};
 use isthmus_amqp091::client::method::{self, MethodId, TICKET, reply_to};
 use isthmus_amqp091::client::{self, HEARTBEAT, Limits, Login};
-use isthmus_amqp091::codec::frame;
+use isthmus_amqp091::codec::{deliver, frame};
 use isthmus_model::Table;
 use isthmus_model::stream::MAX_AGE;
 use tokio::time::{Instant, sleep};
@@ -26,6 +26,9 @@ const CONSUMERS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bits of `queue.declare`.
 const PASSIVE: u8 = 1;
 const DURABLE: u8 = 2;
+
+const TX_SELECT: MethodId = (90, 10);
+const TX_COMMIT: MethodId = (90, 20);
 
 const CAPABILITIES: [&str; 5] = [
     "publisher_confirms",
@@ -114,6 +117,11 @@ impl Connection {
         self.closed_with == Some(code.number())
     }
 
+    /// Whether the server has left the channel open.
+    pub(crate) fn is_open(&self) -> bool {
+        self.closed_with.is_none()
+    }
+
     pub(crate) fn send(&mut self, method: MethodId, arguments: &[Argument<'_>]) {
         method::write(&mut self.wire.output, method, arguments);
     }
@@ -160,6 +168,22 @@ impl Connection {
             _ => {}
         }
         Ok(event)
+    }
+
+    /// Acknowledges `tags` so that closing the channel does not undo it. The channel stays
+    /// transactional.
+    ///
+    /// RabbitMQ holds back a channel's commands to a quorum queue while 32 are pending, and discards
+    /// them with the channel. A transaction's acknowledgements are one command.
+    pub(crate) async fn commit_acknowledgements(&mut self, tags: &[u64]) -> Result<(), Failure> {
+        let is_transacted = !tags.is_empty() && self.rabbitmq().is_some();
+        if is_transacted {
+            self.send(TX_SELECT, &[]);
+        }
+        for tag in tags {
+            deliver::ack(&mut self.wire.output, method::CHANNEL, *tag, false);
+        }
+        if is_transacted { self.call(TX_COMMIT, &[]).await.map(drop) } else { Ok(()) }
     }
 
     /// Asks how many messages `queue` has.

@@ -30,7 +30,7 @@ impl Consumer {
         Consumer { overlaps, ..Consumer::default() }
     }
 
-    fn cancel(&mut self, connection: &mut Connection) {
+    pub(super) fn cancel(&mut self, connection: &mut Connection) {
         if let Some((tag, _)) = self.active.take() {
             connection.send(method::CANCEL, &[Name(&tag), Bits(0)]);
             self.is_cancelling = true;

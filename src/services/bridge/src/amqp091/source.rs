@@ -20,6 +20,7 @@ use crate::context::Context;
 use crate::definition::{Consuming, Order, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Message, Receipt, Unread};
+use crate::rabbitmq::audience::Audience;
 use crate::rabbitmq::{self, deliveries};
 use crate::stream::{self, OFFSET, Position};
 
@@ -40,6 +41,10 @@ struct AmqpSource {
     kind: QueueKind,
     window: Window,
     is_started: bool,
+    /// Whether its consumer has ended for good. Acknowledgements then wait for the end.
+    is_stopping: bool,
+    /// Whether it relies on all local consumers using AMQP 0-9-1.
+    reads_once: bool,
     consumer: Consumer,
     position: Option<Position>,
     unread: Unread,
@@ -80,9 +85,13 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Source>, Failure> {
     let (mut connection, from) = (Connection::open(cx, uris).await?, marked(cx, from));
     let mut backlog = connection.ensure_queue(&from.queue, cx.is_test).await?;
-    if let Some(reading) = rabbitmq::reading(cx).filter(|it| it.needs_more_than(&connection)) {
+    let reading = rabbitmq::reading(cx).filter(|it| it.needs_more_than(&connection));
+    if let Some(reading) = reading
+        && !reading.may_read_once(cx, &from).await
+    {
         return Box::pin(rabbitmq::open(cx, reading, (uris, &from), connection, backlog)).await;
     }
+    let reads_once = reading.is_some();
     if let Some((exchange, key)) = from.binding.as_ref().filter(|_| !cx.is_test) {
         let none = Table::default();
         connection
@@ -125,6 +134,8 @@ pub(crate) async fn open(
         kind,
         window: Window::Full,
         is_started: false,
+        is_stopping: false,
+        reads_once,
         consumer: Consumer::default(),
         position,
         unread: Unread::default(),
@@ -215,7 +226,14 @@ impl AmqpSource {
 
     fn adjust_consumer(&mut self) -> bool {
         let (prefetch, position) = (self.cx.definition.prefetch, self.position.as_mut());
-        self.consumer.adjust(&mut self.connection, &self.from, self.window, prefetch, position)
+        !self.is_stopping
+            && self.consumer.adjust(
+                &mut self.connection,
+                &self.from,
+                self.window,
+                prefetch,
+                position,
+            )
     }
 
     /// Creates the first consumer, and waits for the server's reply.
@@ -240,7 +258,22 @@ impl AmqpSource {
         }
     }
 
+    fn explain(&self, failure: Failure) -> Failure {
+        if self.cx.definition.migration.is_none() || self.connection.rabbitmq() < Some(4) {
+            return failure;
+        }
+        self.cx.meter.deliveries.lock().has_failed_to_convert |= rabbitmq::is_crash(&failure);
+        rabbitmq::explain_crash(failure)
+    }
+
+    fn has_outstanding_deliveries(&self) -> bool {
+        self.consumer.is_cancelling || self.consumer.unacknowledged > 0
+    }
+
     fn ask_for_confirmation(&mut self) {
+        if self.is_stopping {
+            return;
+        }
         self.acknowledge();
         if self.confirming.is_none() {
             self.confirming = Some(std::mem::take(&mut self.acknowledged));
@@ -279,12 +312,11 @@ impl Source for AmqpSource {
 
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
-            self.acknowledge();
-            let converts =
-                self.cx.definition.migration.is_some() && self.connection.rabbitmq() >= Some(4);
-            let explain = |it| if converts { rabbitmq::explain_crash(it) } else { it };
+            if !self.is_stopping {
+                self.acknowledge();
+            }
             loop {
-                match self.connection.poll().map_err(explain)? {
+                match self.connection.poll().map_err(|it| self.explain(it))? {
                     Some(Event::Content(content)) => self.deliver(content)?,
                     Some(Event::Method(method::DECLARE_OK, backlog)) => {
                         self.backlog = backlog;
@@ -304,6 +336,9 @@ impl Source for AmqpSource {
                         self.adjust_consumer();
                     }
                     Some(_) => {}
+                    None if self.is_stopping && !self.has_outstanding_deliveries() => {
+                        return Ok(Received::Confirmed(Vec::new()));
+                    }
                     None => match self.unread.take(Position::room(self.position.as_ref(), room)) {
                         Some(messages) => return Ok(Received::Messages(messages)),
                         None => tokio::select! {
@@ -316,6 +351,13 @@ impl Source for AmqpSource {
                 }
             }
         })
+    }
+
+    fn stop_intake(&mut self) -> bool {
+        self.is_stopping = true;
+        self.consumer.cancel(&mut self.connection);
+        // A stream counts no deliveries.
+        self.counts_deliveries && self.has_outstanding_deliveries()
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
@@ -344,13 +386,29 @@ impl Source for AmqpSource {
             || stream_argument(&self.from.arguments).is_some()
             || self.position.as_ref().is_some_and(Position::has_offset);
         let backlog = u64::from(self.backlog) + self.unread.len() as u64;
-        Box::pin(std::future::ready(Ok((!is_stream).then_some(backlog))))
+        Box::pin(async move {
+            if self.reads_once && Audience::of(&self.cx).await == Audience::Other {
+                return Err(Failure::temporary(
+                    "a consumer here does not use AMQP 0-9-1; reconnecting to read both versions of AMQP",
+                ));
+            }
+            Ok((!is_stream).then_some(backlog))
+        })
     }
 
     fn close(mut self: Box<Self>) -> Work<'static> {
-        self.acknowledge();
         Box::pin(async move {
-            Position::close(self.position).await?;
+            Position::close(self.position.take()).await?;
+            // A quorum queue answers it only after it has applied the earlier acknowledgements.
+            if self.connection.rabbitmq().is_some() && self.connection.is_open() {
+                self.consumer.cancel(&mut self.connection);
+                if self.consumer.is_cancelling {
+                    self.connection.expect(method::CANCEL_OK).await?;
+                }
+            }
+            if self.connection.is_open() {
+                self.connection.commit_acknowledgements(&self.accepted).await?;
+            }
             self.connection.close().await
         })
     }

@@ -170,6 +170,10 @@ impl Source for Tallied {
         self.source.set_window(window);
     }
 
+    fn stop_intake(&mut self) -> bool {
+        self.source.stop_intake()
+    }
+
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
             let received = loop {

@@ -56,7 +56,7 @@ impl Pump<'_> {
         self.intake.is_blocked = self.batches > 0 && quiet >= timeout;
     }
 
-    fn is_destination_down(&self) -> bool {
+    pub(super) fn is_destination_down(&self) -> bool {
         // Only a message can show that an open destination works again.
         (self.pace.keeps_failing() || self.intake.is_blocked)
             && !(self.is_open() && self.held.is_empty())

@@ -45,6 +45,9 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 /// How long a stopping pump waits for answers, and then for each goodbye.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long a stopping move forwards what it has prefetched.
+const PREFETCH_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Without messages for this long, a bridge is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -162,7 +165,10 @@ impl<'g> Pump<'g> {
     /// If the source fails.
     pub(crate) async fn run(mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Failure> {
         self.cx.meter.lock().has_stopped_cleanly = false;
-        let result = self.pump(stop).await;
+        let mut result = self.pump(stop).await;
+        if result.is_ok() && *stop.borrow() && self.cx.definition.migration.is_some() {
+            result = timeout(PREFETCH_TIMEOUT, self.forward_prefetched()).await.unwrap_or(Ok(()));
+        }
         // What the destination has accepted is settled, so that a planned stop repeats nothing.
         timeout(STOP_TIMEOUT, self.finish_batches()).await.ok();
         self.end_intake(result.is_err());
@@ -208,6 +214,25 @@ impl<'g> Pump<'g> {
                 () = sleep_until(wake_at.unwrap_or(self.active_at)), if wake_at.is_some() => {}
             }
             // Local ends may always be ready.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    /// A move stops whenever its consumers change brokers. Returned messages would be flagged as
+    /// redelivered each time, and get closer to their delivery limit.
+    async fn forward_prefetched(&mut self) -> Result<(), Failure> {
+        while self.is_open() && !self.is_destination_down() && self.source.stop_intake() {
+            let (wake_at, room) = (self.dispatch(), self.room());
+            tokio::select! {
+                biased;
+                Some(done) = self.jobs.next() => self.finish(done),
+                received = self.source.next(room) => match received? {
+                    Received::Messages(messages) => self.take(messages),
+                    Received::Confirmed(ids) => self.confirmed.extend(ids),
+                },
+                () = sleep_until(wake_at.unwrap_or(self.active_at)), if wake_at.is_some() => {}
+            }
             tokio::task::coop::consume_budget().await;
         }
         Ok(())

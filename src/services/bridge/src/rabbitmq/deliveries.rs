@@ -40,6 +40,8 @@ pub(crate) struct Deliveries {
     may_hold: bool,
     /// Redeliveries come first, so more may follow one.
     was_last_returned: bool,
+    /// Whether RabbitMQ has failed to deliver a message over AMQP 0-9-1.
+    pub(crate) has_failed_to_convert: bool,
 }
 
 impl Deliveries {

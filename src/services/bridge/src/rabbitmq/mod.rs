@@ -1,6 +1,7 @@
 //! Sources for moves from RabbitMQ, which converts each message to its consumer's protocol and loses
 //! something in either direction.
 
+pub(crate) mod audience;
 pub(crate) mod deliveries;
 pub(crate) mod forms;
 mod offsets;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use isthmus_broker::FORMAT_5;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use self::audience::Audience;
 use self::forms::Origin;
 use crate::amqp091::connection::Connection;
 use crate::context::Context;
@@ -31,7 +33,7 @@ const NAME_THE_PROTOCOL: &str = "repeat the command with --option migration-prot
     whichever its publishers use; if they use both, consume these messages at RabbitMQ first";
 
 /// Whether RabbitMQ's channel or session has crashed, as it does when it cannot convert a message.
-fn is_crash(failure: &Failure) -> bool {
+pub(crate) fn is_crash(failure: &Failure) -> bool {
     failure.text.contains("amqp:internal-error") || &*failure.text == "541 INTERNAL_ERROR"
 }
 
@@ -66,6 +68,16 @@ impl Reading {
                 Published::Amqp091 => false,
                 Published::Amqp10 => true,
             }
+    }
+
+    /// Whether AMQP 0-9-1 is enough anyway: the consumers here get what RabbitMQ would give them.
+    pub(crate) async fn may_read_once(&self, cx: &Context, from: &Consuming) -> bool {
+        let has_crashed = cx.meter.deliveries.lock().has_failed_to_convert;
+        self.published == Published::Auto
+            && !has_crashed
+            && self.stream_port.is_none()
+            && stream_argument(&from.arguments).is_none()
+            && Audience::of(cx).await == Audience::Amqp091
     }
 
     /// Gives a stream's message the form in which it was published; RabbitMQ stores all as AMQP 1.0.

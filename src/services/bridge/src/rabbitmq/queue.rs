@@ -11,9 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp10::codec::ACCEPTED;
+use isthmus_amqp091::client::method;
 use isthmus_amqp091::client::method::Argument::{Name, Short};
-use isthmus_amqp091::client::method::{self, CHANNEL};
-use isthmus_amqp091::codec::deliver;
 use isthmus_model::Note;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -84,6 +83,8 @@ struct Rounds {
     last_tag: u64,
     unsettled: HashMap<u64, Delivery>,
     settled: Vec<Id>,
+    /// The AMQP 0-9-1 tags that the next report acknowledges.
+    stored: Vec<u64>,
     counted_at: Instant,
     reports: UnboundedSender<Report>,
     /// It is closed to stop the task.
@@ -143,6 +144,7 @@ pub(super) async fn open(
         last_tag: 0,
         unsettled: HashMap::new(),
         settled: Vec::new(),
+        stored: Vec::new(),
         counted_at: Instant::now(),
         reports: reports.0,
         accepted: accepted.1,
@@ -184,6 +186,7 @@ impl Rounds {
     }
 
     async fn close(mut self) -> Result<(), Failure> {
+        self.channel.commit_acknowledgements(&self.stored).await?;
         self.link.drain().await?;
         tokio::try_join!(self.channel.close(), self.link.connection.close()).map(drop)
     }
@@ -211,9 +214,7 @@ impl Rounds {
         let mut ids = Vec::new();
         for receipt in receipts {
             match self.unsettled.remove(&receipt.tag) {
-                Some(Delivery::Amqp091(tag)) => {
-                    deliver::ack(&mut self.channel.wire.output, CHANNEL, tag, false)
-                }
+                Some(Delivery::Amqp091(tag)) => self.stored.push(tag),
                 Some(Delivery::Amqp10(id)) => ids.push(id),
                 None => {}
             }
@@ -223,6 +224,7 @@ impl Rounds {
     }
 
     async fn report(&mut self, settled: Vec<Id>) -> Result<(), Failure> {
+        self.channel.commit_acknowledgements(&std::mem::take(&mut self.stored)).await?;
         self.channel.look_up(&self.queue);
         let backlog = self.channel.expect(method::DECLARE_OK).await?;
         self.backlog = backlog;

@@ -129,6 +129,10 @@ impl Source for WithRetries {
         self.source.set_window(window);
     }
 
+    fn stop_intake(&mut self) -> bool {
+        self.source.stop_intake()
+    }
+
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         let Some(retries) = &mut self.retries else { return self.source.next(room) };
         let (redriven, received) = (retries.next(room), self.source.next(room));
