@@ -1,10 +1,12 @@
 """Rehearsals against the real RabbitMQ, ActiveMQ and Mosquitto."""
 
 import os
+import re
 import signal
 import threading
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pika
@@ -22,6 +24,9 @@ from suite_move_mosquitto import OldMosquitto
 from with_rabbitmq import PREFIX, RabbitMq
 
 pytestmark = [pytest.mark.soak_only, pytest.mark.rabbitmq4, pytest.mark.timeout(600)]
+
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
+TAP = r"isthmus\.rehearsal\.\w+\.\d+"
 
 COMPOSITE = """<destinationInterceptors><virtualDestinationInterceptor><virtualDestinations>
   <compositeQueue name="orders" forwardOnly="false">
@@ -68,7 +73,12 @@ def source(old: Client) -> list[str]:
 def taps(old: Client) -> list[int | None]:
     """The backlog of each."""
     queues = old.api("GET", f"queues/{old.vhost}")
-    return [it.get("messages_ready") for it in queues if it["name"].startswith("isthmus.")]
+    return [it.get("messages_ready") for it in queues if re.fullmatch(TAP, it["name"])]
+
+
+def tap_bindings(old: Client) -> int:
+    bindings = old.api("GET", f"bindings/{old.vhost}")
+    return sum(it["destination_type"] == "exchange" for it in bindings)
 
 
 def assert_returned(old: Client, key: str) -> None:
@@ -193,14 +203,14 @@ def test_rabbitmq_taps_end_with_their_binding_and_their_command(old: Client, new
         links = until(lambda: old.api("GET", "federation-links/{vhost}"), lambda it: len(it) >= 2)
         assert {link["queue"] for link in links} == {"kept", "unbound"}
         old.unbind("unbound", "amq.direct", "unbound")
-        until(lambda: len(taps(old)) == 1, within_s=60)
+        until(lambda: tap_bindings(old) == 1, within_s=60)
         assert_returned(old, "unbound")
         run.process.kill()
         until(
             lambda: new.api("GET", "rehearsals")[0]["error"] == "its command was interrupted",
             within_s=60,
         )
-        until(lambda: not taps(old))
+        until(lambda: not tap_bindings(old))
 
 
 def test_rabbitmq_taps_overflow_harmlessly_and_end_with_isthmus(old: Client, new: Member) -> None:
@@ -220,8 +230,51 @@ def test_rabbitmq_taps_overflow_harmlessly_and_end_with_isthmus(old: Client, new
             until(lambda: taps(old) == [1000], within_s=60)
         finally:
             new.kill()
-        until(lambda: not taps(old))
+        until(lambda: not tap_bindings(old))
+        until(lambda: not taps(old), within_s=120)
+    assert "isthmus" not in str(old.api("GET", f"exchanges/{old.vhost}"))
     assert (old.count("orders"), old.count("dead")) == (1100, 0)
+    new.start()
+
+
+def test_no_end_of_a_tap_disturbs_publishers(old: Client, new: Member) -> None:
+    for queue in "abcd":
+        old.declare(queue, x_max_length=50)
+        old.bind(queue, "amq.topic", "order.#")
+    done, nacks = threading.Event(), []
+
+    def note(frame: pika.frame.Method) -> None:
+        if isinstance(frame.method, pika.spec.Basic.Nack):
+            nacks.append(frame)
+
+    def publish() -> None:
+        with old.channel() as channel:
+            # Only the asynchronous channel keeps several publishes unconfirmed.
+            channel._impl.confirm_delivery(note)
+            while not done.is_set():
+                for _ in range(2):
+                    channel.basic_publish("amq.topic", "order.paid", b"", PERSISTENT)
+                channel.connection.sleep(0.005)
+            channel.connection.sleep(1)
+
+    with ThreadPoolExecutor() as pool:
+        publisher = pool.submit(publish)
+        try:
+            for _ in range(3):
+                with rehearsal(new, *source(old), seconds=2) as run:
+                    run.finish(status=1)
+            with rehearsal(new, *source(old), seconds=3600):
+                old.bind("a", "amq.topic", "changed")
+                until(lambda: tap_bindings(old) == 3, within_s=60)
+            # It replaces the previous rehearsal, and ends in a crash.
+            with rehearsal(new, *source(old), seconds=3600):
+                until(lambda: len(taps(old)) == 8 and tap_bindings(old) == 5, within_s=60)
+                new.kill()
+            until(lambda: not taps(old), within_s=120)
+        finally:
+            done.set()
+        publisher.result()
+    assert not nacks
     new.start()
 
 

@@ -1,4 +1,12 @@
-//! Exclusive, bounded queues that receive copies of other queues' messages. Each has a number.
+//! Bounded queues that receive copies of other queues' messages. Each has a number.
+//!
+//! RabbitMQ nacks a publish whose queue is deleted before it has confirmed, so a tap must outlive its
+//! bindings, also when this broker crashes. The bindings therefore lead to an auto-delete exchange,
+//! the inlet, whose alternate exchange fills the tap. The inlet's only binding leads to an exclusive
+//! queue, the anchor, which gets no message. When the connection ends, RabbitMQ deletes the anchor and
+//! with it all inlets. The taps expire later.
+
+use std::time::Duration;
 
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Long, LongLong, Name, Short};
 use isthmus_amqp091::client::method::{self, TICKET};
@@ -12,7 +20,17 @@ pub(crate) const LENGTH_MAX: u32 = 1000;
 pub(crate) const BYTES_MAX: u32 = 1 << 20;
 const PREFETCH: u16 = 20;
 
+/// How long a tap without a consumer remains.
+const EXPIRES_MS: i64 = 60_000;
+
+/// Time for taps to confirm the publishes that were routed before their inlets were deleted.
+const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
+
+/// Bits of `exchange.declare`. An internal exchange is not federated.
+const AUTO_DELETE_INTERNAL: u8 = 0b1100;
+
 /// Bits of `queue.declare` and of `basic.consume`.
+const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
 const NO_WAIT: u8 = 8;
 
@@ -21,9 +39,43 @@ pub(crate) struct Taps {
     pub(crate) prefix: String,
 }
 
+/// RabbitMQ does not federate a queue that has it.
+const PURPOSE: (&str, &str) = ("x-internal-purpose", "rehearsal");
+
+fn texts(entries: &[(&str, &str)]) -> Table {
+    let entry = |(key, text): &(&str, &str)| ((*key).to_owned(), Value::String((*text).to_owned()));
+    Table(entries.iter().map(entry).collect())
+}
+
 impl Taps {
     pub(crate) fn name(&self, number: usize) -> String {
         format!("{}.{number}", self.prefix)
+    }
+
+    fn inlet(&self, number: usize) -> String {
+        format!("{}.{number}.in", self.prefix)
+    }
+
+    /// Call it first. The anchor's name is the prefix.
+    pub(crate) async fn declare_anchor(&mut self) -> Result<(), Failure> {
+        let arguments = texts(&[("x-queue-type", "classic"), PURPOSE]);
+        let declare = [TICKET, Name(&self.prefix), Bits(EXCLUSIVE), Fields(&arguments)];
+        self.connection.call(method::DECLARE, &declare).await.map(drop)
+    }
+
+    /// Declares an exchange that ends with `queue`. Its binding key is the queue's name.
+    async fn declare_exchange(
+        &mut self,
+        (name, kind): (&str, &str),
+        arguments: &Table,
+        queue: &str,
+    ) -> Result<(), Failure> {
+        let declare =
+            [TICKET, Name(name), Name(kind), Bits(AUTO_DELETE_INTERNAL), Fields(arguments)];
+        self.connection.call(method::EXCHANGE_DECLARE, &declare).await?;
+        let none = Table::default();
+        let bind = [TICKET, Name(queue), Name(name), Name(queue), Bits(0), Fields(&none)];
+        self.connection.call(method::BIND, &bind).await.map(drop)
     }
 
     /// Its arguments override policies, which could make a full tap reject publishes, or dead-letter
@@ -36,19 +88,25 @@ impl Taps {
             ("x-max-length-bytes", Value::Int(BYTES_MAX.into())),
             ("x-overflow", Value::String("drop-head".into())),
             ("x-dead-letter-exchange", Value::String(name.clone())),
-            // RabbitMQ does not federate a queue that has it.
-            ("x-internal-purpose", Value::String("rehearsal".into())),
+            ("x-expires", Value::Int(EXPIRES_MS)),
+            (PURPOSE.0, Value::String(PURPOSE.1.into())),
         ];
         let arguments = Table(arguments.map(|(key, value)| (key.to_owned(), value)).into());
-        let declare = [TICKET, Name(&name), Bits(EXCLUSIVE), Fields(&arguments)];
-        self.connection.call(method::DECLARE, &declare).await.map(drop)
+        // Recent releases refuse a transient queue that is not exclusive.
+        let declare = [TICKET, Name(&name), Bits(DURABLE), Fields(&arguments)];
+        self.connection.call(method::DECLARE, &declare).await?;
+        let (inlet, outlet, anchor) =
+            (self.inlet(number), format!("{name}.out"), self.prefix.clone());
+        self.declare_exchange((&outlet, "fanout"), &Table::default(), &name).await?;
+        let arguments = texts(&[("alternate-exchange", &outlet)]);
+        self.declare_exchange((&inlet, "direct"), &arguments, &anchor).await
     }
 
     pub(crate) async fn bind(&mut self, number: usize, like: &BindingDef) -> Result<(), Failure> {
-        let (name, BindingDef { source, routing_key, arguments, .. }) = (self.name(number), like);
+        let (name, BindingDef { source, routing_key, arguments, .. }) = (self.inlet(number), like);
         let bind =
             [TICKET, Name(&name), Name(source), Name(routing_key), Bits(0), Fields(arguments)];
-        self.connection.call(method::BIND, &bind).await.map(drop)
+        self.connection.call(method::EXCHANGE_BIND, &bind).await.map(drop)
     }
 
     /// Call it before [`Taps::consume`].
@@ -65,8 +123,22 @@ impl Taps {
         self.connection.send(method::CONSUME, &consume);
     }
 
-    pub(crate) fn delete(&mut self, number: usize) {
-        self.connection.send(method::DELETE, &[TICKET, Name(&self.name(number)), Bits(0)]);
+    /// Removes the bindings of a tap.
+    pub(crate) fn unbind(&mut self, number: usize) {
+        self.connection
+            .send(method::EXCHANGE_DELETE, &[TICKET, Name(&self.inlet(number)), Bits(0)]);
+    }
+
+    /// Deletes the first `count` taps, which are all unbound, without waiting for their expiry.
+    pub(crate) async fn close(mut self, count: usize) -> Result<(), Failure> {
+        // Its reply follows those of the deletions.
+        self.connection.call(method::QOS, &[Long(0), Short(PREFETCH), Bits(0)]).await?;
+        tokio::time::sleep(CONFIRM_PAUSE).await;
+        for number in 0..count {
+            let name = self.name(number);
+            self.connection.call(method::DELETE, &[TICKET, Name(&name), Bits(0)]).await?;
+        }
+        self.connection.close().await
     }
 
     /// The next copy, with the number of its tap. Cancel safe.

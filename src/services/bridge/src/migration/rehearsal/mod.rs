@@ -1,8 +1,8 @@
 //! Rehearsals: compares what the old broker does with live traffic, and what this one would do.
 //!
 //! Copies are routed through a snapshot of the topology and then dropped. A scratch virtual host
-//! would store them where users with wildcard scopes could read them. Each tap belongs to its
-//! connection, so nothing needs cleaning up after a crash.
+//! would store them where users with wildcard scopes could read them. Each tap ends by itself
+//! after its connection, so nothing needs cleaning up after a crash.
 
 mod activemq;
 mod bindings;

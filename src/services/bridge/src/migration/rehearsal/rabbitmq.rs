@@ -77,6 +77,13 @@ pub(super) async fn observe(run: &Run, uris: &[Uri]) -> Result<(), Failure> {
     let prefix = format!("{TAP_PREFIX}{}", run.report.lock().summary.id);
     let remote = Taps { connection: Connection::open(&run.cx, uris).await?, prefix };
     let mut this = Observer { run, old, remote, queues: Vec::new(), taps: HashMap::new() };
+    if !tappable.is_empty() {
+        this.remote.declare_anchor().await.map_err(|failure| failure.at("cannot create a tap"))?;
+        // Another broker's bindings would be new ones here.
+        if !this.old.queues().await?.contains_key(&this.remote.prefix) {
+            return Err(Failure::refused(OTHER_BROKER));
+        }
+    }
     for (queue, bindings) in tappable {
         this.add_tap(queue, bindings).await?;
     }
@@ -90,10 +97,11 @@ pub(super) async fn observe(run: &Run, uris: &[Uri]) -> Result<(), Failure> {
         this.receive_until(end.min(Instant::now() + RECHECK_INTERVAL), false).await?;
         this.recheck().await?;
     }
+    this.taps.values().for_each(|tap| this.remote.unbind(tap.number));
     this.receive_until(Instant::now() + GRACE, true).await?;
     this.check_consumers().await?;
     this.report_extra_arrivals();
-    this.remote.connection.close().await
+    this.remote.close(this.queues.len()).await
 }
 
 impl Observer<'_> {
@@ -105,10 +113,6 @@ impl Observer<'_> {
         }
         self.queues.push(queue.clone());
         self.remote.declare(number).await.map_err(|failure| failure.at("cannot create a tap"))?;
-        // Another broker's bindings would be new ones here.
-        if number == 0 && !self.old.queues().await?.contains_key(&self.remote.name(0)) {
-            return Err(Failure::refused(OTHER_BROKER));
-        }
         for binding in &bindings {
             let Err(failure) = self.remote.bind(number, binding).await else { continue };
             if !self.remote.connection.is_closed_with(ReplyCode::AccessRefused) {
@@ -116,7 +120,7 @@ impl Observer<'_> {
             }
             self.run.report.lock().queue(&queue).gap(format!("no tap: {}", failure.text));
             self.remote.connection.open_channel().await?;
-            self.remote.delete(number);
+            self.remote.unbind(number);
             return Ok(());
         }
         self.taps.insert(queue, Tap { number, bindings, ..Tap::default() });
@@ -141,7 +145,7 @@ impl Observer<'_> {
                         && now.iter().all(|it| tap.bindings.contains(it))
                 });
             if !is_current {
-                self.remote.delete(tap.number);
+                self.remote.unbind(tap.number);
                 self.run
                     .report
                     .lock()
