@@ -2,13 +2,14 @@
 
 import asyncio
 import json
+import threading
 import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import pika
 import proton
@@ -18,9 +19,11 @@ from proton.reactor import Filter
 from proton.utils import BlockingConnection
 
 from helpers import eventually
+from members import Client
 from moved_streams import channel_of, check_stream_move, login
 from moving import MARKER, NewBroker
 from relay import Relay
+from round_trips import check_exchange_and_user
 from with_rabbitmq import PREFIX, RabbitMq
 
 pytestmark = [
@@ -47,6 +50,7 @@ SHARED: list[dict[str, Any]] = [
     {"id": uuid.UUID(int=7), "creation_time": 1700000000, "properties": {"a": "b"}},
 ]
 FIELDS = ("body", "subject", "group_id", "creation_time", "id", "properties", "durable")
+PERMISSIONS = ("configure", "read", "write")
 QUORUM = {"x-queue-type": "quorum"}
 STREAM, FIRST = {"x-queue-type": "stream"}, {"x-stream-offset": "first"}
 SINGLE = {"x-single-active-consumer": True}
@@ -523,3 +527,122 @@ def test_all_leaves_retry_queues_behind(old: RabbitMq, new: NewBroker) -> None:
     assert output.count("retry queue") == 2
     new.wait(works, lambda move: move["here"] == 1)
     eventually(lambda: channel.queue_declare(backs_off, passive=True).method.message_count == 1)
+
+
+class Worker(threading.Thread):
+    """Consumes over AMQP 0-9-1 during a `with` block, and collects the headers."""
+
+    def __init__(self, broker: Any, queue: str, prefetch: int = 5, pause_s: float = 0) -> None:
+        super().__init__()
+        self.channel, self.pause_s, self.is_done = channel_of(broker), pause_s, False
+        self.got: list[dict[str, Any]] = []
+        self.channel.basic_qos(prefetch_count=prefetch)
+        self.channel.basic_consume(queue, self.handle)
+
+    def handle(self, channel: Any, method: Any, properties: Any, _: bytes) -> None:
+        time.sleep(self.pause_s)
+        self.got.append(properties.headers)
+        channel.basic_ack(method.delivery_tag)
+
+    def run(self) -> None:
+        while not self.is_done:
+            self.channel.connection.process_data_events(0.1)
+        # RabbitMQ answers this after it has applied the acknowledgements.
+        self.channel.stop_consuming()
+        self.channel.connection.close()
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.is_done = True
+        self.join()
+
+
+def fill(broker: Any, queue: str, count: int) -> None:
+    channel = channel_of(broker).connection.channel()
+    channel.tx_select()
+    for number in range(count):
+        publish(channel, queue, n=number)
+    channel.tx_commit()
+
+
+def test_a_competing_consumer_causes_no_duplicates(old: RabbitMq, new: NewBroker) -> None:
+    queue, count = declare(QUORUM, old, new), 6000
+    fill(old, queue, count)
+    with Worker(old, queue, pause_s=0.01) as straggler:
+        new.migrate("move", queue, "--detach", *source(old))
+        new.wait(queue, lambda move: move["here"] + len(straggler.got) >= count, 300)
+    here = new.wait_idle(queue)["here"]
+    moved = [it["headers"] for it in take(new, queue, here)]
+    assert sorted(it["n"] for it in straggler.got + moved) == list(range(count))
+
+
+def test_pauses_cause_no_redeliveries(old: RabbitMq, new: NewBroker) -> None:
+    """With its limit of 0, the queue would drop a message that is read twice or returned."""
+    queue, count = declare(QUORUM | {"x-delivery-limit": 0}, old), 20_000
+    channel_of(new).queue_declare(queue, durable=True)
+    fill(old, queue, count)
+    with Worker(new, queue, prefetch=1000) as worker:
+        new.migrate("move", queue, "--detach", *source(old), "--option=src-prefetch-count=200")
+        for turn in range(1, 6):
+            new.wait_taken(queue, "forward", 1000 * turn)
+            new.run("bridges", "pause", f"move.{queue}")
+            new.wait(queue, lambda _: "paused" in new.run("bridges"))
+            new.run("bridges", "resume", f"move.{queue}")
+        new.wait(queue, lambda _: len(worker.got) >= count, 300)
+        new.wait_idle(queue)
+    assert worker.got == [{"n": number} for number in range(count)]
+
+
+def test_a_consumer_of_another_protocol_ends_the_single_read(old: RabbitMq, new: NewBroker) -> None:
+    queue = declare(QUORUM, old, new)
+    with Worker(new, queue):
+        new.migrate("move", queue, *source(old))
+    connection = connect(new)
+    receiver = connection.create_receiver(f"/queues/{queue}", credit=1)
+    new.wait(queue, lambda _: "both versions" in new.run("bridges", "list", "--json"))
+    send(old, queue, **AMQP10[1])
+    assert receiver.receive(60).subject == AMQP10[1]["subject"]
+
+
+def test_a_returned_message_has_its_exchange_and_user(old: RabbitMq, new: NewBroker) -> None:
+    check_exchange_and_user(old, new)
+
+
+def test_an_impersonator_keeps_the_user_at_rabbitmq(old: RabbitMq, new: NewBroker) -> None:
+    api, everything = Client({"http": old.more_ports[0]}).api, dict.fromkeys(PERMISSIONS, ".*")
+    api("PUT", "users/mover", {"password": "guest", "tags": "impersonator"})
+    api("PUT", "permissions/%2F/mover", everything)
+    queue = declare({}, old, new)
+    new.migrate("prepare", queue, "--from", f"amqp://mover@127.0.0.1:{old.amqp_port}")
+    channel_of(new).basic_publish("", queue, b"", pika.BasicProperties(user_id="guest"))
+    (got,) = take(old, queue, 1)
+    assert (got["user_id"], got["headers"]) == ("guest", None)
+
+
+def test_deaths_at_both_brokers_add_up(old: RabbitMq, new: NewBroker) -> None:
+    queue = uuid.uuid4().hex
+    again = {"x-dead-letter-exchange": "amq.direct"}
+    for broker in (old, new):
+        channel = channel_of(broker)
+        channel.queue_declare(queue, durable=True, arguments=again)
+        channel.queue_bind(queue, "amq.direct", queue)
+
+    def reject_twice(broker: Any) -> None:
+        channel = channel_of(broker)
+        for _ in range(2):
+            method, _, _ = next(channel.consume(queue, inactivity_timeout=60))
+            channel.cancel()
+            channel.basic_reject(method.delivery_tag, requeue=False)
+        channel.connection.close()
+
+    channel_of(new).basic_publish("amq.direct", queue, b"", pika.BasicProperties(delivery_mode=2))
+    reject_twice(new)
+    new.migrate("prepare", queue, *source(old))
+    reject_twice(old)
+    new.migrate("move", queue, "--detach")
+    headers = take(new, queue, 1)[0]["headers"]
+    assert [(it["count"], it["exchange"]) for it in headers["x-death"]] == [(4, "amq.direct")]
+    assert "isthmus" not in str(headers)

@@ -234,7 +234,10 @@ impl Worker {
                 tracing::info!("paused after a restore: the remote source is left unchanged");
                 return Ok(());
             }
-            if let (Output::Amqp091(uris, _), None) = (&cx.definition.output, &next) {
+            // After a finished rollback, consumers may still retry through a delivery's exchange.
+            if let (Output::Amqp091(uris, _), None) = (&cx.definition.output, &next)
+                && !old.mode.moves_messages()
+            {
                 crate::amqp091::destination::retire(&cx, uris).await?;
             }
             // The new subscription begins before the old one ends, so that nothing falls between them.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use isthmus_amqp091::ReplyCode;
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
 use isthmus_amqp091::client::method::{self, CHANNEL, TICKET};
+use isthmus_amqp091::codec::fields::Fields as Properties;
 use isthmus_amqp091::codec::frame;
 use isthmus_model::Table;
 
@@ -15,10 +16,11 @@ use super::decode::{Content, Event};
 use super::head;
 use crate::context::Context;
 use crate::definition::{Queue, Uri};
-use crate::end::{Destination, Failure, Verdict, Work};
+use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::Message;
 use crate::meter::{Part, State};
 use crate::migration::address::rollback_exchange;
+use crate::rabbitmq::round_trip;
 use crate::wire::longest_transfer;
 
 const MANDATORY: u8 = 1;
@@ -36,6 +38,23 @@ struct AmqpDestination {
     /// The number of the last publish on this channel.
     last_tag: u64,
     proven: Proven,
+    rollback: Option<Rollback>,
+}
+
+/// What a move's bridge back to a queue knows about its connection.
+struct Rollback {
+    queue: String,
+    exchange: String,
+    /// The exchanges that have been bound to that one.
+    entrances: BTreeSet<String>,
+    /// Whether the server accepts other users' `user-id`; `None` until a message has one.
+    may_impersonate: Option<bool>,
+}
+
+async fn declare_fanout(connection: &mut Connection, name: &str) -> Result<u32, Failure> {
+    let none = Table::default();
+    let declare = [TICKET, Name(name), Name("fanout"), Bits(DURABLE_AUTO_DELETE), Fields(&none)];
+    connection.call(method::EXCHANGE_DECLARE, &declare).await
 }
 
 /// What the server has confirmed on this connection.
@@ -94,12 +113,14 @@ pub(crate) async fn open(
         }
         found => found.map(drop)?,
     }
+    let mut rollback = None;
     if let (Some(exchange), Some(queue), false) = (rollback_exchange(cx), queue, cx.is_test) {
-        let (name, none) = (Name(&exchange), Table::default());
-        let declare = [TICKET, name, Name("fanout"), Bits(DURABLE_AUTO_DELETE), Fields(&none)];
-        connection.call(method::EXCHANGE_DECLARE, &declare).await?;
+        declare_fanout(&mut connection, &exchange).await?;
+        let none = Table::default();
         let bind = [TICKET, Name(&queue.name), Name(&exchange), Name(""), Bits(0), Fields(&none)];
         connection.call(method::BIND, &bind).await?;
+        let (queue, entrances) = (queue.name.clone(), BTreeSet::new());
+        rollback = Some(Rollback { queue, exchange, entrances, may_impersonate: None });
     }
     connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await?;
     Ok(Box::new(AmqpDestination {
@@ -107,6 +128,7 @@ pub(crate) async fn open(
         connection,
         has_queue: queue.is_some(),
         last_tag: 0,
+        rollback,
         proven: Proven {
             body_bytes: 0,
             exchanges: cx.definition.changes.fixed_exchange().is_none().then(BTreeSet::new),
@@ -114,7 +136,7 @@ pub(crate) async fn open(
     }))
 }
 
-/// Deletes the exchange of a rollback, if the bridge has one.
+/// Deletes the exchange of a rollback, if the bridge has one. Its entrances are auto-delete.
 pub(crate) async fn retire(cx: &Context, uris: &[Uri]) -> Result<(), Failure> {
     let Some(exchange) = rollback_exchange(cx) else { return Ok(()) };
     let mut connection = Connection::open(cx, uris).await?;
@@ -123,19 +145,65 @@ pub(crate) async fn retire(cx: &Context, uris: &[Uri]) -> Result<(), Failure> {
 }
 
 impl AmqpDestination {
+    /// Prepares the server for a batch of a rollback.
+    async fn prepare_rollback(&mut self, batch: &[Message]) -> Result<(), Failure> {
+        let Some(rollback) = &mut self.rollback else { return Ok(()) };
+        for Message { exchange, .. } in batch {
+            let is_entrance =
+                exchange.strip_prefix(&rollback.exchange).is_some_and(|it| !it.is_empty());
+            if is_entrance && !rollback.entrances.contains(exchange) {
+                declare_fanout(&mut self.connection, exchange).await?;
+                let (to, none) = (Name(&rollback.exchange), Table::default());
+                let bind = [TICKET, to, Name(exchange), Name(""), Bits(0), Fields(&none)];
+                self.connection.call(method::EXCHANGE_BIND, &bind).await?;
+                rollback.entrances.insert(exchange.clone());
+            }
+        }
+        if rollback.may_impersonate.is_some()
+            || !batch.iter().any(|it| round_trip::verified_user(it).is_some())
+        {
+            return Ok(());
+        }
+        round_trip::ensure_signing_key(&self.cx).await?;
+        // No queue and no user has this name.
+        let name = rollback.exchange.as_bytes();
+        let head = Properties { user_id: Some(name), ..Properties::default() }.write();
+        let publish = [TICKET, Name(""), Name(&rollback.exchange), Bits(0)];
+        self.connection.send(method::PUBLISH, &publish);
+        write_content(&mut self.connection, &head, &[]);
+        self.last_tag += 1;
+        let result = self.connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await;
+        let is_refused = result.is_err() && !self.connection.is_open();
+        rollback.may_impersonate = Some(!is_refused);
+        if is_refused { self.reopen_channel().await } else { result.map(drop) }
+    }
+
+    async fn reopen_channel(&mut self) -> Result<(), Failure> {
+        self.connection.open_channel().await?;
+        self.last_tag = 0;
+        self.connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await.map(drop)
+    }
+
     /// Appends the frames of `message`. Returns its head, or why it cannot be sent.
     fn write(&mut self, message: &Message) -> Result<Vec<u8>, &'static str> {
         let Message { exchange, routing_key, body, .. } = message;
         let goes_back =
             self.cx.definition.migration.is_some() && self.connection.rabbitmq().is_some();
+        let trusts_user_id = self.cx.definition.trusts_user_id
+            || self.rollback.as_ref().is_some_and(|it| it.may_impersonate == Some(true));
         let (head, body) =
             match goes_back.then(|| crate::rabbitmq::forms::wrapped(message)).flatten() {
                 Some(wrapped) => wrapped,
-                None => (head::encode(message, self.cx.definition.trusts_user_id), body.clone()),
+                None => (head::encode(message, trusts_user_id), body.clone()),
             };
         let exact =
             goes_back.then(|| crate::rabbitmq::pair::with_binary_properties(message, &head));
         let head = exact.flatten().unwrap_or(head);
+        let returnable = self.rollback.as_ref().and_then(|Rollback { queue, .. }| {
+            let resets_deaths = self.connection.rabbitmq() >= Some(4);
+            round_trip::prepare(&self.cx, message, (&head, queue), resets_deaths)
+        });
+        let head = returnable.unwrap_or(head);
         if exchange.len().max(routing_key.len()) > 255 {
             return Err("its exchange or routing key is longer than 255 bytes");
         }
@@ -144,15 +212,7 @@ impl AmqpDestination {
         }
         self.connection
             .send(method::PUBLISH, &[TICKET, Name(exchange), Name(routing_key), Bits(MANDATORY)]);
-        let out = &mut self.connection.wire.output;
-        frame::write(out, frame::HEADER, CHANNEL, |out| {
-            out.extend_from_slice(&HEADER_START);
-            out.extend_from_slice(&(body.len() as u64).to_be_bytes());
-            out.extend_from_slice(&head);
-        });
-        for piece in body.chunks(self.connection.payload_max) {
-            frame::write(out, frame::BODY, CHANNEL, |out| out.extend_from_slice(piece));
-        }
+        write_content(&mut self.connection, &head, &body);
         self.last_tag += 1;
         Ok(head)
     }
@@ -223,6 +283,18 @@ impl AmqpDestination {
     }
 }
 
+fn write_content(connection: &mut Connection, head: &[u8], body: &[u8]) {
+    let out = &mut connection.wire.output;
+    frame::write(out, frame::HEADER, CHANNEL, |out| {
+        out.extend_from_slice(&HEADER_START);
+        out.extend_from_slice(&(body.len() as u64).to_be_bytes());
+        out.extend_from_slice(head);
+    });
+    for piece in body.chunks(connection.payload_max) {
+        frame::write(out, frame::BODY, CHANNEL, |out| out.extend_from_slice(piece));
+    }
+}
+
 /// A return has no tag, so its message is found by its content. If the server has changed the head,
 /// all with the same address and body count as returned: a duplicate is better than a loss.
 fn mark_returned(
@@ -254,6 +326,8 @@ fn mark_returned(
 impl Destination for AmqpDestination {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(async move {
+            let prepared = self.prepare_rollback(batch).await;
+            prepared.map_err(|failure| failure.caused_by(Cause::Outage))?;
             let Err(failure) = self.publish(batch, verdicts).await else { return Ok(()) };
             let names_exchange = self.cx.definition.changes.fixed_exchange().is_none();
             if self.connection.is_closed_with(ReplyCode::PreconditionFailed) {
@@ -268,9 +342,7 @@ impl Destination for AmqpDestination {
             } else {
                 return Err(failure);
             }
-            self.connection.open_channel().await?;
-            self.last_tag = 0;
-            self.connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await.map(drop)
+            self.reopen_channel().await
         })
     }
 

@@ -8,13 +8,29 @@ use isthmus_model::internal::Internal;
 use crate::context::Context;
 use crate::definition::{Input, JmsSource, Output};
 use crate::message::Message;
+use crate::rabbitmq::round_trip;
+
+const ROLLBACK_PREFIX: &str = "isthmus.rollback.";
+
+/// The longest name of an exchange.
+const NAME_BYTES_MAX: usize = 255;
 
 /// The fanout exchange through which a rollback fills a queue of another AMQP 0-9-1 broker. Through
 /// the default exchange, each message would get the queue's name as its routing key.
+///
+/// Messages enter it through `NAME.EXCHANGE`. So one that comes back still names its own exchange, also
+/// if a consumer has published it again through the delivery's exchange.
 pub(crate) fn rollback_exchange(cx: &Context) -> Option<String> {
     let is_rollback = cx.definition.migration.as_ref().is_some_and(|it| it.is_rollback);
     let has_queue = matches!(cx.definition.output, Output::Amqp091(_, Some(_)));
-    (is_rollback && has_queue).then(|| format!("isthmus.rollback.{}", cx.mark))
+    (is_rollback && has_queue).then(|| format!("{ROLLBACK_PREFIX}{}", cx.mark))
+}
+
+/// The exchange here that `name` stands for, if a rollback of this virtual host has declared it.
+pub(crate) fn original_exchange<'n>(cx: &Context, name: &'n str) -> Option<&'n str> {
+    let rest = name.strip_prefix(ROLLBACK_PREFIX)?.strip_prefix(cx.vhost_mark.as_str())?;
+    let (_bridge, exchange) = rest.strip_prefix('.')?.split_once('.')?;
+    Some(exchange)
 }
 
 /// Called after `message` has got the address of its destination queue.
@@ -27,17 +43,19 @@ pub(crate) fn restore(cx: &Context, message: &mut Message, exchange: &str, routi
         if matches!(cx.definition.input, Input::Amqp091(..)) {
             // It expires in its queue, which may be a retry queue that dead-letters it.
             message.expiry.deadline = None;
+            round_trip::restore(cx, message, &queue.name);
         }
     }
     if exchange.is_empty() {
         return;
     }
     if let Some(fanout) = rollback_exchange(cx) {
-        (message.exchange, message.routing_key) = (fanout, routing_key);
+        let entrance = Some(format!("{fanout}.{exchange}")).filter(|it| it.len() <= NAME_BYTES_MAX);
+        (message.exchange, message.routing_key) = (entrance.unwrap_or(fanout), routing_key);
     } else if let (Input::Amqp091(..), Output::Local(_, Some(_))) =
         (&cx.definition.input, &cx.definition.output)
     {
-        message.keep_address(exchange, &routing_key);
+        message.keep_address(original_exchange(cx, exchange).unwrap_or(exchange), &routing_key);
     }
 }
 

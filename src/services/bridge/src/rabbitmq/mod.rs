@@ -8,6 +8,7 @@ mod offsets;
 pub(crate) mod pair;
 mod queue;
 mod readers;
+pub(crate) mod round_trip;
 mod stream;
 
 use std::sync::Arc;
