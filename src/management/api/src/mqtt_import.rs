@@ -33,6 +33,10 @@ pub struct ImportedSession {
     pub checksum: u32,
     /// Delete an earlier import first, unless its client has connected since.
     pub replace: bool,
+    /// If it holds the backlog of one of Mosquitto's own bridges: the name of that `connection`.
+    /// Empty if it is a client's; null to find that out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bridge: Option<String>,
     pub subscriptions: Vec<ImportedSubscription>,
     /// The packet identifiers of the client's QoS 2 publishes whose PUBREL is due.
     pub received: Vec<NonZeroU16>,
@@ -93,6 +97,8 @@ pub struct MqttImportResult {
     pub unchanged: u64,
     /// Sessions and messages that have expired.
     pub expired: u64,
+    /// The sessions with messages that have expired or were left out on purpose.
+    pub skipped: Vec<String>,
     /// What was not imported, and why.
     pub problems: Vec<String>,
 }
@@ -105,6 +111,7 @@ impl MqttImportResult {
         self.retained += other.retained;
         self.unchanged += other.unchanged;
         self.expired += other.expired;
+        self.skipped.extend(other.skipped);
         self.problems.extend(other.problems);
     }
 }

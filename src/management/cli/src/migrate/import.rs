@@ -49,6 +49,10 @@ pub(super) struct ImportArgs {
     /// The user of the sessions whose user the file does not record; %c is the client ID
     #[arg(long, value_name = "USER")]
     default_owner: Option<String>,
+    /// The session holds the backlog of this `connection` in mosquitto.conf; empty for none. Needed
+    /// only if the import cannot tell. Can be repeated
+    #[arg(long, value_name = "CLIENT_ID=NAME")]
+    bridge: Vec<String>,
     /// Do not import this session. Can be repeated
     #[arg(long, value_name = "CLIENT_ID")]
     skip: Vec<String>,
@@ -195,6 +199,14 @@ fn split_owner<'a>(text: &'a str, database: &Database<'_>) -> Option<(&'a str, &
     splits.find(|(id, _)| database.sessions.contains_key(*id)).or_else(|| text.split_once('='))
 }
 
+fn why_skipped(args: &ImportArgs, id: &str) -> Option<&'static str> {
+    if id.starts_with(MOVE_PREFIX) {
+        Some("it belongs to a move, which forwards them only while Mosquitto runs")
+    } else {
+        args.skip.iter().any(|it| it == id).then_some("--skip names it")
+    }
+}
+
 fn sessions<'a>(
     args: &ImportArgs,
     database: &'a Database<'a>,
@@ -202,19 +214,25 @@ fn sessions<'a>(
     let owners: Option<HashMap<_, _>> =
         args.owner.iter().map(|it| split_owner(it, database)).collect();
     let owners = owners.ok_or_else(|| ManageError::Usage("--owner needs CLIENT_ID=USER".into()))?;
-    let mut named = owners.keys().copied().chain(args.skip.iter().map(String::as_str));
+    let bridges: Option<HashMap<_, _>> =
+        args.bridge.iter().map(|it| split_owner(it, database)).collect();
+    let bridges =
+        bridges.ok_or_else(|| ManageError::Usage("--bridge needs CLIENT_ID=NAME".into()))?;
+    let skipped = args.skip.iter().map(String::as_str);
+    let mut named = owners.keys().chain(bridges.keys()).copied().chain(skipped);
     if let Some(id) = named.find(|id| !database.sessions.contains_key(id)) {
         return Err(ManageError::Usage(format!("the file has no session '{id}'")));
     }
-    let is_wanted = |id: &str| !id.starts_with(MOVE_PREFIX) && args.skip.iter().all(|it| it != id);
-    let wanted = database.sessions.iter().filter(|(id, _)| is_wanted(id));
+    let wanted = database.sessions.iter().filter(|(id, _)| why_skipped(args, id).is_none());
     Ok(Vec::from_iter(wanted.map(|(id, session)| {
         let user = match (owners.get(id).copied(), session.owner) {
             (Some(name), _) | (None, Owner::User(name)) => Some(name.to_owned()),
             (None, Owner::Anonymous) => Some(String::new()),
             (None, Owner::Unknown) => args.default_owner.as_ref().map(|it| it.replace("%c", id)),
         };
-        prepare(id, user, session)
+        let mut prepared = prepare(id, user, session);
+        prepared.head.bridge = bridges.get(id).map(|name| (*name).to_owned());
+        prepared
     })))
 }
 
@@ -264,6 +282,13 @@ pub(super) fn run(broker: &Broker, args: &ImportArgs) -> Result<(), ManageError>
             database.orphans
         ));
     }
+    for (id, session) in database.sessions.iter().filter(|(_, it)| !it.messages.is_empty()) {
+        let count = session.messages.len();
+        let describe = |why| format!("session '{id}' with {count} messages: {why}");
+        result.skipped.extend(why_skipped(args, id).map(describe));
+    }
+    result.skipped.sort();
+    result.skipped.dedup();
     result.problems.sort();
     result.problems.dedup();
     let MqttImportResult { sessions, subscriptions, messages, retained, .. } = result;
@@ -275,6 +300,7 @@ pub(super) fn run(broker: &Broker, args: &ImportArgs) -> Result<(), ManageError>
              {messages}, retained messages: {retained}\nAlready here: {}, expired: {}",
             result.unchanged, result.expired
         ));
+        result.skipped.iter().for_each(|it| say(&format!("Skipped: {}", printable(it))));
         result.problems.iter().for_each(|it| complain(&format!("Not imported: {}", printable(it))));
     }
     if result.problems.is_empty() { Ok(()) } else { Err(ManageError::Manual) }

@@ -27,6 +27,7 @@ use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
 use crate::migration::address;
+use crate::mqtt::qos0;
 use crate::openwire;
 use crate::transform::MARKS;
 
@@ -120,6 +121,7 @@ pub(crate) fn first_run<'m>(
     let rewrites = LazyCell::new(|| cx.shared.broker.format().in_use >= FORMAT_4);
     let mut encodings = messages.into_iter().map(|message| match &message.head {
         Some((id, _)) if message.keeps_head || *id == EncodingId::AMQP_1_0 => *id,
+        _ if qos0::applies(cx, message) => EncodingId::MQTT,
         _ if openwire::is_native(cx, message) => EncodingId::OPENWIRE,
         _ if message.aws_head().is_some() && *rewrites => EncodingId::AWS,
         _ => EncodingId::AMQP_0_9_1,
@@ -161,6 +163,7 @@ fn relayed_batch_of(
             && matches!(message.head, Some((EncodingId::AMQP_0_9_1, _)));
         let head: &[u8] = match &message.head {
             Some((_, head)) if message.keeps_head => head,
+            _ if encoding == EncodingId::MQTT => &qos0::head(message),
             _ if encoding == EncodingId::OPENWIRE => {
                 &openwire::head_of(message, cx.shared.broker.encodings(), cx.env().now_ms())
             }

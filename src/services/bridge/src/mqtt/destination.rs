@@ -9,7 +9,7 @@ use isthmus_mqtt::convert::disallowed::is_disallowed;
 use isthmus_mqtt::convert::properties::from_neutral;
 use isthmus_mqtt::convert::topic::{is_topic_name, swapped_text};
 
-use super::{Connection, Role, Terms};
+use super::{Connection, Role, Terms, qos0};
 use crate::context::Context;
 use crate::definition::MqttServer;
 use crate::end::{Cause, Destination, Failure, Verdict, Work};
@@ -64,8 +64,12 @@ fn disallowed_property(message: &Message) -> Option<String> {
 }
 
 impl MqttDestination {
-    /// Appends a PUBLISH, or says why the server would never take it.
-    fn write(&mut self, message: &Message, packet_id: u16) -> Result<(), String> {
+    /// Appends a PUBLISH and returns its verdict so far, or says why the server would never take it.
+    fn write(&mut self, message: &Message, packet_id: u16) -> Result<Verdict, String> {
+        let (qos, packet_id, verdict) = match qos0::applies(&self.cx, message) {
+            true => (Qos::AtMostOnce, 0, Verdict::Accepted),
+            false => (Qos::AtLeastOnce, packet_id, Verdict::InDoubt),
+        };
         let topic = swapped_text(&message.routing_key);
         if !is_topic_name(&message.routing_key) || topic.contains(is_disallowed) {
             return Err(format!("'{}' is not an MQTT topic name", topic.escape_debug()));
@@ -75,7 +79,7 @@ impl MqttDestination {
         let properties = properties.as_ref().map_or(Properties::NONE, PropertiesBuf::as_properties);
         let publish = Packet::Publish(Publish {
             dup: false,
-            qos: Qos::AtLeastOnce,
+            qos,
             retain: message.retain && self.terms.retains,
             topic: &topic,
             packet_id,
@@ -89,7 +93,7 @@ impl MqttDestination {
             self.connection.wire.output.truncate(start);
             return Err(format!("its packet has {bytes} bytes, and the server accepts {max}"));
         }
-        Ok(())
+        Ok(verdict)
     }
 
     /// A message's packet id is its place in the batch, counted from 1.
@@ -108,8 +112,8 @@ impl MqttDestination {
                     continue;
                 }
                 let written = self.write(&batch[next], next as u16 + 1);
-                in_flight += u16::from(written.is_ok());
-                verdicts[next] = written.map_or_else(Verdict::Rejected, |()| Verdict::InDoubt);
+                verdicts[next] = written.unwrap_or_else(Verdict::Rejected);
+                in_flight += u16::from(verdicts[next] == Verdict::InDoubt);
                 next += 1;
                 continue;
             }
@@ -136,7 +140,8 @@ impl MqttDestination {
                 }
             }
         }
-        Ok(())
+        // No reply was awaited for the messages with QoS 0.
+        self.connection.wire.flush().await
     }
 }
 

@@ -1,6 +1,7 @@
-//! Ends at MQTT brokers, with QoS 1. Packets and properties use the server's codec.
+//! Ends at MQTT brokers, usually with QoS 1. Packets and properties use the server's codec.
 
 pub(crate) mod destination;
+pub(crate) mod qos0;
 pub(crate) mod retained;
 pub(crate) mod source;
 pub(crate) mod statistics;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use isthmus_api::mqtt_import::ImportedMessage;
 use isthmus_model::federation::Relay;
+use isthmus_model::internal::Internal;
 use isthmus_model::mqtt::Reserved;
 use isthmus_model::{
     Annotations, Batch, BatchAnnotations, BatchBuilder, EncodingId, PublishRefusal, RecordFlags,
@@ -65,13 +66,17 @@ impl<'a> Decoded<'a> {
 
 /// A batch that goes only to `queue`, or else is routed and retained by `exchange`.
 pub(super) fn batch(exchange: &str, queue: Option<Arc<str>>, all: &[Decoded<'_>]) -> Arc<Batch> {
+    let is_session = queue.as_deref().and_then(Internal::of_name).is_some_and(Internal::is_mqtt);
     let mut batch = BatchBuilder::new(EncodingId::MQTT);
     for message in all {
         let one = stored::store(&message.view(), exchange);
         let record = &one.records[0];
+        // With QoS 0 too, or an offline session would discard it.
+        let queued = RecordFlags::DURABLE.with(RecordFlags::MANDATORY);
         let flags = match queue {
-            // With QoS 0 too, or an offline session would discard it.
-            Some(_) => RecordFlags::DURABLE.with(RecordFlags::MANDATORY),
+            // A bridge passes the flag on.
+            Some(_) if message.retain && !is_session => queued.with(RecordFlags::RETAIN),
+            Some(_) => queued,
             None if message.retain => record.flags.with(RecordFlags::RETAIN),
             None => record.flags,
         };

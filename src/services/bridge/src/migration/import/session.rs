@@ -1,5 +1,7 @@
 //! Imports one session. Its progress is a note, stored in the same log entry as its messages.
 
+mod bridge;
+
 use std::sync::Arc;
 
 use isthmus_api::mqtt_import::{ImportedMessage, ImportedSession, MqttImportResult};
@@ -131,6 +133,9 @@ impl<'a> Job<'a> {
         if id.is_empty() || reserved.contains(&true) {
             return Err(refusal("its client ID is reserved"));
         }
+        if let Some(outbound) = self.outbound_bridges()? {
+            return self.fill_bridges(&outbound).await;
+        }
         let (here, notes) = self.find().await?;
         let is_unused = notes.iter().any(SessionImport::is_unused);
         let is_vacant = notes.is_empty() && here.as_ref().is_none_or(is_idle);
@@ -213,6 +218,12 @@ impl<'a> Job<'a> {
         if ends_at_ms.is_some_and(|ms| ms <= shared.env.now_ms()) {
             self.status = Some(Status::Skipped);
             self.result.expired += self.once();
+            if let count @ 1.. = self.total() as usize + wanted.sent.len() {
+                let id = &wanted.client_id;
+                self.result
+                    .skipped
+                    .push(format!("session '{id}' with {count} messages: it has expired"));
+            }
             return Ok(());
         }
         let (owner, mut access) = self.owner().await?;
