@@ -21,6 +21,7 @@ mod needs;
 mod queue_types;
 mod retry;
 mod stream_keys;
+mod topic_moves;
 
 use std::sync::Arc;
 
@@ -40,6 +41,7 @@ pub(crate) use self::names::{durable_queue, is_valid_target};
 pub use self::needs::{Need, Subject};
 use self::queue_types::SkippedTypes;
 pub use self::retry::{Retry, RetryType};
+pub use self::topic_moves::TopicMoves;
 pub use isthmus_pattern::{NameSet, Names};
 
 /// The largest number of milliseconds that a policy may say, as a declaration may.

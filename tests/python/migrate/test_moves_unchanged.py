@@ -13,6 +13,8 @@ from proton.utils import BlockingConnection
 from broker import Broker
 from moved_streams import channel_of, check_stream_move
 from moving import NewBroker
+from round_trips import check_exchange_and_user
+from topic_subscribers import check_virtual_topic
 
 
 @pytest.fixture
@@ -77,3 +79,12 @@ def test_wrong_ends_are_refused(new: NewBroker) -> None:
     new.run("vhosts", "add", "staging")
     staging = f"amqp://guest@127.0.0.1:{new.ports['amqp']}/staging"
     assert "--vhost 'staging'" in new.migrate("move", "q", "--from", staging, status=1)
+
+
+def test_a_returned_message_has_its_exchange_and_user(isthmus: Broker, new: NewBroker) -> None:
+    check_exchange_and_user(isthmus, new)
+
+
+def test_a_virtual_topic_has_subscribers_of_both_kinds(isthmus: Broker, new: NewBroker) -> None:
+    port = isthmus.ports["any"]
+    check_virtual_topic(port, new, "--from", f"tcp://guest@127.0.0.1:{port}")

@@ -28,6 +28,7 @@ use isthmus_pattern::Pattern;
 use super::internal::MeshScopes;
 use super::names::{durable_queue, may_overlap};
 use super::retry::RETRY_MAX_MS;
+use super::topic_moves::TopicMoves;
 use super::{
     ApplyTo, CONSUMER_TIMEOUT, DedupKeys, Definition, DeliveryKeys, Policy, Retry, RetryType,
     UNLIMITED, is_quorum, milliseconds,
@@ -304,12 +305,14 @@ pub struct Policies {
     have_selected: bool,
     flags: Flags,
     pub(crate) mesh: MeshScopes,
+    pub(crate) topic_moves: HashMap<Arc<str>, TopicMoves>,
 }
 
 impl Policies {
     /// The policies among the settings. Those that make no sense to this version are left out.
     pub fn of(settings: &Settings) -> Policies {
-        let mut policies = Policies { mesh: MeshScopes::of(settings), ..Policies::default() };
+        let (mesh, topic_moves) = (MeshScopes::of(settings), TopicMoves::all(settings));
+        let mut policies = Policies { mesh, topic_moves, ..Policies::default() };
         for kind in [SettingKind::Policy, SettingKind::OperatorPolicy] {
             for (key, value) in settings.of_kind(kind) {
                 policies.set(key, Some(value));
@@ -425,6 +428,7 @@ impl Policies {
         self.vhosts.remove(vhost);
         self.topics.remove(vhost);
         self.mesh.set(vhost, None);
+        self.topic_moves.remove(vhost);
     }
 
     /// False if no policy has ever had `forward-to`.

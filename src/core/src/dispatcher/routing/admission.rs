@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_model::internal::Internal;
+use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::{
     Batch, Behaviour, CommandError, DiscardReason, EncodingId, Overflow, PublishRefusal, QueueId,
     Record, RecordFlags,
@@ -60,7 +61,12 @@ impl Router<'_> {
         if arrival.rules().selectors {
             self.skip_unselected(address.0, message, queues);
         }
-        arrival.rules().forwarding.then(|| self.forward(vhost, address, message, queues))?
+        let copies =
+            arrival.rules().forwarding.then(|| self.forward(vhost, address, message, queues));
+        if !self.catalog.policies().topic_moves.is_empty() && address.0 == TOPIC_EXCHANGE {
+            self.skip_moved_queues(vhost, false, queues);
+        }
+        copies?
     }
 
     /// The part of [`Router::narrow`] that applies to every arrival.

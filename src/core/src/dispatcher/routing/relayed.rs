@@ -27,7 +27,9 @@ impl Router<'_> {
         let mut route = match relay {
             Relay::Upstream => self.route(Arrival::Federated, vhost, batch, record, queues),
             Relay::MovedTopic => {
-                return self.route(Arrival::Rerouted, vhost, batch, record, queues);
+                let route = self.route(Arrival::Rerouted, vhost, batch, record, queues);
+                self.skip_moved_queues(vhost, true, queues);
+                return route;
             }
             Relay::MeshExchange => self.route_again(vhost, batch, record, queues),
             Relay::MeshQueue(name) => return self.route_to(vhost, name, batch, record, queues),
@@ -46,6 +48,22 @@ impl Router<'_> {
                 && self.stops_waiting(vhost, batch, record, queues);
         }
         route
+    }
+
+    /// Removes the queues that get a topic's message through the old broker of a migration.
+    #[inline(never)]
+    pub(super) fn skip_moved_queues(
+        &self,
+        vhost: &str,
+        has_come_from_there: bool,
+        queues: &mut Vec<QueueId>,
+    ) {
+        let Some(moves) = self.catalog.policies().topic_moves.get(vhost) else { return };
+        let name = |id: &QueueId| self.queues.get(*id).map_or("", |queue| &*queue.def.name);
+        queues.retain(|id| !moves.closed.contains(name(id)));
+        if has_come_from_there || queues.iter().any(|id| moves.relays.contains(name(id))) {
+            queues.retain(|id| !moves.has_copies_for(name(id)));
+        }
     }
 
     /// Whether some of `queues` are full, and all of those have held up other subscribers for too long.

@@ -21,7 +21,7 @@ use crate::Ledger;
 use crate::dispatcher::queues::{Expiry, Queue, Queues};
 use crate::dispatcher::sessions::Sessions;
 use crate::dispatcher::turn::Turn;
-use crate::policy::{Changed, Effective};
+use crate::policy::{Changed, Effective, TopicMoves};
 
 /// Comparisons of a policy with a name in one turn, about. Each takes a tenth of a microsecond or two.
 const COMPARISONS_MAX: usize = 10_000;
@@ -189,6 +189,12 @@ impl Catalog {
         if MeshScope::is_key(key) {
             self.policies.mesh.set(&key.vhost, ledger.settings().get(key));
             return self.policy_round.next.push(Change::Mesh(Arc::clone(&key.vhost)));
+        }
+        if TopicMoves::is_key(key) {
+            let moves =
+                ledger.settings().get(key).map(|it| (Arc::clone(&key.vhost), TopicMoves::read(it)));
+            self.policies.topic_moves.remove(&key.vhost);
+            return self.policies.topic_moves.extend(moves);
         }
         let changed = self.policies.set(key, ledger.settings().get(key));
         self.policy_round.next.push(Change::Policy(changed));

@@ -16,7 +16,7 @@ use crate::dispatcher::turn::{
     Effect, check_format, check_kind, check_nesting, check_password_hash, check_permission,
     check_policy, check_query,
 };
-use crate::policy::{Policy, is_quorum};
+use crate::policy::{Policy, TopicMoves, is_quorum};
 use crate::{Fact, Ledger};
 
 /// The argument that says which type a queue has.
@@ -51,7 +51,7 @@ impl Declarations<'_> {
             change.removed.extend(ledger.settings().get(&key).cloned().map(setting));
             self.turn.report_with_next(change);
             self.turn.proposals.add(Fact::Setting { key: key.clone(), value }, SETTING_BYTES);
-            if is_policy || MeshScope::is_key(&key) {
+            if is_policy || MeshScope::is_key(&key) || TopicMoves::is_key(&key) {
                 self.turn.proposals.after_next(Effect::ApplyPolicy { key });
             }
             Reply::Ok

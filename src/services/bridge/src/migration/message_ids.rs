@@ -4,11 +4,11 @@
 //! that has kept it.
 
 use isthmus_broker::FORMAT_5;
-use isthmus_contract::jms::binding_key;
+use isthmus_contract::jms::{binding_key, virtual_topic};
 
 use super::actions::Acting;
 use super::survey::{self, Product, Survey};
-use super::{Leg, Move, topics};
+use super::{Kind, Leg, Move, topics};
 use crate::definition::openwire::MessageIds;
 use crate::definition::{Input, JmsSource, Output};
 
@@ -30,7 +30,11 @@ impl Move {
             _ => return false,
         };
         let key = binding_key(&from.destination);
-        consumed.iter().any(|name| topics::overlap(&key, &binding_key(name)))
+        // A topic's messages also reach the consumers of its virtual topic's queues.
+        let queues = survey.stomp_queues.iter().filter(|_| self.kind() == Kind::Topic);
+        let mut names =
+            consumed.iter().map(String::as_str).chain(queues.filter_map(|it| virtual_topic(it)));
+        names.any(|name| topics::overlap(&key, &binding_key(name)))
     }
 }
 
