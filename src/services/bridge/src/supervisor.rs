@@ -100,6 +100,8 @@ impl LeaderService for Supervisor {
             let mut swept_at = Instant::now();
             loop {
                 self.0.reconcile(None);
+                // If this fails, the next round tries again.
+                self.0.review_topic_moves().await.ok();
                 if swept_at.elapsed() >= SWEEP_INTERVAL {
                     late_ids::remove_expired(&self.0.shared).await.ok();
                     swept_at = Instant::now();

@@ -86,10 +86,6 @@ impl Acting<'_> {
         self.bridges.moves(Some(self.vhost), Some(name)).pop()
     }
 
-    async fn act(&self, bridge: &str, action: Action) -> Result<(), CommandError> {
-        self.bridges.act(self.user, self.operator, (self.vhost, bridge), action).await.map(drop)
-    }
-
     /// Waits until it has settled what is under way, so that no message goes in a circle.
     async fn stop(&self, leg: &Leg) -> Result<(), CommandError> {
         self.act(&leg.key.name, Action::Pause).await?;
@@ -259,6 +255,7 @@ impl Acting<'_> {
             other.name != name
                 && other.forward.definition.shown("src-uri") == source
                 && (new.input.subscribes() || other.kind() == Kind::Topic)
+                && !self.bridges.may_overlap(new, &other.forward.definition)
                 && other.topics().iter().any(|one| keys.iter().any(|key| topics::overlap(one, key)))
         };
         let others = (!keys.is_empty()).then(|| self.bridges.moves(Some(self.vhost), None));
@@ -342,6 +339,14 @@ impl Acting<'_> {
             return Err(CommandError::Precondition(format!(
                 "{reason}; force it (--force) to finish anyway"
             )));
+        }
+        if !is_forced {
+            self.refuse_open_topic(found)?;
+            // Moved queues may depend on what it has just taken.
+            if let Some(back) = found.rollback().filter(|_| found.kind() == Kind::Topic) {
+                self.act(&back.key.name, Action::Drain).await?;
+                wait_for(back, |state| state == State::Drained).await?;
+            }
         }
         for leg in found.back.iter().chain([&found.forward]) {
             self.act(&leg.key.name, Action::Delete).await?;

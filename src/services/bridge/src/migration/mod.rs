@@ -14,6 +14,7 @@ pub(crate) mod rehearsal;
 mod retained;
 mod start;
 mod status;
+mod subscribers;
 pub(crate) mod survey;
 mod switch_off;
 pub(crate) mod tally;

@@ -355,6 +355,8 @@ impl Starting<'_> {
         if self.request.preview {
             return Ok(format!("{JMS_SUBSCRIPTION_PREFIX}{}:{}", old.client_id, old.name));
         }
+        let (hold, held) = (super::subscribers::Hold::Starting, std::slice::from_ref(old));
+        self.acting.bridges.hold_subscriptions(self.acting.vhost, hold, held).await?;
         let mut step = setup.start();
         loop {
             step = match step {

@@ -203,6 +203,7 @@ impl Bridges {
                 let mut warnings =
                     surveyed.map(|(.., texts)| Vec::clone(texts)).unwrap_or_default();
                 warnings.extend(warnings::of_mismatch(each));
+                warnings.extend(self.shared_subscription_warning(each).await);
                 all.push(MoveStatus {
                     stranded: surveyed.map(|(_, queues, _)| Vec::clone(queues)).unwrap_or_default(),
                     warnings,
