@@ -19,7 +19,6 @@ use crate::local::destination::end_session;
 use crate::local::ensure_queue;
 use crate::manage::Action;
 use crate::meter::{Part, State};
-use crate::stored::Key;
 use crate::supervisor::Bridges;
 
 /// How long a bridge may take to start or to stop.
@@ -91,11 +90,6 @@ pub(super) fn value(keys: Map<String, Json>) -> Value {
 impl Acting<'_> {
     pub(super) fn find(&self, name: &str) -> Option<Move> {
         self.bridges.moves(Some(self.vhost), Some(name)).pop()
-    }
-
-    async fn act(&self, bridge: &str, action: Action) -> Result<(), CommandError> {
-        let key = Key::new(self.vhost, bridge);
-        self.bridges.change(self.user, self.operator, &key, action).await.map(drop)
     }
 
     /// Waits until it has settled what is under way, so that no message goes in a circle.
@@ -316,6 +310,7 @@ impl Acting<'_> {
             other.name != name
                 && other.forward.definition.shown("src-uri") == source
                 && (new.input.subscribes() || other.kind() == Kind::Topic)
+                && !self.bridges.may_overlap(new, &other.forward.definition)
                 && other.topics().iter().any(|one| keys.iter().any(|key| topics::overlap(one, key)))
         };
         let others = (!keys.is_empty()).then(|| self.bridges.moves(Some(self.vhost), None));
@@ -399,6 +394,14 @@ impl Acting<'_> {
             return Err(CommandError::Precondition(format!(
                 "{reason}; force it (--force) to finish anyway"
             )));
+        }
+        if !is_forced {
+            self.refuse_open_topic(found)?;
+            // Moved queues may depend on what it has just taken.
+            if let Some(back) = found.rollback().filter(|_| found.kind() == Kind::Topic) {
+                self.act(&back.key.name, Action::Drain).await?;
+                wait_for(back, |state| state == State::Drained).await?;
+            }
         }
         self.bridges.remember_finished(found, is_forced).await?;
         self.delete(found).await

@@ -233,6 +233,7 @@ impl Bridges {
                 }
                 status.warnings.extend(warnings::of_mismatch(each));
                 status.warnings.extend(warnings::of_withheld(each, status.left));
+                status.warnings.extend(self.shared_subscription_warning(each).await);
                 status.losses = self.losses(each, None).await.unwrap_or_default();
                 all.push(status);
             }
