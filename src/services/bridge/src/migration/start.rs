@@ -168,7 +168,8 @@ impl Acting<'_> {
 }
 
 impl Starting<'_> {
-    /// The moves to start, each once. The scheduler's depends on the others, and comes last.
+    /// The moves to start, each once. Those of topics and of the scheduler depend on the others,
+    /// and come last.
     fn names(&self) -> Result<Vec<String>, CommandError> {
         let StartMoves { all, names, subscriptions, .. } = self.request;
         let of_client = |each: &OldSubscription| format!("{}{}", names::CLIENT, each.client_id);
@@ -192,7 +193,8 @@ impl Starting<'_> {
                 names.extend(has_jobs.then(|| names::SCHEDULER.into()));
             }
         }
-        names.sort_by(|a, b| (a == names::SCHEDULER, a).cmp(&(b == names::SCHEDULER, b)));
+        let rank = |name: &str| (name == names::SCHEDULER, name.starts_with(names::TOPIC));
+        names.sort_by(|a, b| (rank(a), a).cmp(&(rank(b), b)));
         names.dedup();
         if names.is_empty() {
             Err(invalid("there is nothing to move; name a queue"))

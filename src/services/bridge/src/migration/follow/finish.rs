@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::stored::Migration;
 use super::{local, not_running};
 use crate::migration::actions::Acting;
+use crate::migration::subscribers::Hold;
 use crate::migration::{Kind, Move};
 use crate::supervisor::Bridges;
 
@@ -85,15 +86,18 @@ impl Bridges {
             let _copying = self.following.copying.lock().await;
             let _exclusive = self.exclusive().await;
             let Some(migration) = self.shared.unfinished_migration() else { return Ok(result) };
-            // If this is interrupted, the follower defines the deleted moves again.
             // After a rollback, the old broker is meant to stay.
             let is_checked = is_forced || result.switch_off.is_some();
+            // If this is interrupted, the follower defines the deleted moves again.
             for each in self.moves_of(&migration) {
                 let vhost = &*each.forward.key.vhost;
                 if is_checked {
                     self.remember_finished(&each, is_forced).await?;
                 }
                 Acting { bridges: self, user, operator, vhost }.delete(&each).await?;
+            }
+            if migration.is_activemq {
+                self.hold_subscriptions(&migration.vhost, Hold::Followed, &[]).await?;
             }
             let topology = local::topology(&self.shared).await?;
             for vhost in topology.vhosts() {

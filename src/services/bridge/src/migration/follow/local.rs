@@ -1,15 +1,17 @@
 //! Observes who consumes at this broker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use isthmus_api::migrations::OldSubscription;
 use isthmus_api::migrations::following::Attention;
 use isthmus_broker::{Receivers, Topology};
-use isthmus_contract::jms::{Setup, Step, SubscriptionName, TOPIC_EXCHANGE};
-use isthmus_model::internal::{Internal, STOMP_SUBSCRIPTION_PREFIX};
-use isthmus_model::{CommandError, Destination, JMS_SUBSCRIPTION_PREFIX, TopologyChange};
+use isthmus_contract::jms::TOPIC_EXCHANGE;
+use isthmus_model::internal::Internal;
+use isthmus_model::{CommandError, Destination};
 
 use crate::migration::names;
+use crate::migration::subscribers::queues_of;
 use crate::migration::survey::ADVISORY_PREFIX;
 use crate::stored::Key;
 use crate::supervisor::Shared;
@@ -22,20 +24,6 @@ pub(super) async fn topology(shared: &Shared) -> Result<Topology, CommandError> 
     copy.await.ok_or(CommandError::NotLeader)
 }
 
-/// The queues that may hold a durable subscription: a JMS client's and a STOMP client's.
-fn subscription_queues(old: &OldSubscription) -> Option<[String; 2]> {
-    let client_id = Some(old.client_id.as_str());
-    let name = SubscriptionName { client_id, name: &old.name, user: "", durable: true };
-    let Step::Request(TopologyChange::DescribeQueue { name }) =
-        Setup::find_subscription(name).ok()?.start()
-    else {
-        return None;
-    };
-    let identity = name.strip_prefix(JMS_SUBSCRIPTION_PREFIX).unwrap_or(&name);
-    let of_stomp = format!("{STOMP_SUBSCRIPTION_PREFIX}{identity}:/topic/{}", old.topic);
-    Some([name.to_string(), of_stomp])
-}
-
 /// The receivers for each of `moves` whose queue exists.
 pub(super) async fn receivers(
     shared: &Shared,
@@ -45,12 +33,12 @@ pub(super) async fn receivers(
 ) -> Result<BTreeMap<Key, Receivers>, CommandError> {
     let mut queues = Vec::new();
     for key in moves {
-        let names: Vec<String> = match key.name.strip_prefix(names::CLIENT) {
+        let names: Vec<Arc<str>> = match key.name.strip_prefix(names::CLIENT) {
             Some(client_id) => {
                 let own = subscriptions.iter().filter(|it| it.client_id == client_id);
-                own.filter_map(subscription_queues).flatten().collect()
+                own.filter_map(queues_of).flatten().collect()
             }
-            None => vec![key.name.to_string()],
+            None => vec![Arc::clone(&key.name)],
         };
         for name in names {
             queues.extend(topology.queue(&key.vhost, &name).map(|queue| (key, queue.id)));

@@ -16,6 +16,7 @@ use super::old::{OldBroker, OldSource};
 use super::rule::{self, Presence};
 use super::stored::Migration;
 use crate::migration::actions::Acting;
+use crate::migration::subscribers::Hold;
 use crate::migration::{Kind, Move, names, topics};
 use crate::stored::{Key, Owner};
 use crate::supervisor::Bridges;
@@ -164,8 +165,9 @@ impl Step<'_> {
         }
     }
 
-    /// What to do about `seen`, for which the rule says `ruled`.
-    fn change(&self, seen: &Seen<'_>, ruled: Direction) -> Option<Change> {
+    /// What to do about `seen`, for which the rule says `ruled`. If it `drains`, its backlog is moved
+    /// although it has no consumers here.
+    fn change(&self, seen: &Seen<'_>, ruled: Direction, drains: bool) -> Option<Change> {
         let (name, is_observed) = (&*seen.key.name, self.old.is_some());
         let current = seen.found.map(Move::direction);
         let is_stream = seen.old.is_some_and(|old| old.attention.contains(&Attention::Stream))
@@ -190,7 +192,7 @@ impl Step<'_> {
             _ if is_stream => Direction::Here,
             // Moving the messages of a retry queue would restart their timers.
             (Some(here), Some(old))
-                if self.is_draining
+                if drains
                     && !here.is_timer
                     && (old.messages != Some(0)
                         || is_client
@@ -249,6 +251,11 @@ impl Step<'_> {
         }
         keys.extend(more.iter().map(|name| Key::new(&migration.vhost, name)));
         let subscriptions = self.old.map_or(&[][..], |old| &old.subscriptions[..]);
+        if migration.is_activemq && self.old.is_some() {
+            self.bridges
+                .hold_subscriptions(&migration.vhost, Hold::Followed, subscriptions)
+                .await?;
+        }
         let receivers = local::receivers(shared, &topology, &keys, subscriptions).await?;
 
         let (now, hold) = (Instant::now(), Duration::from_secs(migration.hold_seconds));
@@ -266,7 +273,9 @@ impl Step<'_> {
             if let Some(found) = found {
                 found.set_followed(is_followed);
             }
-            let change = self.change(&seen, ruled).filter(|_| is_followed);
+            let drains =
+                self.is_draining && seen.old.is_some_and(|old| track.old_consumers(old, now) == 0);
+            let change = self.change(&seen, ruled, drains).filter(|_| is_followed);
             track.failed.take_if(|failed| Some(failed.0) != change);
             if track.failed.as_ref().is_none_or(|failed| now - failed.1 >= RETRY_AFTER) {
                 changes.extend(change.map(|change| (key, change)));
