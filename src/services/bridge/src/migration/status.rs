@@ -303,8 +303,12 @@ impl Bridges {
                 if scheduled.await.unwrap_or(true) {
                     return Some("scheduled messages may still arrive here".to_owned());
                 }
-                // One is the bridge back.
-                if self.queue(&each.forward.key.vhost, queue).await.is_ok_and(|it| it.consumers > 1)
+                // The bridge back is one, unless it has yielded.
+                let own = u32::from(!leg.meter.lock().is_yielding);
+                if self
+                    .queue(&each.forward.key.vhost, queue)
+                    .await
+                    .is_ok_and(|it| it.consumers > own)
                 {
                     return Some(
                         "it forwards to the old broker, but has consumers here".to_owned(),
