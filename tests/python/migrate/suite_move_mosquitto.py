@@ -149,4 +149,4 @@ def test_sleeping_devices_and_retained_messages_keep_mosquitto_on(old, new):
     start(new, old)
     new.wait_idle("#")
     with subscriber(new):
-        assert "0 of them imported" in new.migrate("status", "--switch-off")
+        assert "0 of them imported" in new.migrate("status", "--switch-off", status=1)
