@@ -34,7 +34,7 @@ pub(super) fn describe_drift(drift: &Drift) -> Option<String> {
     (!drift.is_empty()).then(|| lines.join("\n"))
 }
 
-fn describe(one: &SwitchOff) -> String {
+pub(super) fn describe(one: &SwitchOff) -> String {
     let mut lines =
         vec![format!("Can {} be switched off? {}", cell(&one.broker), cell(&one.answer))];
     for (title, items) in [("Remaining", &one.blockers), ("Not checked", &one.unchecked)] {

@@ -2,6 +2,7 @@
 //!
 //! A move has the bridge `move.NAME` from the old broker, and after a rollback `rollback.NAME` in the
 //! other direction. They are ordinary bridges with the key `migration`, and all that is stored of it.
+//! `follow` sets the directions of all moves from one broker.
 
 mod actions;
 pub(crate) mod address;
@@ -9,6 +10,7 @@ pub(crate) mod compare;
 mod definitions;
 pub(crate) mod fingerprints;
 mod finished;
+pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod itself;
 pub(crate) mod losses;
