@@ -1,13 +1,18 @@
 //! What is left at RabbitMQ, in all its virtual hosts.
 
-use isthmus_api::migrations::OldClientRole;
+use std::time::Duration;
+
+use isthmus_api::migrations::{OldClient, OldClientRole};
 use serde_json::Value as Json;
+use tokio::time::{Instant, sleep};
 
 use super::{Check, Moves, Report, counted};
 use crate::definition::Uri;
 use crate::migration::survey::{Management, rabbitmq};
 use crate::migration::{Kind, Move};
 use crate::supervisor::Shared;
+
+const LISTED_WITHIN: Duration = Duration::from_secs(12);
 
 /// How the plugins name the queues of subscriptions.
 const SUBSCRIPTION_PREFIXES: [&str; 2] = ["mqtt-subscription-", "stomp-subscription-"];
@@ -62,6 +67,22 @@ fn check_delayed(exchange: &Json, report: &mut Report) {
 }
 
 /// Returns the names of the virtual hosts.
+/// The client of each connection, or `None` for one from Isthmus. RabbitMQ lists the check's own
+/// connection only with its next statistics.
+async fn clients(api: &Management<'_>) -> Result<Vec<Option<OldClient>>, String> {
+    let deadline = Instant::now() + LISTED_WITHIN;
+    loop {
+        let path = "connections?columns=user,peer_host,peer_port,client_properties";
+        let all = rabbitmq::list(api, path).await?;
+        let all =
+            Vec::from_iter(all.iter().map(|it| rabbitmq::client(OldClientRole::Publisher, it)));
+        if all.contains(&None) || Instant::now() >= deadline {
+            return Ok(all);
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
 pub(super) async fn check(
     shared: &Shared,
     vhost: &str,
@@ -70,15 +91,16 @@ pub(super) async fn check(
     report: &mut Report,
 ) -> Result<Vec<String>, String> {
     let api = Management::new(shared, vhost, uri)?;
-    let (user, overview, connections, queues, exchanges, vhosts) = tokio::try_join!(
+    let failed = |problem: String| format!("the management API at {uri}: {problem}");
+    let clients = clients(&api).await.map_err(failed)?;
+    let (user, overview, queues, exchanges, vhosts) = tokio::try_join!(
         api.ask("api", "whoami", None),
         api.ask("api", "overview", None),
-        rabbitmq::list(&api, "connections?columns=user,peer_host,peer_port,client_properties"),
         rabbitmq::list(&api, "queues?columns=name,vhost,messages"),
         rabbitmq::list(&api, "exchanges?columns=name,vhost,type,messages_delayed"),
         rabbitmq::list(&api, "vhosts?columns=name"),
     )
-    .map_err(|problem| format!("the management API at {uri}: {problem}"))?;
+    .map_err(failed)?;
     let is_administrator = match &user["tags"] {
         Json::Array(tags) => tags.iter().any(|tag| tag == "administrator"),
         // Before RabbitMQ 3.9.
@@ -90,8 +112,6 @@ pub(super) async fn check(
                 .unknown(check, "the management user needs the tag administrator to see them all");
         }
     }
-    let clients = connections.iter().map(|it| rabbitmq::client(OldClientRole::Publisher, it));
-    let clients: Vec<_> = clients.collect();
     report.expect_moves(clients.contains(&None));
     for client in clients.iter().flatten() {
         report.connected(client);
