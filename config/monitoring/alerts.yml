@@ -230,11 +230,11 @@ groups:
           summary: "Bridges that are falling behind, or paused with a backlog: {{ $value }}"
           description: *details
       - alert: IsthmusMigrationNeedsAttention
-        expr: isthmus_findings{kind=~"migration_failing|migration_needs_operator", severity!="note"} > 0
+        expr: isthmus_findings{kind=~"migration_failing|migration_needs_operator|migration_drift", severity!="note"} > 0
         for: 5m
         labels: *by_severity
         annotations:
-          summary: "Problems that keep messages from following their consumers in a migration: {{ $value }}"
+          summary: "Problems in a migration from another broker: {{ $value }}"
           description: *details
       - alert: IsthmusFederationLinksFailing
         expr: isthmus_findings{kind=~"federation_refused|federation_failing", severity!="note"} > 0

@@ -35,4 +35,4 @@ def test_the_migration_page(tmp_path):
             check=True,
         )
         old.wait_count(MARKUP, 7)
-        assert [move["name"] for move in new.api("GET", "migrations")] == [MARKUP]
+        assert new.api("GET", "migration")["state"] == "finished"
