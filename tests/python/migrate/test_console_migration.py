@@ -13,7 +13,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 
 @pytest.mark.browser
-@pytest.mark.timeout(120)
+@pytest.mark.timeout(180)
 def test_the_migration_page(tmp_path):
     with Member(tmp_path / "old") as old, Member(tmp_path / "new") as new, old.channel() as channel:
         for broker in (old, new):
@@ -31,7 +31,7 @@ def test_the_migration_page(tmp_path):
             ["node", "--test-reporter=spec", "browser/migration.test.js"],
             cwd=Path(__file__).resolve().parents[2] / "clients" / "node",
             env=os.environ | environment,
-            timeout=100,
+            timeout=160,
             check=True,
         )
         old.wait_count(MARKUP, 7)

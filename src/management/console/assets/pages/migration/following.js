@@ -156,8 +156,9 @@ export function migrationSection() {
 
   /** Returns the queues that it shows. */
   async function refresh() {
-    /** @type {Api.MigrationStatus | null} */
-    const migration = await get('migration').catch((error) => {
+    /** @type {Promise<Api.MigrationStatus | null>} */
+    const latest = get('migration')
+    const migration = await latest.catch((error) => {
       // The leader has an earlier release.
       if (error instanceof ApiError && error.status === 404) return null
       throw error
