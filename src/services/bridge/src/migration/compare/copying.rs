@@ -27,11 +27,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(15);
 /// When and why copies have failed.
 pub(super) type Failures = BTreeMap<Id, (Instant, String)>;
 
-pub(crate) struct Synced {
-    /// The applications' durable queues that exist at both brokers.
-    pub(crate) queues: BTreeSet<String>,
-}
-
 /// Creates objects with the permissions of the move's owner here, and of its login there.
 struct Writer<'a> {
     pair: &'a Pair<'a>,
@@ -140,20 +135,14 @@ async fn remember(pair: &Pair<'_>, compared: &Comparison) -> Result<(), CommandE
 impl Bridges {
     /// Copies the new definitions between the brokers of the move `cx`. Calls for one virtual host
     /// must not overlap.
-    pub(crate) async fn sync_definitions(&self, cx: &Context) -> Result<Synced, String> {
+    pub(crate) async fn sync_definitions(&self, cx: &Context) -> Result<(), String> {
         let pair = Pair::of(cx);
         let mut compared = self.compare(&pair).await?;
         let earlier = std::mem::take(&mut compared.failures);
         copy(&pair, &mut compared, &earlier).await;
         remember(&pair, &compared).await.map_err(|error| error.to_string())?;
-        let at_both = compared.old.0.keys().filter(|id| compared.here.0.contains_key(*id));
-        let queues = at_both.filter_map(|id| match id {
-            Id::Queue(name) => Some(name.to_string()),
-            _ => None,
-        });
-        let synced = Synced { queues: queues.collect() };
         self.shared.comparisons.store_synced(&pair, compared);
-        Ok(synced)
+        Ok(())
     }
 
     /// How many definitions [`Bridges::sync_definitions`] would create here, and at the old broker.

@@ -229,11 +229,6 @@ impl Bridges {
         cache.store(&pair, summary)
     }
 
-    /// The recent drift between the brokers of the move `cx`.
-    pub(crate) async fn drift_of(&self, cx: &Context) -> Drift {
-        self.summary(cx).await.drift.clone()
-    }
-
     /// The drift as it is now.
     pub(super) async fn fresh_drift(&self, pair: &Pair<'_>) -> Drift {
         match self.compare(pair).await {

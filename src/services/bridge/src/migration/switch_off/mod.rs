@@ -13,10 +13,10 @@ use isthmus_api::migrations::{
     MoveState, OldClient, SwitchOff, SwitchOffAnswer, SwitchOffCheck as Check, SwitchOffItem,
 };
 
-use super::Move;
 use super::compare::OldConnection;
 use super::finished::Finished;
 use super::survey::Product;
+use super::{Kind, Move};
 use crate::definition::Input;
 use crate::supervisor::Bridges;
 
@@ -115,7 +115,13 @@ fn check_move(each: &Move, is_quiet: bool, report: &mut Report) {
         // The old broker does not report what is left for a topic's or a stream's move.
         MoveState::Forwarding => "is still receiving messages".to_owned(),
         MoveState::Moving => "is still transferring its backlog".to_owned(),
-        MoveState::Paused if each.forward.meter.lock().is_followed => return,
+        // The follower pauses a move without a direction. Its backlog is checked, except a stream's.
+        MoveState::Paused
+            if each.forward.meter.lock().is_followed
+                && !matches!(status.kind, Kind::Stream | Kind::Topic) =>
+        {
+            return;
+        }
         MoveState::Paused => "is paused".to_owned(),
         MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
         MoveState::Prepared | MoveState::RollingBack | MoveState::RolledBack => {
