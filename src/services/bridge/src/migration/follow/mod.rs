@@ -219,7 +219,7 @@ impl Bridges {
                     return Err("it does not exist here; create it".to_owned());
                 }
                 let cx = self.template(&migration, &*user, &vhost).await;
-                self.sync_definitions(&cx.map_err(|error| error.to_string())?).await.map(drop)
+                self.sync_definitions(&cx.map_err(|error| error.to_string())?).await
             };
             first = first.and(copied.await.map_err(|error| format!("vhost '{vhost}': {error}")));
         }
