@@ -80,12 +80,12 @@ def test_finishing_everything_waits_for_the_whole_broker(old: Member, new: Membe
     }
     old.api("POST", "exchanges/shop/amq.default/publish", message)
     with old.channel():
-        until(
-            answer, lambda it: {each["check"] for each in it["blockers"]} == {"clients", "backlogs"}
-        )
+        checks = {"clients", "backlogs", "moves"}
+        until(answer, lambda it: {each["check"] for each in it["blockers"]} == checks)
         refusal = cli.migrate("finish", "--all", status=1)
     assert "Pika" in refusal
     assert "queue 'orders' in vhost 'shop' has 1 message and no move" in refusal
+    assert "queue 'orders' exists only at the old broker" in refusal
     old.api("DELETE", "vhosts/shop")
     until(answer, lambda it: it["answer"] == "yes")
     assert "Not checked" in cli.migrate("status", "--switch-off")

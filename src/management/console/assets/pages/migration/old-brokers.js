@@ -28,10 +28,13 @@ const strandedNotice = ({ from, stranded }) => notice('warning', el('b', {}, `Me
 /** @param {Api.MoveStatus[]} moves */
 const onePerBroker = (moves) => [...new Map(moves.map((move) => [move.from, move])).values()]
 
+/** @param {Api.Drift[]} all */
+const onePerVhost = (all) => [...new Map(all.map((drift) => [`${drift.broker} ${drift.vhost}`, drift])).values()]
+
 /** @param {Api.MoveStatus[]} moves @param {number} [limit] of the publishers listed for each old broker */
 export const oldBrokerNotices = (moves, limit = Infinity) => [
   ...[...new Set(moves.flatMap((move) => move.losses ?? []))].map((text) => notice('danger', el('b', {}, 'Messages may be lost'), el('p', {}, text))),
-  ...[...new Map(moves.flatMap(({ drift }) => drift ? [[JSON.stringify([drift.broker, drift.vhost]), drift]] : [])).values()].map(driftNotice),
+  ...onePerVhost(moves.flatMap((move) => move.drift ?? [])).map(driftNotice),
   ...onePerBroker(moves.filter((move) => move.stranded?.length)).map(strandedNotice),
   ...[...new Set(moves.flatMap((move) => move.warnings ?? []))].map((text) => notice('warning', el('p', {}, withoutOptions(text)))),
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),
