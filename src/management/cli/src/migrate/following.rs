@@ -140,7 +140,14 @@ pub(super) fn print(broker: &Broker, status: &Reply<MigrationStatus>) {
     if status.queues.is_empty() {
         return;
     }
-    let text = table!(&status.queues, |one| {
+    // Frameworks such as Celery declare dozens of idle queues.
+    let mut queues: Vec<_> = status.queues.iter().collect();
+    queues.sort_by_key(|it| {
+        let consumers = it.consumers_here.max(it.consumers_old) > Some(0);
+        let messages = it.messages_here.max(it.messages_old) > Some(0);
+        !consumers && !messages && it.direction == FollowDirection::None
+    });
+    let text = table!(queues, |one| {
         "vhost" => one.vhost,
         "name" => one.name,
         "forwarded to" => match one.direction {

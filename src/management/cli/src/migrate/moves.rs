@@ -343,6 +343,13 @@ pub(super) fn finish(broker: &Broker, args: &FinishArgs) -> Result<(), ManageErr
     {
         return following::finish(broker, args.force);
     }
+    if args.chosen.names.is_empty() && !args.chosen.all {
+        let text = match args.chosen.vhost {
+            Some(_) => "name a queue, or use --all",
+            None => "no migration is running; to finish moves, name a queue, or use --all",
+        };
+        return Err(ManageError::Usage(text.to_owned()));
+    }
     if args.chosen.all && !args.force {
         switch_off::require(broker, args.chosen.vhost())?;
     }

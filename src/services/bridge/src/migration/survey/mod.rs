@@ -147,7 +147,7 @@ impl<'a> Management<'a> {
             StatusCode::OK => serde_json::from_slice(response.body())
                 .map_err(|_| "the response is not JSON; check the URI".to_owned()),
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(format!(
-                "{status}; check the user and its password (ISTHMUS_MANAGEMENT_PASSWORD)"
+                "{status}; check the user and its password (ISTHMUS_MANAGEMENT_PASSWORD, if it has its own)"
             )),
             status => Err(format!("{status}; check the URI and the virtual host")),
         }
