@@ -124,6 +124,9 @@ fn check_move(each: &Move, is_quiet: bool, report: &mut Report) {
         }
         MoveState::Paused => "is paused".to_owned(),
         MoveState::Failing => format!("is failing: {}", status.reason.unwrap_or_default()),
+        _ if each.forward.meter.lock().is_followed => {
+            "forwards to the old broker until no application uses that broker".to_owned()
+        }
         MoveState::Prepared | MoveState::RollingBack | MoveState::RolledBack => {
             "forwards to the old broker; move it once its consumers are here".to_owned()
         }
