@@ -45,7 +45,11 @@ fn restore(
     for entry in entries(fields.headers) {
         match (entry.name, before.remove(entry.name)) {
             // Only a name that a broker has verified becomes the property, never one from a header.
-            (b"isthmus-user-id", None) if trusts_user_id => fields.user_id = Some(entry.value),
+            (b"isthmus-user-id", None)
+                if trusts_user_id && original.user_id == Some(entry.value) =>
+            {
+                fields.user_id = original.user_id
+            }
             (b"isthmus-message-id", None) if is_binary(&properties.message_id) => {
                 fields.message_id = original.message_id
             }
@@ -83,5 +87,14 @@ mod tests {
         let untrusted = encode(&message, false);
         assert_eq!(Fields::read(&untrusted).map(|fields| fields.user_id), Ok(None));
         assert_eq!(to_neutral(&untrusted), message.properties);
+    }
+
+    #[test]
+    fn a_repeated_header_does_not_become_the_user_id() {
+        let headers = b"\x0fisthmus-user-idS\x00\x00\x00\x05admin".repeat(2);
+        let original = Fields { headers: Some(&headers), ..Fields::default() }.write();
+        let head = Some((EncodingId::AMQP_0_9_1, original.clone().into()));
+        let message = Message { properties: to_neutral(&original), head, ..Message::default() };
+        assert_eq!(Fields::read(&encode(&message, true)).map(|fields| fields.user_id), Ok(None));
     }
 }

@@ -225,7 +225,8 @@ impl Acting<'_> {
         let (bridges, queue) = (self.bridges, Arc::<str>::from(format!("bridge.{bridge}")));
         let is_defined =
             matches!(action, Action::Define(_) | Action::Prepare { .. } | Action::Delete);
-        if bridge.contains(super::names::TOPIC) {
+        let is_topic = bridge.contains(super::names::TOPIC);
+        if is_topic {
             let closes = matches!(action, Action::Drain | Action::Delete);
             let reopens = matches!(action, Action::Define(_) | Action::Resume);
             // What a relay takes from now on would be deleted with it, and reach no moved queue.
@@ -236,7 +237,12 @@ impl Acting<'_> {
             bridges.update_topic_moves(self.vhost, change).await?;
         }
         bridges.act(self.user, self.operator, (self.vhost, bridge), action).await?;
-        if is_defined { bridges.update_topic_moves(self.vhost, |_| {}).await } else { Ok(()) }
+        let has_topics = is_topic || bridges.shared.setting(&TopicMoves::key(self.vhost)).is_some();
+        if is_defined && has_topics {
+            bridges.update_topic_moves(self.vhost, |_| {}).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Refuses to finish a move that messages published here still have to pass through.

@@ -59,7 +59,7 @@ pub(crate) async fn ensure_signing_key(cx: &Context) -> Result<(), CommandError>
     cx.shared.broker.operator().await?.set(secret_key(cx), Some(table)).await
 }
 
-fn entries<'h>(fields: Fields<'h>) -> impl Iterator<Item = Entry<'h>> {
+fn entries(fields: Fields<'_>) -> impl Iterator<Item = Entry<'_>> {
     Entries::new(fields.headers.unwrap_or_default()).map_while(Result::ok)
 }
 
@@ -78,10 +78,8 @@ fn signature(key: &hmac::Key, user: &[u8], queue: &str, fields: Fields<'_>, body
     let mut headers: Vec<_> =
         entries(fields).filter(|it| !is_unsigned(it)).map(|it| it.raw).collect();
     headers.sort_unstable();
-    // Its interceptor sets the timestamp, and dead-lettering removes the expiration.
-    let (expiration, timestamp_s, delivery_mode) = (None, None, None);
-    let properties =
-        Fields { headers: None, expiration, timestamp_s, delivery_mode, ..fields }.write();
+    // Dead-lettering removes the expiration.
+    let properties = Fields { headers: None, expiration: None, ..fields }.write();
     let mut context = hmac::Context::with_key(key);
     for part in [user, queue.as_bytes(), &properties[..], body].into_iter().chain(headers) {
         context.update(&(part.len() as u64).to_be_bytes());
