@@ -17,6 +17,8 @@ use tracing::Instrument;
 use crate::aws::outbound::late_ids;
 use crate::config::Config;
 use crate::meter::{Meter, State};
+use crate::migration::compare::Comparisons;
+use crate::migration::follow::{Follower, Following};
 use crate::migration::rehearsal::Rehearsals;
 use crate::migration::survey::Surveys;
 use crate::remote::Trust;
@@ -48,6 +50,7 @@ pub(crate) struct Shared {
     /// Held while a part of an MQTT import is stored.
     pub(crate) importing: tokio::sync::Mutex<()>,
     pub(crate) surveys: Surveys,
+    pub(crate) comparisons: Comparisons,
 }
 
 impl Shared {
@@ -100,6 +103,8 @@ impl LeaderService for Supervisor {
             let mut swept_at = Instant::now();
             loop {
                 self.0.reconcile(None);
+                // If this fails, the next round tries again.
+                self.0.review_topic_moves().await.ok();
                 if swept_at.elapsed() >= SWEEP_INTERVAL {
                     late_ids::remove_expired(&self.0.shared).await.ok();
                     swept_at = Instant::now();
@@ -124,6 +129,7 @@ impl LeaderService for Supervisor {
 pub struct Bridges {
     pub(crate) shared: Arc<Shared>,
     pub(crate) rehearsals: Rehearsals,
+    pub(crate) following: Following,
     /// Whether this node serves clients; set by [`Bridges::start`].
     serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
@@ -153,10 +159,12 @@ impl Bridges {
             changing: tokio::sync::Mutex::default(),
             importing: tokio::sync::Mutex::default(),
             surveys: Surveys::default(),
+            comparisons: Comparisons::default(),
         };
         Bridges {
             shared: Arc::new(shared),
             rehearsals: Rehearsals::default(),
+            following: Following::default(),
             serves: OnceLock::new(),
             slots: Mutex::new(Some(BTreeMap::new())),
             replaced: Mutex::default(),
@@ -172,7 +180,8 @@ impl Bridges {
     /// declare a queue that the first definitions declare with other arguments.
     pub fn start(self: Arc<Self>, runner: &mut ServiceRunner, serves: watch::Receiver<bool>) {
         self.serves.get_or_init(|| serves.clone());
-        runner.start_when(serves, Supervisor(self));
+        runner.start_when(serves.clone(), Supervisor(Arc::clone(&self)));
+        runner.start_when(serves, Follower(self));
     }
 
     /// Stops all bridges for good, after they have settled what is under way.

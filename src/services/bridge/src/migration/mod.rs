@@ -2,18 +2,24 @@
 //!
 //! A move has the bridge `move.NAME` from the old broker, and after a rollback `rollback.NAME` in the
 //! other direction. They are ordinary bridges with the key `migration`, and all that is stored of it.
+//! `follow` sets the directions of all moves from one broker.
 
 mod actions;
 pub(crate) mod address;
+pub(crate) mod compare;
 mod definitions;
 pub(crate) mod fingerprints;
+mod finished;
+pub(crate) mod follow;
 pub(crate) mod import;
 pub(crate) mod itself;
+pub(crate) mod losses;
 mod message_ids;
 pub(crate) mod rehearsal;
 mod retained;
 mod start;
 mod status;
+mod subscribers;
 pub(crate) mod survey;
 mod switch_off;
 pub(crate) mod tally;
