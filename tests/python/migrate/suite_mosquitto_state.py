@@ -129,7 +129,8 @@ def test_copies_keep_their_qos_and_outlast_the_old_brokers_state(tmp_path: Path)
             sender.publish("s/5000", b"5000", 0, retain=True)
         new.wait_taken("#", "forward", 5001)
         new.wait_idle("#")
-        new.migrate("finish", "--all")
+        assert "lost the move's session" in new.migrate("finish", "--all", status=1)
+        new.migrate("finish", "#")
         with connect(new) as reader:
             reader.subscribe("s/#")
             found = {int(each.payload): each.qos for each in backlog(reader, "s")}
