@@ -28,7 +28,10 @@ impl Router<'_> {
             Relay::Upstream => self.route(Arrival::Federated, vhost, batch, record, queues),
             Relay::MovedTopic => {
                 let route = self.route(Arrival::Rerouted, vhost, batch, record, queues);
-                self.skip_moved_queues(vhost, true, queues);
+                // The move of durable subscriptions names their queues, through the default exchange.
+                if !batch.exchange(&batch.records[record]).is_empty() {
+                    self.skip_moved_queues(vhost, true, queues);
+                }
                 return route;
             }
             Relay::MeshExchange => self.route_again(vhost, batch, record, queues),
