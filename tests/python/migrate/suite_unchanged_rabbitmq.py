@@ -579,10 +579,10 @@ def test_a_competing_consumer_causes_no_duplicates(old: RabbitMq, new: NewBroker
     assert sorted(it["n"] for it in straggler.got + moved) == list(range(count))
 
 
-def test_pauses_cause_no_redeliveries(old: RabbitMq, new: NewBroker) -> None:
-    """With its limit of 0, the queue would drop a message that is read twice or returned."""
-    queue, count = declare(QUORUM | {"x-delivery-limit": 0}, old), 20_000
-    channel_of(new).queue_declare(queue, durable=True)
+def test_pauses_cause_no_duplicates(old: RabbitMq, new: NewBroker) -> None:
+    """With a delivery limit below 5, the move runs only if it reads each message once."""
+    queue, count = declare(QUORUM | {"x-delivery-limit": 4}, old), 20_000
+    channel_of(new).queue_declare(queue, durable=True, arguments=QUORUM | {"x-delivery-limit": 4})
     fill(old, queue, count)
     with Worker(new, queue, prefetch=1000) as worker:
         new.migrate("move", queue, "--detach", *source(old), "--option=src-prefetch-count=200")
@@ -592,8 +592,10 @@ def test_pauses_cause_no_redeliveries(old: RabbitMq, new: NewBroker) -> None:
             new.wait(queue, lambda _: "paused" in new.run("bridges"))
             new.run("bridges", "resume", f"move.{queue}")
         new.wait(queue, lambda _: len(worker.got) >= count, 300)
-        new.wait_idle(queue)
-    assert worker.got == [{"n": number} for number in range(count)]
+        marked = new.wait_idle(queue)["forward"]["marked"]
+    assert sorted(it["n"] for it in worker.got) == list(range(count))
+    assert marked < 200, "prefetched messages were returned"
+    print(f"{marked} marked")
 
 
 def test_a_consumer_of_another_protocol_ends_the_single_read(old: RabbitMq, new: NewBroker) -> None:

@@ -30,6 +30,10 @@ impl Consumer {
         Consumer { overlaps, ..Consumer::default() }
     }
 
+    pub(super) fn is_active(&self) -> bool {
+        self.active.is_some()
+    }
+
     pub(super) fn cancel(&mut self, connection: &mut Connection) {
         if let Some((tag, _)) = self.active.take() {
             connection.send(method::CANCEL, &[Name(&tag), Bits(0)]);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use isthmus_amqp091::client::method::Argument::{Bits, Fields, Name};
 use isthmus_amqp091::client::method::{self, CHANNEL, TICKET};
@@ -12,6 +13,7 @@ use isthmus_amqp091::codec::deliver;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::convert::to_neutral;
 use isthmus_model::{EncodingId, Table};
+use tokio::time::{Instant, sleep_until};
 
 use super::connection::{Connection, QueueKind};
 use super::consumer::Consumer;
@@ -30,6 +32,10 @@ const REBIND_TICKS: u64 = 60;
 /// So many acknowledgements are confirmed at once, without waiting for the next second.
 const UNCONFIRMED_MAX: usize = 2_000;
 
+/// How long a stopping move with a backlog waits for its window to fill. A quorum queue takes back
+/// the deliveries that are under way when a consumer is cancelled, and counts them.
+const FILL_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Bits of `queue.bind` and of `queue.delete`.
 const NO_WAIT: u8 = 1;
 const IF_UNUSED: u8 = 1;
@@ -41,8 +47,10 @@ struct AmqpSource {
     kind: QueueKind,
     window: Window,
     is_started: bool,
-    /// Whether its consumer has ended for good. Acknowledgements then wait for the end.
+    /// Whether it is about to be closed. Acknowledgements then wait for the end.
     is_stopping: bool,
+    /// When its consumer is then cancelled at the latest.
+    cancel_at: Instant,
     /// Whether it relies on all local consumers using AMQP 0-9-1.
     reads_once: bool,
     consumer: Consumer,
@@ -135,6 +143,7 @@ pub(crate) async fn open(
         window: Window::Full,
         is_started: false,
         is_stopping: false,
+        cancel_at: Instant::now(),
         reads_once,
         consumer: Consumer::default(),
         position,
@@ -267,7 +276,7 @@ impl AmqpSource {
     }
 
     fn has_outstanding_deliveries(&self) -> bool {
-        self.consumer.is_cancelling || self.consumer.unacknowledged > 0
+        self.consumer.is_active() || self.consumer.is_cancelling || self.consumer.unacknowledged > 0
     }
 
     fn ask_for_confirmation(&mut self) {
@@ -345,6 +354,9 @@ impl Source for AmqpSource {
                             ids = Position::confirmed(self.position.as_mut()) => {
                                 return Ok(Received::Confirmed(ids?));
                             }
+                            () = sleep_until(self.cancel_at), if self.is_stopping && self.consumer.is_active() => {
+                                self.consumer.cancel(&mut self.connection);
+                            }
                             moved = self.connection.wire.exchange(self.unread.has_room()) => moved?,
                         },
                     },
@@ -354,8 +366,13 @@ impl Source for AmqpSource {
     }
 
     fn stop_intake(&mut self) -> bool {
-        self.is_stopping = true;
-        self.consumer.cancel(&mut self.connection);
+        if !std::mem::replace(&mut self.is_stopping, true) {
+            self.cancel_at = Instant::now() + FILL_TIMEOUT;
+        }
+        let window = usize::from(self.window.size(self.cx.definition.prefetch));
+        if self.backlog == 0 || self.consumer.unacknowledged + self.accepted.len() >= window {
+            self.consumer.cancel(&mut self.connection);
+        }
         // A stream counts no deliveries.
         self.counts_deliveries && self.has_outstanding_deliveries()
     }
