@@ -78,10 +78,13 @@ def test_pausing_stages_changes_no_result(sql: Client, name: str, seed: int) -> 
 
 @pytest.mark.parametrize("forwarder", ["query", "bridge"])
 def test_a_sharded_backlog_is_forwarded_in_order(sql: Client, name: str, forwarder: str) -> None:
-    shards, random = sql.create_super_stream(f"{name}.raw", 4), Random(0)
+    path, random = f"data-streams/%2F/{name}.raw", Random(0)
+    sql.api("PUT", path, {"shards": 4})
     records = [{"s": str(n)} for n in range(3000)]
     for first in range(0, len(records), 100):
-        sql.publish(random.choice(shards), records[first : first + 100])
+        sql.publish(f"key-{random.random()}", records[first : first + 100], f"{name}.raw")
+        if first == 1000:
+            sql.api("POST", f"{path}/split", {"shard": 0})
         time.sleep(0.002)
     sql.create_stream(name)
     if forwarder == "query":

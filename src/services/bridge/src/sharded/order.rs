@@ -15,7 +15,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Live records do not wait for the next poll of a shard that had none.
 const POLL_SLACK_MS: u64 = 2_000;
 
-/// A read that is under way.
+/// Stands for the children of the shards that have ended. No shard has this ID.
+const CHILDREN: &str = "";
+
+/// A read that is under way, or is about to be.
 struct Awaited {
     /// It returns no record that arrived before this time.
     from_ms: u64,
@@ -30,6 +33,15 @@ impl ArrivalOrder {
     /// Nothing is known of the next records of `shard`.
     pub(super) fn start(&mut self, shard: &Arc<str>) {
         self.0.insert(Arc::clone(shard), Awaited { from_ms: 0, deadline: None });
+    }
+
+    /// The children of a shard cannot start until its end is stored, and their records come next.
+    pub(super) fn await_children(&mut self) {
+        self.start(&CHILDREN.into());
+    }
+
+    pub(super) fn children_have_started(&mut self) {
+        self.0.remove(CHILDREN);
     }
 
     /// Notes what is left of a shard's last read.

@@ -121,6 +121,9 @@ impl ShardedSource {
         for (shard, from) in self.tracker.start_shards() {
             self.read(shard, from);
         }
+        if let Some(order) = self.order.as_mut().filter(|_| !self.tracker.awaits_children()) {
+            order.children_have_started();
+        }
     }
 
     fn follow(&mut self, listing: Listing) -> Result<(), Failure> {
@@ -178,6 +181,9 @@ impl ShardedSource {
         }
         if let Some(order) = &mut self.order {
             order.update(shard, fetched);
+            if fetched.records.is_empty() && fetched.is_end && self.tracker.awaits_children() {
+                order.await_children();
+            }
         }
         self.readers.proceed(read);
         messages

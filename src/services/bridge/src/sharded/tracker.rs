@@ -245,6 +245,15 @@ impl Tracker {
         self.shards.iter().any(|(id, shard)| has_ended(shard) && !parents.contains(id))
     }
 
+    /// Whether a shard will start without any further record being forwarded.
+    pub(super) fn awaits_children(&self) -> bool {
+        let has_ended = |id: &Arc<str>| {
+            self.shards.get(id).is_none_or(|it| matches!(it.phase, Phase::Ended | Phase::Finished))
+        };
+        let mut waiting = self.shards.values().filter(|shard| shard.phase == Phase::Waiting);
+        waiting.any(|shard| shard.parents.iter().all(has_ended)) || self.lacks_children()
+    }
+
     /// Takes up to `room` messages for the pump from a read of the shard `id`.
     pub(super) fn hand_over(
         &mut self,

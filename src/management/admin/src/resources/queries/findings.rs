@@ -15,7 +15,7 @@ const MEMORY: Duration = Duration::from_secs(15 * 60);
 /// Longer than the default idle timeout, which ends most stalls.
 const STALL_GRACE: Duration = Duration::from_secs(90);
 
-/// A growing hash table briefly needs more memory than it keeps.
+/// Of the limit, for the memory and one more copy of the state. Closing a window needs that.
 const MEMORY_PERCENT: u64 = 60;
 
 #[derive(Debug, Default)]
@@ -75,10 +75,14 @@ impl Checks {
                 finding(Kind::QueryStalled, "has a stalled watermark", reason, advice)
                     .after(STALL_GRACE)
             }));
-            let percent = query.memory_bytes.saturating_mul(100) / query.memory_limit_bytes.max(1);
-            found.extend((percent >= MEMORY_PERCENT).then(|| {
-                let limit = query.memory_limit_bytes >> 20;
-                let reason = format!("It uses {percent}% of {limit} MiB, and fails at the limit.");
+            let (used, limit) = (query.memory_bytes, query.memory_limit_bytes);
+            let needed = used.saturating_add(query.state_bytes.min(used));
+            found.extend((needed > limit / 100 * MEMORY_PERCENT).then(|| {
+                let [used, needed, limit] = [used, needed, limit].map(|bytes| bytes >> 20);
+                let reason = format!(
+                    "It uses {used} MiB, can briefly need {needed} MiB or more, and fails at \
+                     {limit} MiB."
+                );
                 let advice = "Raise the limit with `isthmus queries update --memory-limit`, which \
                               keeps the state, or shorten its windows or 'over.state-ttl'.";
                 finding(Kind::QueryMemory, "is near its memory limit", reason, advice)

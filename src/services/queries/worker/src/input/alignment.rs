@@ -89,14 +89,15 @@ pub fn update(inputs: &mut [Input]) {
     }
 }
 
-/// The partition without a backlog that holds a watermark furthest behind its peers. While a backlog
-/// waits for it, they cannot get far ahead.
+/// The partition that holds a watermark furthest behind its peers. While their backlog waits for it,
+/// they cannot get far ahead.
 pub fn stall(inputs: &[Input], is_waiting: impl Fn(usize) -> bool) -> Option<Stall> {
     let stalls = inputs.iter().enumerate().filter_map(|(at, input)| {
         let newest = partitions(inputs, input).map(|it| it.newest.event).max()?;
-        let slowest = input.progress.quiet().min_by_key(|it| it.time())?;
+        let holding = input.progress.partitions.values().filter(|it| it.holds_watermark());
+        let slowest = holding.min_by_key(|it| it.time())?;
         let behind = newest.saturating_sub(slowest.time());
-        let is_stalled = behind > if is_waiting(at) { DRIFT_MS } else { STALL_MS };
+        let is_stalled = behind > drift(inputs, input) + if is_waiting(at) { 0 } else { STALL_MS };
         is_stalled.then_some((behind, input, slowest))
     });
     let (behind, input, partition) = stalls.max_by_key(|(behind, ..)| *behind)?;

@@ -229,7 +229,8 @@ impl Input {
         let defers_future = self.usage.table.options.defers_future;
         let Progress { watermarks, partitions, clocks, delay, .. } = &mut self.progress;
         let partition = partitions.entry(id.to_owned()).or_default();
-        let stored_key = std::mem::take(&mut partition.newest_key);
+        let (stored_key, before) =
+            (std::mem::take(&mut partition.newest_key), partition.newest.event);
         let (mut newest_key, mut cuts) = (stored_key.as_str(), Vec::new());
         for (row, (&time, &at)) in times.iter().zip(&readable.records).enumerate() {
             let (key, arrival) = (records[at].key, records[at].time_ms as i64);
@@ -280,7 +281,7 @@ impl Input {
         let arrival = |row: usize| records[readable.records[row]].time_ms as i64;
         let newest = times.iter().copied().fold(i64::MIN, i64::max);
         let (arrivals, standing) =
-            ((arrival(0), arrival(times.len() - 1)), self.progress.standing(newest));
+            ((arrival(0), arrival(times.len() - 1)), self.progress.standing(newest, before));
         self.progress.partition(id).note_activity(arrivals, newest, standing);
         cuts
     }

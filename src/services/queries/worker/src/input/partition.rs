@@ -47,7 +47,8 @@ struct Behind {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Current,
-    BehindWatermark,
+    /// It is behind the watermark, or stands still while the others advance.
+    Behind,
     /// So far behind that its clock is probably not set.
     FarBehind,
 }

@@ -92,11 +92,14 @@ impl Progress {
         self.partitions.values_mut().for_each(|it| it.future = FutureTimes::default());
     }
 
-    pub fn standing(&self, time: i64) -> Standing {
-        if self.partitions.values().any(|it| it.newest.event > time + FAR_BEHIND_MS) {
+    /// Classifies the latest `time` of a partition's new records. It had reached `before`.
+    pub fn standing(&self, time: i64, before: i64) -> Standing {
+        let newest = self.partitions.values().map(|it| it.newest.event).max().unwrap_or(time);
+        let is_frozen = time <= before && newest > time + self.delay;
+        if newest > time + FAR_BEHIND_MS {
             Standing::FarBehind
-        } else if time < self.watermarks.event {
-            Standing::BehindWatermark
+        } else if time < self.watermarks.event || is_frozen {
+            Standing::Behind
         } else {
             Standing::Current
         }
@@ -147,14 +150,10 @@ impl Progress {
         self.partitions.values().filter(|it| it.has_readable_backlog()).map(Partition::time).min()
     }
 
-    /// The partitions that hold the watermark back and have nothing to read.
-    pub fn quiet(&self) -> impl Iterator<Item = &Partition> {
-        self.partitions.values().filter(|it| it.holds_watermark() && !it.has_backlog())
-    }
-
-    /// The lowest event time among them, if a backlog waits for it.
+    /// The lowest event time of the partitions that hold the watermark back and have nothing to read.
     pub fn slowest_quiet(&self) -> Option<i64> {
-        self.quiet().map(Partition::time).min().filter(|_| self.options.blocks_backlog)
+        let quiet = self.partitions.values().filter(|it| it.holds_watermark() && !it.has_backlog());
+        quiet.map(Partition::time).min().filter(|_| self.options.blocks_backlog)
     }
 
     /// After the quiet timeout, event time continues from the last record at the speed of the clock.

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::DataType;
 use datafusion_common::Result;
 use datafusion_expr::{EmitTo, GroupsAccumulator};
@@ -14,7 +14,7 @@ use datafusion_physical_expr::aggregate::AggregateFunctionExpr;
 use indexmap::IndexSet;
 
 use super::keys::RowCodec;
-use super::{Closing, Operator, Out, ROW_BYTES, batch};
+use super::{Closing, Operator, Out, ROW_BYTES, batch, next_batch};
 
 /// An aggregate function, and the columns that it takes.
 pub struct Call {
@@ -146,16 +146,22 @@ impl Operator for WindowAggregate {
 
     fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()> {
         for window in self.windows.values_mut() {
-            let mut columns = window.key_columns(&self.codec)?;
+            let mut states = Vec::new();
             let groups: Vec<usize> = (0..window.keys.len()).collect();
             // An accumulator hands its state over, so a new one takes it back.
             for (old, mut new) in window.accumulators.iter_mut().zip(accumulators(&self.calls)?) {
                 let state = old.state(EmitTo::All)?;
                 new.merge_batch(&state, &groups, groups.len())?;
                 *old = new;
-                columns.extend(state);
+                states.extend(state);
             }
-            write(0, batch(columns, groups.len())?)?;
+            let (mut keys, mut first) = (window.keys.iter().map(|key| &**key), 0);
+            while let Some(keys) = next_batch(&mut keys, |key| key.len()) {
+                let mut columns = self.codec.decode(keys.iter().copied())?;
+                columns.extend(states.iter().map(|state| state.slice(first, keys.len())));
+                write(0, batch(columns, keys.len())?)?;
+                first += keys.len();
+            }
         }
         Ok(())
     }

@@ -193,6 +193,13 @@ fn a_shard_with_a_slow_clock_becomes_idle() {
 }
 
 #[test]
+fn a_shard_with_a_frozen_clock_becomes_idle() {
+    let readings = |last: i64| (0..250).map(|at| (at, "", last.min(at))).collect();
+    let mut timeline = Timeline::new(vec![readings(250), readings(10)]);
+    assert_eq!(timeline.run(&script("", COUNT), 250)[1..], [60, 60, 60]);
+}
+
+#[test]
 fn an_import_beside_a_live_shard_is_waited_for() {
     let import = (0..200).map(|at| (at, "", 600 * at - 30 * DAY)).collect();
     let mut timeline = Timeline::new(vec![(0..200).map(|at| (at, "", at)).collect(), import]);
