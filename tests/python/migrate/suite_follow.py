@@ -66,7 +66,7 @@ def read(client, count):
 
 
 def test_activemq_topic_subscribers_move_in_any_order(tmp_path):
-    settings = {"listeners.stomp_dialect.any": "activemq"}
+    settings = {"listeners.stomp_dialect": '{ any = "activemq" }'}
     with OldActiveMq(tmp_path / "old") as old, NewBroker(tmp_path / "new", settings) as new:
         api, ports = Client(new.ports), (old.stomp_port, new.ports["any"])
         queue, topic = "Consumer.A.VirtualTopic.Orders", "/topic/VirtualTopic.Orders"
