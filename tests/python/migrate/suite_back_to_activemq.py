@@ -77,7 +77,7 @@ def test_a_durable_subscription_moves_after_prepare(
     old: OldActiveMq, new: NewBroker, tmp_path: Path
 ) -> None:
     jms = suite_move_activemq.Jms(tmp_path)
-    durable = ("topic://prices", "billing", "s")
+    durable = ("topic://prices", "billing", "s", "")
     jms.receive(old.url, *durable, quiet_ms=100)
     with Stomp(old.stomp_port) as screen:
         screen.subscribe("/topic/prices")
