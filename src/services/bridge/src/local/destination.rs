@@ -121,7 +121,7 @@ pub(crate) fn first_run<'m>(
     let rewrites = LazyCell::new(|| cx.shared.broker.format().in_use >= FORMAT_4);
     let mut encodings = messages.into_iter().map(|message| match &message.head {
         Some((id, _)) if message.keeps_head || *id == EncodingId::AMQP_1_0 => *id,
-        _ if qos0::applies(cx, message) => EncodingId::MQTT,
+        _ if qos0::is_native(cx, message) => EncodingId::MQTT,
         _ if openwire::is_native(cx, message) => EncodingId::OPENWIRE,
         _ if message.aws_head().is_some() && *rewrites => EncodingId::AWS,
         _ => EncodingId::AMQP_0_9_1,

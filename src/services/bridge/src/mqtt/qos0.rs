@@ -8,18 +8,27 @@ use isthmus_mqtt::convert::stored::{self, Head};
 use crate::context::Context;
 use crate::message::Message;
 
-/// Whether it is a move's message that an MQTT client has published with QoS 0.
+fn qos(message: &Message) -> Option<Qos> {
+    let (_, head) = message.head.as_ref().filter(|(id, _)| *id == EncodingId::MQTT)?;
+    Some(Head::read(head)?.qos)
+}
+
+/// Whether it is an MQTT message of a topic's move. Those of every QoS are stored as MQTT, because
+/// each change of encoding would start a new batch.
+pub(crate) fn is_native(cx: &Context, message: &Message) -> bool {
+    cx.definition.migration.is_some() && cx.definition.input.subscribes() && qos(message).is_some()
+}
+
+/// Whether it is such a message with QoS 0.
 pub(crate) fn applies(cx: &Context, message: &Message) -> bool {
-    let Some((EncodingId::MQTT, head)) = &message.head else { return false };
-    cx.definition.migration.is_some()
-        && cx.definition.input.subscribes()
-        && Head::read(head).is_some_and(|head| head.qos == Qos::AtMostOnce)
+    is_native(cx, message) && qos(message) == Some(Qos::AtMostOnce)
 }
 
 /// Its MQTT head, with the headers that the bridge has added.
 pub(crate) fn head(message: &Message) -> Vec<u8> {
     let properties = from_neutral(&message.properties);
-    let (qos, retain, properties) = (Qos::AtMostOnce, message.retain, properties.as_properties());
+    let qos = qos(message).unwrap_or(Qos::AtLeastOnce);
+    let (retain, properties) = (message.retain, properties.as_properties());
     let empty = stored::Message { qos, retain, topic: "", properties, payload: &[] };
     let batch = stored::store(&empty, "");
     batch.head(&batch.records[0]).to_vec()
