@@ -86,6 +86,7 @@ test-dist: $(PYTHON_LIBS)
 	export ISTHMUS_TEST_PACKAGES=$(TARGET)/dist; $(PYTEST) deploy -m 'soak_only and packages'
 
 # Tests with other software
+SPRING_ON_ACTIVEMQ := activemq libjolokia-core-java default-jdk-headless libspring-jms-java libgeronimo-jms-1.1-spec-java libslf4j-java
 CLIENTS := cuts or jms or mosquitto or qpid or tools
 test-peers: $(addprefix peers-,rabbitmq ldap bridges browser go devices clients)
 peers-rabbitmq peers-rabbitmq-all: tools
@@ -95,7 +96,7 @@ peers-ldap: | $(RESULTS)
 	$(APT) slapd
 	tools/build/test-rust ldap $(RESULTS)
 peers-bridges: build $(PYTHON_LIBS)
-	$(APT) rabbitmq-server mosquitto tinyproxy-bin
+	$(APT) rabbitmq-server mosquitto tinyproxy-bin $(SPRING_ON_ACTIVEMQ)
 	$(call PYTEST_IN,$(call UNSHARE,--user --map-root-user --net)) -m bridge_peers
 peers-browser: build sql tools
 	$(APT) chromium
@@ -168,7 +169,7 @@ soak-federation:
 	$(APT) rabbitmq-server && $(RELEASES) dfe51ce2
 	$(WITH_RABBITMQ_4) $(PYTEST) federation/test_link_*.py
 soak-migrate:
-	$(APT) activemq libjolokia-core-java default-jdk-headless rabbitmq-server mosquitto jq && $(CONDA) opentofu terraform-provider-aws
+	$(APT) $(SPRING_ON_ACTIVEMQ) rabbitmq-server mosquitto jq && $(CONDA) opentofu terraform-provider-aws
 	$(PYTEST) migrate -m 'soak_only and not rabbitmq4_only'
 	$(WITH_RABBITMQ_4) $(PYTEST) migrate -m 'soak_only and (rabbitmq4 or rabbitmq4_only)'
 soak-upgrade: sql
