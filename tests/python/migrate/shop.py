@@ -1,7 +1,8 @@
 """A shop of real services under load, their rolling deployments, and their own ledger.
 
 The service `web` sends an order for each number on its standard input. Each other service consumes
-the queue of its name, and passes the order on to the next. They append these lines to the ledger:
+the queue of its name, and passes the order on to the next. All shut down when their standard
+input ends, and append these lines to the ledger:
 
 | Line | Meaning |
 |---|---|
@@ -33,8 +34,6 @@ class Framework(Protocol):
     environment: dict[str, str]
 
     def command(self, service: str, instance: str) -> list[str]: ...
-
-    def shut_down(self, service: str, process: subprocess.Popen) -> None: ...
 
 
 class Instance(NamedTuple):
@@ -110,7 +109,7 @@ class Shop:
     def retire_oldest(self, service: str) -> None:
         with self.lock:
             instance = self.instances[service].pop(0)
-        self.framework.shut_down(service, instance.process)
+        instance.process.stdin.close()
         assert instance.process.wait(PATIENCE_S) == 0, self.log(instance)
 
     def open(self, url: str) -> None:

@@ -6,9 +6,15 @@ SHOP_CELERY lists what differs from Celery's default settings: `confirms` and `q
 import hashlib
 import json
 import os
+import signal
 import sys
+import threading
+import time
 
 from celery import Celery, signals
+from celery.worker import state
+from celery.worker.consumer import Consumer
+from celery.worker.request import Request
 from kombu import Exchange, Queue
 
 from restarts.ledger import record
@@ -73,8 +79,27 @@ def on_received(request, **_) -> None:
 
 
 @signals.worker_ready.connect
-def on_ready(**_) -> None:
+def on_ready(sender: Consumer, **_) -> None:
     record(INSTANCE, "ready", "-")
+    threading.Thread(target=shut_down_when_asked, args=(sender,), daemon=True).start()
+
+
+def shut_down_when_asked(consumer: Consumer) -> None:
+    """Like a pre-stop hook that runs `celery control cancel_consumer` and waits for idle.
+
+    Under load, Celery's warm shutdown alone runs tasks twice or hangs, also without a move.
+    """
+    os.read(0, 1)
+    for queue in list(consumer.app.amqp.queues.consume_from):
+        consumer.call_soon(consumer.cancel_task_queue, queue)
+    idle_checks = 0
+    while idle_checks < 5:
+        time.sleep(0.1)
+        timers = [each.entry.args for each in consumer.timer.schedule.queue]
+        has_countdowns = any(args and isinstance(args[0], Request) for args in timers)
+        is_busy = state.reserved_requests or has_countdowns or consumer.task_consumer._active_tags
+        idle_checks = 0 if is_busy else idle_checks + 1
+    os.kill(os.getpid(), signal.SIGTERM)
 
 
 def send(queue: str, order: int) -> None:
@@ -95,7 +120,7 @@ def work(task, queue: str, order: int, _text: str) -> None:
 
 
 if __name__ == "__main__":
-    on_ready()
+    record(INSTANCE, "ready", "-")
     for line in sys.stdin:
         send(QUEUES[0], int(line))
         record("web", "confirmed", int(line))

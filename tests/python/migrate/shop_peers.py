@@ -32,12 +32,6 @@ class CeleryOnRabbitMq:
             *(f"--queues={service}", f"--hostname={instance}@shop", "--concurrency=2"),
         ]
 
-    def shut_down(self, service: str, process: subprocess.Popen) -> None:
-        if service == "web":
-            process.stdin.close()
-        else:
-            process.terminate()
-
 
 class SpringOnActiveMq:
     listener, password = "any", "admin"
@@ -58,9 +52,6 @@ class SpringOnActiveMq:
 
     def command(self, service: str, _instance: str) -> list[str]:
         return ["java", *QUICK_START, "-cp", self.path, "Shop", service]
-
-    def shut_down(self, _service: str, process: subprocess.Popen) -> None:
-        process.stdin.close()
 
 
 Peer = CeleryOnRabbitMq | SpringOnActiveMq
