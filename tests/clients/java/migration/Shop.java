@@ -22,6 +22,8 @@ import org.springframework.jms.listener.SessionAwareMessageListener;
  */
 public class Shop {
     static final List<String> QUEUES = List.of(System.getenv("SHOP_QUEUES").split(" "));
+    static final List<String> REDELIVERY_MARKS =
+        List.of("JMSXDeliveryCount", "redeliveryDelay", "x-isthmus-possible-duplicate");
     static PrintStream ledger;
 
     public static void main(String[] arguments) throws Exception {
@@ -132,7 +134,7 @@ public class Shop {
             properties.put(name, typed(message.getObjectProperty(name)));
         }
         // Redeliveries are normal when a consumer restarts.
-        properties.keySet().removeAll(List.of("JMSXDeliveryCount", "x-isthmus-possible-duplicate"));
+        properties.keySet().removeAll(REDELIVERY_MARKS);
         String body = message instanceof MapMessage map
             ? typed(map.getObject("items")) + typed(map.getObject("text"))
             : ((TextMessage) message).getText();
