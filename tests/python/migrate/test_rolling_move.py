@@ -75,7 +75,8 @@ def run(peer: Peer, directory: Path, has_kills: bool) -> None:
         shop.open(peer.url([peer.port]))
         shop.flow(5)
         with PlannedCluster(directory, create_plan(peer, directory / "plan")) as cluster:
-            move = Move(shop, peer, sorted(cluster.nodes.values(), key=cluster.leads))
+            standbys_first = sorted(cluster.nodes.values(), key=cluster.leads)
+            move = Move(shop, peer, standbys_first if has_kills else standbys_first[:1])
             with move.running(f"--hold={HOLD_S}s"):
                 began, before = time.monotonic(), shop.count("processed")
                 for step, service in enumerate(steps):
