@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use isthmus_api::migrations::following::MigrationState;
 use isthmus_api::migrations::{
-    MoveActionOptions, MoveDirection, MoveStatus, OldSubscription, StartMoveResult, StartMoves,
-    TO_SQS,
+    MoveActionOptions, MoveDirection, MoveKind, MoveStatus, OldSubscription, StartMoveResult,
+    StartMoves, TO_SQS,
 };
 use serde_json::{Value, json};
 
@@ -176,8 +176,10 @@ impl Chosen {
     fn act(&self, broker: &Broker, action: &str, force: bool) -> Result<Results, ManageError> {
         let mut names = self.names.clone();
         if self.all {
-            names =
-                status::list(broker, &self.path())?.into_iter().map(|one| one.body.name).collect();
+            let mut all = status::list(broker, &self.path())?;
+            // A topic's move fills queues through the old broker, so it is finished before theirs.
+            all.sort_by_key(|one| action == "finish" && one.kind != MoveKind::Topic);
+            names = all.into_iter().map(|one| one.body.name).collect();
         }
         if names.is_empty() {
             let text = if self.all { "there are no moves" } else { "name a queue, or use --all" };

@@ -36,6 +36,8 @@ impl Comparison {
             (Id::Queue(_) | Id::Exchange(_), How::OnlyAt(Side::Here)) => {
                 has_failed.then_some(false)
             }
+            // An ordinary clean-up after its applications have moved.
+            (Id::Queue(_) | Id::Exchange(_), How::DeletedAt(Side::Old)) => Some(false),
             // Isthmus has an administrator of its own.
             (_, How::OnlyAt(Side::Here)) => {
                 (!id.user().is_some_and(is_administrator)).then_some(false)
