@@ -79,11 +79,11 @@ def test_a_backlog_beside_a_quiet_partition(sql: Client, name: str, case: str) -
         assert long <= 1.25 * short
 
 
-@pytest.mark.soak_only
 def test_a_join_with_a_quiet_table_catches_up_on_large_records(sql: Client, name: str) -> None:
-    count, columns = 8000, "s STRING, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
+    count, limit_mib = (8000, 48) if SOAK else (2500, 24)
+    columns = "s STRING, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
     records = ({"s": "x" * 8192, "ts": EPOCH_MS + 1000 * at} for at in range(count + 1))
-    options = {"scan.watermark.idle-timeout": "30 s"}
+    options = {"scan.watermark.idle-timeout": "30 s" if SOAK else "3 s"}
     tables = table("t", columns, sql.create_stream(name, records), options)
     tables += table("q", columns, sql.create_stream(f"{name}.quiet"), options)
     select = (
@@ -91,7 +91,7 @@ def test_a_join_with_a_quiet_table_catches_up_on_large_records(sql: Client, name
         "ON q.ts BETWEEN t.ts - INTERVAL '1' SECOND AND t.ts"
     )
     targets = create_targets(sql, name, [Insert("result", {"n": "INT"}, select)])
-    sql.create(name, tables + targets, memory_limit_bytes=48 << 20)
+    sql.create(name, tables + targets, memory_limit_bytes=limit_mib << 20)
     query = sql.wait(name, lambda query: query["counts"]["written"] == count, within_s=3 * WAIT_S)
     assert query["restarts"] == 0
 
