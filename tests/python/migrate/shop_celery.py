@@ -6,6 +6,7 @@ SHOP_CELERY lists what differs from Celery's default settings: `confirms` and `q
 import hashlib
 import json
 import os
+import re
 import signal
 import sys
 import threading
@@ -28,6 +29,7 @@ BROKER_HEADERS = (
     "x-first-death-",
     "x-last-death-",
     "x-delivery-count",
+    "x-isthmus-deaths",
     "x-isthmus-possible-duplicate",
 )
 
@@ -51,10 +53,14 @@ def record_message(event: str, body, headers: dict, properties: dict, exchange, 
     (queue, order, _), *_ = body
     own = {name: value for name, value in headers.items() if not name.startswith(BROKER_HEADERS)}
     content = json.dumps([body, own], sort_keys=True, default=repr)
+    exchange = getattr(exchange, "name", exchange)
+    if os.environ["SHOP_URL"] == os.environ["SHOP_OLD_URL"]:
+        # The guide states this change. At Isthmus, the original name must be back.
+        exchange = re.sub(r"^isthmus\.rollback\.\w+\.\w+\.", "", exchange)
     fields = [
         f"{order}.{headers['retries']}",
         # A delayed task arrives from the last exchange on its way.
-        "delayed" if key.startswith("0.") else getattr(exchange, "name", exchange),
+        "delayed" if key.startswith("0.") else exchange,
         key,
         properties["correlation_id"],
         properties["reply_to"],

@@ -19,7 +19,7 @@ class CeleryOnRabbitMq:
         self.broker, self.port = broker, broker.amqp_port
         self.management = self.configuration = f"http://guest@127.0.0.1:{broker.more_ports[0]}"
         self.source = f"amqp://guest@127.0.0.1:{self.port}"
-        self.environment = {"SHOP_CELERY": " ".join(options)}
+        self.environment = {"SHOP_CELERY": " ".join(options), "SHOP_OLD_URL": self.url([self.port])}
 
     def url(self, ports: list[int]) -> str:
         return ";".join(f"amqp://guest:guest@127.0.0.1:{port}//" for port in ports)
