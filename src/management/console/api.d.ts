@@ -23,6 +23,7 @@ export type AccessKind =
   | 'manage_vhost'
 /** `return` sends dead letters back to the queues, bridges or subscriptions that they came from. */
 export type MessageAction = 'delete' | 'move' | 'copy' | 'return'
+export type Attention = 'polling' | 'selective' | 'exclusive' | 'single-active' | 'grouped' | 'stream'
 export type AuditAction = 'created' | 'changed' | 'deleted' | 'restarted' | 'requested'
 /** What a block selects clients by. */
 export type BlockedBy = 'certificate' | 'client_id' | 'user' | 'address'
@@ -63,10 +64,15 @@ export type LinkState = 'running' | 'starting' | 'paused' | 'blocked' | 'full' |
 /** What a link federates. */
 export type LinkKind = 'exchange' | 'queue'
 export type FindingSeverity = 'urgent' | 'warning' | 'note'
+/** It is `unknown` if nothing was found, but a check has failed or lacks its input. */
+export type SwitchOffAnswer = 'yes' | 'no' | 'unknown'
+export type SwitchOffCheck = 'clients' | 'backlogs' | 'scheduled' | 'subscriptions' | 'retained' | 'moves'
 export type FlowNodeKind =
   | ('producer' | 'exchange' | 'topic' | 'queue' | 'consumer' | 'subscription' | 'bridge' | 'delivery_stream')
   | 'offline'
   | 'more'
+/** Where messages are forwarded to. Only topics have `both`. */
+export type FollowDirection = 'none' | 'here' | 'old' | 'both'
 export type HealthCheck = {
   reason?: string | null
   /** `ok`, or `failed` with the HTTP status 503. */
@@ -116,6 +122,8 @@ export type MemoryTotal =
     }
   | number
 export type MessageEventKind = 'publish' | 'refuse' | 'deliver' | 'ack' | 'requeue' | 'reject' | 'dead_letter'
+/** It is `paused` after a restore, until it is started again. */
+export type MigrationState = 'running' | 'paused' | 'finished'
 export type MoveDirection = 'forward' | 'back'
 /** What a move transfers. */
 export type MoveKind = 'queue' | 'stream' | 'topic' | 'subscriptions' | 'scheduled'
@@ -158,9 +166,6 @@ export type SearchKind =
   | 'vhost'
   | 'policy'
 export type ShovelRemaining = 'unlimited' | number
-/** It is `unknown` if nothing was found, but a check has failed or lacks its input. */
-export type SwitchOffAnswer = 'yes' | 'no' | 'unknown'
-export type SwitchOffCheck = 'clients' | 'backlogs' | 'scheduled' | 'subscriptions' | 'retained' | 'moves'
 export type TraceEnd = 'count' | 'time' | 'stopped' | 'not_leader' | 'not_allowed'
 /** One line of a trace, which is sent as `application/x-ndjson`. */
 export type TraceLine =
@@ -382,6 +387,8 @@ export interface BridgeStatus {
   dest_topic?: string | null
   dest_topics?: string | null
   dest_uri?: string | null
+  /** Whether a migration pauses and resumes it as consumers change brokers. */
+  follows_consumers?: boolean
   /** A description of the source; absent if the definition is invalid. */
   from?: string | null
   /** Only while a Lambda function keeps failing. */
@@ -1075,6 +1082,25 @@ export interface DeprecatedFeature {
   provided_by: string
   state: string
 }
+/** The differences in one virtual host. */
+export interface Drift {
+  /** How many of them must be resolved before the old broker is switched off. */
+  blocking: number
+  /** The old broker's scheme, host and port. */
+  broker: string
+  count: number
+  /** What could not be compared, and why. */
+  error: string | null
+  /** The first of them, the blocking ones first. */
+  items: DriftItem[]
+  /** The virtual host of this broker. */
+  vhost: string
+}
+export interface DriftItem {
+  /** Whether it must be resolved before the old broker is switched off. */
+  blocks: boolean
+  text: string
+}
 export interface EncryptionReport {
   nodes: NodeEncryption[]
 }
@@ -1336,6 +1362,40 @@ export interface FindingList {
   /** The number of findings beyond the limit for each kind. */
   omitted: number
 }
+export interface FinishMigration {
+  /** Delete the moves without any check. */
+  force?: boolean
+}
+export interface FinishMigrationResult {
+  /** Whether backlogs are being moved for it. That ends a minute after the last request. */
+  draining: boolean
+  /** If it is false, repeat the request. */
+  finished: boolean
+  /** The check of the old broker; null if it was forced, or all queues are rolled back. */
+  switch_off: SwitchOff | null
+}
+/** Whether an old broker can be switched off. */
+export interface SwitchOff {
+  answer: SwitchOffAnswer
+  /** What still depends on it. */
+  blockers: SwitchOffItem[]
+  /** Its scheme, host and port. */
+  broker: string
+  /** The virtual hosts whose definitions differ between the brokers. */
+  drift: Drift[]
+  /** Whether all its moves are finished. */
+  finished: boolean
+  /** Whether all its moves are rolled back, so that it is meant to stay. */
+  rolled_back: boolean
+  /** What could not be checked. */
+  unchecked: SwitchOffItem[]
+  /** The virtual hosts of this broker that have moves from it. */
+  vhosts: string[]
+}
+export interface SwitchOffItem {
+  check: SwitchOffCheck
+  text: string
+}
 export interface FirehoseRecordId {
   record_id: string
 }
@@ -1390,6 +1450,22 @@ export interface FlowNode {
   type?: string | null
   /** The virtual host of a bridge. */
   vhost?: string | null
+}
+export interface FollowedQueue {
+  /** Why its consumers cannot move one at a time. */
+  attention: Attention[]
+  /** The counts are null if they are unknown. */
+  consumers_here: number | null
+  consumers_old: number | null
+  direction: FollowDirection
+  /** Whether an operator has set the direction. */
+  manual: boolean
+  messages_here: number | null
+  messages_old: number | null
+  name: string
+  /** Why its move cannot be created, turned or run. */
+  problem: string | null
+  vhost: string
 }
 /** A policy with `forward-to` that applies to the message. */
 export interface ForwardingStep {
@@ -1507,6 +1583,11 @@ export interface ImportedMessage {
   topic?: string
 }
 export interface ImportedSession {
+  /**
+   * If it holds the backlog of one of Mosquitto's own bridges: the name of that `connection`.
+   * Empty if it is a client's; null to find that out.
+   */
+  bridge?: string | null
   /** Identifies its subscriptions and messages. */
   checksum?: number
   client_id?: string
@@ -1696,12 +1777,16 @@ export interface MessageEvent {
   died?: DeadLetterOrigin | null
   event: MessageEventKind
   exchange?: string | null
+  /** With the payload. */
+  group_id?: string | null
   message_id?: string | null
   /** The number of settled messages, starting at `sequence`. */
   messages?: number | null
   payload?: string | null
   payload_bytes?: number | null
   payload_encoding?: PayloadEncoding | null
+  /** With the payload. */
+  properties?: MessageProperties | null
   protocol?: string | null
   queue?: string | null
   /** The destinations of a published or dead-lettered message. */
@@ -1788,6 +1873,34 @@ export interface MessageTotals {
   return_unroutable: number
   return_unroutable_details: RateDetails
 }
+/** What starting a migration would do. */
+export interface MigrationPreview {
+  /** The most bridges that they need, and how many this broker has room for. */
+  bridges: number
+  bridges_available: number
+  /** The queues, exchanges and bindings that would be created at each broker. */
+  copies_here: number
+  copies_old: number
+  /** The old broker's scheme, host and port. */
+  from: string
+  hold_seconds: number
+  queues: number
+  topics: number
+  vhosts: number
+}
+export interface MigrationStatus {
+  /** Why directions are not being updated, or definitions not copied. */
+  error: string | null
+  finished: number | null
+  /** The old broker's scheme, host and port. */
+  from: string
+  hold_seconds: number
+  /** From ActiveMQ also `topic://NAME` and `client://CLIENT_ID`. */
+  queues: FollowedQueue[]
+  /** In Unix milliseconds. */
+  started: number
+  state: MigrationState
+}
 export interface MoveActionOptions {
   /** Skip the checks of the action. */
   force?: boolean
@@ -1804,6 +1917,11 @@ export interface MoveStatus {
   /** The first of the clients that still use it at the old broker. */
   clients: OldClient[] | null
   direction: MoveDirection
+  /**
+   * How the definitions of its virtual host differ between the brokers; null if they do not, or
+   * if it has no management API.
+   */
+  drift: Drift | null
   forward: MoveTotals
   /** The old broker's URI, without credentials. */
   from: string | null
@@ -1813,6 +1931,8 @@ export interface MoveStatus {
   last_moved_seconds: number | null
   /** Messages at the old broker, if known. */
   left: number | null
+  /** What the old broker has lost since the move began. */
+  losses: string[]
   name: string
   /** The first of the clients that publish to any exchange of the old broker. */
   publishers: OldClient[] | null
@@ -1907,6 +2027,8 @@ export interface MqttImportResult {
   retained: number
   /** Sessions that were created. */
   sessions: number
+  /** The sessions with messages that have expired or were left out on purpose. */
+  skipped: string[]
   subscriptions: number
   /** Sessions and retained messages that were already here, or have been changed here. */
   unchanged: number
@@ -2258,7 +2380,7 @@ export interface PutPolicy {
 export interface PutQuery {
   /** Allow the change to discard unread messages and unwritten results. */
   discard_backlog?: boolean
-  /** Allow the change to discard open windows and joins, or the position in a stream. */
+  /** Allow the change to discard open windows and joins, or the position in a source. */
   discard_state?: boolean
   /** By default `sql.memory_limit`. */
   memory_limit_bytes?: number | null
@@ -2403,6 +2525,16 @@ export interface QuerySql {
   /** The statements of a query, which may end in a SELECT. */
   sql: string
 }
+/** A partition that holds a watermark back. */
+export interface QueryStall {
+  /** How far its event time is behind the newest one; null if it has had no record. */
+  behind_ms: number | null
+  /** The stream or shard, or the name of another source. */
+  partition: string
+  table: string
+  /** The query whose results it waits for. */
+  upstream_query: string | null
+}
 export interface QueryStatus {
   counts: QueryCounts
   /** Why it has failed, or why there is no worker. */
@@ -2432,6 +2564,8 @@ export interface QueryStatus {
   /** The size of the stored state. */
   state_bytes: number
   vhost: string
+  /** Set while one partition holds the watermark far behind the others. */
+  watermark_held_by: QueryStall | null
   /** The watermark of the last commit. */
   watermark_ms: number | null
   /** The name of its worker. */
@@ -3004,6 +3138,25 @@ export interface SqsSettings {
   /** Tags to set; null removes one. */
   tags?: Record<string, string | null>
 }
+export interface StartMigration {
+  /** The URI of RabbitMQ or ActiveMQ without a virtual host, or those of a failover pair. */
+  from?: string[]
+  /**
+   * How long a queue must be without consumers at a broker before its messages leave that
+   * broker; by default 30.
+   */
+  hold_seconds?: number | null
+  /** The URI of its management API or Jolokia. */
+  management?: string
+  /** By default the same password. */
+  management_password?: string | null
+  /** More keys for the bridges. */
+  options?: Record<string, unknown>
+  /** For URIs with a user and no password. */
+  password?: string | null
+  /** The virtual host that ActiveMQ moves to; by default `/`. */
+  vhost?: string | null
+}
 export interface StartMoveResult {
   /** Its clients at the old broker, if known. */
   clients: number | null
@@ -3218,24 +3371,6 @@ export interface SupportBundle {
   /** The parts that could not be collected, with the reason. */
   missing: Record<string, string>
   parts: Record<string, unknown>
-}
-/** Whether an old broker can be switched off. */
-export interface SwitchOff {
-  answer: SwitchOffAnswer
-  /** What still depends on it. */
-  blockers: SwitchOffItem[]
-  /** Its scheme, host and port. */
-  broker: string
-  /** Whether all its moves are rolled back, so that it is meant to stay. */
-  rolled_back: boolean
-  /** What could not be checked. */
-  unchecked: SwitchOffItem[]
-  /** The virtual hosts of this broker that have moves from it. */
-  vhosts: string[]
-}
-export interface SwitchOffItem {
-  check: SwitchOffCheck
-  text: string
 }
 export interface TagDeliveryStream {
   /** Tags to set; null removes one. */
