@@ -86,7 +86,7 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # It needs a master key; test_encryption_management.py sends it.
                     sent.add(name)
                     continue
-                if path.startswith(("/migrations/", "/rehearsals/")):
+                if path.startswith(("/migration", "/rehearsals/")):
                     # They need an old broker; the tests in migrate/ send them.
                     sent.add(name)
                     continue
