@@ -135,12 +135,12 @@ async fn staged_state_is_bounded_by_the_memory_limit() {
 #[tokio::test]
 async fn changed_sql_keeps_positions_and_discards_state_only_if_allowed() {
     let (rig, mut plan) = (Rig::start().await, plan(stream("in"), &[stream("out")]));
-    plan.fingerprint = Some("first".into());
+    (plan.fingerprint, plan.state_fingerprint) = (Some("first".into()), Some("first".into()));
     rig.publish("", "in", &["1"]).await;
     let (mut job, _) = rig.create(&plan).await;
     job.read().await.unwrap();
     job.commit(&[], b"state", false).await.unwrap();
-    plan.fingerprint = Some("second".into());
+    (plan.fingerprint, plan.state_fingerprint) = (Some("second".into()), Some("second".into()));
     let change =
         |discard_state| PutQuery { sql: "second".into(), discard_state, ..PutQuery::default() };
     assert!(matches!(rig.put(change(false), &plan).await, Err(Error::Conflict(_))));
