@@ -114,6 +114,38 @@ def test_a_stall_names_the_partition_and_the_paused_query(sql: Client, name: str
     assert sql.read(name) == [{"n": 2}]
 
 
+@pytest.mark.parametrize("is_live", [True, False], ids=["live", "backlog"])
+def test_a_paused_writer_of_a_shared_stream_is_waited_for(sql: Client, name: str, is_live: bool) -> None:
+    shared, writers = sql.create_stream(f"{name}.shared"), []
+    for site in "ab":
+        tables = table("t", COLUMNS, sql.create_stream(f"{name}.{site}")) + table("o", COLUMNS, shared)
+        writers.append(sql.create(f"{name}.{site}", tables + FORWARDERS[1]))
+    sql.create(
+        name,
+        table("t", COLUMNS, shared)
+        + table("o", "n BIGINT", sql.create_stream(name))
+        + f"INSERT INTO o SELECT COUNT(*) FROM {ISTHMUS.tumble('t', 'ts', 100)} "
+        "GROUP BY window_start, window_end",
+    )
+    for query in *writers, name:
+        sql.wait_caught_up(query)
+    for query in writers[0], *([] if is_live else [name]):
+        sql.pause(query)
+    for turn in range(5):
+        for stream_name in writers:
+            sql.publish(stream_name, [{"n": 0, "ts": EPOCH_MS + 100_000 * turn + 2000}])
+        # Longer in total than a shared stream waits for punctual results.
+        time.sleep(1)
+    if is_live:
+        query = sql.wait(name, lambda query: query["watermark_held_by"])
+        assert query["watermark_held_by"]["upstream_query"] == writers[0]
+    sql.resume(writers[0])
+    eventually(lambda: sql.length(shared) == 10, WAIT_S)
+    sql.resume(name)
+    query = sql.wait(name, lambda query: query["watermark_ms"] == EPOCH_MS + 401_000)
+    assert (query["counts"]["late"], sql.read(name)) == (0, [{"n": 2}] * 4)
+
+
 def test_a_query_reads_a_delivery_stream(tmp_path: Path) -> None:
     own = {
         "aws.firehose.s3_endpoint": "http://127.0.0.1:1",
@@ -137,6 +169,6 @@ def test_a_query_reads_a_delivery_stream(tmp_path: Path) -> None:
         broker.restart()
         sql.api("POST", f"{path}/records", {"data": '{"s": "after"}'})
         eventually(lambda: sql.read("out") == [{"s": "before"}, {"s": "after"}], WAIT_S)
-        assert sql.api("GET", path)["lag"] == 2
+        eventually(lambda: sql.api("GET", path)["lag"] == 2, WAIT_S)
         sql.create_user("analyst", "policymaker", "^(out|q.rejected)$")
         assert "puts" in wait_error(sql, "q")

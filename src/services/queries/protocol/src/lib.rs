@@ -28,8 +28,8 @@ mod runs;
 pub use self::jobs::{Assignment, Ended, Job, JobKind, Poll, Problem, Semantics};
 pub use self::plan::{Column, Endpoint, Format, Input, Output, Plan, Start};
 pub use self::runs::{
-    Commit, Counts, Fetched, Metadata, Needs, Opened, Partition, Position, Read, Restore, Restored,
-    Section, Shrink, Stall, Upstream, Wanted,
+    Commit, Counts, Delay, Fetched, Metadata, Needs, Opened, PUNCTUAL_MS, Partition, Position,
+    Read, Restore, Restored, Section, Shrink, Stall, Upstream, Wanted,
 };
 
 /// The version of this protocol. The broker refuses workers with another one.

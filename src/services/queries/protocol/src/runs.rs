@@ -133,13 +133,28 @@ pub struct Partition {
     pub upstream: Option<Upstream>,
 }
 
-/// A query that writes to a partition.
+/// The query that writes to a partition, or the one of several that is furthest behind.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Upstream {
     /// Its name, or that of the query before it that is furthest behind.
     pub query: String,
     /// Its [`Commit::complete_ms`], unless it has caught up.
     pub complete_ms: Option<u64>,
+    /// Set if several queries write to the partition: the periods in which one of them was behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delays: Option<Vec<Delay>>,
+}
+
+/// A query's results are not delayed if it commits them this soon after their input has arrived.
+pub const PUNCTUAL_MS: u64 = 2_000;
+
+/// A period in which a query was behind, in Unix times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Delay {
+    /// The arrival of the first delayed input.
+    pub from_ms: u64,
+    /// When it committed the last delayed results; `None` if it is still behind.
+    pub until_ms: Option<u64>,
 }
 
 /// Stores results, positions and state: all or nothing.
@@ -171,6 +186,8 @@ pub struct Commit {
     pub can_shrink: bool,
     /// All records that entered the pipeline before this Unix time are processed and committed.
     pub complete_ms: Option<u64>,
+    /// The earliest arrival of the records that were read since the last commit.
+    pub oldest_ms: Option<u64>,
     /// Set while one partition holds the watermark far behind the others.
     pub stall: Option<Stall>,
 }

@@ -164,6 +164,7 @@ impl Run {
         let watermarks = self.sources.iter().enumerate().filter_map(|(at, source)| {
             Some((source.id.clone(), reported(at).max(old.watermarks.get(&source.id).copied())?))
         });
+        let now_ms = term.shared.env.now_ms();
         Ok(Checkpoint {
             sql: old.sql.clone(),
             fingerprint: old.fingerprint.clone(),
@@ -171,6 +172,7 @@ impl Run {
             semantics: old.semantics,
             former: old.former.clone(),
             complete_ms: commit.complete_ms.unwrap_or(0).max(old.complete_ms),
+            delays: old.delays_after(commit, now_ms),
             stall: commit.stall.clone().map(shortened),
             positions: self.positions(&commit.positions)?,
             counts: old.counts,
@@ -178,7 +180,7 @@ impl Run {
             watermarks: watermarks.collect(),
             unsent: commit.unsent,
             memory_bytes: commit.memory_bytes,
-            committed_ms: Some(term.shared.env.now_ms()),
+            committed_ms: Some(now_ms),
             is_finished: commit.is_finished,
             ..Checkpoint::default()
         })

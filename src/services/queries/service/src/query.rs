@@ -191,11 +191,12 @@ impl Locked<'_> {
         let is_changed = !old.suits(definition, plan);
         let mut new = Checkpoint::clone(&old);
         if is_changed {
-            let Checkpoint { counts, committed_ms, complete_ms, .. } = new;
+            let Checkpoint { counts, committed_ms, complete_ms, delays, .. } = new;
             new = Checkpoint {
                 counts,
                 committed_ms,
                 complete_ms,
+                delays,
                 watermarks,
                 ..Checkpoint::default()
             };

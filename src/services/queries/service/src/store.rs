@@ -17,7 +17,7 @@ use isthmus_model::{
     PublishException, QueueDef, RecordAddress, RecordFlags, Reply, Token, TopologyChange,
     TransactOp, TransactionId,
 };
-use isthmus_query_protocol::{Counts, PART_BYTES_MAX, Stall};
+use isthmus_query_protocol::{Counts, Delay, PART_BYTES_MAX, Stall};
 use serde::{Deserialize, Serialize};
 
 use crate::reading::browse;
@@ -64,6 +64,9 @@ pub(crate) struct Checkpoint {
     /// See [`isthmus_query_protocol::Commit::complete_ms`].
     #[serde(default)]
     pub(crate) complete_ms: u64,
+    /// The latest periods in which it was behind, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) delays: Vec<Delay>,
     pub(crate) stall: Option<Stall>,
 }
 

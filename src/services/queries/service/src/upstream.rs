@@ -1,15 +1,38 @@
 //! Tells a job which of its partitions other queries write to, and how far behind those are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_model::stream::offset_of;
 use isthmus_model::{Behaviour, CommandError, QueueId};
-use isthmus_query_protocol::Upstream;
+use isthmus_query_protocol::{Commit, Delay, PUNCTUAL_MS, Upstream};
 
 use crate::routes::Routes;
+use crate::store::Checkpoint;
 use crate::term::Term;
 use crate::wiring::{Graph, Member};
+
+/// Every commit stores them.
+const DELAYS_MAX: usize = 16;
+
+impl Checkpoint {
+    /// Its delays once `commit` is stored.
+    pub(crate) fn delays_after(&self, commit: &Commit, now_ms: u64) -> Vec<Delay> {
+        let mut delays = self.delays.clone();
+        let waiting = self.committed_ms.filter(|_| self.unsent > 0);
+        let from_ms = commit.oldest_ms.into_iter().chain(waiting).min().unwrap_or(now_ms);
+        let last = delays.last_mut().filter(|last| last.until_ms >= Some(from_ms));
+        let is_delayed = now_ms.saturating_sub(from_ms) > PUNCTUAL_MS;
+        match last {
+            Some(last) if is_delayed || waiting.is_some() => {
+                *last = Delay { from_ms: from_ms.min(last.from_ms), until_ms: Some(now_ms) };
+            }
+            _ if is_delayed => delays.push(Delay { from_ms, until_ms: Some(now_ms) }),
+            _ => {}
+        }
+        delays.split_off(delays.len().saturating_sub(DELAYS_MAX))
+    }
+}
 
 /// How far a query and those before it have processed their inputs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +46,7 @@ enum Reach {
 
 /// The queries of a virtual host at one moment.
 struct Pipeline {
-    writers: BTreeMap<QueueId, Vec<usize>>,
+    writers: BTreeMap<QueueId, BTreeSet<usize>>,
     /// The streams that each member reads, with its committed offsets.
     inputs: Vec<Vec<(QueueId, u64)>>,
     /// The reach of each member's own inputs, and then with those before it.
@@ -32,10 +55,24 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    /// The writer that is furthest ahead counts: another one may be a paused older version.
+    /// The writer that is furthest behind, with its reach.
     fn of_stream(&mut self, stream: QueueId) -> Option<(Reach, usize)> {
         let writers = self.writers.get(&stream)?.clone();
-        writers.into_iter().map(|member| (self.of_member(member), member)).max()
+        let all = writers.into_iter().map(|member| (self.of_member(member), member));
+        all.min_by_key(|(reach, _)| (*reach != Reach::Circular, *reach))
+    }
+
+    /// The members whose results reach `stream`, directly or through others.
+    fn before(&self, stream: QueueId) -> BTreeSet<usize> {
+        let (mut found, mut streams) = (BTreeSet::new(), vec![stream]);
+        while let Some(stream) = streams.pop() {
+            for member in self.writers.get(&stream).into_iter().flatten() {
+                if found.insert(*member) {
+                    streams.extend(self.inputs[*member].iter().map(|(input, _)| *input));
+                }
+            }
+        }
+        found
     }
 
     fn of_member(&mut self, member: usize) -> Reach {
@@ -82,11 +119,11 @@ impl Term {
             return Ok(BTreeMap::new());
         }
         let graph = Graph::new(&self.shared.config, Routes::of(self, vhost).await?, members);
-        let mut writers = BTreeMap::<_, Vec<_>>::new();
+        let mut writers = BTreeMap::<_, BTreeSet<_>>::new();
         for (at, member) in graph.members.iter().enumerate() {
             let outputs = 0..member.wiring.outputs.len();
             for stream in outputs.flat_map(|output| graph.reached_by((at, output))) {
-                writers.entry(stream).or_default().push(at);
+                writers.entry(stream).or_default().insert(at);
             }
         }
         if !streams.iter().any(|stream| writers.contains_key(stream)) {
@@ -114,8 +151,31 @@ impl Term {
                 (_, writer) => (None, writer),
             };
             let query = graph.members[member].wiring.name.to_string();
-            Some((*stream, Upstream { query, complete_ms }))
+            let delays = (waits && pipeline.writers[stream].len() > 1).then(|| {
+                let before = pipeline.before(*stream).into_iter();
+                let past = before.filter_map(|member| graph.members[member].checkpoint.as_ref());
+                let current = complete_ms.map(|from_ms| Delay { from_ms, until_ms: None });
+                past.flat_map(|checkpoint| checkpoint.delays.clone()).chain(current).collect()
+            });
+            Some((*stream, Upstream { query, complete_ms, delays }))
         };
         Ok(streams.iter().filter_map(describe).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_is_one_delay_and_punctual_commits_add_none() {
+        let mut checkpoint = Checkpoint::default();
+        let commits = [(10, 11), (20, 100), (60, 101), (101, 102), (200, 210)];
+        for (oldest_s, now_s) in commits {
+            let commit = Commit { oldest_ms: Some(oldest_s * 1_000), ..Commit::default() };
+            checkpoint.delays = checkpoint.delays_after(&commit, now_s * 1_000);
+        }
+        let delays = checkpoint.delays.iter().map(|it| (it.from_ms, it.until_ms));
+        assert!(delays.eq([(20_000, Some(101_000)), (200_000, Some(210_000))]));
     }
 }

@@ -93,7 +93,7 @@ pub fn update(inputs: &mut [Input]) {
 /// they cannot get far ahead.
 pub fn stall(inputs: &[Input], is_waiting: impl Fn(usize) -> bool) -> Option<Stall> {
     let stalls = inputs.iter().enumerate().filter_map(|(at, input)| {
-        let newest = partitions(inputs, input).map(|it| it.newest.event).max()?;
+        let newest = partitions(inputs, input).map(Partition::latest_time).max()?;
         let holding = input.progress.partitions.values().filter(|it| it.holds_watermark());
         let slowest = holding.min_by_key(|it| it.time())?;
         let behind = newest.saturating_sub(slowest.time());

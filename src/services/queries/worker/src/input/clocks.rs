@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// Differences between clocks below this are noise.
-const TOLERANCE_MS: i64 = 1_000;
+pub const TOLERANCE_MS: i64 = 1_000;
 
 /// A lower lead counts once it has been steady for this long. A backlog never looks steady.
 const STEADY_MS: i64 = 60_000;

@@ -25,6 +25,9 @@ const READ_BYTES_MIN: usize = 64 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
 const FETCHED_BYTES: usize = 4 << 20;
 
+/// A sparse partition advances to the earliest of so many messages, because one may have a fast clock.
+const LOOK_AHEAD: usize = 4;
+
 /// The fetched messages of a partition.
 struct Part {
     input: usize,
@@ -242,7 +245,7 @@ impl Merge {
             alignment::must_wait((inputs, graph), (&inputs[*input], *time), limit)
         });
         if let Some((input, _)) = waiting {
-            let arrival_ms = self.parts[step.runs[0].0].messages.rest()[0].arrival_ms;
+            let arrival_ms = self.first_arrival_ms(&step);
             for peer in inputs[input].usage.peers.clone() {
                 inputs[peer].progress.backdate_quiet(arrival_ms as i64);
             }
@@ -263,7 +266,11 @@ impl Merge {
             if partition.time() >= floor || std::mem::replace(peeked, position) == position {
                 continue;
             }
-            let mut count = 1;
+            // The next results of one query say nothing about those of another.
+            if partition.has_several_writers() {
+                continue;
+            }
+            let mut count = rest.len().min(LOOK_AHEAD);
             if partition.upstream.is_some() {
                 count = rest.iter().take_while(|it| it.arrival_ms == rest[0].arrival_ms).count();
                 if count == rest.len() && partition.continues_at(messages.end()) {
@@ -337,6 +344,11 @@ impl Merge {
             step.open = time.map(|time| (group, time));
         }
         step
+    }
+
+    /// The earliest arrival time in a step.
+    pub fn first_arrival_ms(&self, step: &Step) -> u64 {
+        self.parts[step.runs[0].0].messages.rest()[0].arrival_ms
     }
 
     /// The messages of each part in a step.

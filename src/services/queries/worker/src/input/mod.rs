@@ -8,11 +8,13 @@ mod json_array;
 mod json_boolean;
 mod json_text;
 mod json_timestamp;
+mod jumps;
 pub mod merge;
 pub mod messages;
 mod partition;
 pub mod progress;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -22,7 +24,9 @@ use isthmus_query_protocol::frame::Record;
 use isthmus_query_protocol::{Format, Needs, Semantics};
 use serde::{Deserialize, Serialize};
 
+use self::clocks::TOLERANCE_MS;
 use self::decoder::{Decoder, Readable, Records};
+use self::jumps::Reading;
 use self::merge::Piece;
 use self::messages::{Batch, Envelope, Property};
 use self::partition::FutureTimes;
@@ -229,16 +233,20 @@ impl Input {
         let defers_future = self.usage.table.options.defers_future;
         let Progress { watermarks, partitions, clocks, delay, .. } = &mut self.progress;
         let partition = partitions.entry(id.to_owned()).or_default();
-        let (stored_key, before) =
-            (std::mem::take(&mut partition.newest_key), partition.newest.event);
-        let (mut newest_key, mut cuts) = (stored_key.as_str(), Vec::new());
+        let (before, tolerance) = (partition.newest.event, TOLERANCE_MS.max(*delay));
+        let (mut newest_key, mut cuts) =
+            (Cow::from(std::mem::take(&mut partition.newest_key)), Vec::new());
         for (row, (&time, &at)) in times.iter().zip(&readable.records).enumerate() {
             let (key, arrival) = (records[at].key, records[at].time_ms as i64);
             if clocks.are_mixed() {
                 partition.future = FutureTimes::default();
             }
             if partition.release_times(arrival) {
-                newest_key = "";
+                newest_key = "".into();
+            }
+            let jump = partition.jumps.take_before(Reading { key, time, arrival });
+            if let Some((_, key)) = jump.filter(|(time, _)| partition.note_time(*time, arrival)) {
+                newest_key = key.into();
             }
             let own = partition.newest.event.saturating_sub(*delay);
             let watermark = watermarks.event.max(others.min(own));
@@ -246,13 +254,17 @@ impl Input {
             if defers_future {
                 clocks.observe(key, time, arrival, *delay);
                 counted = Some(clocks.correct(key, time, arrival));
-                if time > arrival && !clocks.are_mixed() {
+                if time > arrival && !clocks.are_mixed() && !partition.jumps.is_contradicted(key) {
                     partition.future.add(time);
                     counted = None;
                 }
+                let is_live = time.abs_diff(arrival) <= tolerance.unsigned_abs();
+                let admit =
+                    |time| partition.admit(Reading { key, time, arrival }, is_live, tolerance);
+                counted = counted.map(admit);
             }
             if counted.is_some_and(|time| partition.note_time(time, arrival)) {
-                newest_key = key;
+                newest_key = key.into();
             }
             if time >= watermark {
                 continue;
@@ -268,13 +280,13 @@ impl Input {
             if deadlines.clone().any(|(_, last)| last <= watermark) {
                 let mut error =
                     format!("its event time is {} ms behind the watermark", watermark - time);
-                if own >= watermark && !["", key].contains(&newest_key) {
+                if own >= watermark && !["", key].contains(&&*newest_key) {
                     error += &format!("; the latest event time came from the key '{newest_key}'");
                 }
                 reject_late(&error, at);
             }
         }
-        partition.newest_key = newest_key.to_owned();
+        partition.newest_key = newest_key.into_owned();
         if clocks.are_mixed() {
             self.progress.forget_future();
         }

@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use isthmus_query_protocol::{self as protocol, Upstream};
+use isthmus_query_protocol::{self as protocol, Delay, PUNCTUAL_MS, Upstream};
 use serde::{Deserialize, Serialize};
 
 use super::Watermarks;
+use super::jumps::{Jumps, Reading};
 
 /// A partition that is behind counts as catching up whenever it has gained this much.
 const CATCH_UP_MS: i64 = 60_000;
 
 /// A partition is never idle while the query that writes to it is further behind.
 const UPSTREAM_LAG_MS: i64 = 5_000;
+
+/// How much later than another query's results the punctual ones for the same input can arrive.
+const SHARED_WAIT_MS: u64 = PUNCTUAL_MS + 1_000;
 
 /// The first and last of the event times that the broker's clock has not reached yet.
 ///
@@ -62,10 +66,15 @@ pub struct Partition {
     pub newest_key: String,
     #[serde(default)]
     pub future: FutureTimes,
+    #[serde(default, skip_serializing_if = "Jumps::is_empty")]
+    pub jumps: Jumps,
     /// The arrival and the latest event time of an upstream query's commit that is read in part. Its
     /// results can be in any order, so their times count only after the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     commit: Option<(i64, i64)>,
+    /// The same for complete commits that wait for the other queries that write to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    held: Option<(i64, i64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     behind: Option<Behind>,
     pub last_arrival: Option<i64>,
@@ -146,6 +155,30 @@ impl Partition {
         self.upstream.as_ref()?.complete_ms.map(|ms| ms as i64)
     }
 
+    /// The delays of its upstream queries, if it has several.
+    fn delays(&self) -> Option<&[Delay]> {
+        self.upstream.as_ref()?.delays.as_deref()
+    }
+
+    pub fn has_several_writers(&self) -> bool {
+        self.delays().is_some()
+    }
+
+    /// Whether results that were due at `arrival` can still arrive after `now`.
+    fn awaits_writers(&self, arrival: i64, now: i64) -> bool {
+        let (arrival, now) = (arrival as u64, (now as u64).saturating_sub(SHARED_WAIT_MS));
+        let covers = |it: &Delay| it.from_ms <= arrival && it.until_ms.is_none_or(|ms| now <= ms);
+        self.delays().is_some_and(|delays| now <= arrival || delays.iter().any(covers))
+    }
+
+    /// Its latest event time, even if that waits for one of several upstream queries.
+    pub fn latest_time(&self) -> i64 {
+        let Some((_, held)) = self.held.filter(|_| self.upstream_ms().is_some()) else {
+            return self.newest.event;
+        };
+        self.commit.map_or(held, |(_, time)| time.max(held)).max(self.newest.event)
+    }
+
     /// All its records that entered the pipeline before this time have been read.
     pub fn complete_ms(&self) -> Option<i64> {
         if self.upstream.is_some() { self.upstream_read_ms } else { Some(self.newest.arrival) }
@@ -179,24 +212,50 @@ impl Partition {
         self.following = waiting;
     }
 
+    /// The part of a record's event time that counts at once.
+    pub fn admit(&mut self, reading: Reading<'_>, is_live: bool, tolerance: i64) -> i64 {
+        // Without keys, publishers cannot be told apart.
+        if (is_live && self.jumps.is_empty()) || reading.key.is_empty() || self.upstream.is_some() {
+            return reading.time;
+        }
+        self.jumps.admit(reading, self.newest.event, tolerance)
+    }
+
+    /// The latest time of the upstream commits that count at `now`. The last may be `is_complete`.
+    fn take_committed(&mut self, now: i64, is_complete: bool) -> i64 {
+        let mut time = i64::MIN;
+        loop {
+            if self.held.is_none() {
+                self.held = self.commit.take_if(|(arrival, _)| is_complete || *arrival != now);
+            }
+            match self.held {
+                Some((arrival, held)) if !self.awaits_writers(arrival, now) => {
+                    (time, self.held) = (time.max(held), None);
+                }
+                _ => return time,
+            }
+        }
+    }
+
+    fn advance_to(&mut self, time: i64) -> bool {
+        let is_latest = time > self.newest.event;
+        self.newest.event = self.newest.event.max(time);
+        is_latest
+    }
+
     /// Notes a record's event time. Returns whether it is now the latest.
     pub fn note_time(&mut self, time: i64, arrival: i64) -> bool {
         if self.upstream.is_some() {
             self.commit = Some((arrival, self.commit.map_or(time, |(_, last)| last.max(time))));
             return false;
         }
-        let is_latest = time > self.newest.event;
-        self.newest.event = self.newest.event.max(time);
-        is_latest
+        self.advance_to(time)
     }
 
     /// Counts the event times that were waiting for `now`. Returns whether one is now the latest.
     pub fn release_times(&mut self, now: i64) -> bool {
-        let committed = self.commit.take_if(|(arrival, _)| *arrival != now);
-        let due = self.future.take_due(now).max(committed.map_or(i64::MIN, |(_, time)| time));
-        let is_latest = due > self.newest.event;
-        self.newest.event = self.newest.event.max(due);
-        is_latest
+        let due = self.future.take_due(now).max(self.take_committed(now, false));
+        self.advance_to(due)
     }
 
     /// Notes readable records, by their first and last arrival and their latest event time. Others do
@@ -234,9 +293,13 @@ impl Partition {
         self.newest.arrival = self.newest.arrival.max(now);
         self.upstream_read_ms = Some(self.upstream_ms().map_or(now, |ms| ms.min(now)));
         // A commit arrives whole.
-        self.commit = self.commit.map(|(_, time)| (i64::MIN, time));
-        if self.release_times(now) {
+        let due = self.future.take_due(now).max(self.take_committed(now, true));
+        if self.advance_to(due) {
             self.newest_key.clear();
+        }
+        let jump = self.jumps.take_due(now);
+        if let Some((_, key)) = jump.filter(|(time, _)| self.advance_to(*time)) {
+            self.newest_key = key;
         }
     }
 }

@@ -35,6 +35,8 @@ pub struct Run<'a> {
     watermarks: Vec<Watermarks>,
     committed_at: Instant,
     has_changed: bool,
+    /// See [`Commit::oldest_ms`].
+    oldest_ms: Option<u64>,
     /// Whether the last commit has reported a stall.
     is_stalled: bool,
 }
@@ -55,6 +57,7 @@ impl<'a> Run<'a> {
             watermarks: Vec::new(),
             committed_at: Instant::now(),
             has_changed: true,
+            oldest_ms: None,
             is_stalled: false,
         };
         if opened.state_bytes > 0 {
@@ -153,6 +156,8 @@ impl<'a> Run<'a> {
             if commits {
                 self.commit(false)?;
             }
+            let first_ms = self.merge.first_arrival_ms(&step);
+            self.oldest_ms = Some(self.oldest_ms.map_or(first_ms, |ms| ms.min(first_ms)));
             let Run { merge, program, checkpoints, outbox, watermarks, .. } = self;
             for piece in merge.pieces(&step, &program.inputs) {
                 for (rows, after) in program.inputs[piece.input].read(&piece, outbox)? {
@@ -268,6 +273,7 @@ impl<'a> Run<'a> {
                 .flatten()
                 .filter(|ms| *ms >= 0 && unsent == 0)
                 .map(|ms| ms as u64),
+            oldest_ms: self.oldest_ms,
             stall,
         });
         chunks.for_each(|chunk| request.extend_from_slice(&chunk.bytes));
@@ -276,7 +282,7 @@ impl<'a> Run<'a> {
             return Ok(Some(results.max(1)));
         }
         self.outbox.chunks.drain(..count);
-        self.outbox.counts = Counts::default();
+        (self.outbox.counts, self.oldest_ms) = (Counts::default(), None);
         Ok(None)
     }
 }

@@ -60,7 +60,7 @@ impl World {
         });
         let before = stage.inputs.iter().filter_map(|name| self.upstream(name)?.complete_ms);
         let complete_ms = before.chain(lags.then_some(stage.broker.complete_ms)).min();
-        Some(Upstream { query: stream.to_owned(), complete_ms })
+        Some(Upstream { query: stream.to_owned(), complete_ms, delays: None })
     }
 
     fn read(&mut self, read: &Read) -> Vec<u8> {

@@ -175,6 +175,40 @@ fn a_fast_clock_makes_nothing_late_after_an_outage() {
 }
 
 #[test]
+fn a_clock_that_jumps_during_an_outage_makes_nothing_late() {
+    // Its lead before the outage, if it was on; its lead afterwards; the seconds between readings.
+    for (before, lead, step) in [
+        (None, 100, 1),
+        (None, 100, 10),
+        (None, 900, 1),
+        (Some(0), 100, 1),
+        (Some(30), 200, 10),
+        (Some(0), 450, 10),
+    ] {
+        // The site buffers its readings from second 20, and sends them from second 400 to 420.
+        let arrival = |at| if (20..420).contains(&at) { 400 + at / 20 } else { at };
+        let mut readings = Vec::new();
+        for at in (0..600).step_by(step) {
+            let lead = if at < 60 { before } else { Some(lead) };
+            readings.extend(lead.map(|lead| (arrival(at), "fast", at + lead)));
+            readings.push((arrival(at), "right", at));
+        }
+        let mut timeline = Timeline::new(vec![readings]);
+        timeline.run(&script("", COUNT), 405);
+        let windows = timeline.run(&script("", COUNT), 600).len();
+        assert_eq!(timeline.rejected().first(), None, "{before:?} {lead} {step}");
+        assert_eq!(windows, 9, "{before:?} {lead} {step}");
+    }
+}
+
+#[test]
+fn a_slow_clock_that_reports_first_delays_a_single_other_one_only_for_a_minute() {
+    let readings = (0..250).flat_map(|at| [(at, "slow", at - DAY), (at, "right", at)]);
+    let results = Timeline::new(vec![readings.collect()]).run(&script("", COUNT), 250);
+    assert_eq!(results[results.len() - 2..], [60, 60]);
+}
+
+#[test]
 fn a_clock_that_was_corrected_no_longer_delays_windows() {
     let readings = (0..190).map(|at| (at, "", if at == 5 { 290 } else { at }));
     assert_eq!(Timeline::new(vec![readings.collect()]).run(&script("", COUNT), 190), [59, 60, 60]);
