@@ -1,6 +1,8 @@
 """Bridges to and from the Kinesis of another Isthmus and of moto, and local super streams."""
 
+import random
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -87,6 +89,19 @@ def test_parents_are_read_before_their_children(near: Site, far: Site, name: str
     assert_in_order([message.body for message in got], 180)
     assert all(m.headers["x-kinesis-partition-key"] == key_of(m.body) for m in got)
     assert not faults and not any(DUPLICATE in message.headers for message in got)
+
+
+def test_a_backlog_of_many_shards_is_merged_by_arrival(near: Site, far: Site, name: str) -> None:
+    stream, expected = Stream(far.aws_url, name, 100), []
+    # The large records of one key are more than their shard may hold at once.
+    records = [(f"key-{n}", 10) for n in range(150)] + [("large", 900_000)] * 6
+    for number, (key, size) in enumerate(random.Random(0).sample(records, len(records))):
+        expected.append((b"%d" % number).ljust(size))
+        stream.client.put_record(StreamName=name, PartitionKey=key, Data=expected[-1])
+        time.sleep(0.002)
+    near.bridge(name, dest_queue=name, **stream.end("src"))
+    got = [message.body for message in near.take(name, len(expected))]
+    assert [(int(body[:9]), len(body)) for body in got] == list(enumerate(map(len, expected)))
 
 
 def test_a_checkpoint_within_an_aggregate(near: Site, far: Site, name: str) -> None:

@@ -121,11 +121,6 @@ pub(crate) trait Feed: Send + Sync {
     /// How long a listing is used, unless the children of a shard are missing in it.
     fn list_interval(&self) -> Duration;
 
-    /// How many shards can have fetched records at once.
-    fn reads_max(&self) -> usize {
-        usize::MAX
-    }
-
     /// The offset of a listed shard's first record since a Unix time, if it has offsets and such a record.
     fn seek<'a>(&'a self, _shard: &'a str, _ms: u64) -> Work<'a, Option<u64>> {
         Box::pin(async { Ok(None) })

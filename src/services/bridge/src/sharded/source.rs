@@ -240,8 +240,6 @@ impl ShardedSource {
             order.start(&shard);
         }
         self.readers.start(shard, reader);
-        // Waiting for a shard that cannot be read until another is served would stop all.
-        self.order.take_if(|_| self.readers.len() > self.feed.reads_max());
     }
 
     fn checkpoint(&mut self) -> BoxFuture<'static, Result<Covered, CommandError>> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use isthmus_model::{Properties, Table, Value};
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use super::shapes::{IteratorResponse, RecordsResponse, ShardsResponse, UserRecord, millis};
@@ -35,8 +35,14 @@ const BYTES_PER_S: f64 = 2.0 * 1024.0 * 1024.0;
 /// Records of one response. With five requests per second, that is ten times what a shard accepts.
 const RECORDS_MAX: usize = 2_000;
 
-/// Responses that are being received or handed over. Each may have 10 MiB.
-const RESPONSES_MAX: usize = 16;
+/// Requests that are under way. Each response may have 10 MiB.
+const REQUESTS_MAX: usize = 16;
+
+/// What all shards together aim to hold. A response is cut off at twice its shard's share.
+const HELD_BYTES: usize = 96 << 20;
+
+/// About what a record takes beside its data, once it is a message.
+const RECORD_BYTES: usize = 1 << 10;
 
 /// Messages that are made of a response at a time. An aggregate can have a great many.
 const CHUNK: usize = 500;
@@ -53,7 +59,9 @@ struct KinesisFeed {
     how: Polling,
     /// That of the first listing; 0 before it.
     generation: AtomicU64,
-    responses: Arc<Semaphore>,
+    requests: Semaphore,
+    /// Each reader has a reference.
+    readers: Arc<()>,
     /// The shards whose last request has failed.
     failing: Mutex<BTreeSet<Arc<str>>>,
 }
@@ -67,7 +75,8 @@ pub(crate) async fn open(
         client: Client::new(cx, service)?,
         how: *how,
         generation: AtomicU64::new(0),
-        responses: Arc::new(Semaphore::new(RESPONSES_MAX)),
+        requests: Semaphore::new(REQUESTS_MAX),
+        readers: Arc::default(),
         failing: Mutex::default(),
     });
     if cx.is_test {
@@ -160,12 +169,10 @@ impl Feed for KinesisFeed {
         LIST_INTERVAL
     }
 
-    fn reads_max(&self) -> usize {
-        RESPONSES_MAX
-    }
-
     fn reader(self: Arc<Self>, shard: Arc<str>, cursor: Cursor) -> Box<dyn ShardReader> {
         Box::new(Reader {
+            readers: Arc::clone(&self.readers),
+            record_bytes: RECORD_BYTES,
             feed: self,
             shard,
             cursor,
@@ -184,11 +191,13 @@ struct Response {
     /// The arrival time that it reaches, if its records do not tell; otherwise 0.
     reached_ms: u64,
     is_end: bool,
-    _permit: Option<OwnedSemaphorePermit>,
 }
 
 struct Reader {
     feed: Arc<KinesisFeed>,
+    readers: Arc<()>,
+    /// The average size of the last response's records.
+    record_bytes: usize,
     shard: Arc<str>,
     /// Where a new iterator would begin.
     cursor: Cursor,
@@ -198,13 +207,32 @@ struct Reader {
     backoff: Backoff,
 }
 
+/// How many of the first records, whose data has these sizes, it takes to fill `room`.
+fn fitting(sizes: impl Iterator<Item = usize>, room: usize) -> usize {
+    let mut used = 0;
+    let fits = |size: &usize| {
+        let has_room = used <= room;
+        used += size + RECORD_BYTES;
+        has_room
+    };
+    sizes.take_while(fits).count()
+}
+
 impl Reader {
-    async fn request(&mut self) -> Result<RecordsResponse, Error> {
+    /// How many bytes of records it may hold. Every shard has a share, because a merge by arrival
+    /// needs the next records of all.
+    fn share(&self) -> usize {
+        HELD_BYTES / (Arc::strong_count(&self.readers) - 1)
+    }
+
+    async fn request(&mut self, limit: usize) -> Result<RecordsResponse, Error> {
+        let feed = Arc::clone(&self.feed);
+        let _permit = feed.requests.acquire().await;
         if self.iterator.is_none() {
             self.iterator = self.feed.iterator(&self.shard, &self.cursor).await?;
         }
         match &self.iterator {
-            Some(iterator) => self.feed.records(iterator, RECORDS_MAX).await,
+            Some(iterator) => self.feed.records(iterator, limit).await,
             None => Ok(RecordsResponse {
                 records: Vec::new(),
                 next_shard_iterator: None,
@@ -217,10 +245,10 @@ impl Reader {
     async fn poll(&mut self) -> Result<Response, Failure> {
         loop {
             sleep_until(self.poll_at).await;
-            let permit = Arc::clone(&self.feed.responses).acquire_owned().await.ok();
+            let limit = (self.share() / self.record_bytes).clamp(1, RECORDS_MAX);
             let had_iterator = self.iterator.is_some();
-            let error = match self.request().await {
-                Ok(response) => return Ok(self.accept(response, permit)),
+            let error = match self.request(limit).await {
+                Ok(response) => return Ok(self.accept(response, limit)),
                 Err(error) => error,
             };
             if had_iterator && error.code == "ExpiredIteratorException" {
@@ -244,23 +272,25 @@ impl Reader {
         }
     }
 
-    fn accept(
-        &mut self,
-        response: RecordsResponse,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> Response {
-        let RecordsResponse { records, next_shard_iterator, millis_behind_latest } = response;
+    fn accept(&mut self, response: RecordsResponse, limit: usize) -> Response {
+        let RecordsResponse { mut records, next_shard_iterator, millis_behind_latest } = response;
         let mut failing = self.feed.failing.lock();
         if failing.remove(&self.shard) && failing.is_empty() {
             self.feed.client.cx.meter.recover(Part::Source);
         }
-        let is_full = records.len() >= RECORDS_MAX;
+        let bytes: usize = records.iter().map(|record| record.data.len()).sum();
+        self.record_bytes = RECORD_BYTES + bytes / records.len().max(1);
+        let kept = fitting(records.iter().map(|record| record.data.len()), 2 * self.share());
+        let is_cut = kept < records.len();
+        let is_full = is_cut || records.len() >= limit;
+        records.truncate(kept);
         let behind_ms = millis_behind_latest.map(|ms| (ms as u64).max(is_full.into()));
         let pause = if behind_ms == Some(0) { self.feed.how.interval } else { REQUEST_PAUSE };
-        let bytes: usize = records.iter().map(|record| record.data.len()).sum();
         let pause = pause.max(Duration::from_secs_f64(bytes as f64 / BYTES_PER_S));
         (self.poll_at, self.backoff.failures) = (Instant::now() + pause, 0);
-        self.iterator = next_shard_iterator;
+        let is_end = next_shard_iterator.is_none() && !is_cut;
+        // A new iterator begins after the last record that is kept.
+        self.iterator = next_shard_iterator.filter(|_| !is_cut);
         let lag_ms = behind_ms.unwrap_or(0);
         let is_known = self.iterator.is_some() && (records.is_empty() || behind_ms == Some(0));
         let now_ms = self.feed.client.cx.env().now_ms();
@@ -285,8 +315,7 @@ impl Reader {
         let records = records.into_iter().flat_map(move |record| record.unpack(deaggregates));
         let records: Box<dyn Iterator<Item = _> + Send + Sync> =
             Box::new(records.skip_while(is_settled));
-        let is_end = self.iterator.is_none();
-        Response { records: records.peekable(), behind_ms, reached_ms, is_end, _permit: permit }
+        Response { records: records.peekable(), behind_ms, reached_ms, is_end }
     }
 
     fn message(&self, record: UserRecord) -> (Position, Message) {
@@ -335,7 +364,8 @@ impl ShardReader for Reader {
                 Some(response) => response,
                 None => self.poll().await?,
             };
-            let chunk: Vec<_> = response.records.by_ref().take(CHUNK).collect();
+            let most = (self.share() / RECORD_BYTES).clamp(1, CHUNK);
+            let chunk: Vec<_> = response.records.by_ref().take(most).collect();
             let arrivals = Vec::from_iter(chunk.iter().map(|one| one.arrived_ms.unwrap_or(0)));
             let [first_ms, last_ms] =
                 [arrivals.first(), arrivals.last()].map(|ms| *ms.unwrap_or(&0));
