@@ -80,7 +80,7 @@ impl Bridges {
             is_owner_external: matches!(plan.owner, Owner::ExternalAdministrator(_)),
             at_ms: self.shared.env.now_ms(),
             messages: self.copied(each, is_forced).await,
-            losses: self.losses(each, None).await.unwrap_or_default(),
+            losses: self.losses(each, None).await?,
         };
         let value = serde_json::to_vec(&record).ok().filter(|it| it.len() <= NOTE_VALUE_BYTES_MAX);
         let note = Note {

@@ -28,6 +28,8 @@ const STATISTICS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A status looks at the statistics again after this many seconds.
 const FRESH_FOR_S: u64 = 2;
 
+const ATTEMPTS: usize = 5;
+
 fn session(bridge: &str) -> String {
     format!("{bridge}/losses")
 }
@@ -74,15 +76,43 @@ async fn update(
     Ok(())
 }
 
+/// Repeats an update while a concurrent status takes the session over.
+async fn update_firmly(
+    cx: &Context,
+    change: impl Fn(&mut Fingerprints, u64) -> u64,
+) -> Result<(), CommandError> {
+    for _ in 1..ATTEMPTS {
+        if update(cx, &change).await.is_ok() {
+            return Ok(());
+        }
+    }
+    update(cx, &change).await
+}
+
 /// Called when a move has connected. Drops before its first session are not counted.
-pub(crate) async fn note_connection(cx: &Context, server: &MqttServer, has_session: bool) {
-    let statistics = statistics_of(cx, server).await;
+pub(crate) async fn note_connection(
+    cx: &Context,
+    server: &MqttServer,
+    has_session: bool,
+) -> Result<(), CommandError> {
     let origins: String = server.uris.iter().map(|uri| uri.origin()).collect();
     let id = super::fingerprints::fingerprint(origins.as_bytes());
-    let change = |record: &mut Fingerprints, now_s| {
+    // At once, because the next connection will find a session and cannot tell.
+    let note_loss = |record: &mut Fingerprints, _| {
+        add(record, SESSIONS, u64::from(record.get(SERVER) == Some(id)));
+        0
+    };
+    if !has_session && let Err(error) = update_firmly(cx, note_loss).await {
+        tracing::error!(
+            %error,
+            "the old MQTT broker has no session for the move, and the status will not show it; \
+             unless the move is new, messages were lost"
+        );
+    }
+    let statistics = statistics_of(cx, server).await;
+    let note_drops = |record: &mut Fingerprints, now_s| {
         let is_known = record.get(SERVER) == Some(id);
         record.set(SERVER, Some(id));
-        add(record, SESSIONS, u64::from(is_known && !has_session));
         let new = statistics.map_or(0, |statistics| count(record, &statistics, now_s));
         if is_known || has_session {
             return new;
@@ -90,14 +120,7 @@ pub(crate) async fn note_connection(cx: &Context, server: &MqttServer, has_sessi
         record.set(DROPPED, None);
         0
     };
-    // A concurrent status takes the session over.
-    let mut attempt = update(cx, &change).await;
-    if attempt.is_err() {
-        attempt = update(cx, &change).await;
-    }
-    if let Err(error) = attempt {
-        tracing::warn!(%error, "cannot record what the old MQTT broker has dropped");
-    }
+    update_firmly(cx, note_drops).await
 }
 
 pub(crate) async fn delete(cx: &Context) -> Result<(), CommandError> {

@@ -104,7 +104,7 @@ pub(crate) async fn open(
         note_session(cx, server, terms.has_session);
         if cx.definition.migration.is_some() {
             Box::pin(crate::migration::losses::note_connection(cx, server, terms.has_session))
-                .await;
+                .await?;
         }
         let subscriptions = subscriptions.as_subscriptions();
         connection.send(&Packet::Subscribe(Subscribe {
