@@ -12,12 +12,16 @@ type Certificates = Vec<CertificateDer<'static>>;
 
 /// `None` for other files, also unreadable ones, which the reader of PEM reports.
 fn read<T>(
-    key: &'static str,
+    (key, password_key): (&'static str, &str),
     path: &Path,
     open: impl FnOnce(&[u8]) -> Result<T, store::Error>,
 ) -> Result<Option<T>, TlsError> {
     let bytes = std::fs::read(path).ok().filter(|bytes| store::is_store(bytes));
-    bytes.map(|bytes| open(&bytes).map_err(|error| TlsError::new(key, path, error))).transpose()
+    let explain = |error| match error {
+        store::Error::Password => TlsError::new(key, path, format!("{error}; set {password_key}")),
+        error => TlsError::new(key, path, error),
+    };
+    bytes.map(|bytes| open(&bytes).map_err(explain)).transpose()
 }
 
 pub(super) fn identity(
@@ -25,7 +29,8 @@ pub(super) fn identity(
     key: &'static str,
     path: &Path,
 ) -> Result<Option<Identity>, TlsError> {
-    read(key, path, |bytes| store::identity(bytes, config.key_store_password.0.reveal()))
+    let password = config.key_store_password.0.reveal();
+    read((key, "tls.key_store_password"), path, |bytes| store::identity(bytes, password))
 }
 
 fn trusted(
@@ -33,7 +38,8 @@ fn trusted(
     key: &'static str,
     path: &Path,
 ) -> Result<Option<Trusted>, TlsError> {
-    read(key, path, |bytes| store::trusted(bytes, config.trust_store_password.0.reveal()))
+    let password = config.trust_store_password.0.reveal();
+    read((key, "tls.trust_store_password"), path, |bytes| store::trusted(bytes, password))
 }
 
 fn typed(all: Vec<Vec<u8>>) -> Certificates {
