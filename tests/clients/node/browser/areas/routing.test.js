@@ -101,7 +101,7 @@ test('filters are tested, a blocked subscription says so, and subscriptions are 
   await expand('Message filtering')
   await input('Filter policy').fill('{"region": ["eu"]}')
   await press('Test', ui.dialog)
-  await sees('the message has no "region"')
+  await sees('the message has no attributes')
   await submit('Create subscription')
 
   await tab('Filter test')
