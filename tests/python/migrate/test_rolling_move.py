@@ -14,7 +14,7 @@ import pytest
 
 from cluster import Cluster, Node
 from production import PATIENT_TIMING, production_settings
-from shop import PATIENCE_S, Shop
+from shop import HOLD_S, PATIENCE_S, Shop
 from shop_move import Move, create_plan, use_plan
 from shop_peers import Peer, celery, spring
 
@@ -22,7 +22,6 @@ pytestmark = [pytest.mark.soak_only, pytest.mark.timeout(3600)]
 
 RATE = float(os.environ.get("ISTHMUS_MOVE_RATE", "300"))
 SEED = int(os.environ.get("ISTHMUS_SEED") or random.randrange(10**6))
-HOLD_S = int(os.environ.get("ISTHMUS_MOVE_HOLD_S", "30"))
 # With one instance, a deployment can leave a queue without consumers.
 REPLICAS = {"web": 2, "orders": 2, "payments": 2, "receipts": 1}
 KILLS = ("leader", "standby", "old broker")
