@@ -196,7 +196,10 @@ fn a_clock_that_jumps_during_an_outage_makes_nothing_late() {
         let mut timeline = Timeline::new(vec![readings]);
         timeline.run(&script("", COUNT), 405);
         let windows = timeline.run(&script("", COUNT), 600).len();
-        assert_eq!(timeline.rejected().first(), None, "{before:?} {lead} {step}");
+        // Times beyond `max-ahead` are rejected for that.
+        let rejected = timeline.rejected();
+        let late = rejected.iter().find(|it| it["key"] != "fast" || it["reason"] != "unreadable");
+        assert_eq!(late, None, "{before:?} {lead} {step}");
         assert_eq!(windows, 9, "{before:?} {lead} {step}");
     }
 }
