@@ -35,6 +35,25 @@ struct Jump {
     age: Option<i64>,
 }
 
+/// The keys that a partition has had.
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub enum Keys {
+    #[default]
+    None,
+    One(String),
+    Several,
+}
+
+impl Keys {
+    pub fn add(&mut self, key: &str) {
+        match self {
+            Keys::None => *self = Keys::One(key.to_owned()),
+            Keys::One(only) if only != key => *self = Keys::Several,
+            _ => {}
+        }
+    }
+}
+
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub struct Jumps(Option<Jump>);
 

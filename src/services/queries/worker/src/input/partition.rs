@@ -6,7 +6,7 @@ use isthmus_query_protocol::{self as protocol, Delay, PUNCTUAL_MS, Upstream};
 use serde::{Deserialize, Serialize};
 
 use super::Watermarks;
-use super::jumps::{Jumps, Reading};
+use super::jumps::{Jumps, Keys, Reading};
 
 /// A partition that is behind counts as catching up whenever it has gained this much.
 const CATCH_UP_MS: i64 = 60_000;
@@ -68,6 +68,8 @@ pub struct Partition {
     pub future: FutureTimes,
     #[serde(default, skip_serializing_if = "Jumps::is_empty")]
     pub jumps: Jumps,
+    #[serde(default)]
+    keys: Keys,
     /// The arrival and the latest event time of an upstream query's commit that is read in part. Its
     /// results can be in any order, so their times count only after the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -214,6 +216,7 @@ impl Partition {
 
     /// The part of a record's event time that counts at once.
     pub fn admit(&mut self, reading: Reading<'_>, is_live: bool, tolerance: i64) -> i64 {
+        self.keys.add(reading.key);
         // Without keys, publishers cannot be told apart.
         if (is_live && self.jumps.is_empty()) || reading.key.is_empty() || self.upstream.is_some() {
             return reading.time;
@@ -297,7 +300,8 @@ impl Partition {
         if self.advance_to(due) {
             self.newest_key.clear();
         }
-        let jump = self.jumps.take_due(now);
+        // A single publisher has nobody to wait for.
+        let jump = self.jumps.take_due(if let Keys::Several = self.keys { now } else { i64::MAX });
         if let Some((_, key)) = jump.filter(|(time, _)| self.advance_to(*time)) {
             self.newest_key = key;
         }
