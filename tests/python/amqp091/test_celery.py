@@ -72,6 +72,9 @@ class Celery:
             results.stop()
         self.tasks.app.close()
         kombu.pools.reset()
+        # CELERY_BROKER_URL would override the broker of later tests.
+        for name in self.environment:
+            os.environ.pop(name, None)
 
 
 @pytest.fixture
