@@ -69,6 +69,8 @@ service:
   # The listeners to publish and their ports, such as { mqtts: 8883, anys: 443 }; all if empty. If
   # set, the ClusterIP Service NAME-internal has all ports.
   ports: {}
+  # "Local" keeps the clients' addresses; for the types NodePort and LoadBalancer.
+  externalTrafficPolicy: ""
   # The client networks that a LoadBalancer accepts; all if empty.
   loadBalancerSourceRanges: []
   annotations: {}
@@ -134,6 +136,10 @@ serviceMonitor:
   labels: {}
 
 serviceAccount:
+  # With false, the pods use an existing account.
+  create: true
+  # By default the release's name, or "default" if none is created.
+  name: ""
   # For example the IAM role that bridges to AWS use.
   annotations: {}
 

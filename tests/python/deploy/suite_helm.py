@@ -141,6 +141,15 @@ def test_one_node_with_tls_grows_to_three(network, tmp_path):
         amqp((pods[2].address, 5672), credentials(one)[0])
 
 
+def test_an_existing_service_account_and_a_traffic_policy():
+    service = "--set=service.type=LoadBalancer,service.externalTrafficPolicy=Local"
+    objects = render(service, "--set=serviceAccount.create=false,serviceAccount.name=own")
+    (pod,) = [each["spec"]["template"] for key, each in objects.items() if key[0] == "StatefulSet"]
+    assert pod["spec"]["serviceAccountName"] == "own" and "ServiceAccount" not in dict(objects.keys())
+    assert "Local" in [each.get("spec", {}).get("externalTrafficPolicy") for each in objects.values()]
+    assert ("ServiceAccount", "own") in render("--set=serviceAccount.name=own")
+
+
 def test_the_config_value_keeps_the_defaults_of_the_image(network):
     objects = render("--set-literal=config=limits.channels_max = 9", "--set=replicas=1")
     pod = Pod(network, objects, 0)

@@ -11,6 +11,10 @@
 {{- ternary .Release.Name $name (eq $name (include "isthmus.name" (dict "Release" .Release "Values" dict))) -}}
 {{- end -}}
 
+{{- define "isthmus.serviceAccount" -}}
+{{- .Values.serviceAccount.name | default (ternary (include "isthmus.name" .) "default" .Values.serviceAccount.create) | quote -}}
+{{- end -}}
+
 {{- define "isthmus.selector" -}}
 app.kubernetes.io/name: isthmus
 app.kubernetes.io/instance: {{ include "isthmus.instance" . | quote }}

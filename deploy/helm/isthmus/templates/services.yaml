@@ -8,6 +8,12 @@ metadata:
   annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.externalTrafficPolicy }}
+  {{- if eq $.Values.service.type "ClusterIP" }}
+  {{- fail "service.externalTrafficPolicy needs service.type NodePort or LoadBalancer" }}
+  {{- end }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
   {{- with .Values.service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
   {{- end }}
