@@ -79,8 +79,8 @@ pub(super) fn run(args: &AuthorityArgs) -> Result<(), CertsError> {
     Authority::create(dir, &args.name, args.days)?;
     say(&format!(
         "{} and its key are valid for {} days.\n\n\
-         # For a cluster, continue with `isthmus certs node`.\n\
-         # The broker accepts client certificates of this CA with these settings:\n\
+         # For a cluster's CA, continue with `isthmus certs node`, and skip the settings below.\n\
+         # For a client CA, which must be a different one, add these settings:\n\
          [listeners]\n\
          client_auth = {{ amqps = \"required\", mqtts = \"required\", stomps = \"required\" }}\n\
          [tls]\n\
